@@ -287,6 +287,9 @@ pub(crate) struct Peer {
 #[serde(default)]
 pub(crate) struct RegionList {
     pub(crate) paused: bool,
+    /// Whether the directory waits for its founders, or for a majority.
+    pub(crate) lacks_directory: bool,
+    pub(crate) lacks_directory_leader: bool,
     pub(crate) families: Vec<FamilyStatus>,
     pub(crate) nodes: Vec<RegionNode>,
     pub(crate) regions: Vec<RegionRow>,
@@ -311,6 +314,8 @@ pub(crate) struct FamilyStatus {
     pub(crate) moving: usize,
     pub(crate) replicas_here: usize,
     pub(crate) leaders_here: usize,
+    /// Some regions that stay too large or too busy, each with the reason.
+    pub(crate) warnings: Vec<(String, String)>,
     pub(crate) keys: u64,
     pub(crate) bytes: u64,
 }
@@ -337,7 +342,26 @@ pub(crate) struct RegionRow {
     pub(crate) nodes: Vec<u64>,
     pub(crate) keys: u64,
     pub(crate) bytes: u64,
+    /// The calls to its leader in a second.
+    pub(crate) calls: u64,
+    /// False before a split has given it keys, and after a merge has taken them.
+    pub(crate) serves: bool,
+    pub(crate) span: Option<consensus_core::ranges::Span>,
+    /// Whether an operator has split it off.
+    pub(crate) pinned: bool,
+    pub(crate) hand_over: Option<String>,
+    pub(crate) warning: Option<String>,
     pub(crate) moving: Option<RegionMove>,
+}
+
+/// The state of a split or a merge.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct HandOverState {
+    pub(crate) region: String,
+    pub(crate) id: u64,
+    pub(crate) done: bool,
+    pub(crate) effect: String,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -510,6 +534,9 @@ pub(crate) struct Replies {
 #[serde(default)]
 pub(crate) struct Transactions {
     pub(crate) transactions: Vec<OpenTransaction>,
+    /// The number of regions without a leader, whose transactions are missing.
+    #[serde(skip_serializing_if = "consensus_core::is_default")]
+    pub(crate) unlisted_regions: usize,
 }
 
 /// A transaction that a group has not finished. Its state says which fields it has.

@@ -12,6 +12,8 @@ use tokio::sync::mpsc;
 
 use crate::ports::free_address;
 
+mod splits;
+
 const BANK: Target<Account> = Target::named("bank");
 const MAIL: Sink<u64> = Sink::named("mail");
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -124,7 +126,7 @@ fn context_shows_effects() {
 // Goal: the simulator runs a user's effects, and checks timers that are due long after the run.
 #[test]
 fn simulator_reaches_late_timers() {
-    Account::simulate().seeds(5).check();
+    assert!(Account::simulate().seeds(5).check().moves >= 10);
     let late = || {
         Alarm::simulate()
             .seeds(1)

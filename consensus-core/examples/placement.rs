@@ -17,7 +17,10 @@ use std::{
 
 use consensus_core::{
     Members, Membership, NodeId, Time,
-    regions::{Command, Driver, HostedFamily, Led, Limits, NodeRecord, RegionMap, Report, Reports},
+    regions::{
+        Command, Driver, HostedFamily, Led, Limits, NodeRecord, RegionKeys, RegionMap, Report,
+        Reports,
+    },
     replica::Versions,
 };
 
@@ -37,7 +40,7 @@ fn main() {
             zone: (node.number() % 3).to_string(),
             families: [("f".into(), false)].into(),
         };
-        let regions = (0..10_000).map(|it| format!("f.{it}")).collect();
+        let regions = (0..10_000).map(|it| (format!("f.{it}"), RegionKeys::all())).collect();
         map.execute(Command::Register(node, record), &members, &|_| false);
         map.execute(
             Command::AddFamily { by: node, family: "f".into(), regions, replicas: 3 },
@@ -49,23 +52,12 @@ fn main() {
     reports.pop_first();
     for (group, region) in &map.regions {
         let leader = region.wanted().find(|it| reports.contains_key(&it.node));
-        let led = Led {
-            term: 1,
-            voters: Vec::new(),
-            versions,
-            key_lifetime: Duration::ZERO,
-            size: Default::default(),
-            obstacle: None,
-        };
+        let led = Led::new(1, Vec::new(), versions);
         if let Some(report) = leader.and_then(|it| reports.get_mut(&it.node)) {
             Arc::make_mut(report).led.insert(*group, led);
         }
     }
-    let mut driver = Driver::new(Limits {
-        dead_after: Duration::from_secs(5),
-        copies_max: 2,
-        copy_rate: 32 << 20,
-    });
+    let mut driver = Driver::new(Limits { dead_after: Duration::from_secs(5), ..Limits::USUAL });
     let rounds = (0..20).map(|second| {
         let began = Instant::now();
         let actions =

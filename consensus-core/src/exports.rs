@@ -17,6 +17,7 @@ pub use crate::protocols::mutants;
 pub use crate::{
     base::sorted,
     protocols::{directory, regions},
+    state::ranges,
 };
 pub use crate::{
     base::{

@@ -1,9 +1,11 @@
 """Clusters of real processes, and what the tests do with them."""
 
+import contextlib
 import http.client
 import itertools
 import json
 import os
+import random
 import shutil
 import ssl
 import subprocess
@@ -209,3 +211,14 @@ class Case(unittest.TestCase):
             if seed:
                 shutil.copytree(seed, node.data)
         return nodes
+
+
+def split_or_merge(node, families, keys):
+    """Asks for a random split or merge. Returns whether it is done; it may be refused or aborted."""
+    with contextlib.suppress(OSError, http.client.HTTPException):
+        regions = node.request("/v1/regions")[1].get("regions", [])
+        paths = [f"{it['name']}/merge" for it in regions if it["pinned"] and it["serves"]]
+        paths += [f"{it}/split?at={random.choice(keys)}" for it in families]
+        status, answer = node.request(f"/v1/regions/{random.choice(paths)}", method="POST")
+        return status == 200 and answer["id"] > 0
+    return False

@@ -18,7 +18,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from cluster import TOOLS, Case, cli, eventually, kill, start
+from cluster import TOOLS, Case, cli, eventually, kill, split_or_merge, start
 
 MONEY, PRICE = 10**9, 1000
 BROWSER = """
@@ -90,7 +90,14 @@ class Booking(Case):
         self.book_under_kills(3)
 
     def test_each_hold_is_released_or_paid_once_in_regions(self):
-        self.book_under_kills(5, sharding="hash", regions_dead_after="500ms")
+        self.book_under_kills(5, sharding="hash", regions_dead_after="500ms", regions_linger="2s")
+
+    def move_keys(self):
+        moves = 0
+        while not self.is_over.wait(0.05):
+            moves += split_or_merge(random.choice(self.nodes), ["shows", "wallets"], range(100))
+        moves = moves or eventually(lambda: split_or_merge(self.nodes[0], ["shows"], range(100)))
+        print(f"{moves} splits and merges,", end=" ")
 
     def book_under_kills(self, count, **settings):
         settings |= dict(program="booking", groups=2, snapshot_every=500, digest_every="2s")
@@ -100,7 +107,9 @@ class Booking(Case):
         threading.Thread(target=self.subscribe, args=[seen], daemon=True).start()
         timer, kills = threading.Timer(int(os.environ["KILL_SECONDS"]), self.is_over.set), 0
         timer.start()
-        with ThreadPoolExecutor(6) as pool:
+        with ThreadPoolExecutor(7) as pool:
+            if "sharding" in settings:
+                self.addCleanup(pool.submit(self.move_keys).result)
             guests = pool.map(self.book, range(6))
             while not self.is_over.wait(random.uniform(0.5, 3)):
                 kill(victims := random.sample(nodes, random.choice([1, 1, 1, 2, 3])))

@@ -15,7 +15,7 @@ import threading
 import time
 from pathlib import Path
 
-from cluster import Case, cli, eventually, start
+from cluster import Case, cli, eventually, split_or_merge, start
 from test_backup import raise_epoch
 
 ACCOUNTS = ["alice", "bob", "carol", "dave"]
@@ -317,7 +317,7 @@ class Scene:
     def snapshot(self, node=None):
         for group in self.logs + self.later_groups:
             (node or self.any()).cli("snapshot", "save", group)
-        for region in self.any().get("/v1/regions")["regions"]:
+        for region in filter(lambda it: it["serves"], self.any().get("/v1/regions")["regions"]):
             path = f"/v1/groups/{region['name']}/snapshots"
             eventually(lambda path=path: 200 in [it.request(path, method="POST")[0] for it in self.nodes])
 
@@ -423,6 +423,8 @@ class Operators(Case):
         for action in scene.plan(seed):
             print(f"{action.__name__}({scene.protocol}, {len(scene.nodes)})", end=" ", flush=True)
             scene.await_progress()
+            if scene.sharded:
+                eventually(lambda: split_or_merge(scene.any(), scene.sharded, range(100)))
             action()
             scene.check()
         scene.is_over = True

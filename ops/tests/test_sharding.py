@@ -6,7 +6,7 @@ import random
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from cluster import Case, cli, eventually, kill, run, start
+from cluster import Case, cli, eventually, kill, run, split_or_merge, start
 
 ACCOUNTS, CENTS = [f"account{it}" for it in range(100)], 10**6
 
@@ -57,6 +57,10 @@ class Sharded(Case):
                 return found
             after = f"?after={page['next']}"
 
+    def crash(self):
+        kill(victims := [random.choice(self.nodes)])
+        start(victims)
+
     def await_rest(self, is_even=lambda nodes: True):
         """Waits until each region has a leader, and three replicas on running nodes."""
         ids, last = {it.id for it in self.nodes}, []
@@ -66,7 +70,7 @@ class Sharded(Case):
             is_whole = all(
                 it["leader"] and not it["moving"] and len(it["nodes"]) == min(3, len(ids)) and {*it["nodes"]} <= ids
                 for it in found["regions"]
-            )
+            ) and all(it["serves"] and not it["hand_over"] for it in found["regions"])
             return all(it["is_placed"] for it in found["families"]) and is_whole and is_even(found["nodes"]) and found
 
         try:
@@ -90,10 +94,6 @@ class Bank(Sharded):
     def check_total(self):
         calls = [{"group": "bank", "key": it, "call": "balance"} for it in ACCOUNTS]
         self.assertEqual(sum(self.send("/v1/transactions", {"calls": calls})["replies"]), CENTS * len(ACCOUNTS))
-
-    def crash(self):
-        kill(victims := [random.choice(self.nodes)])
-        start(victims)
 
     def test_the_bank_grows_to_nine_nodes_and_shrinks_again(self):
         self.found(3, "bank", groups=64, snapshot_every=50, regions_dead_after="8s")
@@ -131,8 +131,63 @@ class Bank(Sharded):
         added = list(callers)
         self.assertEqual(dict(self.scan("bank/scan/balance")), {key: CENTS + sum(it[key] for it in added) for key in ACCOUNTS})
 
+    def test_backups_are_whole_while_ranges_move(self):
+        nodes = self.found(3, "bank", sharding="range", protocol="multi_paxos", snapshot_every=50, regions_linger="1s")
+        for account in ACCOUNTS:
+            self.send(f"/v1/groups/bank/keys/{account}/commands/open", {"cents": CENTS})
+        self.is_over = threading.Event()
+        pool = self.enterContext(ThreadPoolExecutor(3))
+        self.addCleanup(self.is_over.set)
+        callers = pool.map(self.transfer, range(2))
+        moves = pool.submit(lambda: [eventually(lambda: split_or_merge(nodes[0], ["bank"], ACCOUNTS)) for _ in range(8)])
+        while not moves.done():
+            nodes[1].cli("backup", "save", "backup")
+            self.check_total()
+        moves.result()
+        self.is_over.set()
+        added = list(callers)
+        kill(nodes)
+        cli("backup", "restore", "backup", "restored")
+        cli("recover", *(it.data for it in nodes), "--into=recovered", "--confirm=test")
+        for seed in "restored", "recovered":
+            kill(self.nodes)
+            [node] = self.found(1, "bank", seed, sharding="range")
+            node.cli("regions", "split", "bank", "--at=account55a")
+            self.check_total()
+        self.assertEqual(dict(self.scan("bank/scan/balance")), {key: CENTS + sum(it[key] for it in added) for key in ACCOUNTS})
+
 
 class Pages(Sharded):
+    def test_a_family_splits_and_merges_by_itself(self):
+        nodes = self.found(4, sharding="range", regions_split_bytes="500KiB", regions_merge_after="1s", regions_linger="1s")
+        for first in range(0, 100, 25):
+            self.put(ACCOUNTS[first : first + 25], "t" * 25_000)
+            self.crash()
+        eventually(lambda: len(self.await_rest()["regions"]) >= 5, seconds=120)
+        self.put(ACCOUNTS, "t" * 25_000)
+        self.assertEqual(self.scan(), sorted((it, 1) for it in ACCOUNTS))
+        nodes[3].kill()
+        for key in ACCOUNTS[2:]:
+            self.send(f"/v1/groups/pages/keys/{key}", method="DELETE")
+        eventually(lambda: len(nodes[0].get("/v1/regions")["regions"]) == 1, seconds=120)
+        start(nodes[3:])
+        # Each node also has the directory.
+        eventually(lambda: sum(len(list((it.data / "snapshots").iterdir())) for it in nodes) == 3 + 4)
+        self.put(["large"], "t" * 1_048_000)
+        eventually(lambda: 'the key "large" alone' in nodes[3].cli("doctor", code=None))
+        eventually(lambda: len(self.await_rest()["regions"]) == 2)
+        self.assertEqual(self.scan(), [(it, 1) for it in [*ACCOUNTS[:2], "large"]])
+
+    def test_a_family_that_has_not_begun_can_be_corrected(self):
+        first, second = self.found(2)
+        for node, groups in (first, 2), (first, 3), (second, 3):
+            self.put(ACCOUNTS)
+            first.cli("backup", "save", "backup")
+            node.kill()
+            node.env |= {"FAMILIES": "pages,drafts", "CONSENSUS_GROUP__DRAFTS__GROUPS": str(groups)}
+            start([node])
+        self.assertEqual(len(self.await_rest()["regions"]), 4 + 3)
+
     def test_a_family_is_converted_and_a_node_returns_to_a_region(self):
         nodes = self.found(4, sharding="fixed", protocol="multi_paxos", placement="apart", snapshot_every=10)
         self.put(ACCOUNTS)

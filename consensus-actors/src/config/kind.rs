@@ -288,12 +288,13 @@ impl Choice for HeuristicDecision {
 
 impl Choice for Sharding {
     const NOUN: &'static str = "sharding";
-    const ALL: &'static [Self] = &[Self::Fixed, Self::Hash];
+    const ALL: &'static [Self] = &[Self::Fixed, Self::Hash, Self::Range];
 
     fn name(self) -> &'static str {
         match self {
             Self::Fixed => "fixed",
             Self::Hash => "hash",
+            Self::Range => "range",
         }
     }
 }

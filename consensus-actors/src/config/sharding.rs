@@ -1,5 +1,7 @@
 //! Which group of a family has a key, and the names of these groups.
 
+use consensus_core::{GroupId, regions::root_of};
+
 /// Where the groups of a family have their replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -10,6 +12,9 @@ pub enum Sharding {
     /// Each group is a region, with a few replicas somewhere in the cluster. Keys are spread over
     /// the regions by their hashes.
     Hash,
+    /// As `Hash`, but each region has a range of keys, so a scan asks few of them. The family begins
+    /// as one region.
+    Range,
 }
 
 /// Returns the number of the group that has a key. It must never change.
@@ -25,9 +30,19 @@ pub(crate) fn group_name(family: &str, number: usize, groups: usize) -> String {
     if groups == 0 { family.to_owned() } else { format!("{family}.{}-of-{groups}", number + 1) }
 }
 
+/// Returns whether a split has made a group.
+pub(crate) fn is_split_off(group: &str) -> bool {
+    root_of(group).1 > 0 && family_of(group).is_some()
+}
+
+/// Returns the id of a region's root, and that of any other group itself.
+pub(crate) fn root_id(group: &str) -> GroupId {
+    GroupId::named(if is_split_off(group) { root_of(group).0 } else { group })
+}
+
 /// Returns the family to which a group belongs, by its name.
 pub(crate) fn family_of(group: &str) -> Option<&str> {
-    let (family, place) = group.rsplit_once('.')?;
+    let (family, place) = root_of(group).0.rsplit_once('.')?;
     let (number, groups) = place.split_once("-of-")?;
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     (is_number(number) && is_number(groups)).then_some(family)

@@ -110,8 +110,8 @@ settings! {
     /// All nodes must use the same number. It cannot be changed after the family was founded.
     GROUPS: u64 = Key::group("groups").default("4").check(above_zero);
 
-    /// Where a family has its replicas: fixed (on all nodes) or hash (in regions, which are spread
-    /// over the nodes). Once all nodes have hash, the family cannot go back.
+    /// Where a family has its replicas: fixed (on all nodes), or in regions that split and spread
+    /// over the nodes, by hash or by range of keys. The only possible change is from fixed to hash.
     SHARDING: Sharding = Key::group("sharding").default("fixed").check(choice::<Sharding>);
 
     /// The name of the nodes that may fail together with this one, such as a rack. The replicas of
@@ -133,6 +133,21 @@ settings! {
 
     /// How many bytes of replicas a node sends or receives in a second, on average.
     REGIONS_COPY_RATE: Size = Key::node("regions.copy_rate").default("32MiB").check(above_zero);
+
+    /// The encoded size beyond which a region is split.
+    REGIONS_SPLIT_BYTES: Size = Key::node("regions.split_bytes").default("32MiB").check(above_zero);
+
+    /// The calls in a second beyond which a region is split, if that lasts for 30 seconds.
+    REGIONS_SPLIT_CALLS: u64 = Key::node("regions.split_calls").default("10000").check(above_zero);
+
+    /// For how long two neighbours must together stay below a quarter of both limits to be merged.
+    REGIONS_MERGE_AFTER: Duration = Key::node("regions.merge_after").default("10m");
+
+    /// For how long commands may wait for a split or a merge. It is then aborted, and tried later.
+    REGIONS_FREEZE_MAX: Duration = Key::node("regions.freeze_max").default("1s").check(above_zero);
+
+    /// For how long a merged region tells late callers that its keys have moved.
+    REGIONS_LINGER: Duration = Key::node("regions.linger").default("60s").check(above_zero);
 
     /// Whether the leaders of groups that are no regions are spread over the nodes too. Default:
     /// true if the node has a sharded family.

@@ -129,6 +129,8 @@ pub(crate) struct Group {
     pub(crate) identity: Identity,
     /// The family, if the group is a region.
     pub(crate) family: Option<Arc<ShardedFamily>>,
+    /// In a region: the router of its root.
+    pub(crate) router: Option<Arc<super::calls::router::Router>>,
 }
 
 /// Sends a call, and returns its reply as JSON.
@@ -157,10 +159,16 @@ impl Group {
 
     /// Returns the receiver of calls to the state.
     pub(crate) fn sink(&self) -> Arc<dyn CallSink> {
-        match &self.eventual {
-            Some(data) => Arc::clone(data) as _,
-            None => Arc::clone(&self.log.inbox) as _,
+        match (&self.eventual, &self.router) {
+            (Some(data), _) => Arc::clone(data) as _,
+            (_, Some(router)) if router.name() == self.name => Arc::clone(router) as _,
+            _ => Arc::clone(&self.log.inbox) as _,
         }
+    }
+
+    /// Returns false for a region that has no keys yet, or has given them away.
+    pub(crate) fn is_routed(&self) -> bool {
+        self.router.as_ref().is_none_or(|it| it.is_owner(&self.name))
     }
 
     fn query_request(&self, operation: &Operation, call: NamedCall<'_>) -> Result<Ask> {

@@ -3,7 +3,10 @@
 //! The registry connects a group to the peers, the clock and the store of snapshots, and
 //! disconnects it again. Calls, transactions and tools all find their groups here.
 
-use std::sync::{Arc, Mutex};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex},
+};
 
 use actix::Addr;
 use consensus_core::{
@@ -12,6 +15,7 @@ use consensus_core::{
 };
 
 use super::{
+    calls::router::Router,
     delivery::SinkSender,
     hosted::Group,
     replica::{Mail, ReplicaHandle},
@@ -47,6 +51,10 @@ struct Tables {
     /// The number of groups of each family.
     families: SortedMap<String, usize>,
     stopped: SortedSet<GroupId>,
+    /// The routers of the roots of sharded families.
+    routers: SortedMap<GroupId, Arc<Router>>,
+    /// The regions that no longer exist on any node.
+    deleted: BTreeSet<GroupId>,
     /// The program's handlers of messages.
     sinks: SortedMap<String, SinkSender>,
 }
@@ -181,6 +189,22 @@ impl Groups {
                 .map(|size| GroupId::named(&group_name(name, group_of(key, size), size))),
             None => self.find(name).map(|_| GroupId::named(name)),
         }
+    }
+
+    pub(crate) fn add_router(&self, root: GroupId, router: Arc<Router>) {
+        lock(&self.tables).routers.insert(root, router);
+    }
+
+    pub(crate) fn router(&self, root: GroupId) -> Option<Arc<Router>> {
+        lock(&self.tables).routers.get(&root).cloned()
+    }
+
+    pub(crate) fn set_deleted(&self, regions: BTreeSet<GroupId>) {
+        lock(&self.tables).deleted = regions;
+    }
+
+    pub(crate) fn is_deleted(&self, id: GroupId) -> bool {
+        lock(&self.tables).deleted.contains(&id)
     }
 
     pub(crate) fn add_sink(&self, name: &str, sink: SinkSender) -> Result {

@@ -36,6 +36,10 @@ pub(crate) struct GroupStatus {
     wake_at: Mutex<Option<Time>>,
     pub(crate) feed: Feed,
     pub(crate) is_region: bool,
+    /// The latest span that a replica of the region has had here, and its epoch.
+    pub(crate) owned: Mutex<Option<(consensus_core::ranges::Span, u64)>>,
+    /// Whether the region was called since it was measured.
+    pub(crate) was_called: AtomicBool,
     singletons: Mutex<consensus_core::sorted::SortedSet<String>>,
     /// Whether the replica has everything that was committed while it had no leader.
     caught_up: AtomicBool,
@@ -110,6 +114,8 @@ impl GroupStatus {
             wake_at: Mutex::default(),
             feed: Feed::default(),
             is_region: false,
+            owned: Mutex::default(),
+            was_called: AtomicBool::new(false),
             singletons: Mutex::default(),
             comparison: Mutex::default(),
             first_members: OnceLock::new(),

@@ -33,6 +33,7 @@ impl Shared {
         name: &str,
         groups: Option<u64>,
         protocol: Protocol,
+        is_sharded: bool,
     ) -> Result<usize> {
         let (configured, is_default, data) = {
             let mut settings = lock(&self.settings);
@@ -58,6 +59,14 @@ impl Shared {
             Error::new(Code::Disk, message).with_outcome(Outcome::NotApplied)
         };
         let stored = if is_volatile { None } else { read(&data, name).map_err(disk_error)? };
+        // A sharded family begins only when all nodes agree. Until then, a wrong number can be corrected.
+        let stored = stored.filter(|it| {
+            *it == 0
+                || *it == configured
+                || is_default
+                || !is_sharded
+                || self.has_begun(name, *it as usize)
+        });
         let (founded, place) = match stored {
             Some(stored) => (stored, "here".to_owned()),
             None => match self.find_family(name).await {
@@ -80,6 +89,16 @@ impl Shared {
             store(&data, name, founded).map_err(disk_error)?;
         }
         Ok(usize::try_from(founded).unwrap_or(usize::MAX))
+    }
+
+    pub(super) fn has_begun(&self, family: &str, groups: usize) -> bool {
+        let mut ids = (0..groups).map(|it| {
+            consensus_core::GroupId::named(&crate::config::sharding::group_name(family, it, groups))
+        });
+        self.directory.as_ref().is_none_or(|it| {
+            it.regions.file().families.contains_key(family)
+                || ids.any(|id| it.known_first_members(id).is_some())
+        })
     }
 
     /// Returns a peer that hosts a family, and the number of its groups there.

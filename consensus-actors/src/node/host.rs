@@ -202,6 +202,9 @@ impl HostingPlan {
                 seeded.await.ok();
             }
             let group = Arc::new(Group {
+                router: family
+                    .as_ref()
+                    .and_then(|_| shared.groups.router(crate::config::sharding::root_id(&name))),
                 name,
                 kind,
                 protocol,

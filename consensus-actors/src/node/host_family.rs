@@ -8,7 +8,7 @@ use crate::{
     base::error::{Code, Error, Result},
     config::sharding::{Sharding, group_name},
     group::hosted::Group,
-    node::{Hosting, HostingPlan, Node},
+    node::{Hosting, Node},
     replicated::{KeyedState, client::Client, family::Family},
     transactions::{Home, Transaction},
 };
@@ -50,7 +50,7 @@ impl Node {
     ///
     /// The setting `groups` has the number of groups. It cannot be changed later, because keys
     /// would be looked for in other groups. A node without the setting uses the number of the other
-    /// nodes.
+    /// nodes. With [`HostingFamily::sharding`], the groups split and merge as needed.
     ///
     /// # Errors
     /// [`Code::Config`](crate::Code::Config) if the family was founded with another number of
@@ -128,7 +128,7 @@ fn host_family(
     name: String,
     groups: Option<u64>,
     sharding: Option<Sharding>,
-    plan: Box<dyn Fn(String) -> HostingPlan + Send>,
+    plan: super::regions::PlanGroup,
 ) -> HostedGroups {
     Box::pin(async move {
         let whole = plan(name.clone());
@@ -136,7 +136,9 @@ fn host_family(
         let unfit = |reason| Error::new(Code::Config, format!("family {name:?}: {reason}"));
         protocol.machine_of(whole.kind.name, whole.kind.merge).map_err(unfit)?;
         let sharding = node.shared.sharding_of(&name, sharding, &whole)?;
-        let count = node.shared.found_family(&name, groups, protocol).await?;
+        let groups = if sharding == Sharding::Range { Some(1) } else { groups };
+        let count =
+            node.shared.found_family(&name, groups, protocol, sharding != Sharding::Fixed).await?;
         let family = node.shared.sharded_family(&name, sharding, count, &whole)?;
         let mut hosted = Vec::with_capacity(count);
         for number in 0..count.max(1) {
@@ -144,7 +146,9 @@ fn host_family(
             group.family.clone_from(&family);
             hosted.push(group.host().await?);
         }
-        family.into_iter().try_for_each(|it| node.shared.add_sharded_family(it))?;
+        if let Some(family) = family {
+            node.shared.add_sharded_family(family, plan).await?;
+        }
         node.shared.groups.add_family(&name, count);
         Ok(hosted)
     })

@@ -257,8 +257,9 @@ impl Node {
             thread.join().ok();
         }
         self.shared.identity.peer_table.close();
-        // Routes may own a handle of this node.
+        // Routes and plans may own a handle of this node.
         lock(&self.shared.routes).clear();
+        self.shared.directory.iter().for_each(|it| it.regions.drop_plans());
     }
 }
 
@@ -379,7 +380,7 @@ impl Shared {
                 .iter()
                 .map(|(name, it)| it.family.as_ref().map_or(name, |it| &it.name).as_str());
             let names = std::collections::BTreeSet::from_iter(names);
-            let names = names.iter().copied();
+            let names = names.iter().copied().filter(|it| *it != name);
             let known = crate::base::suggest::listed(names.clone());
             let meant = crate::base::suggest::did_you_mean(name, names);
             let node = self.id.number();

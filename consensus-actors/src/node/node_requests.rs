@@ -16,7 +16,10 @@ use crate::{
         runtime,
     },
     group::{
-        calls::node_request::{NodeAnswer, NodeRequest, RemoteCall, compact},
+        calls::{
+            node_request::{NodeAnswer, NodeRequest, RemoteCall, compact},
+            router::Part,
+        },
         streams::{Topic, reader::Reader},
     },
     net::{access::Principal, transport::external_client::ExternalClient},
@@ -83,7 +86,25 @@ async fn answer(
         NodeRequest::Next { topic, after, last_answer } => {
             let query = if let Topic::Answers(query) = &topic { Some(&**query) } else { None };
             authorize(node, caller, group, query, false)?;
-            Ok(compact(&Reader::next_page(group.sink(), topic, after, last_answer).await?))
+            let layout = group.family.as_ref().map(|it| it.layout).unwrap_or_default();
+            let sink = if group.router.is_some() {
+                Arc::clone(&group.log.inbox) as _
+            } else {
+                group.sink()
+            };
+            let (topic, span) = match topic {
+                Topic::Within(span) => (Topic::Events(None), span),
+                other => (other, Default::default()),
+            };
+            Ok(compact(
+                &Reader::next_page(Part::of_group(sink, layout, span), topic, after, last_answer)
+                    .await?,
+            ))
+        }
+        NodeRequest::Routes(region) => {
+            let router = group.router.as_ref().ok_or_else(unknown)?;
+            router.refresh(region.as_deref(), 0).await;
+            Ok(compact(&*router.routes()))
         }
         NodeRequest::Transaction { calls, key, timeout } => {
             let plan = |RemoteCall { group, is_command, operation }| {

@@ -93,7 +93,7 @@ impl Shared {
         self.directory.as_ref().is_some_and(|it| it.is_waiting(GroupId::named(name)))
     }
 
-    fn hears_majority(&self) -> bool {
+    pub(super) fn hears_majority(&self) -> bool {
         let members = self.known_members();
         let is_up = |it: &NodeId| self.identity.is_up(*it);
         members.voters().voters().filter(is_up).count() >= members.voters().majority()

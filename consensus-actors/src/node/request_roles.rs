@@ -71,7 +71,11 @@ fn command_name(interface: Interface, command: &[u8]) -> Option<&'static str> {
 
 fn query_names(interface: Interface, query: &[u8]) -> Option<Vec<(&'static str, bool)>> {
     let named = |query: &[u8]| Some((find(interface.queries, query)?, false));
-    match EffectQuery::in_request(query) {
+    let inner = match EffectQuery::in_request(query) {
+        Some(EffectQuery::Within(_, inner)) => EffectQuery::in_request(&inner),
+        other => other,
+    };
+    match inner {
         Some(EffectQuery::Scan(range)) => {
             [Some(("scan", false))].into_iter().chain(range.query.as_deref().map(named)).collect()
         }

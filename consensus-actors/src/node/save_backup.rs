@@ -12,16 +12,20 @@ use std::{
 };
 
 use bytes::Bytes;
-use consensus_core::{GroupId, Index, Outcome, decisions::Name, sorted::SortedMap};
+use consensus_core::{
+    GroupId, Index, Outcome, decisions::Name, effects::EffectQuery, ranges::Ownership,
+    sorted::SortedMap,
+};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Shared, backup::copies::PendingState, read_families};
 use crate::{
     base::error::{Code, Error, Result},
-    group::{hosted::Group, replica::Memory, write_pause::INTERVAL_FACTOR},
+    group::{calls::call::Call, hosted::Group, replica::Memory, write_pause::INTERVAL_FACTOR},
     node::backup::{
         format::{Header, Part, Writer},
         peers::BackupPeers,
+        spans::Spans,
     },
 };
 
@@ -76,22 +80,16 @@ impl Shared {
             ));
         }
         let _turn = self.backup_peers.turn.lock().await;
-        let groups = self.groups.all();
+        let groups = self.groups_to_save();
         groups.iter().try_for_each(|(name, group)| self.check_group(name, group))?;
         pull_eventual_data(&groups).await?;
         check_room_for_records(&groups).await?;
-        let states = self.find_cut(&groups, pause_max).await?;
-        let mut sharded = BTreeMap::<_, Vec<_>>::new();
-        for (name, group) in &groups {
-            if let Some(family) = group.family.as_ref().filter(|it| it.is_placed()) {
-                sharded.entry(family.name.clone()).or_default().push(name.clone());
-            }
-        }
+        let (states, Spans { sharded, splits, .. }) = self.find_cut(pause_max).await?;
         let time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
 
         // Decisions never change. They are read after the cut, so no state knows a missing one.
         let inventory = self.backup_peers.inventory().await;
-        if !inventory.groups.is_subset(&groups.keys().map(|name| GroupId::named(name)).collect()) {
+        if !inventory.groups.is_subset(&self.identity.peer_table.groups()) {
             return Err(refusal("a peer hosts more groups; ask a node that hosts all of them"));
         }
         let silent = inventory
@@ -112,6 +110,7 @@ impl Shared {
             index_max: states.iter().map(|(_, index, _)| index.0).max().unwrap_or_default(),
             families: read_families(&self.settings().data)?,
             sharded,
+            splits,
             key_epoch: self.identity.auth.as_ref().map(|auth| auth.keys.keyring.epoch()),
             warnings,
         };
@@ -132,25 +131,85 @@ impl Shared {
         Ok(())
     }
 
+    /// Leaves out the new regions of splits that are not decided. A merged region may have decisions.
+    fn groups_to_save(&self) -> Groups {
+        let (mut groups, state) = (
+            self.groups.all(),
+            self.directory.as_ref().and_then(|it| it.state()).unwrap_or_default(),
+        );
+        groups.retain(|name, it| {
+            it.is_routed()
+                || state
+                    .regions()
+                    .regions
+                    .get(&GroupId::named(name))
+                    .is_some_and(|it| it.keys.epoch > 0)
+        });
+        // A new sharded family has no data until all nodes host it.
+        groups.retain(|name, it| {
+            it.family.is_none()
+                || it.is_placed()
+                || !state.is_complete()
+                || state.origin(GroupId::named(name)).is_some()
+        });
+        groups
+    }
+
+    /// Reads the index of each group, and the span of each region.
+    async fn read_groups(&self) -> Result<Vec<(Arc<Group>, Index, Option<Ownership>)>> {
+        let reads = self.groups_to_save().into_values().map(async |group| {
+            let read = match group.is_placed() {
+                true => Call::<Option<Ownership>>::of_effect_query(
+                    group.sink(),
+                    &EffectQuery::Ownership,
+                )
+                .token()
+                .await
+                .map(|(own, it)| (it.index(), own)),
+                false => group.read_index().await.map(|it| (it, None)),
+            };
+            match read {
+                Ok((index, own)) => Ok(Some((group, index, own))),
+                Err(_) if self.groups.is_deleted(GroupId::named(&group.name)) => Ok(None),
+                Err(error) => Err(error.with_outcome(Outcome::NotApplied)),
+            }
+        });
+        Ok(join_all(reads).await?.into_iter().flatten().collect())
+    }
+
+    /// Returns `None` if keys have moved to a region that was not read.
+    fn spans_of(&self, groups: &[(Arc<Group>, Index, Option<Ownership>)]) -> Option<Spans> {
+        let file = self.directory.as_ref().map(|it| it.regions.file()).unwrap_or_default();
+        let claims = groups
+            .iter()
+            .filter(|it| it.0.is_placed())
+            .map(|(group, _, own)| (group.name.clone(), own.clone().into()));
+        Some(Spans::new(&file.families, &file.splits, claims.collect()))
+            .filter(|it| it.gaps.is_empty())
+    }
+
     async fn find_cut(
         self: &Arc<Self>,
-        groups: &Groups,
         pause_max: Duration,
-    ) -> Result<Vec<(String, Index, PendingState)>> {
+    ) -> Result<(Vec<(String, Index, PendingState)>, Spans)> {
         // Nodes that have just paused refuse to do so again. By the second attempt all accept.
         for delay in [Duration::ZERO, pause_max * INTERVAL_FACTOR] {
             sleep(delay).await;
             // If a group has no leader, this fails before any write is delayed.
-            let mut before = read_indexes(groups).await?;
+            let mut before = self.read_groups().await?;
             let (_resume, end) = (ResumeOnDrop(&self.backup_peers), Instant::now() + pause_max);
             self.backup_peers.pause_all(pause_max);
             loop {
-                let after = read_indexes(groups).await?;
-                if before == after
+                let after = self.read_groups().await?;
+                if before
+                    .iter()
+                    .map(|it| (&it.0.name, it.1))
+                    .eq(after.iter().map(|it| (&it.0.name, it.1)))
+                    && let Some(spans) = self.spans_of(&after)
                     && let Some(states) =
-                        self.copy_everywhere(groups.values().zip(after.iter().copied())).await
+                        self.copy_everywhere(after.iter().map(|it| (&it.0, it.1))).await
                 {
-                    return Ok(states);
+                    return Ok((states, spans));
                 }
                 if Instant::now() >= end {
                     break;

@@ -17,6 +17,7 @@ use crate::{
         constants::directory_id,
         placement::Part,
         protocols::Protocol,
+        sharding::{is_split_off, root_id},
         table::{
             DEADLINE, DIGEST_EVERY, ELECTION_TIMEOUT, HEARTBEAT, HEURISTIC_AFTER,
             HEURISTIC_DECISION, IDEMPOTENCY_KEY_LIFETIME, IDEMPOTENCY_KEYS_MAX, OWN_THREAD,
@@ -284,6 +285,7 @@ impl NodeActor {
             settings.get(&ELECTION_TIMEOUT),
         );
         config.first_attempt = first_attempt;
+        config.root = new.family.as_ref().map(|it| (root_id(&new.name), it.layout));
         config.deadline = settings.get(&DEADLINE);
         config.heartbeat = settings.get(&HEARTBEAT);
         config.version_max = version_max(settings.find(&VERSION_MAX));
@@ -319,6 +321,7 @@ impl NodeActor {
         let mut status = GroupStatus::new(self.time.clone());
         status.is_region = new.family.is_some();
         let (settings, status) = (self.settings.group(&name), Arc::new(status));
+        let ends_thread = new.arbiter.is_none() && is_split_off(&name);
         let own =
             new.arbiter.or_else(|| settings.get(&OWN_THREAD).then(|| Arbiter::new().handle()));
         let services = Arc::clone(&self.transactions);
@@ -348,6 +351,7 @@ impl NodeActor {
                 }
             }),
             is_apart: own.is_some(),
+            thread_to_end: own.clone().filter(|_| ends_thread),
             data: self.data.clone(),
             write_pause: Arc::clone(&self.write_pause),
             metrics: self.metrics.of_group(new.family.as_ref().map_or(&name, |it| &it.name)),
@@ -374,7 +378,9 @@ impl NodeActor {
         if group == directory_id() {
             return None;
         }
-        self.peer_table.record_protocol(group, self.settings.group(name).get(&PROTOCOL).name());
+        if !is_split_off(name) {
+            self.peer_table.record_protocol(group, self.settings.group(name).get(&PROTOCOL).name());
+        }
         self.threads.assign(self.settings.get(&THREADS) as usize)
     }
 

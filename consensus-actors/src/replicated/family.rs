@@ -49,7 +49,8 @@ impl<S: KeyedState> Family<S> {
         Client::for_key(group, key).into()
     }
 
-    /// Returns the clients of the groups, for example to transfer their leaderships.
+    /// Returns the clients of the groups, for example to transfer their leaderships. In a sharded
+    /// family these are the groups with which it was founded, without the regions that were split off.
     pub fn groups(&self) -> &[Client<Keyed<S>>] {
         &self.groups
     }

@@ -8,7 +8,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use consensus_core::effects::{EffectQuery, KeyPage, KeyRange, PAGE_KEYS_MAX};
+use consensus_core::{
+    effects::{EffectQuery, KeyPage, KeyRange, PAGE_KEYS_MAX},
+    ranges::{Layout, Span},
+};
 use serde::de::DeserializeOwned;
 
 use super::{KeyedState, client::Client, family::Family};
@@ -21,6 +24,7 @@ use crate::{
         call::{Call, Reads},
         encoding::{decode, operation},
         pending_call::CallSink,
+        router::Part,
     },
 };
 
@@ -151,14 +155,7 @@ impl ScanPlan {
             }
             let (mut items, mut bytes) = (Vec::new(), 0);
             loop {
-                let query = EffectQuery::Scan(range.clone());
-                let calls = Vec::from_iter(groups.iter().map(|it| {
-                    Call::<KeyPage>::of_effect_query(Arc::clone(it), &query).into_future()
-                }));
-                let page = KeyPage::merge(
-                    join_all(calls.into_iter()).await.into_iter().collect::<Result<_>>()?,
-                    range.limit,
-                );
+                let page = read_page(&groups, &range).await?;
                 for (key, answer) in page.entries {
                     if bytes >= PAGE_BYTES {
                         return Ok(with_next(items));
@@ -174,6 +171,50 @@ impl ScanPlan {
                 }
             }
         })
+    }
+}
+
+/// Asks all groups that may have the first keys of a range.
+async fn read_page(roots: &[Arc<dyn CallSink>], range: &KeyRange) -> Result<KeyPage> {
+    let span = |layout| match layout {
+        Layout::Hash => Span::default(),
+        Layout::Range => Span::at(range.first().to_owned()),
+    };
+    let mut repeats = 0;
+    'routes: loop {
+        let (mut parts, mut pages) = (Vec::new(), Vec::new());
+        for root in roots {
+            parts.extend(
+                Part::find(root, &span)
+                    .await?
+                    .into_iter()
+                    .map(|it| if it.layout == Layout::Range { it.widened() } else { it }),
+            );
+        }
+        // Twice its share is nearly always enough from each group.
+        let limit = range.limit.min(2 * range.limit / parts.len() + 8);
+        let query = EffectQuery::Scan(KeyRange { limit, ..range.clone() });
+        let calls = Vec::from_iter(parts.iter().map(|it| {
+            Call::<KeyPage>::of_effect_query(Arc::clone(&it.sink), &query.clone().within(&it.span))
+                .into_future()
+        }));
+        for (page, part) in join_all(calls.into_iter()).await.into_iter().zip(parts) {
+            match page {
+                Ok(KeyPage { entries, next }) => {
+                    let end = part
+                        .span
+                        .end
+                        .filter(|it| part.layout == Layout::Range && range.reaches(it));
+                    pages.push(KeyPage { entries, next: next.or(end) });
+                }
+                Err(error) => {
+                    part.recover(error, repeats).await?;
+                    repeats += 1;
+                    continue 'routes;
+                }
+            }
+        }
+        return Ok(KeyPage::merge(pages, range.limit));
     }
 }
 

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use actix::Addr;
 use bytes::Bytes;
 use consensus_core::{
-    GroupId, Index, Outcome, WallTime,
+    Index, Outcome, WallTime,
     transaction::{self, Effect, Event, KeyHome, Role, TransactionId, Verdict},
 };
 use tokio::{
@@ -29,14 +29,16 @@ pub(super) enum End {
     Conflict,
     /// A group's time was later than this node knew. The transaction can be repeated.
     Expired,
+    /// Keys have moved from this region, or to one that this node lacks. It can be planned again.
+    Moved(Option<String>, Error),
 }
 
 /// What a participant has answered.
 pub(super) enum Answered {
     /// The replies to its calls, and the index of the state that they come from.
     Replies(Vec<Bytes>, Index),
-    /// This group has committed the transaction before, with its own and the other replies.
-    Repeated(GroupId, Vec<Bytes>, Bytes),
+    /// The home has committed the transaction before, with its own and the other replies.
+    Repeated(Vec<Bytes>, Bytes),
     /// The reason why the transaction fails, if the coordinator decides so.
     Failed(Error),
     Nothing,
@@ -146,9 +148,14 @@ impl Attempt {
                     *place = index;
                 }
             }
-            Answered::Repeated(group, home, others) => {
-                let result = self.replies.repeated(self.plan.positions(group), home, &others);
+            Answered::Repeated(home, others) => {
+                let result = self.replies.repeated(home, &others);
                 self.answer(End::Answered(result));
+            }
+            // It has not been applied, so the coordinator aborts.
+            Answered::Failed(error) if error.code() == Code::Moved => {
+                let region = branch.map_or(&*self.home.info.name, |it| it.name()).to_owned();
+                self.answer(End::Moved(Some(region), error));
             }
             Answered::Failed(error) => {
                 self.error.get_or_insert(error);

@@ -69,7 +69,7 @@ impl Branch {
         }
     }
 
-    fn group(&self) -> Option<&HostedGroupInfo> {
+    pub(super) fn group(&self) -> Option<&HostedGroupInfo> {
         match &self.target {
             Target::Group { info, .. } => Some(info),
             Target::Service { .. } => None,
@@ -106,6 +106,8 @@ pub(crate) struct Plan {
     pub(super) key_home: Option<HomeGroup>,
     /// The number of calls.
     pub(super) calls: usize,
+    /// Whether it has few enough participants to lock those that are only read.
+    pub(super) may_lock_reads: bool,
 }
 
 impl Plan {
@@ -147,14 +149,11 @@ impl Plan {
                 }
             }
         }
-        // The home is the last group that changes, because locks are taken in the order of the
-        // groups, and those of the home last.
-        let last = |reads: bool| groups.values().rfind(|branch| branch.only_reads() == reads);
-        let info = match last(false).or_else(|| last(true)).and_then(Branch::group) {
+        let branches: Vec<Branch> = services.into_values().chain(groups.into_values()).collect();
+        let info = match chosen_home(&branches) {
             Some(info) => info.clone(),
             None => group_info(&*default_home)?,
         };
-        let branches: Vec<Branch> = services.into_values().chain(groups.into_values()).collect();
         check_limits(&branches)?;
         let mut home = HomeGroup { sink: group_sink(&info)?, info, key: None };
         let mut key_home = None;
@@ -167,13 +166,19 @@ impl Plan {
             key_home = Some(home_of_key(first, TransactionKey::claim(&key, digest))?);
             home.key = Some(TransactionKey { key, digest: former });
         }
-        Ok(Self { branches, home, key_home, calls: count })
+        Ok(Self {
+            may_lock_reads: branches.len() <= PARTICIPANTS_MAX,
+            branches,
+            home,
+            key_home,
+            calls: count,
+        })
     }
 
     /// Returns what each branch does if `home` stores the decision. If `locks_reads`, groups that
     /// are only read are locked, too.
     pub(super) fn roles(&self, home: GroupId, locks_reads: bool) -> Vec<Role> {
-        let locks_reads = locks_reads && self.branches.len() <= PARTICIPANTS_MAX;
+        let locks_reads = locks_reads && self.may_lock_reads;
         // A home that comes before another locked group is locked in its place.
         let is_last = home == self.home.info.id && !locks_reads;
         let role = |branch: &Branch| match branch.group() {
@@ -190,18 +195,19 @@ impl Plan {
         self.branches.iter().position(|branch| branch.group().is_some_and(|it| it.id == group))
     }
 
-    /// Returns the positions of the calls to a group.
-    pub(super) fn positions(&self, group: GroupId) -> &[usize] {
-        let branch = self.branch_of(group).and_then(|at| self.branches.get(at));
-        branch.map_or(&[], |branch| &branch.positions)
-    }
-
     /// Returns the latest time of `home` and the groups with calls. Each of them refuses a
     /// transaction that has expired by its own time.
     pub(super) fn time(&self, home: &HostedGroupInfo) -> WallTime {
         let times = self.branches.iter().filter_map(Branch::group).map(|it| it.status.voter_time());
         times.fold(home.status.voter_time(), WallTime::max)
     }
+}
+
+/// The home is the last group that changes, because locks are taken in the order of the groups, and
+/// those of the home last.
+pub(super) fn chosen_home(branches: &[Branch]) -> Option<&HostedGroupInfo> {
+    let last = |reads: bool| branches.iter().rfind(|it| it.only_reads() == reads)?.group();
+    last(false).or_else(|| last(true))
 }
 
 fn check_limits(branches: &[Branch]) -> Result {
@@ -255,12 +261,12 @@ fn addressed(sink: &dyn CallSink, ask: Ask) -> Option<Call> {
     }
 }
 
-fn group_info(sink: &dyn CallSink) -> Result<HostedGroupInfo> {
+pub(super) fn group_info(sink: &dyn CallSink) -> Result<HostedGroupInfo> {
     sink.group().cloned().ok_or_else(foreign_call)
 }
 
 /// Returns the receiver of entries of a group. The receiver of a call may add a key to them.
-fn group_sink(info: &HostedGroupInfo) -> Result<Arc<dyn CallSink>> {
+pub(super) fn group_sink(info: &HostedGroupInfo) -> Result<Arc<dyn CallSink>> {
     let sink = info.services().group(info.id);
     sink.ok_or_else(|| Error::stopping(consensus_core::Outcome::NotApplied))
 }

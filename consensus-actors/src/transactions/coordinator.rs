@@ -28,6 +28,7 @@ use crate::{
         error::{Code, Error, Result},
         runtime::guarded,
     },
+    config::sharding::root_id,
     group::write_pause::WritePause,
 };
 
@@ -36,6 +37,9 @@ const OPTIMISTIC_ATTEMPTS: u32 = 3;
 
 /// How long the coordinator collects finished transactions before it tells their homes.
 const FORGET_AFTER: Duration = Duration::from_millis(100);
+
+/// The pause while this node does not host a new region yet.
+const HOSTING_PAUSE: Duration = Duration::from_millis(20);
 
 /// Runs the transactions that begin on a node.
 pub(crate) struct Coordinator {
@@ -172,41 +176,70 @@ async fn repeat(
 ) -> Result<Vec<Bytes>> {
     let plan = Arc::new(plan);
     let deadline = Instant::now() + timeout;
-    for number in 0.. {
+    let (mut number, mut moves) = (0, 0);
+    loop {
         if pause.is_on() && timeout_at(deadline, pause.wait_for_end()).await.is_err() {
             return Err(Error::new(Code::Busy, "a backup has paused transactions; call again"));
         }
-        let (id, left) = (draw_id()?, deadline.saturating_duration_since(Instant::now()));
-        let claimed = match claim(&plan, id, left).await {
-            ControlFlow::Continue(claimed) => claimed,
-            ControlFlow::Break(result) => return result,
+        let end = match plan.routed() {
+            Err(error) if error.code() == Code::Moved => End::Moved(None, error),
+            routed => run_once(routed?, number, deadline, &coordinator).await?,
         };
-        let (ended, end) = oneshot::channel();
-        let attempt = Attempt::new(
-            Arc::clone(&plan),
-            id,
-            claimed,
-            number > 0,
-            number >= OPTIMISTIC_ATTEMPTS,
-            deadline,
-            (ended, coordinator.clone()),
-        );
-        // It continues after the caller has its answer, until the participants have theirs.
-        crate::base::runtime::spawn(attempt.run());
-        match end.await {
-            Ok(End::Answered(result)) => return result,
-            Ok(End::Conflict | End::Expired) if Instant::now() < deadline => {}
-            Ok(End::Expired) => {
+        match end {
+            End::Answered(result) => return result,
+            End::Moved(region, _) if Instant::now() < deadline => {
+                match region.as_deref().and_then(|it| plan.home.info.services().router(root_id(it)))
+                {
+                    Some(router) => router.refresh(region.as_deref(), moves).await,
+                    None => tokio::time::sleep(HOSTING_PAUSE).await,
+                }
+                moves += 1;
+            }
+            End::Moved(_, error) => return Err(error),
+            End::Conflict | End::Expired if Instant::now() < deadline => number += 1,
+            End::Expired => {
                 let message = "the transaction took longer than its timeout; allow more time";
                 return Err(Error::new(Code::Deadline, message));
             }
-            Ok(End::Conflict) => break,
-            Err(_) => return Err(Error::stopping(Outcome::Unknown)),
+            End::Conflict => break,
         }
     }
     let message = "until the deadline, other transactions had locked or changed what this one uses; \
                    call again";
     Err(Error::new(Code::Conflict, message))
+}
+
+/// Runs an attempt, after `conflicts` others.
+async fn run_once(
+    plan: Arc<Plan>,
+    conflicts: u32,
+    deadline: Instant,
+    coordinator: &actix::Addr<Coordinator>,
+) -> Result<End> {
+    let (id, left) = (draw_id()?, deadline.saturating_duration_since(Instant::now()));
+    let claimed = match claim(&plan, id, left).await {
+        ControlFlow::Continue(claimed) => claimed,
+        ControlFlow::Break(Err(error)) if error.code() == Code::Moved => {
+            return Ok(End::Moved(
+                plan.key_home.as_ref().map(|it| it.info.name.to_string()),
+                error,
+            ));
+        }
+        ControlFlow::Break(result) => return Ok(End::Answered(result)),
+    };
+    let (ended, end) = oneshot::channel();
+    let attempt = Attempt::new(
+        plan,
+        id,
+        claimed,
+        conflicts > 0,
+        conflicts >= OPTIMISTIC_ATTEMPTS,
+        deadline,
+        (ended, coordinator.clone()),
+    );
+    // It continues after the caller has its answer, until the participants have theirs.
+    crate::base::runtime::spawn(attempt.run());
+    end.await.map_err(|_| Error::stopping(Outcome::Unknown))
 }
 
 /// Returns a random id.

@@ -12,6 +12,7 @@ mod recovery;
 pub(crate) mod remote;
 mod replies;
 mod requests;
+mod routing;
 pub(crate) mod service;
 pub(crate) mod services;
 #[cfg(test)]

@@ -307,11 +307,15 @@ async fn carry_out(services: &TransactionServices, request: Request) -> Answer {
             Ok(groups.map_or(Answer::NotHere, |groups| Answer::Groups(groups as u64)))
         }
         Request::Entry { group, entry } => {
-            let Some(sink) = services.group(group) else { return Answer::NotHere };
             let Ok(command) = TransactionCommand::decode_all(entry) else {
                 return Answer::Failed("the entry cannot be read; update this node".to_owned());
             };
-            let answer = send(sink, &command, None).await;
+            let answer = match (services.answer_of_deleted(group, &command), services.group(group))
+            {
+                (Some(answer), _) => Ok(answer),
+                (None, Some(sink)) => send(sink, &command, None).await,
+                (None, None) => return Answer::NotHere,
+            };
             answer.map(|answer| Answer::Group(answer.encoded().into()))
         }
     };

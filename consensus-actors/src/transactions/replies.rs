@@ -37,18 +37,19 @@ impl Replies {
 
     /// Returns the replies of an earlier transaction with the same calls: those of the home, and
     /// the [encoded](Self::encoded) others.
-    pub(super) fn repeated(
-        &self,
-        home_positions: &[usize],
-        home: Vec<Bytes>,
-        others: &[u8],
-    ) -> Result<Vec<Bytes>> {
+    pub(super) fn repeated(&self, home: Vec<Bytes>, others: &[u8]) -> Result<Vec<Bytes>> {
         let others: Vec<Option<Vec<u8>>> = match others {
             [] => vec![None; self.0.len()],
             others => read_value(others).map_err(|_| missing())?,
         };
         let mut replies = Self(others.into_iter().map(|reply| reply.map(Bytes::from)).collect());
-        replies.set(home_positions, home);
+        // The home may have other keys by now, so its calls are known only by their missing replies.
+        replies
+            .0
+            .iter_mut()
+            .filter(|it| it.is_none())
+            .zip(home)
+            .for_each(|(place, reply)| *place = Some(reply));
         replies.take()
     }
 }

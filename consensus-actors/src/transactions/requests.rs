@@ -35,12 +35,12 @@ pub(super) async fn claim(
     id: TransactionId,
     left: Duration,
 ) -> ControlFlow<Result<Vec<Bytes>>, Option<KeyHome>> {
-    let Some(HomeGroup { info, sink, key: Some(key) }) = plan.key_home.clone() else {
+    let Some(HomeGroup { sink, key: Some(key), .. }) = plan.key_home.clone() else {
         return ControlFlow::Continue(None);
     };
     ControlFlow::Break(match send(sink, &TransactionCommand::Begin { id, key }, Some(left)).await {
         Ok(Answer::Repeated { replies, others }) => {
-            Replies::new(plan.calls).repeated(plan.positions(info.id), replies, &others)
+            Replies::new(plan.calls).repeated(replies, &others)
         }
         Ok(answer) => match KeyHome::of(&answer) {
             Some(home) => return ControlFlow::Continue(Some(home)),
@@ -53,14 +53,14 @@ pub(super) async fn claim(
 impl Attempt {
     /// Tells the former home that a transaction with an idempotency key begins.
     pub(super) fn begin(&mut self) {
-        let HomeGroup { info, sink, key: Some(key) } = self.plan.home.clone() else { return };
+        let HomeGroup { sink, key: Some(key), .. } = self.plan.home.clone() else { return };
         let (command, left) = (TransactionCommand::Begin { id: self.id, key }, self.time_left());
         self.request(async move {
             match send(sink, &command, Some(left)).await {
                 Ok(Answer::Done) => (Event::Begun, None, Answered::Nothing),
                 // The coordinator ends the transaction, which has not changed anything.
                 Ok(Answer::Repeated { replies, others }) => {
-                    (Event::Deadline, None, Answered::Repeated(info.id, replies, others))
+                    (Event::Deadline, None, Answered::Repeated(replies, others))
                 }
                 Ok(answer) => (Event::Deadline, None, Answered::Failed(describe(&answer, &[]))),
                 Err(error) => (Event::Deadline, None, Answered::Failed(of_begin(error))),
@@ -144,7 +144,7 @@ impl Attempt {
         let fits =
             |replies: &Bytes| check_size(replies.len() + branch.map_or(0, Branch::bytes)).is_ok();
         let replies = self.home.key.as_ref().map(|_| self.replies.encoded()).filter(fits);
-        let home = self.home.info.id;
+
         let command = TransactionCommand::Commit {
             id: self.id,
             expires: self.expires,
@@ -165,7 +165,7 @@ impl Attempt {
                     (Event::Decided(Vote::Yes), None, replies)
                 }
                 Ok(Answer::Repeated { replies, others }) => {
-                    (Event::Decided(Vote::No), None, Answered::Repeated(home, replies, others))
+                    (Event::Decided(Vote::No), None, Answered::Repeated(replies, others))
                 }
                 Ok(Answer::Locked { .. }) => {
                     (Event::Decided(Vote::Conflict), None, Answered::Nothing)

@@ -37,6 +37,7 @@ use crate::{
         calls::{
             call::await_answer,
             pending_call::{CallSink, HostedGroupInfo, PendingCall},
+            router::Router,
         },
         registry::Groups,
     },
@@ -113,6 +114,19 @@ impl TransactionServices {
         self.groups.upgrade()?.sink(id)
     }
 
+    pub(super) fn router(&self, root: GroupId) -> Option<Arc<Router>> {
+        self.groups.upgrade()?.router(root)
+    }
+
+    /// Answers for a deleted region, which had finished all its transactions.
+    pub(super) fn answer_of_deleted(
+        &self,
+        id: GroupId,
+        command: &TransactionCommand,
+    ) -> Option<Answer> {
+        self.groups.upgrade()?.is_deleted(id).then(|| Answer::of_deleted_group(command))
+    }
+
     /// Returns the number of groups of a hosted family.
     pub(crate) fn groups_of_family(&self, name: &str) -> Option<usize> {
         self.groups.upgrade()?.family_size(name)
@@ -180,6 +194,9 @@ impl TransactionServices {
         command: &TransactionCommand,
         deadline: Option<Duration>,
     ) -> Result<Answer> {
+        if let Some(answer) = self.answer_of_deleted(id, command) {
+            return Ok(answer);
+        }
         match (self.group(id), self.peers()) {
             (Some(sink), _) => send(sink, command, deadline).await,
             (None, Some(peers)) => peers.send_to_group(id, command).await,

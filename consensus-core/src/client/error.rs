@@ -61,13 +61,17 @@ pub enum CallError {
     /// The group refuses the request, and would refuse it again.
     #[error(transparent)]
     Refused(SubmitError),
+    /// Another region has the key. The call can be sent there. The outcome is unknown only for a
+    /// command with an idempotency key, which has then moved too.
+    #[error("another region has the key")]
+    Moved(Outcome),
 }
 
 impl CallError {
     /// Returns whether the command has been applied.
     pub fn outcome(&self) -> Outcome {
         match self {
-            Self::Deadline { outcome, .. } => *outcome,
+            Self::Deadline { outcome, .. } | Self::Moved(outcome) => *outcome,
             Self::Busy { .. }
             | Self::Locked
             | Self::StorageFull

@@ -402,6 +402,10 @@ impl<W> Client<W> {
         }
         if rejection != Rejection::UnknownSession {
             let error = match call.ask {
+                Some(Ask::Keyed { .. }) if rejection == Rejection::Moved && !settled => {
+                    CallError::Moved(Outcome::Unknown)
+                }
+                _ if rejection == Rejection::Moved => CallError::Moved(Outcome::NotApplied),
                 Some(Ask::Query { .. }) => CallError::Unanswered(rejection),
                 Some(Ask::Command(_) | Ask::Keyed { .. } | Ask::Admin(_)) | None => {
                     CallError::Rejected(rejection)

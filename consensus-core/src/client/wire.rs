@@ -252,6 +252,7 @@ impl Encode for Response {
                 Rejection::ReplyDropped => 24,
                 Rejection::Locked => 25,
                 Rejection::Fenced => 26,
+                Rejection::Moved => 27,
             }),
         }
     }
@@ -285,6 +286,7 @@ impl Decode for Response {
             24 => rejected(Rejection::ReplyDropped),
             25 => rejected(Rejection::Locked),
             26 => rejected(Rejection::Fenced),
+            27 => rejected(Rejection::Moved),
             32 => {
                 let index = Some(Index(take_u64(input)?));
                 Ok(Answered { reply: std::mem::take(input), index })

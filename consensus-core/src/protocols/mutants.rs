@@ -105,6 +105,9 @@ known_bugs! {
     /// Of regions.
     #[doc(hidden)]
     Regions(regions::Mutant), test;
+    /// Of the hand-over.
+    #[doc(hidden)]
+    Ranges(crate::state::ranges::Mutant), test;
 }
 
 impl Bug {

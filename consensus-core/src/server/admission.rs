@@ -19,8 +19,8 @@ pub const COMMAND_BYTES_MAX: usize = 1 << 20;
 const REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX + 1_024;
 
 /// What the request of a transaction may have beyond that: the lengths of its calls, and the names
-/// of its participants. It also has room for the sender of a message.
-const TRANSACTION_BYTES_MAX: usize = 48 << 10;
+/// of its participants. It also has room for the sender of a message, and the spans of a delivery.
+const TRANSACTION_BYTES_MAX: usize = 128 << 10;
 
 pub(super) struct Admission {
     keys_max: usize,
@@ -89,8 +89,10 @@ fn check_effects(replica: &AnyReplica, request: &[u8]) -> Result<(), SubmitError
         return Err(SubmitError::NotLeader { leader: None });
     }
     // Two groups that refuse each other's messages would wait for ever.
-    let is_delivery =
-        matches!(EffectCommand::in_request(request), Some(EffectCommand::Deliver { .. }));
+    let is_delivery = matches!(
+        EffectCommand::in_request(request),
+        Some(EffectCommand::Deliver { .. } | EffectCommand::DeliverWithin { .. })
+    );
     if replica.is_outbox_full() && !is_delivery && replica.has_effects(request) {
         return Err(SubmitError::Busy { limit: replica.effects().outbox().len() });
     }

@@ -40,8 +40,8 @@ impl<C, R> Server<C, R> {
         };
         let times = [
             timers.drive(now.time, WallTime(stamp.0.saturating_sub(delay)), replica, propose),
-            outbox.deliver(now, config.group, replica, out),
-            outbox.acknowledge(now.time, replica, propose),
+            outbox.deliver(now, config.root.map_or(config.group, |it| it.0), replica, out),
+            outbox.acknowledge(now, replica, propose),
         ];
         times.into_iter().flatten().min()
     }

@@ -1,6 +1,6 @@
 //! What a host passes to a server, and what it gets back.
 
-use std::{time::Duration, vec::IntoIter};
+use std::{sync::Arc, time::Duration, vec::IntoIter};
 
 use bytes::Bytes;
 
@@ -20,6 +20,7 @@ use crate::{
     state::{
         divergence::{Report, Verdict},
         effects::Item,
+        ranges::{Layout, Routes},
         releases::Release,
         replica::{AnyReplica, ClockReading, KEY_LIFETIME, KEYS_MAX, Reply, Versions},
         transaction::{Action, Heuristic},
@@ -59,6 +60,8 @@ pub struct Config {
     pub is_restoring: bool,
     /// The reason, if an earlier process has found that the state has diverged.
     pub divergence: Option<String>,
+    /// For a region: its root, and the layout of its family.
+    pub root: Option<(GroupId, Layout)>,
     /// For the simulator: the first release checks no entry, and raises no version.
     pub(crate) is_first_release: bool,
     #[cfg(feature = "mutants")]
@@ -83,6 +86,7 @@ impl Config {
             faulty_max: None,
             is_restoring: false,
             divergence: None,
+            root: None,
             is_first_release: false,
             #[cfg(feature = "mutants")]
             client_bug: None,
@@ -125,6 +129,12 @@ pub trait NodeView {
 
     /// Returns the hosted group with this name, or the group of a family that has this key.
     fn find_group(&self, name: &str, key: Option<&str>) -> Option<GroupId>;
+
+    /// Returns the owners of the keys of a root.
+    fn routes(&self, root: GroupId) -> Option<Arc<Routes>> {
+        let _ = root;
+        None
+    }
 }
 
 /// An output of the protocol for the server.

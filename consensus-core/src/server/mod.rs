@@ -18,6 +18,7 @@ mod interface;
 mod locks;
 mod outbox;
 mod reads;
+mod regions;
 mod releases;
 mod stamps;
 mod tickets;
@@ -69,8 +70,8 @@ use crate::{
         effects::EffectCommand,
         releases::{Duty, NotAdmitted, Release, Releases},
         replica::{
-            AnyReplica, Commands, Envelope, EnvelopeRef, GroupCommand, Mutant, Rejection, Reply,
-            StopReason, VoterClocks,
+            AnyReplica, Commands, Envelope, GroupCommand, Mutant, Rejection, Reply, StopReason,
+            VoterClocks,
         },
         transaction,
     },
@@ -101,6 +102,7 @@ pub struct Server<C, R> {
     digests: Digests,
     timers: Timers,
     outbox: Outbox,
+    region: regions::RegionWork,
     /// When a timer or a message is due next.
     wake_at: Option<Time>,
     unsent: Unsent<C>,
@@ -153,6 +155,7 @@ impl<C, R> Server<C, R> {
             digests: Digests::new(&config),
             timers: Timers::default(),
             outbox: Outbox::default(),
+            region: Default::default(),
             wake_at: None,
             unsent: Unsent {
                 client: Vec::new(),
@@ -278,6 +281,7 @@ impl<C, R> Server<C, R> {
             || !self.reads.has_caught_up() && self.protocol_leader.is_some()
             || self.locks.needs_ticks(&self.replica)
             || self.admission.has_paused()
+            || !self.region.held.is_empty()
     }
 
     /// Returns the time from which the server needs a tick for its timers or messages.
@@ -503,6 +507,9 @@ impl<C, R> Server<C, R> {
         if self.is_lent() || self.admission.must_pause(is_paused, &entry.command) {
             return self.admission.pause(entry);
         }
+        if self.replica.holds_entries() && self.replica.must_hold(&entry.command) {
+            return self.region.held.push((now.time, entry));
+        }
         let commands = match self.check_entry(now, &entry.command, out) {
             Ok(commands) => commands,
             Err(failure) => return self.answer(now, entry.ticket, Err(failure), out),
@@ -544,11 +551,7 @@ impl<C, R> Server<C, R> {
         if self.config.is_first_release {
             return Ok(None);
         }
-        // A new region is raised at once. Until then, keys would follow the rules of the first release.
-        if !self.replica.knows_effects()
-            && now.node.is_region()
-            && EnvelopeRef::command(entry).is_some_and(|it| !GroupCommand::is_encoded_in(&it))
-        {
+        if self.config.root.is_some() && self.is_too_early(now, entry) {
             return Err(Failure::Refused(SubmitError::NotLeader { leader: None }));
         }
         self.admission.check(&self.replica, entry).map_err(Failure::Refused)?;
@@ -586,12 +589,18 @@ impl<C, R> Server<C, R> {
         }
         self.report_behind(out);
         if self.releases.set_versions(self.rules().versions()) {
+            if self.missing_layout().is_some() {
+                self.releases.review_soon();
+            }
             out.push(Effect::Note(Event::ReleasesChanged));
         }
         if self.releases.take_review(now.time) {
             self.review_releases(now, out);
         }
         self.check_caught_up(now, out);
+        if !self.region.held.is_empty() {
+            self.resume_held(now, out);
+        }
         self.drive_effects(now, out);
         let stamp = self.stamps.latest();
         if !self.client.is_idle() {
@@ -798,6 +807,10 @@ impl<C, R> Server<C, R> {
             (None, ..) | (.., None) => {}
         }
         let batched = self.backlog.subtract(&entry);
+        if let (Some(_), Some(_), Some(command)) = (self.config.root, entry.ticket, &entry.command)
+        {
+            self.region.count(batched.unwrap_or(1), command, true);
+        }
         out.push(Effect::Note(Event::Applied { entry, reply, batched }));
         batched.unwrap_or(1).into()
     }
@@ -849,8 +862,15 @@ impl<C, R> Server<C, R> {
     /// Answers a query from the state, or lets it wait for a lock. It has waited since `since`.
     fn read(&mut self, now: Now<'_>, ticket: Ticket, since: Time, out: &mut Effects<C, R>) {
         // If there is no query, the caller has given up.
-        let reply =
-            self.query(ticket).map_or(Err(Rejection::Malformed), |it| self.replica.query(it));
+        let reply = self.query(ticket).map_or(Err(Rejection::Malformed), |it| {
+            if self.awaits_span() { Err(Rejection::Moved) } else { self.replica.query(it) }
+        });
+        if self.config.root.is_some()
+            && self.leads()
+            && let Some(query) = self.query(ticket).cloned()
+        {
+            self.region.count(1, &query, false);
+        }
         // All replicas must give a remote client the same answer, so that client asks again.
         if reply == Err(Rejection::Locked) && !pbft::Replies::is_remote(ticket) {
             return self.locks.hold_read(ticket, since);
@@ -1058,8 +1078,16 @@ impl<C, R> Server<C, R> {
         } else if !self.config.is_first_release {
             match self.releases.duty(now, &self.replica) {
                 Some(Duty::HandOver(to)) => self.transfer(Some(to)),
-                Some(Duty::Raise(raise)) => self.call_group(now.time, &raise),
-                None => {}
+                Some(Duty::Raise(raise)) if self.replica.may_raise() && !self.awaits_span() => {
+                    self.call_group(now.time, &raise)
+                }
+                Some(Duty::Raise(_)) | None => {}
+            }
+            if let Some(own) = self.missing_layout() {
+                self.releases.review_later(now.time);
+                if self.replica.knows_effects() && now.node.is_region() {
+                    self.call_group(now.time, &own);
+                }
             }
         }
     }

@@ -6,17 +6,19 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
     time::Duration,
 };
 
 use super::{Delivery, Effect, Effects, Event, Now, Receiver};
 use crate::{
-    base::time::Time,
+    base::{sorted::SortedMap, time::Time},
     client::CallId,
     contract::process::GroupId,
     state::{
-        effects::{ENTRY_LIMIT, EffectCommand, Item, Kind},
+        effects::{ENTRY_LIMIT, EffectCommand, Item, Kind, Spans},
         keyed::split_key,
+        ranges::{Routes, Span},
         replica::{AnyReplica, Mutant},
     },
 };
@@ -40,6 +42,8 @@ const ACKNOWLEDGED_MAX: usize = 16_384;
 pub(super) struct Outbox {
     /// The last revision that was taken from the table.
     seen: u64,
+    /// The epoch of the group at that time.
+    epoch: u64,
     recipients: BTreeMap<(Kind, String), Recipient>,
     /// The id of the last delivery. It outlasts a term, since an answer may do so.
     last_id: u64,
@@ -51,7 +55,8 @@ pub(super) struct Outbox {
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum QueueId {
-    Group(GroupId),
+    /// A group, and the keys that it is taken to own.
+    Group(GroupId, Span),
     Key(Vec<u8>),
 }
 
@@ -61,6 +66,9 @@ struct Recipient {
     unsorted: VecDeque<Item>,
     /// When to report that they wait.
     report_at: Option<Time>,
+    /// The routes by which the messages were sorted, and whether they may be outdated.
+    routes: SortedMap<GroupId, Option<Arc<Routes>>>,
+    has_failed: bool,
     queues: BTreeMap<QueueId, Queue>,
     /// The queues without a delivery in flight, each with the time for the next one.
     waiting: BTreeSet<(Time, QueueId)>,
@@ -88,6 +96,9 @@ impl Outbox {
         replica: &AnyReplica,
         out: &mut Effects<C, R>,
     ) -> Option<Time> {
+        if self.epoch != replica.epoch() {
+            *self = Self { last_id: self.last_id, epoch: replica.epoch(), ..Self::default() };
+        }
         let (table, mut wake_at) = (replica.effects().outbox(), Time::MAX);
         for message in table.after(self.seen) {
             let recipient = self
@@ -139,12 +150,13 @@ impl Outbox {
                 upto = last;
             }
             let longest =
-                if matches!(queue_id, QueueId::Group(_)) { GROUP_RETRY_MAX } else { RETRY.1 };
+                if matches!(queue_id, QueueId::Group(..)) { GROUP_RETRY_MAX } else { RETRY.1 };
             queue.pause = (queue.pause * 2).clamp(RETRY.0, longest);
             while let Some(message) = queue.messages.pop_front_if(|it| it.revision() <= upto) {
                 self.arrived.push(message.revision());
                 queue.pause = Duration::ZERO;
             }
+            recipient.has_failed |= !queue.pause.is_zero();
             recipient.waiting.insert((now + queue.pause, queue_id));
         }
     }
@@ -152,7 +164,7 @@ impl Outbox {
     /// Proposes to remove the messages that have arrived. Returns when to look again.
     pub(super) fn acknowledge(
         &mut self,
-        now: Time,
+        Now { time: now, node }: Now<'_>,
         replica: &AnyReplica,
         propose: &mut dyn FnMut(EffectCommand) -> Option<CallId>,
     ) -> Option<Time> {
@@ -162,7 +174,10 @@ impl Outbox {
         if now >= self.acknowledge_at {
             self.arrived.retain(|revision| replica.effects().outbox().find(*revision).is_some());
             let first = self.arrived.chunks(ACKNOWLEDGED_MAX).next()?;
-            self.acknowledging = propose(EffectCommand::Acknowledge(first.to_vec()));
+            self.acknowledging = propose(match node.is_region() {
+                true => EffectCommand::AcknowledgeIn(self.epoch, first.to_vec()),
+                false => EffectCommand::Acknowledge(first.to_vec()),
+            });
             self.acknowledge_at = now + RETRY.0;
         }
         Some(self.acknowledge_at)
@@ -178,12 +193,33 @@ impl Outbox {
 
 impl Recipient {
     fn sort(&mut self, now: Now<'_>, name: &str, replica: &AnyReplica) {
+        // A queue must have all messages for its span, so new routes apply to all messages at once.
+        if std::mem::take(&mut self.has_failed)
+            && self.routes.iter().any(|(root, it)| *it != now.node.routes(*root))
+        {
+            let old = std::mem::take(self);
+            self.unsorted =
+                old.queues.into_values().flat_map(|it| it.messages).chain(old.unsorted).collect();
+            self.unsorted.make_contiguous().sort_unstable_by_key(Item::revision);
+        }
         while let Some(message) = self.unsorted.pop_front() {
             let key = || split_key(message.value()).map(|(key, _)| String::from_utf8_lossy(key));
             let id = if message.kind() == Kind::SinkMessage {
                 QueueId::Key(message.key().to_vec())
             } else if let Some(group) = now.node.find_group(name, key().as_deref()) {
-                QueueId::Group(group)
+                match self
+                    .routes
+                    .entry(group)
+                    .or_insert_with(|| now.node.routes(group))
+                    .as_deref()
+                    .zip(split_key(message.value()))
+                {
+                    Some((Routes { layout, owners }, (key, _))) => QueueId::Group(
+                        owners.of_key(*layout, key).group(),
+                        owners.span_of(*layout, key),
+                    ),
+                    None => QueueId::Group(group, Span::default()),
+                }
             } else if replica.effects().outbox().find(message.revision()).is_some() {
                 return self.unsorted.push_front(message);
             } else {
@@ -202,7 +238,7 @@ impl Recipient {
         let (_, queue_id) = self.waiting.pop_first()?;
         let queue = self.queues.get(&queue_id)?;
         // After a failure, a message that cannot be read must not hold back those before it.
-        let count = if matches!(queue_id, QueueId::Group(_)) && queue.pause.is_zero() {
+        let count = if matches!(queue_id, QueueId::Group(..)) && queue.pause.is_zero() {
             usize::MAX
         } else {
             1
@@ -217,9 +253,19 @@ impl Recipient {
             self.queues.remove(&queue_id);
             return None;
         };
-        let receiver = match queue_id {
-            QueueId::Group(group) => {
-                Receiver::Group(group, EffectCommand::Deliver { from, messages }.to_request())
+        let receiver = match &queue_id {
+            QueueId::Group(group, receivers) => {
+                let senders =
+                    replica.ownership().and_then(|it| it.span.clone()).unwrap_or_default();
+                let command = match (Spans {
+                    layout: replica.layout(),
+                    senders,
+                    receivers: receivers.clone(),
+                }) {
+                    spans if spans.is_all() => EffectCommand::Deliver { from, messages },
+                    spans => EffectCommand::DeliverWithin { from, spans, messages },
+                };
+                Receiver::Group(*group, command.to_request())
             }
             QueueId::Key(_) => Receiver::Sink,
         };

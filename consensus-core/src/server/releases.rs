@@ -70,6 +70,10 @@ impl MemberReleases {
         self.review_at = Some(Time::ZERO);
     }
 
+    pub(super) fn review_later(&mut self, now: Time) {
+        self.review_at = Some(now + RETRY);
+    }
+
     pub(super) fn has_review(&self) -> bool {
         self.review_at.is_some()
     }

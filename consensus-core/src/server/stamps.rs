@@ -34,6 +34,11 @@ impl Stamps {
         self.latest
     }
 
+    /// Returns how long ago that time stamp was read.
+    pub(super) fn age(&self, now: Time) -> Duration {
+        now.since(self.read_at)
+    }
+
     /// Makes sure that the peers' reports are evaluated before the next time stamp. The leader of a
     /// new term has received reports from a majority.
     pub(super) fn expire(&mut self) {

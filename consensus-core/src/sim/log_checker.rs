@@ -308,6 +308,7 @@ impl<'a> Replay<'a> {
             | Rejection::Panicked
             | Rejection::ReplyTooLarge
             | Rejection::Fenced
+            | Rejection::Moved
             | Rejection::ReplyDropped => false,
         }
     }
@@ -455,7 +456,7 @@ impl<'a> Replay<'a> {
             }
             // No key expires within a run.
             GroupCommand::KeyLifetime(_) => return encode_reply(&mut Vec::new(), &(), true),
-            GroupCommand::Effect(_) | GroupCommand::Transaction(_) => {
+            GroupCommand::HandOver(_) | GroupCommand::Effect(_) | GroupCommand::Transaction(_) => {
                 return Err(Rejection::Malformed);
             }
         };
@@ -644,6 +645,7 @@ fn is_refusal(rejection: Rejection) -> bool {
         | Rejection::RequestReused
         | Rejection::KeyReused
         | Rejection::Fenced
+        | Rejection::Moved
         | Rejection::Locked => true,
     }
 }

@@ -43,6 +43,7 @@
 //! * `effects.rs`, `effect_model.rs`: subscribers and the receivers of messages; which timers,
 //!   events and messages the log must give.
 //! * `runner.rs`: one run.
+//! * `moves.rs`: splits and merges of a family of the user's states.
 //! * `workload.rs`, `store.rs`: which operations callers send; the state machine of runs without a
 //!   user's own.
 //!
@@ -202,6 +203,7 @@ mod leases;
 mod log_checker;
 mod machine;
 mod membership;
+mod moves;
 mod multi_role_host;
 mod network;
 mod node;
@@ -235,6 +237,8 @@ pub use decision::{decide, shrink_decisions};
 pub use decision_script::DECISION_FAULTS;
 pub use eventual::{Subject, eventual, eventual_faults, shrink_eventual};
 pub use failure::{Failure, Flaw};
+#[doc(hidden)]
+pub use moves::move_keys;
 pub use operations::{Asked, Ended};
 pub use order::in_true_time;
 pub use plan::{Builder, NODES_MAX, Plan, PlanError};

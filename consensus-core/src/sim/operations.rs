@@ -295,6 +295,7 @@ pub(super) fn rejection(error: &CallError) -> Rejection {
         | CallError::StorageFull
         | CallError::SessionExpired
         | CallError::TooStale { .. }
+        | CallError::Moved(_)
         | CallError::Behind { .. }
         | CallError::Refused(_) => unreachable!("only an applied call has no reply"),
     }

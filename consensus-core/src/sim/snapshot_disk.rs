@@ -86,6 +86,7 @@ impl SnapshotDisk {
                 | Bug::Transaction(_)
                 | Bug::Directory(_)
                 | Bug::Regions(_)
+                | Bug::Ranges(_)
                 | Bug::PaxosCommit(_)
                 | Bug::ThreePhaseCommit(_)
                 | Bug::Pbft(_)

@@ -102,6 +102,10 @@ impl<S: StateMachine> StateMachine for Keyed<S> {
         )
     }
 
+    fn add_states(&mut self, other: &mut Self) {
+        self.states.extend(std::mem::take(&mut other.states));
+    }
+
     fn state_count(&self) -> usize {
         self.states.len()
     }

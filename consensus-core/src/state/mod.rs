@@ -5,6 +5,7 @@ pub(crate) mod dot;
 pub mod effects;
 pub(crate) mod fields;
 pub(crate) mod keyed;
+pub mod ranges;
 pub mod releases;
 pub mod replica;
 pub(crate) mod state_machine;

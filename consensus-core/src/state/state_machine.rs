@@ -232,6 +232,12 @@ pub trait StateMachine: Clone + Default + Serialize + DeserializeOwned + Send + 
         Box::new(std::iter::empty())
     }
 
+    /// Moves the states of another family into this one.
+    #[doc(hidden)]
+    fn add_states(&mut self, other: &mut Self) {
+        let _ = other;
+    }
+
     /// Returns the number of states of a family.
     #[doc(hidden)]
     fn state_count(&self) -> usize {

@@ -99,7 +99,7 @@ fn test(bug: Bug) -> fn() {
             panic!("scripts pin the rules of protocols")
         }
         Bug::Eventual(_) => panic!("`tests/eventual` finds the bugs of eventual groups"),
-        Bug::Regions(_) => panic!("`regions` finds the bugs of regions"),
+        Bug::Regions(_) | Bug::Ranges(_) => panic!("`regions` finds the bugs of regions"),
         Bug::Directory(_) => panic!("`directory` finds the bugs of the directory"),
         Bug::Pbft(_) => panic!("`tests/pbft` finds the bugs of PBFT"),
         Bug::PaxosCommit(_) | Bug::ThreePhaseCommit(_) => {

@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    panic::catch_unwind,
     sync::Arc,
     time::Duration,
 };
@@ -11,17 +10,16 @@ use consensus_core::{
     GroupId, Members, Membership, NodeId, Time,
     regions::{
         Action, Command, Driver, HostedFamily, Led, Limits, Move, Mutant, NodeRecord, Reason,
-        RegionMap, Report, Reports, Size,
+        RegionKeys, RegionMap, Report, Reports, Size,
     },
     replica::Versions,
     sim::Random,
 };
 
-use crate::id;
+use crate::{id, pins};
 
 const MIB: u64 = 1 << 20;
-const LIMITS: Limits =
-    Limits { dead_after: Duration::from_secs(20), copies_max: 2, copy_rate: 32 * MIB };
+const LIMITS: Limits = Limits { dead_after: Duration::from_secs(20), ..Limits::USUAL };
 
 struct Model {
     now: Time,
@@ -34,13 +32,15 @@ struct Model {
     leaders: BTreeMap<GroupId, NodeId>,
     moves: Vec<(GroupId, Move)>,
     transfers: usize,
+    /// The calls in a second, which all regions share.
+    calls: u64,
 }
 
 pub(crate) fn empty_report() -> Report {
     let family = HostedFamily {
         layout: String::new(),
         replicas: 3,
-        versions: Versions::known(1),
+        versions: Versions::known(2),
         release: Default::default(),
     };
     Report { capacity: u64::MAX, families: [("f".into(), family)].into(), ..Report::default() }
@@ -66,9 +66,10 @@ impl Model {
             leaders: BTreeMap::new(),
             moves: Vec::new(),
             transfers: 0,
+            calls: 0,
         };
         zones.into_iter().for_each(|zone| _ = model.add(zone));
-        let regions = (0..regions).map(|it| format!("f.{it}")).collect();
+        let regions = (0..regions).map(|it| (format!("f.{it}"), RegionKeys::all())).collect();
         model.execute(Command::AddFamily { by: id(1), family: "f".into(), regions, replicas: 3 });
         model.bytes = model.map.regions.keys().map(|it| (*it, MIB)).collect();
         model
@@ -102,17 +103,17 @@ impl Model {
         }
         let mut reports = self.nodes.clone();
         for (group, leader) in &self.leaders {
-            let size =
-                Size { bytes: self.bytes.get(group).copied().unwrap_or(0), ..Size::default() };
-            let voters = self.nodes.keys().copied().take(9).collect();
-            let led = Led {
-                term: 1,
-                voters,
-                versions: Versions::known(1),
-                key_lifetime: Duration::ZERO,
-                size,
-                obstacle: None,
+            let keys = self.map.regions.get(group).map(|it| it.keys.clone()).unwrap_or_default();
+            let size = Size {
+                epoch: keys.epoch,
+                calls: self.calls / self.leaders.len() as u64,
+                call_middle: Some("m".into()),
+                is_finished: keys.span.is_none(),
+                bytes: self.bytes.get(group).copied().unwrap_or(0),
+                ..Size::default()
             };
+            let voters = self.nodes.keys().copied().take(9).collect();
+            let led = Led { size, ..Led::new(1, voters, Versions::known(1)) };
             reports.get_mut(leader).unwrap().led.insert(*group, led);
         }
         reports
@@ -133,6 +134,10 @@ impl Model {
             Command::Committed { group: *group, voters, removed }
         })) {
             self.execute(command);
+        }
+        for plan in Vec::from_iter(self.map.regions.values().filter_map(|it| it.hand_over.clone()))
+        {
+            self.execute(Command::Ended(plan.source, plan.id, Ok(())));
         }
         self.now = self.now + Duration::from_secs(1);
         let (reports, mut copies) = (self.reports(), BTreeMap::<NodeId, usize>::new());
@@ -197,12 +202,6 @@ impl Model {
             );
         }
     }
-}
-
-/// Checks that a scenario passes, and fails with the bug.
-fn pins(bug: Mutant, scenario: fn(Option<Mutant>)) {
-    scenario(None);
-    assert!(catch_unwind(|| scenario(Some(bug))).is_err(), "{bug:?} is not found");
 }
 
 #[test]
@@ -354,4 +353,37 @@ fn other_groups_get_even_leaders_unless_they_have_priorities() {
     model.settle();
     assert_eq!([1, 2, 3, 4, 5].map(|it| model.leaders_on(id(it))), [3; 5]);
     assert_eq!(model.leaders[&GroupId(14)], id(1));
+}
+
+#[test]
+fn a_node_without_the_family_is_made_up_for() {
+    // Goal: a node runs a program that lacks the family. After `dead_after` it has no replicas.
+    let mut model = Model::new(0..5, 20, None);
+    model.nodes.get_mut(&id(1)).unwrap().families = Default::default();
+    (0..15).for_each(|_| _ = model.step());
+    assert!(model.moves.is_empty());
+    model.settle();
+    assert_eq!(model.bytes_on(id(1)), 0);
+}
+
+#[test]
+fn a_busy_region_splits_and_merges_only_when_it_stays_quiet() {
+    // Goal: neither a short peak nor a short dip changes the regions. An emptied region is deleted.
+    pins(Mutant::MergedAtOnce, |bug| {
+        let mut model = Model::new(0..3, 1, bug);
+        for (calls, seconds, hand_overs) in [
+            (15_000, 20, 0),
+            (0, 5, 0),
+            (15_000, 100, 1),
+            (0, 500, 1),
+            (5_000, 5, 1),
+            (0, 500, 1),
+            (0, 200, 2),
+        ] {
+            model.calls = calls;
+            (0..seconds).for_each(|_| _ = model.step());
+            assert_eq!(model.map.last_id, hand_overs);
+        }
+        assert_eq!((model.map.regions.len(), model.map.deleted.len()), (1, 1));
+    });
 }

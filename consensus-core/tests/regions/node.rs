@@ -1,17 +1,18 @@
 //! A region on a simulated node: the real server, and the real protocol while there is a replica.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use consensus_core::{
     Effect, Effects, GroupId, Input, LogConfig, LogProtocol, Members, Membership, NodeId, Status,
     Time, Token, WallTime,
+    ranges::{HandOver, Routes},
     regions::{Led, ReplicaId},
     replica::ClockReading,
     server::{self, NodeView, ProtocolInput, ProtocolOutput, Route},
     snapshot::Order,
 };
 
-use crate::callers::Caller;
+use crate::callers::{Caller, Slot};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_millis(300);
 
@@ -24,6 +25,9 @@ pub(crate) struct Hosted<P: LogProtocol> {
     pub(crate) led: Option<Led>,
     pub(crate) has_caught_up: bool,
     pub(crate) is_stepping: bool,
+    pub(crate) deliveries: Vec<(u64, Slot)>,
+    /// The id and the process of its hand-over, and the reply to the last step.
+    pub(crate) hand_over: Option<(u64, HandOver, Slot)>,
 }
 
 pub(crate) struct Roles<P: LogProtocol> {
@@ -39,11 +43,16 @@ pub(crate) struct Roles<P: LogProtocol> {
 pub(crate) struct View<'a> {
     pub(crate) now: Time,
     pub(crate) members: &'a dyn Fn() -> Membership,
+    routes: &'a BTreeMap<GroupId, Arc<Routes>>,
+}
+
+pub(crate) fn wall(now: Time) -> WallTime {
+    WallTime(1_000_000) + now.since(Time::ZERO)
 }
 
 impl NodeView for View<'_> {
     fn clocks(&self, now: Time) -> ClockReading {
-        let wall = WallTime(1_000_000) + now.since(Time::ZERO);
+        let wall = wall(now);
         ClockReading { wall, steady: wall }
     }
 
@@ -63,8 +72,16 @@ impl NodeView for View<'_> {
         false
     }
 
-    fn find_group(&self, _: &str, _: Option<&str>) -> Option<GroupId> {
-        None
+    fn find_group(&self, _: &str, key: Option<&str>) -> Option<GroupId> {
+        key.map(crate::list::root_of_key)
+    }
+
+    fn is_region(&self) -> bool {
+        true
+    }
+
+    fn routes(&self, root: GroupId) -> Option<Arc<Routes>> {
+        self.routes.get(&root).cloned()
     }
 }
 
@@ -77,6 +94,7 @@ impl<P: LogProtocol> Hosted<P> {
     pub(crate) fn serve(
         &mut self,
         now: Time,
+        routes: &BTreeMap<GroupId, Arc<Routes>>,
         input: server::Input<Caller, NodeId>,
     ) -> server::Effects<Caller, NodeId> {
         let members = || {
@@ -89,7 +107,7 @@ impl<P: LogProtocol> Hosted<P> {
                 self.led.iter().flat_map(|it| it.voters.clone()).collect::<Members>().into()
             }))
         };
-        let (view, mut out) = (View { now, members: &members }, Vec::new());
+        let (view, mut out) = (View { now, members: &members, routes }, Vec::new());
         let now = server::Now { time: now, node: &view };
         self.server.step(now, input, &mut out);
         // A snapshot is taken before the next entry is applied.

@@ -11,14 +11,19 @@ fn run<P: LogProtocol>() {
     let (first, end) = seeds.split_once("..").unwrap();
     let (seeds, mut deleted, mut answered) =
         (first.parse::<u64>().unwrap()..end.parse().unwrap(), 0, 0);
+    let mut released = 0;
     for seed in seeds.clone() {
-        let world = catch_unwind(|| World::<P>::run(seed, None))
+        let world = catch_unwind(|| World::<P>::run(seed, None, None))
             .unwrap_or_else(|_| panic!("seed {seed} fails"));
-        (deleted, answered) = (deleted + world.deleted.len(), answered + world.history.answered);
+        (deleted, answered) =
+            (deleted + world.deleted.len(), answered + world.shared.borrow().history.answered);
+        released += world.groups.decided.values().flatten().count();
     }
     assert!(
-        deleted >= 3 * seeds.clone().count() && answered >= 50 * seeds.count(),
-        "{deleted} moves, {answered} answers"
+        released >= 3 * seeds.clone().count()
+            && deleted >= 3 * seeds.clone().count()
+            && answered >= 50 * seeds.count(),
+        "{deleted} moves, {released} hand-overs, {answered} answers"
     );
 }
 
@@ -39,7 +44,17 @@ fn known_bugs_are_found() {
     // Goal: some seed fails with each bug.
     for bug in Mutant::ALL.iter().filter(|it| it.test() == "known_bugs_are_found") {
         assert!(
-            (0..300).any(|seed| catch_unwind(|| World::<Raft>::run(seed, Some(*bug))).is_err()),
+            (0..300)
+                .any(|seed| catch_unwind(|| World::<Raft>::run(seed, Some(*bug), None)).is_err()),
+            "{bug:?} is not found"
+        );
+    }
+    for bug in
+        consensus_core::ranges::Mutant::ALL.iter().filter(|it| it.test() == "known_bugs_are_found")
+    {
+        assert!(
+            (0..300)
+                .any(|seed| catch_unwind(|| World::<Raft>::run(seed, None, Some(*bug))).is_err()),
             "{bug:?} is not found"
         );
     }

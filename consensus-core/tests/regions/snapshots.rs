@@ -7,7 +7,7 @@ use consensus_core::{
     snapshot::{CHUNK_BYTES_MAX, Cut, Draft, Manifest, Order, Reader, Report, Saved, Store},
 };
 
-use crate::world::STATE;
+use crate::list::STATE;
 
 pub(crate) struct Snapshots(GroupId, Store<MemoryDisk>);
 

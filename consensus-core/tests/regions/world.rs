@@ -4,40 +4,53 @@
 //! part. After a restart, a node may know less than before.
 
 use std::{
+    cell::RefCell,
     collections::{BTreeMap, BTreeSet},
+    pin::Pin,
     rc::Rc,
     sync::Arc,
+    task::{Context, Waker},
     time::Duration,
 };
 
 use bytes::Bytes;
 use consensus_core::{
-    GroupId, Index, Input, Keyed, LogProtocol, Members, Membership, NodeId, Time, Token,
-    client::{Admin, Ask, Attempt, Attempted, Response},
+    Decided, GroupId, Index, Input, LogProtocol, Members, Membership, NodeId, Time, Token,
+    client::{Admin, Ask, Attempt, Attempted, CallError, Response},
+    msgpack::read_value,
+    ranges::{self, HandOver, Layout, Next, Owner, Progress, Routes},
     regions::{
-        Action, Command, Driver, Led, Limits, LocalReplicas, Move, Mutant, Reason, RegionMap,
-        ReplicaId, Report, Reports, Step, leaders,
+        Action, Command, Driver, Led, Limits, LocalReplicas, Move, Mutant, Reason, RegionKeys,
+        RegionMap, ReplicaId, Report, Reports, Step, leaders, root_of,
     },
     releases::Release,
-    replica::StateType,
+    replica::with_key_of,
     server::{self, Effect, Event, NewReplica, Route},
     sim::Random,
     snapshot,
 };
 
 use crate::{
-    callers::{Caller, History, List},
+    callers::{Caller, Shared, Slot, User, result_in},
     driver::{empty_report, register},
     id,
+    invariants::Groups,
+    list::{KEYS, ROOTS, STATE, states, with_bug},
     node::{Hosted, Roles, Server, TIMEOUT, protocol_input},
     snapshots::Snapshots,
 };
 
-const NODES: u64 = 5;
-const TICK: Duration = Duration::from_millis(25);
-pub(crate) const STATE: &StateType = StateType::of::<Keyed<List>>();
-const LIMITS: Limits =
-    Limits { dead_after: Duration::from_secs(1), copies_max: 2, copy_rate: 1 << 20 };
+pub(crate) const NODES: u64 = 5;
+pub(crate) const TICK: Duration = Duration::from_millis(25);
+
+const LIMITS: Limits = Limits {
+    dead_after: Duration::from_secs(1),
+    copy_rate: 1 << 20,
+    split_bytes: 600,
+    merge_after: Duration::from_secs(1),
+    linger: TIMEOUT,
+    ..Limits::USUAL
+};
 
 #[derive(Clone)]
 enum Packet<M> {
@@ -77,12 +90,15 @@ pub(crate) struct World<P: LogProtocol> {
     log: BTreeMap<(GroupId, Index), Option<Bytes>>,
     retired: BTreeSet<(GroupId, ReplicaId)>,
     pub(crate) deleted: BTreeSet<(GroupId, ReplicaId)>,
-    pub(crate) history: History,
+    pub(crate) shared: Rc<RefCell<Shared>>,
+    tasks: Vec<Pin<Box<dyn Future<Output = ()>>>>,
+    names: BTreeMap<GroupId, String>,
+    pub(crate) groups: Groups,
 }
 
 impl<P: LogProtocol> World<P> {
-    pub(crate) fn run(seed: u64, bug: Option<Mutant>) -> Self {
-        let mut world = Self::new(seed, bug);
+    pub(crate) fn run(seed: u64, bug: Option<Mutant>, range_bug: Option<ranges::Mutant>) -> Self {
+        let mut world = Self::new(seed, bug, range_bug);
         for tick in 0..500 {
             world.inject_faults();
             world.call();
@@ -99,7 +115,15 @@ impl<P: LogProtocol> World<P> {
         world
     }
 
-    fn new(seed: u64, bug: Option<Mutant>) -> Self {
+    fn new(seed: u64, bug: Option<Mutant>, range_bug: Option<ranges::Mutant>) -> Self {
+        let shared = Shared {
+            now: Time::ZERO,
+            random: Random::new(seed, 1),
+            history: Default::default(),
+            routes: BTreeMap::new(),
+            deleted: BTreeSet::new(),
+            calls: Vec::new(),
+        };
         let members: Membership = (1..=NODES).map(id).collect::<Members>().into();
         let node = || Node {
             file: LocalReplicas::default(),
@@ -125,13 +149,23 @@ impl<P: LogProtocol> World<P> {
             log: BTreeMap::new(),
             retired: BTreeSet::new(),
             deleted: BTreeSet::new(),
-            history: History::default(),
+            shared: Rc::new(shared.into()),
+            tasks: Vec::new(),
+            names: BTreeMap::new(),
+            groups: Groups::new(
+                if seed % 3 == 1 { Layout::Range } else { Layout::Hash },
+                range_bug,
+            ),
         };
+        (1..=NODES).for_each(|it| world.forget_routes(id(it)));
+        for root in ROOTS {
+            world.tasks.push(Box::pin(world.user(id(1)).subscribe(GroupId::named(root))));
+        }
         (1..=NODES).for_each(|it| world.execute(register(id(it), it % (3 + seed % 4))));
         world.execute(Command::AddFamily {
             by: id(1),
             family: "f".into(),
-            regions: vec!["f.1".into(), "f.2".into()],
+            regions: ROOTS.map(|it| (it.into(), RegionKeys::all())).into(),
             replicas: 3,
         });
         world.maps = vec![world.map()];
@@ -145,7 +179,23 @@ impl<P: LogProtocol> World<P> {
     fn execute(&mut self, command: Command) {
         let mut map = RegionMap::clone(&self.map());
         map.execute(command, &self.members, &|_| self.unsharded.is_some());
+        self.names.extend(map.regions.iter().map(|(id, it)| (*id, it.name.clone())));
+        for group in map.deleted.iter().filter(|it| self.shared.borrow_mut().deleted.insert(**it)) {
+            let Some(it) = self.groups.replicas.remove(&self.names[group]) else { continue };
+            assert!(it.has_finished_all(), "a deleted group has an unfinished transaction");
+            assert!(it.ownership().is_none_or(|it| it.span.is_none()), "a deleted group has keys");
+        }
         self.maps.push(Rc::new(map));
+    }
+
+    fn user(&self, node: NodeId) -> User {
+        User { node, shared: Rc::clone(&self.shared) }
+    }
+
+    fn forget_routes(&self, node: NodeId) {
+        let routes =
+            ROOTS.map(|it| (GroupId::named(it), Arc::new(Routes::new(self.groups.layout, it))));
+        self.shared.borrow_mut().routes.insert(node, routes.into());
     }
 
     fn node(&mut self, node: NodeId) -> &mut Node<P> {
@@ -178,6 +228,7 @@ impl<P: LogProtocol> World<P> {
         match self.random.below(200) {
             0 | 1 => {
                 let map = self.random.place(self.maps.len());
+                self.forget_routes(node);
                 let node = self.node(node);
                 (node.hosted, node.reports, node.down_until, node.map) =
                     (BTreeMap::new(), BTreeMap::new(), until, map);
@@ -186,6 +237,17 @@ impl<P: LogProtocol> World<P> {
             3 => self.driver = (node, Driver::new(LIMITS)),
             4 => self.execute(Command::Drain(node, self.map().draining.is_empty())),
             5..=7 => self.execute(Command::Cancel(group, generation)),
+            26..=45 if self.map().regions.len() < 5 => {
+                let at = self.groups.layout.position(self.user(node).any_key().as_bytes());
+                let nodes = (0..3).map(|it| id(1 + (node.number() + it) % NODES)).collect();
+                self.execute(Command::Split {
+                    source: (group, self.map().regions[&group].keys.epoch),
+                    at,
+                    nodes,
+                    is_pinned: false,
+                });
+            }
+            46..=60 => self.execute(Command::Merge(group, self.map().regions[&group].keys.epoch)),
             8..=25 => self.execute(Command::Move(
                 group,
                 generation,
@@ -196,20 +258,15 @@ impl<P: LogProtocol> World<P> {
     }
 
     fn call(&mut self) {
-        let (node, group) = (self.any_node(), self.any_region());
-        if self.random.below(3) == 0 {
-            let (caller, ask) =
-                self.history.begin(&self.map().regions[&group].name, self.random.below(3) > 0);
-            self.start_call(node, group, caller, ask);
+        let node = self.any_node();
+        if self.random.below(3) > 0 {
+            self.tasks.push(Box::pin(self.user(node).run_any()));
         }
     }
 
     fn start_call(&mut self, node: NodeId, group: GroupId, caller: Caller, ask: Ask) {
-        self.serve(
-            node,
-            group,
-            server::Input::Call { ask, caller, deadline: None, may_batch: false },
-        );
+        let may_batch = matches!(&ask, Ask::Command(it) if with_key_of(it, |_| ()).is_some());
+        self.serve(node, group, server::Input::Call { ask, caller, deadline: None, may_batch });
     }
 
     fn describe(&self) -> String {
@@ -232,34 +289,47 @@ impl<P: LogProtocol> World<P> {
 
     fn is_at_rest(&self) -> bool {
         self.now.since(self.planned_at) > Duration::from_secs(3)
-            && self.map().regions.values().all(|it| it.moving.is_none() && it.replicas.len() == 3)
+            && self.map().regions.values().all(|it| {
+                it.moving.is_none()
+                    && it.replicas.len() == 3
+                    && it.hand_over.is_none()
+                    && it.keys.span.is_some()
+            })
+            && self.tasks.len() == ROOTS.len()
+            && self.groups.replicas.values().all(|it| {
+                it.has_finished_all()
+                    && it.effects().outbox().is_empty()
+                    && it.effects().timers().is_empty()
+            })
             && self.nodes.values().all(|it| it.map + 1 == self.maps.len())
     }
 
     fn check_end(&mut self) {
-        let (map, before) = (self.map(), self.history.answered);
-        let places =
-            || (1..=NODES).map(id).flat_map(|node| map.regions.iter().map(move |it| (node, it)));
-        for (node, (group, region)) in places() {
-            let (caller, ask) = self.history.begin(&region.name, true);
-            self.start_call(node, *group, caller, ask);
-        }
-        (0..60).for_each(|tick| self.tick(tick));
-        assert_eq!(
-            self.history.answered - before,
-            places().count(),
-            "each node serves each region"
-        );
-        for (node, (group, region)) in places() {
-            let hosted = &self.nodes[&node].hosted[group];
-            if hosted.roles.is_some() && hosted.route.is_none() {
-                self.history.check(
-                    &region.name,
-                    &hosted.server.replica().machine().typed::<Keyed<List>>().states()
-                        [&region.name]
-                        .0,
-                );
+        self.execute(Command::Pause(true));
+        let (last, before) = (self.maps.len() - 1, self.shared.borrow().history.answered);
+        for node in (1..=NODES).map(id) {
+            self.node(node).map = last;
+            for key in KEYS {
+                self.tasks.push(Box::pin(self.user(node).add(key)));
             }
+        }
+        (0..100).for_each(|tick| self.tick(tick));
+        let history = &self.shared.borrow().history;
+        assert_eq!(
+            history.answered - before,
+            KEYS.len() * NODES as usize,
+            "each node serves each key"
+        );
+        history.check(&self.groups.lists());
+        for (group, hosted) in self
+            .nodes
+            .values()
+            .flat_map(|it| &it.hosted)
+            .filter(|(_, it)| it.roles.is_some() && it.route.is_none())
+        {
+            let [own, first] = [hosted.server.replica(), &self.groups.replicas[&self.names[group]]]
+                .map(|it| (states(it), it.ownership(), it.effects().digest()));
+            assert_eq!(own, first, "replicas are equal");
         }
     }
 }
@@ -283,7 +353,9 @@ impl<P: LogProtocol> World<P> {
 
     fn tick(&mut self, tick: u64) {
         self.now = self.now + TICK;
+        self.shared.borrow_mut().now = self.now;
         for _ in 0..3 {
+            self.poll_tasks();
             let mut due = Vec::from_iter(self.network.extract_if(.., |it| it.0 <= self.now));
             due.retain(|(_, from, to, _)| {
                 from == to || self.nodes[from].cut_until.max(self.nodes[to].cut_until) <= self.now
@@ -370,9 +442,10 @@ impl<P: LogProtocol> World<P> {
     }
 
     fn serve(&mut self, node: NodeId, group: GroupId, input: server::Input<Caller, NodeId>) {
-        let now = self.now;
-        let Some(hosted) = self.hosted(node, group) else { return };
-        let effects = hosted.serve(now, input);
+        let Some(hosted) = self.nodes.get_mut(&node).unwrap().hosted.get_mut(&group) else {
+            return;
+        };
+        let effects = hosted.serve(self.now, &self.shared.borrow().routes[&node], input);
         let copy = effects
             .iter()
             .any(|it| matches!(it, Effect::TakeSnapshot(_)))
@@ -386,7 +459,11 @@ impl<P: LogProtocol> World<P> {
                 }
                 Effect::RestoreSnapshot(wanted) => {
                     let state = self.snapshots(node, group).load(|it| it.id() == wanted);
-                    self.serve(node, group, server::Input::Restored(Ok(state)));
+                    self.serve(
+                        node,
+                        group,
+                        server::Input::Restored(Ok(with_bug(state, self.groups.bug))),
+                    );
                 }
                 Effect::Protocol(input) => self.step(node, group, protocol_input(input)),
                 Effect::Request(to, request) => {
@@ -395,28 +472,62 @@ impl<P: LogProtocol> World<P> {
                 Effect::Respond(to, response) => {
                     self.send(node, to, Packet::Response(group, response))
                 }
-                Effect::Finish { caller: Caller::User(number), result, .. } => {
-                    self.history.end(number, result)
+                Effect::Finish { caller, result, .. } => {
+                    self.finish(node, group, caller, result.map(|it| it.reply))
                 }
-                Effect::Finish { caller: Caller::Step(command), result, .. } => {
-                    self.hosted(node, group).unwrap().is_stepping = false;
-                    if let Some(command) = command.filter(|_| result.is_ok()) {
-                        self.send(node, self.driver.0, Packet::Directory(command));
-                    }
+                Effect::Refuse(caller, server::Refusal::NoTransactions(_)) => {
+                    self.finish(node, group, caller, Err(CallError::Locked))
                 }
                 Effect::Refuse(_, refusal) => panic!("{refusal:?}"),
+                Effect::Recover(action) => {
+                    let user = self.user(node);
+                    self.tasks
+                        .push(Box::pin(async move { drop(user.recover(group, *action).await) }));
+                }
+                Effect::Deliver(it) => {
+                    let server::Receiver::Group(to, command) = it.receiver else { unreachable!() };
+                    let slot = Slot::default();
+                    self.hosted(node, group).unwrap().deliveries.push((it.id, Rc::clone(&slot)));
+                    self.shared.borrow_mut().calls.push((node, to, Ask::Command(command), slot));
+                }
                 Effect::Note(Event::CaughtUp(is_so)) => {
                     self.hosted(node, group).unwrap().has_caught_up = is_so
                 }
-                Effect::Note(Event::Applied { entry, .. }) => {
-                    let first = self
-                        .log
-                        .entry((group, entry.index))
-                        .or_insert_with(|| entry.command.clone());
-                    assert_eq!(*first, entry.command, "two replicas apply different entries");
-                }
+                Effect::Note(Event::Applied { entry, .. }) => self.on_applied(group, &entry),
                 _ => {}
             }
+        }
+    }
+
+    fn finish(
+        &mut self,
+        node: NodeId,
+        group: GroupId,
+        caller: Caller,
+        result: Result<Bytes, CallError>,
+    ) {
+        match caller {
+            Caller::User(slot) => *slot.borrow_mut() = Some(result),
+            Caller::Step(command) => {
+                self.hosted(node, group).unwrap().is_stepping = false;
+                if let Some(command) = command.filter(|_| result.is_ok()) {
+                    self.send(node, self.driver.0, Packet::Directory(command));
+                }
+            }
+            Caller::Driver => {}
+        }
+    }
+
+    fn on_applied(&mut self, group: GroupId, entry: &Decided) {
+        if let Some(first) = self.log.insert((group, entry.index), entry.command.clone()) {
+            return assert_eq!(first, entry.command, "two replicas apply different entries");
+        }
+        let name = &self.names[&group];
+        while !self.map().deleted.contains(&group)
+            && let index = self.groups.get(name).applied().next()
+            && let Some(command) = self.log.get(&(group, index)).cloned()
+        {
+            self.groups.apply(name, &Decided { index, command, ticket: None });
         }
     }
 }
@@ -429,7 +540,11 @@ impl<P: LogProtocol> World<P> {
         }
         let map = Rc::clone(&self.maps[self.nodes[&node].map]);
         self.node(node).file.follow(node, &map);
+        self.node(node).hosted.retain(|it, _| !map.deleted.contains(it));
         map.regions.keys().for_each(|group| self.update_replica(node, *group));
+        for (it, span) in map.regions.values().filter_map(|it| Some((it, it.keys.span.as_ref()?))) {
+            self.user(node).learn(span, &Owner { name: it.name.clone(), epoch: it.keys.epoch });
+        }
         self.report(node);
         let recent =
             self.nodes[&node].reports.iter().filter(|(_, (at, _))| self.now.since(*at) < TIMEOUT);
@@ -438,6 +553,7 @@ impl<P: LogProtocol> World<P> {
         for group in map.regions.keys() {
             self.route(node, *group, leaders.get(group).copied());
             self.take_step(node, *group, &map, &reports);
+            self.begin_hand_over(node, *group, &map);
         }
         if node != self.driver.0 {
             return;
@@ -465,8 +581,71 @@ impl<P: LogProtocol> World<P> {
         }
     }
 
+    /// A process goes on after its node has lost the leadership, which must be safe.
+    fn begin_hand_over(&mut self, node: NodeId, group: GroupId, map: &RegionMap) {
+        let (layout, bytes, hosted) =
+            (self.groups.layout, 60 << self.random.below(8), self.hosted(node, group).unwrap());
+        let Some(plan) = map.regions[&group].hand_over.as_ref().filter(|it| it.source == group)
+        else {
+            return hosted.hand_over = None;
+        };
+        if hosted.hand_over.as_ref().is_none_or(|it| it.0 != plan.id)
+            && hosted.status().is_some_and(|(id, it)| it.leader == Some(id.member()))
+        {
+            hosted.hand_over = Some((
+                plan.id,
+                HandOver::new(plan.clone(), layout, TIMEOUT * 3).with_page_bytes(bytes),
+                Slot::default(),
+            ));
+        }
+    }
+
+    /// Lets callers, hand-overs and deliveries go on.
+    fn poll_tasks(&mut self) {
+        self.tasks.retain_mut(|it| {
+            it.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending()
+        });
+        let (mut calls, mut ended, mut delivered) =
+            (std::mem::take(&mut self.shared.borrow_mut().calls), Vec::new(), Vec::new());
+        for (node, (group, hosted)) in self
+            .nodes
+            .iter_mut()
+            .flat_map(|(node, it)| it.hosted.iter_mut().map(move |it| (*node, it)))
+        {
+            for (id, slot) in hosted.deliveries.extract_if(.., |it| result_in(&it.1).is_some()) {
+                let upto = result_in(&slot).unwrap().map_or(0, |it| read_value(&it).unwrap());
+                delivered.push((node, *group, server::Input::Delivered { id, upto }));
+            }
+            let Some((id, process, slot)) = &mut hosted.hand_over else { continue };
+            let Some(reply) = result_in(slot) else { continue };
+            let reply = reply
+                .map_or_else(|it| Progress::Failed(it.to_string()), |it| read_value(&it).unwrap());
+            match hosted.server.hand_over(self.now, process, &reply) {
+                None | Some(Next::Wait) => {}
+                Some(Next::Send(to, step, _)) => {
+                    *slot = Slot::default();
+                    calls.push((node, to, Ask::Command(step.to_request()), Rc::clone(slot)));
+                }
+                Some(Next::Ended(result)) => {
+                    ended.push((node, Command::Ended(*group, *id, result)));
+                    hosted.hand_over = None;
+                }
+            }
+        }
+        for (node, group, input) in delivered {
+            self.serve(node, group, input);
+        }
+        for (node, command) in ended {
+            self.send(node, self.driver.0, Packet::Directory(command));
+        }
+        for (node, group, ask, slot) in calls {
+            self.start_call(node, group, Caller::User(slot), ask);
+        }
+    }
+
     fn host(&mut self, node: NodeId, group: GroupId) {
         let mut config = server::Config::new(node, group, TIMEOUT);
+        config.root = Some((GroupId::named(root_of(&self.names[&group]).0), self.groups.layout));
         config.first_attempt = Attempt(self.random.any() >> 3);
         let server = Server::new(config, STATE.replica(group), &mut Vec::new());
         let hosted = Hosted {
@@ -476,6 +655,8 @@ impl<P: LogProtocol> World<P> {
             led: None,
             has_caught_up: false,
             is_stepping: false,
+            hand_over: None,
+            deliveries: Vec::new(),
         };
         self.node(node).hosted.insert(group, hosted);
         self.serve(node, group, server::Input::Replace(None));
@@ -492,13 +673,16 @@ impl<P: LogProtocol> World<P> {
         if self.hosted(node, group).is_none() {
             self.host(node, group);
         }
-        let stored = self.nodes[&node].file.running(group, self.unsharded.is_some());
+        let stored = self.nodes[&node]
+            .file
+            .running(group, self.unsharded.is_some() && root_of(&self.names[&group]).1 == 0);
         let wanted = stored.as_ref().map(|it| ReplicaId { node, generation: it.generation });
         if let Some(old) =
             self.hosted(node, group).unwrap().roles.take_if(|it| Some(it.id) != wanted)
         {
             assert!(self.retired.contains(&(group, old.id)), "a member's replica is deleted");
             self.deleted.insert((group, old.id));
+            self.hosted(node, group).unwrap().deliveries.clear();
             self.node(node).snapshots.remove(&group);
             self.node(node).records.remove(&old.id.storage(group));
             self.serve(node, group, server::Input::Replace(None));
@@ -524,7 +708,11 @@ impl<P: LogProtocol> World<P> {
             || STATE.replica(group),
             |cut| self.snapshots(node, group).load(|it| it.cut == *cut),
         );
-        let new = NewReplica { state, is_restoring: false, divergence: None };
+        let new = NewReplica {
+            state: with_bug(state, self.groups.bug),
+            is_restoring: false,
+            divergence: None,
+        };
         self.serve(node, group, server::Input::Replace(Some(new.into())));
         for saved in self
             .snapshots(node, group)
@@ -538,8 +726,8 @@ impl<P: LogProtocol> World<P> {
 
     fn report(&mut self, node: NodeId) {
         let mut report = empty_report();
-        for (group, hosted) in &self.nodes[&node].hosted {
-            let (Some((id, status)), replica) = (hosted.status(), hosted.server.replica()) else {
+        for (group, hosted) in &mut self.nodes.get_mut(&node).unwrap().hosted {
+            let Some((id, status)) = hosted.status() else {
                 continue;
             };
             report.behind.extend((!hosted.has_caught_up).then_some(*group));
@@ -550,12 +738,8 @@ impl<P: LogProtocol> World<P> {
             if status.leader == Some(id.member()) {
                 let voters = status.membership.voters().voters().collect();
                 let led = Led {
-                    term: status.term,
-                    voters,
-                    versions: replica.versions(),
-                    key_lifetime: replica.key_lifetime(),
-                    size: Default::default(),
-                    obstacle: None,
+                    size: hosted.server.measure(self.now).unwrap_or_default(),
+                    ..Led::new(status.term, voters, hosted.server.replica().versions())
                 };
                 report.led.insert(*group, led);
             }

@@ -195,9 +195,12 @@ fn finish(body: &Value, is_done: bool, output: Output) -> ExitCode {
     match output {
         Output::Json => say(body),
         Output::Table if is_done => say("done"),
-        Output::Table => {
-            say("the change continues without this command; run it again to wait for the end");
-        }
+        Output::Table => match body.get("groups") {
+            Some(_) => {
+                say("the change continues without this command; run it again to wait for the end");
+            }
+            None => say("replicas go on moving; run this command again to complete the change"),
+        },
     }
     if is_done { ExitCode::SUCCESS } else { ExitCode::from(UNFINISHED) }
 }

@@ -28,8 +28,8 @@ pub(super) struct Recover {
     /// The cluster's name, instead of the question for it.
     #[arg(long, value_name = "NAME", requires = "into")]
     confirm: Option<String>,
-    /// Continues even if no disk has a usable copy of some group. That group starts empty.
-    #[arg(long)]
+    /// Continues even if no disk has a usable copy of some group or range of keys, which starts empty.
+    #[arg(long, visible_alias = "accept-loss")]
     drop_unusable: bool,
     /// With pbft: the directory with public.json and the keys of these nodes.
     #[arg(long, value_name = "DIR", env = "CONSENSUS_KEYS")]
@@ -54,12 +54,18 @@ pub(super) fn recover(options: &Recover) -> Result<ExitCode> {
     }
     say(format_args!("cluster {}", first.cluster));
     print_copies(&survivors);
+    let spans =
+        recover::spans(&survivors).map_err(|error| Error::new(Code::Backup, error.to_string()))?;
+    spans.gaps.iter().for_each(|gap| say(format_args!("no disk has {gap}")));
     say(MAY_BE_LOST);
     let Some(into) = &options.into else {
         say("\nTo found a new cluster from these copies, add --into DIR.");
         return Ok(ExitCode::SUCCESS);
     };
-    if recover::choose(&survivors).values().any(Option::is_none) && !options.drop_unusable {
+    let is_lost = recover::choose(&survivors)
+        .iter()
+        .any(|(group, copy)| copy.is_none() && !spans.splits.deleted.contains(group));
+    if (is_lost || !spans.gaps.is_empty()) && !options.drop_unusable {
         return refuse("a group has no usable copy: restore a backup, or add --drop-unusable");
     }
     check_empty(into).map_err(|error| Error::new(Code::Backup, error.to_string()))?;
@@ -70,7 +76,7 @@ pub(super) fn recover(options: &Recover) -> Result<ExitCode> {
     if answer.as_deref().map(str::trim) != Some(first.cluster.trim()) {
         return refuse("the cluster's name was not confirmed: type it, or add --confirm NAME");
     }
-    recover::recover(&survivors, into).map_err(failure(into))?;
+    recover::recover(&survivors, spans, into).map_err(failure(into))?;
     print_next_steps(into, &first.cluster);
     Ok(ExitCode::SUCCESS)
 }

@@ -15,7 +15,7 @@ use super::{
     snapshot::table,
 };
 use crate::{
-    answers::{Change, Done, FamilyStatus, RegionList, RegionRow},
+    answers::{Change, Done, FamilyStatus, HandOverState, RegionList, RegionRow},
     base::error::Result,
 };
 
@@ -43,6 +43,23 @@ pub(super) enum RegionsVerb {
         key: Option<String>,
         #[command(flatten)]
         target: Target,
+    },
+    /// Splits a region. The two parts stay apart until `regions merge`.
+    Split {
+        /// The region, or with --at its family.
+        region: String,
+        /// The first key of the new region. Default: the middle.
+        #[arg(long, value_name = "KEY")]
+        at: Option<String>,
+        #[command(flatten)]
+        waiting: Waiting,
+    },
+    /// Merges a region into the one before it.
+    Merge {
+        /// The region.
+        region: String,
+        #[command(flatten)]
+        waiting: Waiting,
     },
     /// Moves a replica to another node.
     Move {
@@ -118,8 +135,30 @@ pub(super) fn regions(verb: RegionsVerb) -> Result<ExitCode> {
                 http::parameters(&[("from", Some(from.to_string())), ("to", Some(to.to_string()))]);
             post_and_wait(http::path(&["v1", "regions", &region, "move"]), nodes, wait, target)
         }
+        RegionsVerb::Split { region, at, waiting } => hand_over("split", region, at, waiting),
+        RegionsVerb::Merge { region, waiting } => hand_over("merge", region, None, waiting),
         RegionsVerb::Pause(target) => post("/v1/regions/pause", target),
         RegionsVerb::Resume(target) => post("/v1/regions/resume", target),
+    }
+}
+
+fn hand_over(
+    verb: &str,
+    mut region: String,
+    at: Option<String>,
+    Waiting { wait, target }: Waiting,
+) -> Result<ExitCode> {
+    let (began, mut parameter) = (std::time::Instant::now(), ("at", at));
+    loop {
+        let path = http::path(&["v1", "regions", &region, verb]);
+        let (status, body) =
+            http::post(&target.address()?, &path, &http::parameters(&[parameter]))?;
+        if status != 202 || began.elapsed() >= wait {
+            let code = print((status, body), &target, |it: HandOverState| say(shown(&it.effect)))?;
+            return Ok(if status == 202 { ExitCode::FAILURE } else { code });
+        }
+        let state: HandOverState = typed(&body)?;
+        (region, parameter) = (state.region, ("id", Some(state.id.to_string())));
     }
 }
 
@@ -174,7 +213,7 @@ pub(super) fn print_families(families: &[FamilyStatus]) {
     }
 }
 
-fn print_list(RegionList { paused, families, nodes, mut regions }: RegionList, all: bool) {
+fn print_list(RegionList { paused, families, nodes, mut regions, .. }: RegionList, all: bool) {
     if families.is_empty() {
         return say("no family is sharded; see docs/sharding.md");
     }
@@ -199,8 +238,14 @@ fn print_list(RegionList { paused, families, nodes, mut regions }: RegionList, a
         table(&["NODE", "ZONE", "STATE", "REPLICAS", "LEADERS", "SIZE", "CAPACITY"]).add_rows(rows)
     ));
     let left_out = if all { 0 } else { regions.len().saturating_sub(ROWS_MAX) };
+    regions.sort_by_key(|it| it.leader.is_some() || !it.serves);
     if left_out > 0 {
-        regions.sort_by_key(|it| (it.leader.is_some(), it.moving.is_none()));
+        regions.sort_by_key(|it| {
+            (
+                it.leader.is_some(),
+                it.moving.is_none() && it.hand_over.is_none() && it.warning.is_none(),
+            )
+        });
     }
     print_regions(&regions[..regions.len() - left_out]);
     if left_out > 0 {
@@ -220,14 +265,21 @@ fn print_regions(regions: &[RegionRow]) {
             format!("{} to {} ({}){obstacle}", node(it.from), node(it.to), it.reason)
         });
         let nodes = Vec::from_iter(it.nodes.iter().map(u64::to_string)).join(",");
+        let note = it
+            .hand_over
+            .as_deref()
+            .or(it.warning.as_deref())
+            .or_else(|| (!it.serves).then_some("merged"))
+            .or_else(|| it.pinned.then_some("split by hand"));
         [
             it.name.clone(),
+            it.span.as_ref().map_or_else(|| "-".into(), ToString::to_string),
             node(it.leader),
             nodes,
             it.keys.to_string(),
             mebibytes(it.bytes),
-            moving.unwrap_or_else(|| "-".into()),
+            moving.unwrap_or_else(|| shown(note.unwrap_or("-"))),
         ]
     });
-    say(table(&["REGION", "LEADER", "NODES", "KEYS", "SIZE", "MOVE"]).add_rows(rows));
+    say(table(&["REGION", "RANGE", "LEADER", "NODES", "KEYS", "SIZE", "NOTE"]).add_rows(rows));
 }

@@ -180,6 +180,12 @@ fn parse(words: &[String]) -> Result<Value> {
 }
 
 fn print_list(list: Transactions) {
+    if list.unlisted_regions > 0 {
+        super::warn(format_args!(
+            "the list lacks regions without a leader: {}",
+            list.unlisted_regions
+        ));
+    }
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
     table.set_header(["ID", "GROUP", "STATE", "AGE MS", "WAITS FOR"]);

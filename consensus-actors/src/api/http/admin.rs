@@ -8,7 +8,7 @@ use super::{Request, deadline, ok};
 use crate::{
     answers::{Groups, PassedOver, Transferred},
     base::error::{Code, Error, Result},
-    config::sharding::group_name,
+    config::sharding::{family_of, group_name, is_split_off},
     node::Shared,
 };
 
@@ -51,6 +51,14 @@ pub(super) async fn transfer(request: Request) -> Result<HttpResponse> {
 
 /// Returns the groups of a family. Any other name stands for itself.
 pub(super) fn group_names(node: &Shared, name: &str) -> Vec<String> {
+    let mut split_off = node.groups.all();
+    split_off.retain(|group, it| {
+        is_split_off(group) && family_of(group) == Some(name) && it.is_routed()
+    });
+    root_names(node, name).into_iter().chain(split_off.into_keys()).collect()
+}
+
+fn root_names(node: &Shared, name: &str) -> Vec<String> {
     let groups = node.groups.family_size(name).unwrap_or(0);
     (0..groups.max(1)).map(|number| group_name(name, number, groups)).collect()
 }
@@ -59,6 +67,18 @@ pub(super) fn group_names(node: &Shared, name: &str) -> Vec<String> {
 pub(super) fn groups(node: &Shared, name: &str) -> Result<Vec<std::sync::Arc<crate::node::Group>>> {
     node.check_membership()?;
     group_names(node, name).iter().map(|name| node.group(name)).collect()
+}
+
+/// Returns the same without the regions that were split off. The roots route to these.
+pub(super) fn roots(node: &Shared, name: &str) -> Result<Vec<std::sync::Arc<crate::node::Group>>> {
+    node.check_membership()?;
+    if let Some(family) = family_of(name).filter(|it| is_split_off(name) && node.is_family(it)) {
+        return Err(Error::new(
+            Code::InvalidArgument,
+            format!("{name:?} is a region; name the family {family:?}"),
+        ));
+    }
+    root_names(node, name).iter().map(|name| node.group(name)).collect()
 }
 
 /// Answers with the result of a group, or with those of a family under `groups`.

@@ -340,7 +340,8 @@ async fn check_change(
     {
         return Err(Error::new(
             Code::BadChange,
-            "a cluster with a sharded family has no witnesses; add the node as a voter, and `drain` it",
+            "a cluster with a sharded family has no witnesses; add the node as a voter, and \
+             `drain` it",
         ));
     }
     let mut groups = Vec::new();
@@ -351,6 +352,12 @@ async fn check_change(
         let state = node.directory.as_ref().and_then(|directory| directory.state());
         let state = state.filter(|it| !it.members().is_empty() && !node.is_starting());
         let message = "this node runs no group yet, so there are no members to change; call again";
+        let unfounded = "the cluster begins when all nodes in --peers have run once; start them, \
+                         or found it anew with other --peers and empty data directories";
+        let is_unfounded = !node.is_starting()
+            && !node.sharded_families().is_empty()
+            && node.directory.as_ref().is_some_and(|it| !it.is_founded());
+        let message = if is_unfounded { unfounded } else { message };
         let state = state.ok_or_else(|| Error::new(Code::Starting, message))?;
         groups.push((DIRECTORY.to_owned(), state.members().clone(), None));
     }
@@ -406,7 +413,8 @@ fn affected_groups(
     if node.group_or_family(only)?.is_placed() || removed.is_some() && node.has_placed_family() {
         return Err(Error::new(
             Code::BadChange,
-            "the placement driver chooses the members of regions; leave out --group, or use `regions move`",
+            "the placement driver chooses the members of regions; leave out --group, or use \
+             `regions move`",
         ));
     }
     let group = node.group(only)?;
@@ -530,7 +538,8 @@ fn check_sharding(node: &Shared, info: &NodeInfo) -> Result {
     };
     let Some(family) = placed.find(|it| lacks(&it.name, &it.report.layout)) else { return Ok(()) };
     let message = format!(
-        "{} does not host {:?} as the members do; start the same program there with an empty data directory and {}",
+        "{} does not host {:?} as the members do; start the same program there with an empty data \
+         directory and {}",
         info.node, family.name, family.report.layout
     );
     Err(Error::new(Code::CannotJoin, message))

@@ -17,6 +17,7 @@ use crate::{
         error::{Code, Error, Result},
         runtime::join_all,
     },
+    config::sharding::root_id,
     group::{calls::call::Call, delivery::item_id},
     node::Group,
 };
@@ -48,16 +49,21 @@ pub(super) async fn list(request: Request, table: Table) -> Result<HttpResponse>
     let (key, mut total, mut first) = (parameters(&request)?.key, 0, BTreeMap::new());
     for group in groups(&request.node, &request.path[0])? {
         let ((count, items), id) =
-            (read(&group, table, key.clone(), 0).await?, GroupId::named(&group.name));
+            (read(&group, table, key.clone(), 0).await?, root_id(&group.name));
         total += count;
-        first.extend(items.into_iter().map(|it| ((it.time(), id, it.revision()), it)));
+        first.extend(
+            items.into_iter().map(|it| ((it.time(), id, it.revision(), it.key().to_vec()), it)),
+        );
     }
     let mut bytes = 0;
     let first = first.iter().take(PAGE_LIMIT.items).take_while(|(_, item)| {
         bytes += item.size();
         bytes - item.size() < PAGE_LIMIT.bytes
     });
-    ok(&Items { total, items: first.map(|((_, group, _), item)| describe(*group, item)).collect() })
+    ok(&Items {
+        total,
+        items: first.map(|((_, group, ..), item)| describe(*group, item)).collect(),
+    })
 }
 
 fn describe(group: GroupId, item: &Item) -> ListedItem {
@@ -105,7 +111,7 @@ pub(super) async fn change(request: Request, (table, command): Change) -> Result
     for group in groups(&request.node, name)? {
         let (mut left, mut items) =
             read(&group, table, None, revision.unwrap_or(0).saturating_sub(1)).await?;
-        items.retain(|it| id == "all" || item_id(GroupId::named(&group.name), it) == *id);
+        items.retain(|it| id == "all" || item_id(root_id(&group.name), it) == *id);
         while let Some(last) = items.last().map(Item::revision) {
             let calls = items.iter().map(|it| {
                 Call::<u64>::of_effect_command(group.sink(), &command(it.revision())).into_future()
@@ -139,7 +145,7 @@ pub(super) async fn resume(request: Request) -> Result<HttpResponse> {
         None => request.node.groups.all().values().cloned().collect(),
     };
     let mut changed = 0;
-    for group in groups.iter().filter(|it| !it.is_eventual()) {
+    for group in groups.iter().filter(|it| !it.is_eventual() && it.is_routed()) {
         let token =
             Call::<Option<u64>>::of_effect_query(group.sink(), &EffectQuery::Token(String::new()));
         if token.await?.is_none() {

@@ -50,6 +50,7 @@ impl ResponseError for Error {
             Code::StorageFull => StatusCode::INSUFFICIENT_STORAGE,
             Code::NoLeader
             | Code::Locked
+            | Code::Moved
             | Code::Conflict
             | Code::Deadline
             | Code::TooStale

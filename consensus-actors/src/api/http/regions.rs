@@ -36,11 +36,11 @@ struct ShowParameters {
 
 pub(super) async fn show(request: Request) -> Result<HttpResponse> {
     let ShowParameters { key } = read_parameters(&request.http, "?key=KEY, or no parameters")?;
-    let owner = key.map(|key| request.node.group_of(&request.path[0], Some(&key))).transpose()?;
-    let (name, all) = (
-        owner.as_ref().map_or(&request.path[0], |it| &it.name),
-        request.node.describe_regions(None).regions,
-    );
+    let name = match key {
+        Some(key) => request.node.region_of(&request.path[0], &key).await?,
+        None => request.path[0].clone(),
+    };
+    let (name, all) = (&name, request.node.describe_regions(None).regions);
     ok(all.iter().find(|it| it.name == *name).ok_or_else(|| unknown_region(name))?)
 }
 
@@ -69,6 +69,30 @@ pub(super) async fn drain(request: Request) -> Result<HttpResponse> {
     let DrainParameters { preview } =
         read_parameters(&request.http, "?preview=true, or no parameters")?;
     Ok(progress(&request.node.drain(parse_member_id(&request.path[0])?, false, preview).await?))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct HandOverParameters {
+    at: Option<String>,
+    id: Option<u64>,
+}
+
+pub(super) async fn hand_over(request: Request, is_split: bool) -> Result<HttpResponse> {
+    let (node, name) = (&request.node, &request.path[0]);
+    let state = match read_parameters(&request.http, "?at=KEY to split, or ?id=ID to wait")? {
+        HandOverParameters { id: Some(id), .. } => node.await_hand_over(name, id).await?,
+        HandOverParameters { at, .. } if is_split => node.split_region(name, at.as_deref()).await?,
+        HandOverParameters { at: None, .. } => node.merge_region(name).await?,
+        HandOverParameters { .. } => {
+            return Err(Error::new(Code::InvalidArgument, "a merge takes no key; leave out `at`"));
+        }
+    };
+    let mut response = ok(&state)?;
+    if !state.done {
+        *response.status_mut() = actix_web::http::StatusCode::ACCEPTED;
+    }
+    Ok(response)
 }
 
 pub(super) async fn end_drain(request: Request) -> Result<HttpResponse> {

@@ -103,6 +103,12 @@ routes! {
     /// Moves a replica of a region to another node.
     move_replica("from", "to", "preview"):
         POST "/v1/regions/{name}/move", Some(Operate) => regions::move_replica;
+    /// Splits a region. With `id`, waits for a split that has begun.
+    split_region("at", "id"):
+        POST "/v1/regions/{name}/split", Some(Operate) => regions::hand_over(true);
+    /// Merges a region into the one before it. With `id`, waits for a merge that has begun.
+    merge_region("id"):
+        POST "/v1/regions/{name}/merge", Some(Operate) => regions::hand_over(false);
     /// Stops the placement driver.
     pause_placement(): POST "/v1/regions/pause", Some(Operate) => regions::pause;
     /// Lets the placement driver go on.

@@ -5,7 +5,7 @@ use std::ops::Bound;
 use actix_web::HttpResponse;
 use bytes::Bytes;
 
-use super::{Request, admin::groups, ok, url_arguments};
+use super::{Request, admin::roots, ok, url_arguments};
 use crate::{
     answers::Keys,
     base::{
@@ -24,7 +24,7 @@ const EMPTY_KEY_BYTES: usize = 2;
 pub(super) async fn scan(request: Request) -> Result<HttpResponse> {
     let Request { node, http, path: [family, name, _], .. } = &request;
     node.authorize(request.caller(), family, "scan", false)?;
-    let groups = groups(node, family)?;
+    let groups = roots(node, family)?;
     if !groups[0].kind.has_keys {
         return Err(Error::new(
             Code::InvalidArgument,

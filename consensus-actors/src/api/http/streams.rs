@@ -16,7 +16,7 @@ use consensus_core::effects::{Item, Kind, Start};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{Request, admin::groups, auth, calls, header, read_parameters, url_arguments};
+use super::{Request, admin::roots, auth, calls, header, read_parameters, url_arguments};
 use crate::{
     base::{
         arguments::{Arguments, to_json},
@@ -57,7 +57,7 @@ pub(super) async fn events(request: Request, is_for_key: bool) -> Result<HttpRes
     let groups = if is_for_key {
         vec![calls::group(&request, key, "events", false)?]
     } else {
-        groups(&request.node, name)?
+        roots(&request.node, name)?
     };
     if groups[0].kind.state.effects.events.is_none() {
         let message = format!("{name:?} has no events; its type needs `#[replica(events = ..)]`");

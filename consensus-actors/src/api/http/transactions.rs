@@ -119,7 +119,10 @@ pub(super) async fn list(request: Request) -> Result<HttpResponse> {
     let ListArguments { all } = read_parameters(&http, "?all=true, or no parameters")?;
     let mut found = node.open_transactions(None).await;
     found.retain(|it| all || Duration::from_millis(it.age_ms) >= USUAL_AGE);
-    ok(&Transactions { transactions: found })
+    ok(&Transactions {
+        transactions: found,
+        unlisted_regions: node.describe_regions(None).families.iter().map(|it| it.leaderless).sum(),
+    })
 }
 
 fn read_id(text: &str) -> Result<TransactionId> {
@@ -146,7 +149,10 @@ pub(super) async fn show(request: Request) -> Result<HttpResponse> {
     let Request { node, path: [id, ..], .. } = request;
     let (_, found) = find_one(&node, &id).await?;
 
-    ok(&Transactions { transactions: found })
+    ok(&Transactions {
+        transactions: found,
+        unlisted_regions: node.describe_regions(None).families.iter().map(|it| it.leaderless).sum(),
+    })
 }
 
 /// The arguments of an operator's request.

@@ -146,6 +146,8 @@ pub enum Code {
     CursorTooOld,
     /// CX165: the fencing token is not the latest one.
     Fenced,
+    /// CX166: a key has moved to a region that was not found in time.
+    Moved,
 }
 
 impl Code {
@@ -200,6 +202,7 @@ impl Code {
             Self::KeyHeld => "CX163",
             Self::CursorTooOld => "CX164",
             Self::Fenced => "CX165",
+            Self::Moved => "CX166",
             Self::Stopping => "CX170",
             Self::Starting => "CX171",
             Self::NoPart => "CX172",

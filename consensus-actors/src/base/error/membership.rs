@@ -11,7 +11,7 @@ pub(super) fn describe_transfer_error(error: &TransferError, group: &str) -> (Co
             Code::NotAVoter,
             format!(
                 "{to} is not a voter of {group:?} and cannot lead it; choose one of the members \
-                 that `status` lists"
+                 that `status` lists, or `regions show`"
             ),
         ),
         TransferError::NoFollower => (

@@ -137,7 +137,9 @@ impl Error {
                      call again, or see `tx list`"
                 ),
             ),
-            CallError::StorageFull => (
+            CallError::Moved(_) => (Code::Moved, format!("keys have moved from {group:?} to a region that this node cannot reach yet; \
+                     call the family again, or see `regions list`")),
+CallError::StorageFull => (
                 Code::StorageFull,
                 format!(
                     "the disk of the leader of {group:?} is full; free space there, then call again"

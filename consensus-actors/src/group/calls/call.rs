@@ -251,6 +251,11 @@ impl<R, K> Call<R, K> {
         WithToken { call: self }
     }
 
+    /// Returns the receiver of the call, and the encoded operation.
+    pub(crate) fn target(&self) -> (&dyn CallSink, &[u8]) {
+        (&*self.sink, self.ask.as_ref().map_or(&[], super::encoding::operation))
+    }
+
     /// Returns the receiver of the call, and the request.
     pub(crate) fn into_parts(self) -> (Arc<dyn CallSink>, Result<Ask>) {
         (self.sink, self.ask)
@@ -275,7 +280,7 @@ impl<R, K> Call<R, K> {
             eventual,
             may_batch,
             deadline,
-            answer,
+            answer: super::pending_call::Responder::new(answer),
             parent: Parent::current(),
         });
         Ok(answered)

@@ -5,3 +5,4 @@ pub(crate) mod encoding;
 pub(crate) mod key_sink;
 pub(crate) mod node_request;
 pub(crate) mod pending_call;
+pub(crate) mod router;

@@ -22,6 +22,8 @@ pub(crate) enum NodeRequest {
     Next { topic: Topic, after: u64, last_answer: Option<u64> },
     /// Runs a transaction.
     Transaction { calls: Vec<RemoteCall>, key: Option<Bytes>, timeout: Duration },
+    /// Returns the routes of a root, after asking the region that has answered `Moved`.
+    Routes(Option<String>),
 }
 
 #[derive(Serialize, Deserialize)]

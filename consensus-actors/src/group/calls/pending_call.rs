@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use consensus_core::{CommitToken, GroupId, Outcome, client::Ask};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
+use super::router::{Retry, Router};
 use crate::{
     base::error::{Error, Result},
     group::{calls::call::Answer, eventual::request::EventualOptions, status::GroupStatus},
@@ -24,7 +25,27 @@ pub(crate) struct PendingCall {
     pub(crate) may_batch: bool,
     pub(crate) parent: Parent,
     pub(crate) deadline: Option<Duration>,
-    pub(crate) answer: oneshot::Sender<Result<Answer>>,
+    pub(crate) answer: Responder,
+}
+
+/// The way to a caller. A routed call whose key has moved is sent again instead.
+pub(crate) struct Responder {
+    pub(crate) channel: oneshot::Sender<Result<Answer>>,
+    pub(super) retry: Option<Box<Retry>>,
+}
+
+impl Responder {
+    pub(super) fn new(channel: oneshot::Sender<Result<Answer>>) -> Self {
+        Self { channel, retry: None }
+    }
+
+    #[inline]
+    pub(crate) fn send(self, result: Result<Answer>) {
+        match (self.retry, result) {
+            (Some(retry), Err(error)) => retry.on_error(error, Self::new(self.channel)),
+            (_, result) => drop(self.channel.send(result)),
+        }
+    }
 }
 
 impl PendingCall {
@@ -37,12 +58,12 @@ impl PendingCall {
             may_batch: false,
             parent,
             deadline: None,
-            answer,
+            answer: Responder::new(answer),
         }
     }
 
     pub(crate) fn refuse(self, error: Error) {
-        self.answer.send(Err(error)).ok();
+        self.answer.send(Err(error));
     }
 }
 
@@ -53,6 +74,16 @@ pub(crate) trait CallSink: Send + Sync {
 
     /// Returns the group that gets the calls, if this node hosts it.
     fn group(&self) -> Option<&HostedGroupInfo> {
+        None
+    }
+
+    /// Returns the name of the group, if it has a log.
+    fn name(&self) -> &str {
+        self.group().map(|it| &*it.name).or_else(|| Some(&self.remote()?.name)).unwrap_or_default()
+    }
+
+    /// Returns the router, if the group's keys may be in several regions.
+    fn router(&self) -> Option<Arc<Router>> {
         None
     }
 

@@ -146,7 +146,7 @@ impl CallSink for Inbox {
     fn accept(self: Arc<Self>, call: PendingCall) {
         match self.group.request(&call) {
             Ok(request) => {
-                let caller = Caller::Local(call.answer, request.key.clone());
+                let caller = Caller::Local(call.answer.channel, request.key.clone());
                 self.push(request, caller);
             }
             Err(error) => call.refuse(error),

@@ -70,6 +70,8 @@ pub(crate) struct ReplicaContext {
     pub(crate) recover: Box<dyn Fn(Action) + Send>,
     /// Whether the replica runs on another thread than the node's other actors.
     pub(crate) is_apart: bool,
+    /// The thread of its own, if that ends with the replica.
+    pub(crate) thread_to_end: Option<actix::ArbiterHandle>,
     /// The data directory, unless the node runs in memory.
     pub(crate) data: Option<PathBuf>,
     pub(crate) write_pause: Arc<WritePause>,
@@ -115,6 +117,10 @@ impl NodeView for ReplicaContext {
 
     fn is_paused(&self) -> bool {
         self.write_pause.is_on()
+    }
+
+    fn routes(&self, root: GroupId) -> Option<Arc<consensus_core::ranges::Routes>> {
+        Some(self.groups.upgrade()?.router(root)?.routes())
     }
 
     fn find_group(&self, name: &str, key: Option<&str>) -> Option<GroupId> {

@@ -49,9 +49,9 @@ use crate::{
 };
 
 /// The channel for the answer to a call.
-type Caller = oneshot::Sender<Result<Answer>>;
+type Caller = crate::group::calls::pending_call::Responder;
 
-pub(super) type Server = server::Server<Caller, Origin>;
+pub(crate) type Server = server::Server<Caller, Origin>;
 pub(super) type ServerInput = Input<Caller, Origin>;
 
 /// The clock is read once for this number of applied commands.
@@ -60,7 +60,9 @@ const COMMANDS_AT_ONCE: usize = 64;
 /// The server of a group, and its connections to the node.
 pub(crate) struct ReplicaHost {
     pub(super) context: ReplicaContext,
-    pub(super) server: Server,
+    pub(crate) server: Server,
+    /// The epoch of the span in the status.
+    epoch: u64,
     pub(super) snapshots: Snapshots,
     /// The actor's own address, once it has started. It does not keep the actor alive.
     me: Option<ReplicaHandle>,
@@ -106,6 +108,7 @@ impl ReplicaHost {
             effects,
             snapshots: Snapshots::default(),
             me: None,
+            epoch: 0,
             new_calls: Vec::new(),
             items: SortedMap::new(),
             is_working: false,
@@ -210,8 +213,9 @@ impl ReplicaHost {
 
     pub(super) fn on_stopped(&mut self) {
         self.context.group_status.feed.close();
+        self.context.thread_to_end.take().map(|it| it.stop());
         for caller in self.server.drain_callers() {
-            caller.send(Err(Error::stopping(Outcome::Unknown))).ok();
+            caller.send(Err(Error::stopping(Outcome::Unknown)));
         }
     }
 
@@ -309,7 +313,7 @@ impl ReplicaHost {
             } = call;
             let ReplicaContext { group, name, .. } = &self.context;
             if let Err(error) = eventual.apply_to_log(&mut ask, after, *group, name) {
-                caller.send(Err(error)).ok();
+                caller.send(Err(error));
                 continue;
             }
             let (may_batch, parent) = (may_batch && !parent.is_traced(), parent.named_after(&ask));
@@ -371,6 +375,9 @@ impl ReplicaHost {
         if !self.effects.is_empty() {
             self.carry_out(now);
         }
+        if self.context.family.is_some() {
+            self.publish_region();
+        }
         let are_watches_due = self.context.group_status.feed.has_followers() && self.publish(now);
         self.context.group_status.set_calls(self.server.needs_ticks() || are_watches_due);
         if mem::replace(&mut self.wake_at, self.server.wake_at()) != self.wake_at {
@@ -387,6 +394,19 @@ impl ReplicaHost {
                 idle.send(()).ok();
             }
         }
+    }
+
+    fn publish_region(&mut self) {
+        let status = &self.context.group_status;
+        status.was_called.store(self.server.was_called(), std::sync::atomic::Ordering::Relaxed);
+        if let Some(own) = self.server.replica().ownership().filter(|it| it.epoch > self.epoch) {
+            self.epoch = own.epoch;
+            *crate::base::sync::lock(&status.owned) = own.span.clone().map(|it| (it, own.epoch));
+        }
+    }
+
+    pub(crate) fn now(&self) -> Time {
+        self.context.clock.now()
     }
 
     /// Passes new events and answers to the streams. Returns whether watched queries are left to run.
@@ -496,7 +516,7 @@ impl ReplicaHost {
             match effect {
                 Effect::Finish { call, caller, result } => self.finish(call, caller, result),
                 Effect::Refuse(caller, refusal) => {
-                    drop(caller.send(Err(refusal_error(&self.context.name, refusal))))
+                    caller.send(Err(refusal_error(&self.context.name, refusal)))
                 }
                 Effect::Protocol(input) => self.send_to_protocol(now, input),
                 Effect::Request(to, request) => self.post(to, Kind::Request, request.encoded()),
@@ -534,7 +554,7 @@ impl ReplicaHost {
             Ok(_) => Answer::from_result(result, self.context.group, &self.context.name),
             Err(_) => self.explain_failure(result),
         };
-        caller.send(answer).ok();
+        caller.send(answer);
     }
 
     /// Adds what this node knows about the cause.
@@ -543,7 +563,18 @@ impl ReplicaHost {
         let ReplicaContext { group, name, peer_table, .. } = &self.context;
         // This node may know no leader although there is one.
         let cause = || {
-            peer_table.standing().refusal().map(str::to_owned).or_else(|| self.server.stop_reason())
+            peer_table
+                .standing()
+                .refusal()
+                .map(str::to_owned)
+                .or_else(|| self.server.stop_reason())
+                .or_else(|| {
+                    let is_new = self.context.family.as_ref().is_some_and(|it| !it.is_placed())
+                        && !self.server.has_replica();
+                    is_new.then(|| {
+                        "a sharded family begins when all nodes host it; see `doctor`".to_owned()
+                    })
+                })
         };
         match lacks_leader(&result).then(cause).flatten() {
             Some(cause) => Err(Error::without_leader(name, &cause)),
@@ -583,11 +614,12 @@ impl ReplicaHost {
         let Some(groups) = self.context.groups.upgrade().filter(|_| runtime::is_running()) else {
             return;
         };
-        let (from, me) = (self.context.group, self.me());
+        let (from, me) = (crate::config::sharding::root_id(&self.context.name), self.me());
         runtime::spawn(async move {
             let result = delivery::deliver(groups, from, &sent).await;
             me.run(move |host| {
                 if let Err(error) = &result
+                    && error.code() != Code::Moved
                     && let now = host.context.clock.now()
                     && now >= host.next_warning
                 {

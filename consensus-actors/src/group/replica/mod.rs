@@ -159,6 +159,16 @@ impl ReplicaHandle {
         self.post(Mail::Run(Box::new(job)));
     }
 
+    /// Runs `job` on the actor, and returns its result; `None` if the actor has ended.
+    pub(crate) async fn ask<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&mut ReplicaHost) -> T + Send + 'static,
+    ) -> Option<T> {
+        let (answer, answered) = tokio::sync::oneshot::channel();
+        self.run(|host| drop(answer.send(job(host))));
+        answered.await.ok()
+    }
+
     /// Passes an input to the server. Returns false if the actor is known to have ended.
     pub(crate) fn input(&self, input: host::ServerInput) -> bool {
         self.0.post(Mail::Run(Box::new(|host| host.input(input))))

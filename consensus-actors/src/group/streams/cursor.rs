@@ -1,10 +1,12 @@
 //! A place in the events of a group or a family.
 
-use std::{fmt, str::FromStr};
+use std::{fmt, str::FromStr, sync::Arc};
 
 use consensus_core::{
     GroupId,
-    effects::{EffectQuery, Start},
+    effects::EffectQuery,
+    ranges::{Span, SpanMap},
+    replica::with_key_of,
 };
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +15,7 @@ use crate::{
     group::calls::{
         call::{Answer, Call, Reads},
         encoding::decode,
+        pending_call::CallSink,
     },
 };
 
@@ -24,12 +27,12 @@ pub struct Cursor {
     first: u32,
     /// Tells that group from its namesake in another cluster; 0 if it is not known.
     origin: u32,
-    /// The last revision that was read of each group.
-    revisions: Vec<u64>,
+    /// The last revision that was read of each group, or of each span of a root.
+    pub(super) revisions: Vec<SpanMap<u64>>,
 }
 
 impl Cursor {
-    pub(super) fn new(first: GroupId, origin: u32, revisions: Vec<u64>) -> Self {
+    pub(super) fn new(first: GroupId, origin: u32, revisions: Vec<SpanMap<u64>>) -> Self {
         Self { first: first.0 as u32, origin, revisions }
     }
 
@@ -37,12 +40,27 @@ impl Cursor {
         self.origin != 0 && self.origin != origin
     }
 
-    pub(super) fn starts(&self, first: GroupId, groups: usize) -> Result<Vec<Start>> {
-        match (self.first, self.revisions.len()) == (first.0 as u32, groups) {
-            true => Ok(self.revisions.iter().copied().map(Start::After).collect()),
-            false => Err(foreign_cursor()),
-        }
+    /// Returns whether this is a cursor of these groups, or of a key in them.
+    pub(super) fn fits(&self, groups: &[Arc<dyn CallSink>], key: Option<&[u8]>) -> bool {
+        let first = GroupId::named(groups[0].name());
+        let mut ids = key.map(|it| key_id(first, it)).into_iter().chain([first]);
+        ids.any(|it| it.0 as u32 == self.first)
+            && self.revisions.len() == groups.len()
+            && (key.is_none() && groups[0].router().is_some()
+                || self.revisions.iter().all(|it| it.only().is_some()))
     }
+}
+
+/// Returns the id in the cursors of a stream. Regions count on their own, so after a split the cursor
+/// of one key says nothing about other keys.
+pub(super) fn stream_id(first: &dyn CallSink, key: Option<&[u8]>) -> GroupId {
+    let group = GroupId::named(first.name());
+    key.filter(|_| first.router().is_some_and(|it| it.is_split()))
+        .map_or(group, |key| key_id(group, key))
+}
+
+fn key_id(root: GroupId, key: &[u8]) -> GroupId {
+    GroupId(twox_hash::XxHash3_64::oneshot_with_seed(root.0, key))
 }
 
 pub(super) fn foreign_cursor() -> Error {
@@ -53,21 +71,47 @@ pub(super) fn foreign_cursor() -> Error {
 
 /// Sends a query. Returns its answer, and the place in the events of the state that gave it.
 pub(crate) async fn with_cursor<R, K>(query: Call<R, K>) -> Result<(Answer, Cursor)> {
-    let answer = query
-        .wrapped::<(), Reads>(|it| EffectQuery::WithCursor(it).to_request())
-        .encoded_answer()
-        .await?;
+    let query = query.wrapped::<(), Reads>(|it| EffectQuery::WithCursor(it).to_request());
+    let (sink, operation) = query.target();
+    let root = sink.router().and_then(|it| Some((it, with_key_of(operation, <[u8]>::to_vec)?)));
+    let answer = query.encoded_answer().await?;
     let (origin, revision, reply) = decode(&answer.reply)?;
-    let cursor =
-        Cursor::new(answer.token.ok_or_else(Error::without_token)?.group(), origin, vec![revision]);
+    let group = answer.token.ok_or_else(Error::without_token)?.group();
+    let first = root.map_or(group, |(root, key)| stream_id(&*root, Some(&key)));
+    let cursor = Cursor::new(first, origin, vec![SpanMap::new(revision)]);
     Ok((Answer { reply, ..answer }, cursor))
 }
 
 impl fmt::Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:08x}{:08x}", self.origin, self.first)?;
-        self.revisions.iter().try_for_each(|revision| write!(f, ".{revision}"))
+        for (span, revision) in self.revisions.iter().flat_map(SpanMap::parts) {
+            if span.start.is_empty() {
+                write!(f, ".{revision}")?;
+            } else {
+                f.write_str("~")?;
+                span.start.bytes().try_for_each(|it| write!(f, "{it:02x}"))?;
+                write!(f, "-{revision}")?;
+            }
+        }
+        Ok(())
     }
+}
+
+/// Reads `REVISION`, and `~POSITION-REVISION` for each further span. Positions are hexadecimal.
+fn parse_revisions(text: &str) -> Option<SpanMap<u64>> {
+    let (mut pieces, mut span) = (text.split('~'), Span::default());
+    let mut revisions = SpanMap::new(pieces.next()?.parse().ok()?);
+    for piece in pieces {
+        let (digits, revision) = piece.split_once('-')?;
+        let bytes = (0..digits.len())
+            .step_by(2)
+            .map(|at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok());
+        span.start =
+            String::from_utf8(bytes.collect::<Option<_>>()?).ok().filter(|it| *it > span.start)?;
+        revisions.set(&span, revision.parse().ok()?);
+    }
+    Some(revisions)
 }
 
 impl FromStr for Cursor {
@@ -75,8 +119,9 @@ impl FromStr for Cursor {
 
     fn from_str(text: &str) -> Result<Self> {
         let (first, revisions) = text.trim().split_once('.').ok_or_else(foreign_cursor)?;
-        match (u64::from_str_radix(first, 16), revisions.split('.').map(str::parse).collect()) {
-            (Ok(first), Ok(revisions)) => {
+        match (u64::from_str_radix(first, 16), revisions.split('.').map(parse_revisions).collect())
+        {
+            (Ok(first), Some(revisions)) => {
                 Ok(Self::new(GroupId(first), (first >> 32) as u32, revisions))
             }
             _ => Err(foreign_cursor()),
@@ -112,13 +157,24 @@ mod tests {
             let cursor = Cursor::new(
                 GroupId(random.any()),
                 random.any() as u32,
-                (0..=random.below(5)).map(|_| random.any() >> random.below(64)).collect(),
+                (0..=random.below(5))
+                    .map(|_| {
+                        let mut revisions = SpanMap::new(random.any() >> random.below(64));
+                        for _ in 0..random.below(3) {
+                            revisions.set(
+                                &Span::at((*random.pick(&["8", "a.~-", "é\n"]).unwrap()).into()),
+                                random.any(),
+                            );
+                        }
+                        revisions
+                    })
+                    .collect(),
             );
             let mut text = cursor.to_string();
             assert_eq!(text.parse(), Ok(cursor));
             text.insert_str(
                 random.below(text.len() as u64) as usize,
-                random.pick(&["-", "é", "..", "x"]).unwrap(),
+                random.pick(&["-", "é", "..", "x", "~"]).unwrap(),
             );
             assert_eq!(text.parse::<Cursor>(), Err(foreign_cursor()));
         }

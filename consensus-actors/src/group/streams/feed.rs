@@ -60,6 +60,8 @@ struct Tables {
     topics: [BTreeMap<Vec<u8>, Arc<Mutex<Recent>>>; 3],
     /// The revision and the index that were published last; `None` if the replica may have gone on.
     published: Option<(u64, Index)>,
+    /// The epoch of the region at that time. In a new one, followers check that it has their keys.
+    epoch: u64,
     polls: bool,
     is_closed: bool,
     progress_at: Time,
@@ -149,7 +151,13 @@ impl Feed {
     pub(crate) fn publish(&self, replica: &AnyReplica) -> bool {
         let (mut tables, effects) = (lock(&self.tables), replica.effects());
         tables.polls = false;
-        match tables.published.replace((effects.counter(), replica.applied())) {
+        let is_same_epoch =
+            std::mem::replace(&mut tables.epoch, replica.epoch()) == replica.epoch();
+        match tables
+            .published
+            .replace((effects.counter(), replica.applied()))
+            .filter(|_| is_same_epoch)
+        {
             Some((last, _)) if last == effects.counter() => {}
             Some((last, _)) if last >= effects.dropped() => {
                 for event in effects.events().after(last) {
@@ -250,7 +258,7 @@ impl Follower {
     /// Follows a topic. The caller must then send a query, so that the replica publishes.
     pub(super) fn new(status: Arc<GroupStatus>, topic: &Topic) -> Result<Self> {
         let (table, name) = match topic {
-            Topic::Events(None) => (ALL, Vec::new()),
+            Topic::Events(None) | Topic::Within(_) => (ALL, Vec::new()),
             Topic::Events(Some(key)) => (KEY, key.clone().into_bytes()),
             Topic::Answers(query) => (ANSWERS, query.to_vec()),
         };

@@ -3,7 +3,8 @@
 //! A stream has a [`Reader`] for each group. The reader catches up by linearizable queries. Then it
 //! takes what the replica publishes in the group's [`Feed`](feed::Feed), on its own thread. If it
 //! falls behind the feed, it goes back to queries. So nothing is queued for a slow subscriber. The
-//! reader of a remote client asks the connected node, which runs a reader for it.
+//! reader of a remote client asks the connected node, which runs a reader for it. When keys move, their
+//! reader is replaced by readers of the new owners, which go on at its place.
 
 pub(crate) mod cursor;
 pub(crate) mod feed;
@@ -12,13 +13,14 @@ pub(super) mod watches;
 
 use std::{
     sync::Arc,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 
 use bytes::Bytes;
 use consensus_core::{
-    GroupId,
     effects::{Item, Start},
+    ranges::{Span, SpanMap},
+    replica::with_key_of,
 };
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +38,18 @@ pub(crate) enum Topic {
     Events(Option<String>),
     /// The answers to a query. Places are indexes.
     Answers(Bytes),
+    /// In the request of a remote client: the events of all keys of a span.
+    Within(Span),
+}
+
+impl Topic {
+    fn key(&self) -> Option<Vec<u8>> {
+        match self {
+            Self::Events(key) => key.clone().map(String::into_bytes),
+            Self::Answers(query) => with_key_of(query, <[u8]>::to_vec),
+            Self::Within(_) => None,
+        }
+    }
 }
 
 /// A stream that has not begun.
@@ -58,25 +72,41 @@ impl Plan {
         self,
     ) -> std::pin::Pin<Box<dyn Future<Output = Result<Subscription>> + Send>> {
         Box::pin(async move {
-            let first = self.groups.first().and_then(|it| match it.remote() {
-                Some(remote) => (!remote.has_key).then(|| GroupId::named(&remote.name)),
-                None => Some(it.group()?.id),
-            });
-            let first = first.ok_or_else(without_streams)?;
-            let starts = match &self.cursor {
-                Some(cursor) => cursor.starts(first, self.groups.len())?,
-                None => vec![self.start; self.groups.len()],
-            };
-            let mut opening = Vec::new();
-            for (group, start) in self.groups.into_iter().zip(starts) {
-                opening.push(Reader::open(group, self.topic.clone(), start));
+            let Self { groups, topic, cursor, start } = self;
+            let (key, mut opening, mut readers) = (topic.key(), Vec::new(), Vec::new());
+            if !groups
+                .first()
+                .is_some_and(|it| it.remote().map_or(it.group().is_some(), |it| !it.has_key))
+            {
+                return Err(without_streams());
             }
-            let readers: Vec<Reader> =
-                join_all(opening.into_iter()).await.into_iter().collect::<Result<_>>()?;
-            if self.cursor.is_some_and(|it| it.has_other_origin(readers[0].origin)) {
+            if cursor.as_ref().is_some_and(|it| !it.fits(&groups, key.as_deref())) {
                 return Err(cursor::foreign_cursor());
             }
-            Ok(Subscription { first, readers, turn: 0, has_failed: false })
+            for (root, group) in groups.iter().enumerate() {
+                let starts = match &cursor {
+                    Some(it) => it.revisions[root]
+                        .parts()
+                        .map(|(span, it)| (span, Start::After(*it)))
+                        .collect(),
+                    None => vec![(Span::default(), start)],
+                };
+                for (span, start) in starts {
+                    let opened = Reader::open_all(Arc::clone(group), topic.clone(), span, start);
+                    opening.push(async move { (root, opened.await) });
+                }
+            }
+            for (root, opened) in join_all(opening.into_iter()).await {
+                readers.extend(opened?.into_iter().map(|reader| Slot {
+                    root,
+                    reader,
+                    successors: None,
+                }));
+            }
+            if cursor.is_some_and(|it| it.has_other_origin(readers[0].reader.origin)) {
+                return Err(cursor::foreign_cursor());
+            }
+            Ok(Subscription { groups, topic, key, readers, turn: 0, has_failed: false })
         })
     }
 }
@@ -89,21 +119,68 @@ pub(crate) fn without_streams() -> Error {
 
 /// A stream of any type.
 pub(crate) struct Subscription {
-    first: GroupId,
-    readers: Vec<Reader>,
+    groups: Vec<Arc<dyn CallSink>>,
+    topic: Topic,
+    key: Option<Vec<u8>>,
+    readers: Vec<Slot>,
     /// The reader that was polled last. They take turns.
     turn: usize,
     has_failed: bool,
 }
 
+struct Slot {
+    /// The place of the reader's root among the groups.
+    root: usize,
+    reader: Reader,
+    /// After the reader has failed: the readers that replace it, or its error.
+    successors: Option<Successors>,
+}
+
+type Successors = std::pin::Pin<Box<dyn Future<Output = Result<Vec<Reader>>> + Send>>;
+
 impl Subscription {
     /// Returns the place after the last item that was returned.
     pub(crate) fn cursor(&self) -> Cursor {
+        let mut places = vec![SpanMap::new(0); self.groups.len()];
+        self.readers.iter().for_each(|it| it.reader.note_places(&mut places[it.root]));
         Cursor::new(
-            self.first,
-            self.readers[0].origin,
-            self.readers.iter().map(Reader::place).collect(),
+            cursor::stream_id(&*self.groups[0], self.key.as_deref()),
+            self.readers[0].reader.origin,
+            places,
         )
+    }
+
+    /// Polls the reader whose turn it is.
+    fn poll_reader(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Item>>> {
+        loop {
+            let Slot { root, reader, successors } = &mut self.readers[self.turn];
+            if let Some(successors) = successors {
+                let (root, mut new) = (*root, ready!(successors.as_mut().poll(cx))?);
+                new.iter_mut().for_each(|it| it.last_answer = reader.last_answer);
+                self.readers.splice(
+                    self.turn..=self.turn,
+                    new.into_iter().map(|reader| Slot { root, reader, successors: None }),
+                );
+                // This round may end before it has polled them all.
+                cx.waker().wake_by_ref();
+                continue;
+            }
+            let error = match ready!(reader.poll(cx)) {
+                Ok(next) => return Poll::Ready(Ok(next)),
+                Err(error) => error,
+            };
+            let part = reader.part.clone();
+            let open = Reader::open_all(
+                Arc::clone(&self.groups[*root]),
+                self.topic.clone(),
+                part.span.clone(),
+                Start::After(reader.place()),
+            );
+            *successors = Some(Box::pin(async move {
+                part.recover(error, 0).await?;
+                open.await
+            }));
+        }
     }
 
     /// Returns the next item; `Ok(None)` is a notice of progress. The stream ends after an error.
@@ -113,10 +190,17 @@ impl Subscription {
         }
         for _ in 0..self.readers.len() {
             self.turn = (self.turn + 1) % self.readers.len();
-            while let Poll::Ready(next) = self.readers[self.turn].poll(cx) {
+            while let Poll::Ready(next) = self.poll_reader(cx) {
                 // One notice stands for all groups.
                 if self.turn == 0 || !matches!(next, Ok(None)) {
                     self.has_failed = next.is_err();
+                    if matches!(next, Ok(None)) {
+                        self.readers.dedup_by(|next, it| {
+                            it.successors.is_none()
+                                && next.successors.is_none()
+                                && it.reader.join(&next.reader)
+                        });
+                    }
                     return Poll::Ready(Some(next));
                 }
             }
@@ -127,7 +211,7 @@ impl Subscription {
     /// Returns the next item, as [`Self::poll`] does, without notices of progress.
     pub(crate) fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Item>>> {
         loop {
-            let Some(next) = std::task::ready!(self.poll(cx)) else { return Poll::Ready(None) };
+            let Some(next) = ready!(self.poll(cx)) else { return Poll::Ready(None) };
             if let Some(next) = next.transpose() {
                 return Poll::Ready(Some(next));
             }

@@ -13,6 +13,7 @@ use consensus_core::{
     ReadLevel,
     client::Ask,
     effects::{EffectQuery, EventPage, Item, PAGE_LIMIT, Start},
+    ranges::{Layout, Span, SpanMap},
 };
 
 use super::{
@@ -22,8 +23,11 @@ use super::{
     watches::{SPACING, answer_item},
 };
 use crate::{
-    base::error::{Code, Error, Result},
-    group::calls::{call::Call, node_request::NodeRequest, pending_call::CallSink},
+    base::{
+        error::{Code, Error, Result},
+        runtime::join_all,
+    },
+    group::calls::{call::Call, node_request::NodeRequest, pending_call::CallSink, router::Part},
 };
 
 /// How long a stream waits for a leader.
@@ -32,7 +36,7 @@ const DEADLINE: Duration = Duration::from_secs(10);
 type PageFuture = Pin<Box<dyn Future<Output = Result<EventPage>> + Send>>;
 
 pub(crate) struct Reader {
-    group: Arc<dyn CallSink>,
+    pub(super) part: Part,
     topic: Topic,
     /// See [`EventPage::origin`].
     pub(super) origin: u32,
@@ -46,15 +50,56 @@ pub(crate) struct Reader {
     /// The request that is sent when they are used up.
     request: Option<PageFuture>,
     /// The hash of the last answer of a watch.
-    last_answer: Option<u64>,
+    pub(super) last_answer: Option<u64>,
+    /// See [`EventPage::divide_at`].
+    divide_at: Option<String>,
 }
 
 impl Reader {
-    pub(super) async fn open(group: Arc<dyn CallSink>, topic: Topic, start: Start) -> Result<Self> {
-        let follower =
-            group.group().map(|it| Follower::new(Arc::clone(&it.status), &topic)).transpose()?;
+    /// Opens a reader for each region that has a part of a span, in their order.
+    pub(super) async fn open_all(
+        root: Arc<dyn CallSink>,
+        topic: Topic,
+        span: Span,
+        start: Start,
+    ) -> Result<Vec<Self>> {
+        let (key, mut left, mut readers) = (topic.key(), vec![(span, 0)], Vec::new());
+        while let Some((span, repeats)) = left.pop() {
+            let span = |layout: Layout| {
+                key.as_ref().map_or_else(|| span.clone(), |it| Span::at(layout.position(it)))
+            };
+            let parts = Part::find(&root, &span).await?;
+            let opening =
+                Vec::from_iter(parts.iter().map(|it| Self::open(it.clone(), topic.clone(), start)));
+            for (opened, part) in join_all(opening.into_iter()).await.into_iter().zip(parts) {
+                match opened {
+                    Ok(Self { divide_at: Some(at), .. }) => left.extend(
+                        [part.span.below(&at), part.span.from(&at)]
+                            .into_iter()
+                            .flatten()
+                            .map(|it| (it, 0)),
+                    ),
+                    Ok(reader) => readers.push(reader),
+                    Err(error) => {
+                        part.recover(error, repeats).await?;
+                        left.push((part.span, repeats + 1));
+                    }
+                }
+            }
+        }
+        readers.sort_unstable_by(|a, b| a.part.span.cmp(&b.part.span));
+        Ok(readers)
+    }
+
+    async fn open(part: Part, topic: Topic, start: Start) -> Result<Self> {
+        let follower = part
+            .sink
+            .group()
+            .map(|it| Follower::new(Arc::clone(&it.status), &topic))
+            .transpose()?;
         let mut reader = Self {
-            group,
+            part,
+            divide_at: None,
             topic,
             follower,
             origin: 0,
@@ -66,13 +111,14 @@ impl Reader {
         };
         let page = reader.query(start).await?;
         (reader.origin, reader.after) = (page.origin, page.after);
+        reader.divide_at.clone_from(&page.divide_at);
         reader.add(page);
         Ok(reader)
     }
 
     /// Answers [`NodeRequest::Next`].
     pub(crate) async fn next_page(
-        group: Arc<dyn CallSink>,
+        part: Part,
         topic: Topic,
         after: u64,
         last_answer: Option<u64>,
@@ -81,21 +127,67 @@ impl Reader {
             tokio::time::sleep(SPACING).await;
         }
         let mut reader =
-            Self { last_answer, ..Self::open(group, topic, Start::After(after)).await? };
+            Self { last_answer, ..Self::open(part, topic, Start::After(after)).await? };
         let (mut items, mut bytes) = (Vec::new(), 0);
         while let Some(item) = poll_fn(|cx| reader.poll(cx)).await? {
             bytes += item.size();
             items.push(item);
-            if reader.items.is_empty() || bytes >= PAGE_LIMIT.bytes {
+            if reader.items.is_empty()
+                || bytes >= PAGE_LIMIT.bytes && reader.next_of_revision().is_none()
+            {
                 break;
             }
         }
-        Ok(EventPage { origin: reader.origin, after, items, upto: reader.place(), has_more: false })
+        Ok(EventPage {
+            origin: reader.origin,
+            after,
+            items,
+            upto: reader.place(),
+            ..EventPage::default()
+        })
     }
 
     /// Returns the place up to which all items were returned.
     pub(super) fn place(&self) -> u64 {
         if self.items.is_empty() { self.upto } else { self.after }
+    }
+
+    /// After a merge, events of several keys may share a revision. They are ordered by position.
+    fn next_of_revision(&self) -> Option<&Item> {
+        self.items.front().filter(|it| it.revision() == self.after)
+    }
+
+    /// Notes for each position up to which place all items were returned.
+    pub(super) fn note_places(&self, places: &mut SpanMap<u64>) {
+        if !matches!(self.topic, Topic::Events(None)) {
+            return *places = SpanMap::new(self.place());
+        }
+        places.set(&self.part.span, self.place());
+        if let Some(rest) = self
+            .next_of_revision()
+            .and_then(|it| self.part.span.from(&self.part.layout.position(it.key())))
+        {
+            places.set(&rest, self.after - 1);
+        }
+    }
+
+    /// Takes over the span of the next reader, if both are at the same place in the same region.
+    pub(super) fn join(&mut self, next: &Self) -> bool {
+        let fits = self.items.is_empty()
+            && next.items.is_empty()
+            && self.upto == next.upto
+            && self.part.sink.name() == next.part.sink.name()
+            && self.part.span.end.as_ref() == Some(&next.part.span.start);
+        if fits {
+            self.part.span.end.clone_from(&next.part.span.end);
+            self.request = Some(self.query(Start::After(self.upto)));
+        }
+        fits
+    }
+
+    /// Returns the span, if only the events of its keys are wanted.
+    fn filter(&self) -> Option<&Span> {
+        Some(&self.part.span).filter(|it| matches!(self.topic, Topic::Events(None)) && !it.is_all())
     }
 
     /// Returns the next item; `None` is a notice of progress.
@@ -120,19 +212,24 @@ impl Reader {
             }
             let Some(follower) = &mut self.follower else {
                 let next = NodeRequest::Next {
-                    topic: self.topic.clone(),
+                    topic: self.filter().cloned().map_or_else(|| self.topic.clone(), Topic::Within),
                     after: self.after,
                     last_answer: self.last_answer,
                 };
-                self.request = Some(Box::pin(
-                    next.call(Arc::clone(&self.group))
-                        .deadline(PROGRESS_EVERY + DEADLINE)
-                        .into_future(),
-                ));
+                let part = self.part.clone();
+                self.request = Some(Box::pin(async move {
+                    part.check().await?;
+                    next.call(part.sink).deadline(PROGRESS_EVERY + DEADLINE).await
+                }));
                 continue;
             };
             match ready!(follower.poll(self.after, &mut self.items, cx.waker()))? {
-                News::Items { upto } => self.upto = upto,
+                News::Items { upto } => {
+                    self.upto = upto;
+                    if self.filter().is_some() {
+                        self.items.retain(|it| self.part.layout.is_in(it.key(), &self.part.span));
+                    }
+                }
                 News::Behind => self.request = Some(self.query(Start::After(self.after))),
                 News::Progress => {
                     // A node that is cut off must not look like one of a quiet group.
@@ -152,13 +249,18 @@ impl Reader {
 
     /// Returns a linearizable query for the next page. It is sent when it is polled.
     fn query(&self, start: Start) -> PageFuture {
-        let group = Arc::clone(&self.group);
+        let (part, span) = (self.part.clone(), self.filter().cloned().unwrap_or_default());
+        let group = Arc::clone(&part.sink);
         match self.topic.clone() {
+            Topic::Within(_) => unreachable!("only a request has it"),
             Topic::Events(key) => Box::pin(async move {
-                let page =
-                    Call::<EventPage>::of_effect_query(group, &EffectQuery::Events { key, start })
-                        .deadline(DEADLINE)
-                        .await?;
+                part.check().await?;
+                let page = Call::<EventPage>::of_effect_query(
+                    group,
+                    &EffectQuery::Events { key, start }.within(&span),
+                )
+                .deadline(DEADLINE)
+                .await?;
                 match start {
                     Start::After(after) if page.after > after => Err(too_old()),
                     Start::After(after) if page.after < after => Err(foreign_cursor()),

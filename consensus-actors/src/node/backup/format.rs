@@ -17,6 +17,8 @@ use consensus_core::msgpack::read_value;
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 
+use crate::node::regions::Splits;
+
 const MAGIC: [u8; 16] = *b"consensus-backup";
 const VERSION: u32 = 1;
 
@@ -42,6 +44,8 @@ pub(crate) enum Part {
     Decision(String, Bytes),
     /// In a seed: the next entry of the log.
     Entry(Option<Bytes>),
+    /// In a seed: the keys of a region in the new cluster.
+    Settle(consensus_core::ranges::Settlement),
     /// In a seed: a new cluster continues after this index.
     NewCluster(u64),
     /// The node could not finish the backup.
@@ -61,7 +65,9 @@ pub(crate) struct Header {
     pub(crate) families: BTreeMap<String, u64>,
     /// The regions of each sharded family.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) sharded: BTreeMap<String, Vec<String>>,
+    pub(crate) sharded: super::spans::Sharded,
+    #[serde(default, skip_serializing_if = "Splits::is_empty")]
+    pub(crate) splits: Splits,
     /// The epoch of the keys for PBFT.
     pub(crate) key_epoch: Option<u64>,
     /// What the backup lacks.

@@ -13,3 +13,4 @@ mod read_only_disk;
 pub(crate) mod recover;
 pub(crate) mod restore;
 pub(crate) mod seed;
+pub(crate) mod spans;

@@ -19,6 +19,7 @@ use consensus_core::{
     journal::{self, Journal, JournalId, Recovered},
     paxos,
     pbft::ByzantineConfig,
+    ranges::Ownership,
     regions::ReplicaId,
     replica::{Body, Envelope, Replica},
     snapshot::{self, Manifest, Store},
@@ -29,6 +30,7 @@ use super::{
     format::{Header, Part},
     read_only_disk::ReadOnlyDisk,
     seed::{FileWriter, Seed, read_parts},
+    spans::{Claim, Spans},
 };
 use crate::{
     config::{
@@ -69,7 +71,7 @@ pub(crate) struct GroupCopy {
 enum Base {
     Empty,
     Snapshot(PathBuf, Manifest),
-    Seed(PathBuf),
+    Seed(PathBuf, Option<Box<Ownership>>),
 }
 
 impl Survivor {
@@ -104,12 +106,12 @@ impl Survivor {
                 .into_iter()
                 .map(|it| regions.replicas.owner(it).map_or(it, |(group, _)| group)),
         );
-        let sharded = sharded_families(path, &regions)?
-            .into_values()
-            .flatten()
+        let sharded = region_names(path, &regions)?
+            .into_iter()
             .map(|it| GroupId::named(&it))
             .collect::<BTreeSet<_>>();
         groups.extend(&sharded);
+        groups.retain(|it| !regions.splits.deleted.contains(it));
         // The new cluster founds a directory of its own.
         groups.remove(&directory_id());
         let mut survivor = Self {
@@ -188,7 +190,10 @@ impl Survivor {
             return Err(io::Error::other("the node is a witness"));
         }
         let base = match seed {
-            Some(seed) if log.after.0 == seed.first_index => Base::Seed(seed.file_of(group)),
+            Some(seed) if log.after.0 == seed.first_index => Base::Seed(
+                seed.file_of(group),
+                seed.settlement(group).map(|it| Box::new(it.ownership())),
+            ),
             _ if log.after == Index::ZERO => Base::Empty,
             _ => self.find_snapshot(group, storage, &log)?,
         };
@@ -236,21 +241,35 @@ impl Survivor {
     }
 }
 
-/// Returns the regions of each sharded family of a data directory.
-fn sharded_families(
-    path: &Path,
-    regions: &RegionFile,
-) -> io::Result<BTreeMap<String, Vec<String>>> {
+/// Returns the regions that a data directory knows of.
+fn region_names(path: &Path, regions: &RegionFile) -> io::Result<Vec<String>> {
     let sharded =
-        read_families(path)?.into_iter().filter(|(name, _)| regions.families.contains(name));
-    Ok(sharded
-        .map(|(name, count)| {
-            (
-                name.clone(),
-                (0..count as usize).map(|it| group_name(&name, it, count as usize)).collect(),
-            )
-        })
-        .collect())
+        read_families(path)?.into_iter().filter(|(name, _)| regions.families.contains_key(name));
+    let roots = sharded.flat_map(|(name, count)| {
+        (0..count as usize).map(move |it| group_name(&name, it, count as usize))
+    });
+    Ok(roots.chain(regions.splits.regions.keys().cloned()).collect())
+}
+
+/// Gives each key of a sharded family to the copy that has owned it last.
+pub(crate) fn spans(survivors: &[Survivor]) -> io::Result<Spans> {
+    let (chosen, mut known, mut claims) =
+        (choose(survivors), RegionFile::default(), BTreeMap::new());
+    for survivor in survivors {
+        known.families.extend(survivor.regions.families.clone());
+        known.splits.add(&survivor.regions.splits);
+        claims.extend(
+            region_names(&survivor.path, &survivor.regions)?
+                .into_iter()
+                .map(|it| (it, Claim::Lost)),
+        );
+    }
+    for (name, claim) in &mut claims {
+        if let Some(Some(copy)) = chosen.get(&GroupId::named(name)) {
+            *claim = copy.ownership(GroupId::named(name))?.into();
+        }
+    }
+    Ok(Spans::new(&known.families, &known.splits, claims))
 }
 
 fn decode<R: Decode>(records: &[(Token, Bytes)]) -> io::Result<Vec<(Token, R)>> {
@@ -267,9 +286,23 @@ impl GroupCopy {
         commands.find_map(|it| Some(Envelope::decode_all(it.clone()).ok()?.at)).or(
             match &self.base {
                 Base::Snapshot(_, manifest) => Some(manifest.at),
-                Base::Empty | Base::Seed(_) => None,
+                Base::Empty | Base::Seed(..) => None,
             },
         )
+    }
+
+    fn ownership(&self, group: GroupId) -> io::Result<Option<Ownership>> {
+        let first = match &self.base {
+            Base::Empty => None,
+            Base::Seed(_, own) => own.as_deref().cloned(),
+            Base::Snapshot(path, manifest) => {
+                let body = snapshot::Reader::new(ReadOnlyDisk(path.clone()), manifest.clone());
+                Replica::<Directory>::new(group)
+                    .read_ownership(&mut io::BufReader::new(body))
+                    .map_err(io::Error::other)?
+            }
+        };
+        Ok(self.log.entries.iter().flatten().fold(first, Ownership::after_entry))
     }
 
     /// Builds the state of a copy of the directory.
@@ -280,7 +313,7 @@ impl GroupCopy {
                 Replica::restore(directory_id(), &mut io::BufReader::new(body))
                     .map_err(io::Error::other)?
             }
-            Base::Empty | Base::Seed(_) => Replica::new(directory_id()),
+            Base::Empty | Base::Seed(..) => Replica::new(directory_id()),
         };
         for command in self.log.entries.iter().cloned() {
             replica.apply(&Decided { index: replica.applied().next(), command, ticket: None });
@@ -298,7 +331,7 @@ impl GroupCopy {
                     manifest.clone(),
                 ))?;
             }
-            Base::Seed(file) => {
+            Base::Seed(file, _) => {
                 let mut parts = read_parts(file)?;
                 while let Some(part) = parts.next_part()? {
                     out.put(&part)?;
@@ -327,27 +360,36 @@ pub(crate) fn choose(survivors: &[Survivor]) -> SortedMap<GroupId, Option<&Group
 }
 
 /// Writes the seed of the new cluster into `data`.
-pub(crate) fn recover(survivors: &[Survivor], data: &Path) -> io::Result<()> {
-    let chosen = choose(survivors);
+pub(crate) fn recover(
+    survivors: &[Survivor],
+    Spans { sharded, splits, .. }: Spans,
+    data: &Path,
+) -> io::Result<()> {
+    let mut chosen = choose(survivors);
+    chosen.retain(|group, _| !splits.deleted.contains(group));
     let additions = chosen.keys().map(|group| Ok((*group, eventual_data(survivors, *group)?)));
     let additions = additions.collect::<io::Result<BTreeMap<_, _>>>()?;
     let last = |(group, copy): (&GroupId, &Option<&GroupCopy>)| {
         Some((*copy)?.log.last().0 + additions[group].len() as u64)
     };
     let index_max = chosen.iter().filter_map(last).max().unwrap_or_default();
-    let mut header = Header { index_max, ..Header::default() };
+    let mut header = Header { index_max, sharded, splits, ..Header::default() };
     for survivor in survivors {
         header.cluster.clone_from(&survivor.identity.cluster);
         header.families.extend(read_families(&survivor.path)?);
-        header.sharded.extend(sharded_families(&survivor.path, &survivor.regions)?);
+
         header.key_epoch = survivor.keys.as_ref().map(|keys| keys.keyring.epoch());
     }
     Seed::create(data, &header, |seed| {
         seed.decisions = decisions(survivors)?;
-        let mut usable = chosen.iter().filter_map(|(group, copy)| Some((*group, (*copy)?)));
-        usable.try_for_each(|(group, copy)| {
-            let id = seed.id;
-            seed.add_group(group, |out| copy.write(id, &additions[&group], out))
+        let id = seed.id;
+        chosen.iter().try_for_each(|(group, copy)| match copy {
+            Some(copy) => seed.add_group(*group, |out| copy.write(id, &additions[group], out)),
+            // A lost root must not take the keys of its regions.
+            None if seed.settlement(*group).is_some_and(|it| it.epoch > 0) => {
+                seed.add_group(*group, |_| Ok(()))
+            }
+            None => Ok(()),
         })
     })
 }

@@ -46,7 +46,11 @@ impl Contents {
             }
             Part::State(chunk) => self.bytes += chunk.len() as u64,
             Part::Decision(..) => self.decisions += 1,
-            Part::Entry(_) | Part::NewCluster(_) | Part::Failed(_) | Part::End => {
+            Part::Entry(_)
+            | Part::Settle(_)
+            | Part::NewCluster(_)
+            | Part::Failed(_)
+            | Part::End => {
                 return Err(damaged("a part is out of place"));
             }
         }

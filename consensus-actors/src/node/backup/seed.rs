@@ -15,6 +15,8 @@ use bytes::Bytes;
 use consensus_core::{
     Decided, GroupId, Index, LogProtocol, Membership, Token,
     codec::Encode,
+    ranges::Settlement,
+    regions::RegionKeys,
     replica::{AnyReplica, StateType},
     snapshot::Cut,
 };
@@ -23,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use super::format::{Header, Part, Reader, Writer, damaged};
 use crate::{
     base::error::{Code, Error, Result},
+    node::regions::Splits,
     storage::durable_file::{SECRET, create_durably, replace_file, write_atomically},
 };
 
@@ -48,7 +51,9 @@ pub(crate) struct Seed {
     pub(crate) groups: BTreeSet<GroupId>,
     /// See [`Header::sharded`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) sharded: BTreeMap<String, Vec<String>>,
+    pub(crate) sharded: super::spans::Sharded,
+    #[serde(default, skip_serializing_if = "Splits::is_empty")]
+    pub(crate) splits: Splits,
     #[serde(skip)]
     pub(crate) decisions: BTreeMap<String, Bytes>,
     #[serde(skip)]
@@ -72,6 +77,7 @@ impl Seed {
         let mut seed = Self {
             format: if header.sharded.is_empty() { FORMAT } else { WITH_REGIONS },
             sharded: header.sharded.clone(),
+            splits: header.splits.clone(),
             cluster: header.cluster.clone(),
             id: getrandom::u64()?,
             first_index: now,
@@ -101,8 +107,25 @@ impl Seed {
     ) -> io::Result<()> {
         self.groups.insert(group);
         write_parts(&self.file_of(group), |out| {
-            write(out).and_then(|()| out.put(&Part::NewCluster(self.first_index)))
+            write(out)?;
+            self.settlement(group).map_or(Ok(()), |it| out.put(&Part::Settle(it.clone())))?;
+            out.put(&Part::NewCluster(self.first_index))
         })
+    }
+
+    pub(crate) fn settlement(&self, group: GroupId) -> Option<&Settlement> {
+        self.sharded
+            .values()
+            .flatten()
+            .find(|(name, _)| GroupId::named(name) == group)
+            .map(|it| it.1)
+    }
+
+    /// Returns the keys with which a region begins.
+    pub(crate) fn keys_of(&self, region: &str) -> Option<RegionKeys> {
+        let Settlement { span, epoch, .. } =
+            self.sharded.values().find_map(|it| it.get(region))?.clone();
+        Some(RegionKeys { span, epoch, is_pinned: self.splits.regions.get(region) == Some(&true) })
     }
 
     /// Reads the seed of a data directory, if it has one.
@@ -129,7 +152,7 @@ impl Seed {
 
     /// Returns the groups that begin on all founders.
     pub(crate) fn unsharded_groups(&self) -> BTreeSet<GroupId> {
-        &self.groups - &self.sharded.values().flatten().map(|it| GroupId::named(it)).collect()
+        &self.groups - &self.sharded.values().flatten().map(|(it, _)| GroupId::named(it)).collect()
     }
 
     pub(crate) fn file_of(&self, group: GroupId) -> PathBuf {
@@ -166,7 +189,7 @@ impl Seed {
         if let Part::State(_) = parts.peek()? {
             replica.load(&mut BufReader::new(&mut parts)).map_err(io::Error::other)?;
         }
-        let mut entries = Vec::new();
+        let (mut entries, mut settlement) = (Vec::new(), None);
         while let Some(part) = parts.next_part()? {
             match part {
                 Part::Entry(command) => {
@@ -175,11 +198,13 @@ impl Seed {
                     replica.look_ahead(&entry);
                     entries.push(entry);
                 }
+                Part::Settle(it) => settlement = Some(it),
                 Part::NewCluster(index) => {
                     entries.drain(..).for_each(|entry| drop(replica.apply(&entry)));
                     if let Some(stopped) = replica.stopped() {
                         return Err(io::Error::other(stopped.clone()));
                     }
+                    settlement.take().inspect(|it| replica.settle(it));
                     replica.begin_new_cluster(Index(index));
                 }
                 _ => return Err(damaged("a part is out of place")),

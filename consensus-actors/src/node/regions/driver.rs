@@ -12,7 +12,10 @@ use consensus_core::{
 use super::IDLE_PAUSE;
 use crate::{
     base::runtime,
-    config::table::{REGIONS_COPIES_MAX, REGIONS_COPY_RATE, REGIONS_DEAD_AFTER},
+    config::table::{
+        REGIONS_COPIES_MAX, REGIONS_COPY_RATE, REGIONS_DEAD_AFTER, REGIONS_LINGER,
+        REGIONS_MERGE_AFTER, REGIONS_SPLIT_BYTES, REGIONS_SPLIT_CALLS,
+    },
     node::{Shared, directory::LocalDirectory},
 };
 
@@ -22,6 +25,10 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
         dead_after: settings.get(&REGIONS_DEAD_AFTER),
         copies_max: settings.get(&REGIONS_COPIES_MAX) as usize,
         copy_rate: settings.get(&REGIONS_COPY_RATE).0,
+        split_bytes: settings.get(&REGIONS_SPLIT_BYTES).0,
+        split_calls: settings.get(&REGIONS_SPLIT_CALLS),
+        merge_after: settings.get(&REGIONS_MERGE_AFTER),
+        linger: settings.get(&REGIONS_LINGER),
     };
     let (mut changes, mut driver) = (directory.regions.changes.subscribe(), Driver::new(limits));
     let mut has_sent = false;

@@ -1,12 +1,21 @@
 //! `regions.json` in the data directory: the sharded families, and this node's replicas.
 
-use std::{collections::BTreeSet, fs, io, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    path::Path,
+};
 
-use consensus_core::{GroupId, regions::LocalReplicas};
+use consensus_core::{
+    GroupId,
+    ranges::Layout,
+    regions::{LocalReplicas, RegionMap},
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{
     base::error::{Code, Error, Result},
+    config::sharding::is_split_off,
     node::{IdentityFile, Seed},
     storage::{durable_file::replace_file, group_files},
 };
@@ -16,8 +25,41 @@ const FILE: &str = "regions.json";
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct RegionFile {
     /// The families that this node never again hosts unsharded.
-    pub(crate) families: BTreeSet<String>,
+    pub(crate) families: BTreeMap<String, Layout>,
+    pub(crate) splits: Splits,
     pub(crate) replicas: LocalReplicas,
+}
+
+/// What splits and merges have made. Copies of any age can be added up.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Splits {
+    /// The regions that are no roots, each with whether an operator has split it off.
+    pub(crate) regions: BTreeMap<String, bool>,
+    pub(crate) deleted: BTreeSet<GroupId>,
+    /// The id of the last hand-over.
+    pub(crate) last_id: u64,
+}
+
+impl Splits {
+    pub(super) fn of_map(map: &RegionMap) -> Self {
+        let regions = map
+            .regions
+            .values()
+            .filter(|it| is_split_off(&it.name))
+            .map(|it| (it.name.clone(), it.keys.is_pinned));
+        Self { regions: regions.collect(), deleted: map.deleted.clone(), last_id: map.last_id }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.last_id == 0
+    }
+
+    pub(crate) fn add(&mut self, other: &Self) {
+        self.regions.extend(other.regions.clone());
+        self.deleted.extend(&other.deleted);
+        self.regions.retain(|name, _| !self.deleted.contains(&GroupId::named(name)));
+        self.last_id = self.last_id.max(other.last_id);
+    }
 }
 
 impl RegionFile {
@@ -39,7 +81,14 @@ impl RegionFile {
                 ),
             )
         })?;
-        file.families.extend(seed.iter().flat_map(|it| it.sharded.keys().cloned()));
+        if let Some(seed) = seed {
+            file.families.extend(
+                seed.sharded
+                    .iter()
+                    .filter_map(|(name, it)| Some((name.clone(), it.values().next()?.layout))),
+            );
+            file.splits.add(&seed.splits);
+        }
         Ok(file)
     }
 

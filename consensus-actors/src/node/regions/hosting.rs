@@ -7,6 +7,7 @@ use consensus_core::{
     GroupId, Membership, Status,
     codec::Encode,
     raft::Raft,
+    ranges::Layout,
     regions::{HostedFamily, NODE_ID_MAX, ReplicaId},
     releases::Release,
     replica::AnyReplica,
@@ -21,13 +22,14 @@ use crate::{
     config::{
         Choice, Layers,
         protocols::Protocol,
-        sharding::Sharding,
+        sharding::{Sharding, family_of, is_split_off},
         table::{
-            IDEMPOTENCY_KEY_LIFETIME, PHASE1, PHASE2, PRIORITY, PROTOCOL, REGIONS_REPLICAS,
-            SHARDING,
+            DEADLINE, IDEMPOTENCY_KEY_LIFETIME, PHASE1, PHASE2, PRIORITY, PROTOCOL,
+            REGIONS_REPLICAS, SHARDING,
         },
     },
     group::{
+        calls::router::Router,
         hosted::Log,
         region::{NO_ROLE, RegionReplica, ShardedFamily},
         replica::{ProtocolHandle, ReplicaHost},
@@ -71,17 +73,27 @@ impl Shared {
         }
         let all = plan.settings()?;
         let settings = all.group(name);
-        let is_placed =
-            self.directory.as_ref().is_some_and(|it| it.regions.file().families.contains(name));
-        let sharding = match settings.get(&SHARDING) {
-            Sharding::Fixed if !is_placed => return Ok(Sharding::Fixed),
-            Sharding::Fixed if !settings.is_default(&SHARDING) => {
+        let placed =
+            self.directory.as_ref().and_then(|it| it.regions.file().families.get(name).copied());
+        let placed =
+            placed.map(|it| if it == Layout::Range { Sharding::Range } else { Sharding::Hash });
+        let sharding = match (settings.get(&SHARDING), placed) {
+            (Sharding::Fixed, None) => return Ok(Sharding::Fixed),
+            (Sharding::Range, None) if self.was_founded_unsharded(name) => {
+                return Err(refusal(
+                    name,
+                    "only a new family can use range; set `sharding` to hash",
+                ));
+            }
+            (set, Some(placed)) if set != placed && !settings.is_default(&SHARDING) => {
                 let message = format!(
-                    "family {name:?} is sharded, which cannot be undone; set `sharding` to hash"
+                    "family {name:?} is sharded, which cannot be undone or changed; set `sharding` \
+                     to {}",
+                    placed.name()
                 );
                 return Err(Error::new(Code::Config, message));
             }
-            Sharding::Fixed | Sharding::Hash => Sharding::Hash,
+            (set, placed) => placed.unwrap_or(set),
         };
         let reason = if settings.get(&PROTOCOL) == Protocol::Eventual {
             "an eventual family has all keys on all nodes; use raft or multi_paxos"
@@ -97,6 +109,14 @@ impl Shared {
             return Ok(sharding);
         };
         Err(refusal(name, reason))
+    }
+
+    fn was_founded_unsharded(&self, family: &str) -> bool {
+        let groups = self
+            .directory
+            .as_ref()
+            .and_then(|it| crate::node::read_families(&it.regions.data).ok()?.remove(family));
+        groups.is_some_and(|it| self.has_begun(family, it as usize))
     }
 
     /// Returns what the regions of a family share. A cluster in memory has no regions.
@@ -125,8 +145,9 @@ impl Shared {
             versions: release.versions(),
             release: release.encoded().into(),
         };
-        let is_placed = directory.regions.file().families.contains(name).into();
-        Ok(Some(Arc::new(ShardedFamily { name: name.to_owned(), report, is_placed })))
+        let is_placed = directory.regions.file().families.contains_key(name).into();
+        let layout = if sharding == Sharding::Range { Layout::Range } else { Layout::Hash };
+        Ok(Some(Arc::new(ShardedFamily { name: name.to_owned(), report, layout, is_placed })))
     }
 
     /// Takes a group that was just hosted, and starts its replica if this node has one.
@@ -139,7 +160,9 @@ impl Shared {
             return Ok(());
         };
         let (id, changes) = (GroupId::named(&group.name), directory.regions.changes.clone());
-        self.identity.peer_table.update_membership(id, &Membership::default());
+        if !is_split_off(&group.name) {
+            self.identity.peer_table.update_membership(id, &Membership::default());
+        }
         if family.is_placed() {
             self.identity.peer_table.add_region(id);
         }
@@ -155,8 +178,33 @@ impl Shared {
         self.on_actor(move |actor| actor.update_replica(&region)).await
     }
 
-    /// Tells the cluster that all regions of a family are hosted.
-    pub(in crate::node) fn add_sharded_family(&self, family: Arc<ShardedFamily>) -> Result {
+    /// Hosts the regions that were split off in a family, as `regions.json` lists them.
+    pub(super) async fn host_new_regions(
+        &self,
+        directory: &LocalDirectory,
+        family: &Arc<ShardedFamily>,
+    ) -> Result {
+        for name in directory.regions.file().splits.regions.keys() {
+            let is_new = family_of(name) == Some(&family.name)
+                && self.groups.name(GroupId::named(name)).is_none();
+            let plan = lock(&directory.regions.plans)
+                .get(&family.name)
+                .filter(|_| is_new)
+                .map(|plan| plan(name.clone()));
+            if let Some(mut plan) = plan {
+                plan.family = Some(Arc::clone(family));
+                plan.host().await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Hosts the rest of a family whose roots are hosted, and tells the cluster.
+    pub(in crate::node) async fn add_sharded_family(
+        &self,
+        family: Arc<ShardedFamily>,
+        plan: super::PlanGroup,
+    ) -> Result {
         let members = self.known_members();
         if let Some(witness) =
             members.members().find(|it| members.is_witness(*it) && !family.is_placed())
@@ -168,6 +216,8 @@ impl Shared {
         }
         self.identity.peer_table.record_protocol(sharding_id(&family.name), &family.report.layout);
         if let Some(directory) = &self.directory {
+            lock(&directory.regions.plans).insert(family.name.clone(), plan);
+            self.host_new_regions(directory, &family).await?;
             lock(&directory.regions.families).push(family);
             directory.regions.wake();
         }
@@ -221,6 +271,7 @@ impl NodeActor {
         self.dispatch
             .add(routing::address(), Arc::new(routing::ReportInput(Arc::downgrade(directory))));
         let file = directory.regions.file();
+        self.groups.set_deleted(file.splits.deleted.clone());
         self.recovered
             .records
             .keys()
@@ -232,9 +283,18 @@ impl NodeActor {
 
     /// Starts the actor that takes the calls of a region.
     pub(in crate::node) fn start_region(&mut self, new: NewGroup) -> Result<Started> {
-        let name = new.name.clone();
+        let (name, layout) = (new.name.clone(), new.family.as_ref().map(|it| it.layout));
         let (log, thread) = self.start_replica(new, no_roles(), None, None)?;
         self.run_without_roles(&name, &log);
+        if let Some(layout) = layout.filter(|_| !is_split_off(&name)) {
+            let (groups, deadline) =
+                (Arc::downgrade(&self.groups), self.settings.group(&name).get(&DEADLINE));
+            let connect = Box::new(move |name: &str| groups.upgrade()?.sink(GroupId::named(name)));
+            self.groups.add_router(
+                GroupId::named(&name),
+                Router::new(Arc::clone(&log.inbox) as _, layout, deadline, connect),
+            );
+        }
         Ok(Started {
             protocol: self.settings.group(&name).get(&PROTOCOL),
             log,

@@ -5,11 +5,13 @@
 
 mod driver;
 mod file;
+mod hand_over;
 mod hosting;
 mod operations;
 mod replicas;
 mod routing;
 mod sizes;
+mod splitting;
 mod summary;
 
 use std::{
@@ -25,7 +27,7 @@ use consensus_core::{
     server::Route,
     sorted::SortedMap,
 };
-pub(crate) use file::RegionFile;
+pub(crate) use file::{RegionFile, Splits};
 pub(crate) use hosting::sharding_id;
 pub(crate) use summary::unknown_region;
 use tokio::{
@@ -53,6 +55,9 @@ const IDLE_PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_FOR_REGION: Duration = Duration::from_micros(30);
 
+/// Returns how the group of a family with this name is hosted.
+pub(super) type PlanGroup = Box<dyn Fn(String) -> super::HostingPlan + Send>;
+
 /// What a node knows of regions, besides the directory.
 pub(crate) struct Regions {
     data: PathBuf,
@@ -62,6 +67,7 @@ pub(crate) struct Regions {
     /// The families of which all regions are hosted.
     families: Mutex<Vec<Arc<ShardedFamily>>>,
     hosted: Mutex<SortedMap<GroupId, Arc<HostedRegion>>>,
+    plans: Mutex<SortedMap<String, PlanGroup>>,
     exchange: Mutex<routing::Exchange>,
     links: OnceLock<Links>,
     /// Whether all replicas have caught up once since the start.
@@ -94,6 +100,8 @@ struct RegionState {
     /// Whether a step of a move is under way, and why the move does not go on.
     is_stepping: bool,
     obstacle: Option<String>,
+    /// Whether this node runs the process of a hand-over.
+    is_handing_over: bool,
 }
 
 struct Measured {
@@ -112,6 +120,7 @@ impl Regions {
             file: Mutex::new(Arc::new(RegionFile::read(&settings.data, seed)?)),
             families: Mutex::default(),
             hosted: Mutex::default(),
+            plans: Mutex::default(),
             exchange: Mutex::default(),
             links: OnceLock::new(),
             was_ready: AtomicBool::new(false),
@@ -128,7 +137,11 @@ impl Regions {
         !lock(&self.families).is_empty()
     }
 
-    fn file(&self) -> Arc<RegionFile> {
+    pub(super) fn drop_plans(&self) {
+        *lock(&self.plans) = SortedMap::new();
+    }
+
+    pub(super) fn file(&self) -> Arc<RegionFile> {
         Arc::clone(&lock(&self.file))
     }
 

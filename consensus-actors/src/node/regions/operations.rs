@@ -12,7 +12,7 @@ use crate::{
     node::{Shared, directory::LocalDirectory},
 };
 
-fn refusal(message: String) -> Error {
+pub(super) fn refusal(message: String) -> Error {
     Error::new(Code::BadChange, message)
 }
 
@@ -21,7 +21,7 @@ fn progress(done: bool, effect: String) -> Change {
 }
 
 impl Shared {
-    async fn current_map(&self) -> Result<(&LocalDirectory, Directory)> {
+    pub(super) async fn current_map(&self) -> Result<(&LocalDirectory, Directory)> {
         self.check_membership()?;
         let directory =
             self.directory.as_ref().filter(|_| self.has_placed_family()).ok_or_else(|| {
@@ -132,6 +132,9 @@ impl Shared {
             _ if map.is_paused => ", after `regions resume`".to_owned(),
             _ if stuck > 0 => format!(", and {stuck} of them wait for a leader"),
             _ if others < wanted => format!(", and {others} nodes are left for each region"),
+            _ if left.clone().all(|(_, it)| it.moving.is_none()) && !is_preview => {
+                "; if none moves, see `doctor`".to_owned()
+            }
             _ => String::new(),
         };
         Ok(progress(false, format!("{} replicas must leave {node}{note}", left.count())))
@@ -143,6 +146,7 @@ impl Shared {
             return Err(refusal(format!("{node} is not a member; see `members`")));
         }
         directory.change_regions(vec![Command::Drain(node, false)]).await?;
-        Ok(progress(true, format!("{node} takes replicas again")))
+        let note = if state.members().is_voter(node) { "" } else { ", after `promote`" };
+        Ok(progress(true, format!("{node} takes replicas again{note}")))
     }
 }

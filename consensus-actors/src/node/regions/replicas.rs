@@ -10,11 +10,11 @@ use std::{
 use consensus_core::{
     client::Admin,
     directory::{self, Directory, Origin},
-    regions::{Command, NodeRecord, Reports, Step},
+    regions::{Command, NodeRecord, RegionKeys, Reports, Step},
 };
 use tokio::time::sleep;
 
-use super::{BUSY_PAUSE, HostedRegion, IDLE_PAUSE, RegionFile};
+use super::{BUSY_PAUSE, HostedRegion, IDLE_PAUSE, RegionFile, Splits};
 use crate::{
     base::{
         error::{Code, Error, Result},
@@ -22,7 +22,7 @@ use crate::{
         sync::lock,
         workers::unblock,
     },
-    config::table::ZONE,
+    config::{sharding::is_split_off, table::ZONE},
     net::transport::Feature,
     node::{Shared, directory::LocalDirectory},
 };
@@ -55,6 +55,10 @@ async fn run_round(node: &Arc<Shared>, directory: &Arc<LocalDirectory>) -> Resul
     learn_origins(node, directory, &state, &all)?;
     let has_changed = update_file(node, directory, &state, &reports).await?;
     let mut result = Ok(());
+    for family in node.sharded_families() {
+        result = result.and(node.host_new_regions(directory, &family).await);
+    }
+    let file = directory.regions.file();
     for region in &all {
         if region.wanted_replica(directory).map(|it| it.0)
             != region.replica().map(|it| it.id.generation)
@@ -62,6 +66,11 @@ async fn run_round(node: &Arc<Shared>, directory: &Arc<LocalDirectory>) -> Resul
             let region = Arc::clone(region);
             result = result.and(node.on_actor(move |actor| actor.update_replica(&region)).await);
         }
+        if file.splits.deleted.contains(&region.id) {
+            lock(&directory.regions.hosted).remove(&region.id);
+            node.groups.stop(&region.group.name);
+        }
+        super::hand_over::start(region, node, directory, &state);
     }
     if has_changed {
         remove_files(node, directory, &state).await;
@@ -79,7 +88,7 @@ fn learn_origins(
     let features = &node.identity.features;
     let joins_earlier_release = directory.founders.is_empty()
         && features.peers().any(|it| features.has(it, Feature::Directory) == Some(false));
-    let origins = all.iter().filter_map(|it| {
+    let origins = all.iter().filter(|it| !is_split_off(&it.group.name)).filter_map(|it| {
         let region = state.regions().regions.get(&it.id);
         let is_needed =
             region.is_none_or(|it| it.replica_on(node.id).is_some_and(|it| it.generation == 0));
@@ -103,13 +112,15 @@ async fn update_file(
 ) -> Result<bool> {
     let (regions, map, members) = (&directory.regions, state.regions(), state.members());
     let (mut file, families) = (RegionFile::clone(&regions.file()), node.sharded_families());
-    let mut has_changed = file.replicas.follow(node.id, map);
+    file.splits.add(&Splits::of_map(map));
+    let mut has_changed =
+        file.replicas.follow(node.id, map) || file.splits != regions.file().splits;
     for family in families.iter().filter(|it| !it.is_placed() && !members.is_empty()) {
         let layout = |member| Some(&reports.get(&member)?.families.get(&family.name)?.layout);
         let agrees =
             |member| layout(member) == Some(&family.report.layout) && !members.is_witness(member);
         if map.has_family(&family.name) || members.members().all(agrees) {
-            has_changed |= file.families.insert(family.name.clone());
+            has_changed |= file.families.insert(family.name.clone(), family.layout).is_none();
         }
     }
     if !has_changed {
@@ -124,11 +135,14 @@ async fn update_file(
         Ok(Arc::new(file))
     };
     let file = unblock(write).await.map_err(disk_error)?;
-    for family in families.iter().filter(|it| !it.is_placed() && file.families.contains(&it.name)) {
+    for family in
+        families.iter().filter(|it| !it.is_placed() && file.families.contains_key(&it.name))
+    {
         let own = regions.all().into_iter().filter(|it| it.family.name == family.name);
         own.for_each(|it| node.identity.peer_table.add_region(it.id));
         family.is_placed.store(true, Ordering::Release);
     }
+    node.groups.set_deleted(file.splits.deleted.clone());
     *lock(&regions.file) = file;
     Ok(true)
 }
@@ -136,8 +150,12 @@ async fn update_file(
 /// Removes the files of deleted replicas, and the seeds of regions that this node has not founded.
 async fn remove_files(node: &Shared, directory: &LocalDirectory, state: &Directory) {
     let others = state.regions().regions.iter().filter(|(_, it)| it.replica_on(node.id).is_none());
-    let seeds =
-        Vec::from_iter(others.filter_map(|(group, _)| Some(node.seed.as_ref()?.file_of(*group))));
+    let seeds = Vec::from_iter(
+        others
+            .map(|it| it.0)
+            .chain(&state.regions().deleted)
+            .filter_map(|group| Some(node.seed.as_ref()?.file_of(*group))),
+    );
     let (file, data) = (directory.regions.file(), directory.regions.data.clone());
     unblock(move || {
         file.remove_deleted(&data);
@@ -159,6 +177,17 @@ fn registrations(node: &Shared, state: &Directory, all: &[Arc<HostedRegion>]) ->
     if map.nodes.get(&node.id) != Some(&record) {
         return vec![Command::Register(node.id, record)];
     }
+    if let Some(Splits { last_id, deleted, .. }) =
+        node.seed.as_ref().map(|it| &it.splits).filter(|it| it.last_id > map.last_id)
+    {
+        return vec![Command::Inherit(*last_id, deleted.iter().copied().collect())];
+    }
+    let keys = |it: &HostedRegion| {
+        node.seed
+            .as_ref()
+            .and_then(|seed| seed.keys_of(&it.group.name))
+            .unwrap_or_else(RegionKeys::all)
+    };
     let new = families.iter().filter(|it| map.may_add_family(node.id, &it.name, state.members()));
     new.map(|family| Command::AddFamily {
         by: node.id,
@@ -166,7 +195,7 @@ fn registrations(node: &Shared, state: &Directory, all: &[Arc<HostedRegion>]) ->
         regions: all
             .iter()
             .filter(|it| it.family.name == family.name)
-            .map(|it| it.group.name.clone())
+            .map(|it| (it.group.name.clone(), keys(it)))
             .collect(),
         replicas: family.report.replicas,
     })

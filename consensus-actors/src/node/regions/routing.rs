@@ -10,9 +10,9 @@ use consensus_core::{
     GroupId, Members, NodeId, Status,
     codec::{Decode, DecodeError},
     msgpack::read_value,
-    regions::{Led, Report, Reports, leaders},
+    ranges::Owner,
+    regions::{Led, RegionKeys, RegionMap, Report, Reports, leaders},
     releases::Release,
-    replica::KEY_LIFETIME,
     server::{Input, Route},
     sorted::{SortedMap, SortedSet},
 };
@@ -131,6 +131,8 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
         releases.pass_on(&node, &all, &reports);
         let leaders = leaders(&reports);
         all.iter().for_each(|it| it.route(&reports, leaders.get(&it.id).copied()));
+        let state = directory.state().unwrap_or_default();
+        all.iter().for_each(|it| it.learn_span(state.regions()));
         regions.pause(&mut changes, if awaited > 0 { BUSY_PAUSE } else { IDLE_PAUSE }).await;
     }
 }
@@ -172,14 +174,10 @@ fn is_current(group: &Group) -> bool {
 
 fn describe(group: &Group, term: u64, members: &consensus_core::Membership) -> Led {
     let voters = members.voters().voters().filter(|it| !members.is_witness(*it)).collect();
-    Led {
-        term,
-        voters,
-        versions: group.log.status.versions(),
-        key_lifetime: KEY_LIFETIME,
-        size: Default::default(),
-        obstacle: None,
-    }
+    let owned = lock(&group.log.status.owned)
+        .clone()
+        .map(|(span, epoch)| (span, Owner { name: group.name.clone(), epoch }));
+    Led { owned, ..Led::new(term, voters, group.log.status.versions()) }
 }
 
 impl HostedRegion {
@@ -211,6 +209,20 @@ impl HostedRegion {
         let is_new = led.versions.framework == 0;
         report.led.insert(self.id, led);
         is_new || !self.group.log.status.has_caught_up()
+    }
+
+    /// Tells the router which keys the map and the leader give to this region.
+    fn learn_span(&self, map: &RegionMap) {
+        let Some(router) = &self.group.router else { return };
+        if let Some(RegionKeys { span: Some(span), epoch, .. }) =
+            map.regions.get(&self.id).map(|it| &it.keys)
+        {
+            router.learn(span, &self.group.name, *epoch);
+        }
+        if let Some((span, owner)) = lock(&self.state).led.as_ref().and_then(|it| it.owned.as_ref())
+        {
+            router.learn(span, &owner.name, owner.epoch);
+        }
     }
 
     /// Tells the server where calls go, and shows the leader in the status of a node without roles.

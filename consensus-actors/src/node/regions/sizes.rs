@@ -3,10 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use consensus_core::Index;
-use tokio::{
-    sync::oneshot,
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep};
 
 use super::{IDLE_PAUSE, Measured};
 use crate::{
@@ -31,26 +28,25 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
             if is_newly_idle(&mut lock(&region.state).applied, at) {
                 region.group.log.replica().run(|host| host.on_idle());
             }
-            let is_known = lock(&region.state).measured.as_ref().is_some_and(|it| it.at == at);
+            let is_known = lock(&region.state)
+                .measured
+                .as_ref()
+                .is_some_and(|it| it.at == at && it.size.calls == 0)
+                && !region.group.log.status.was_called.load(std::sync::atomic::Ordering::Relaxed);
             if status.leader != Some(node.id)
                 || is_known
                 || !region.group.log.status.has_caught_up()
             {
                 continue;
             }
-            let (answer, answered) = oneshot::channel();
-            region.group.log.replica().run(move |host| {
-                let began = Instant::now();
-                if let Some(it) = host.present_replica() {
-                    answer
-                        .send((
-                            Measured { at, size: it.size(), key_lifetime: it.key_lifetime() },
-                            began.elapsed(),
-                        ))
-                        .ok();
-                }
+            let measured = region.group.log.replica().ask(move |host| {
+                let (began, key_lifetime) = (Instant::now(), host.replica().key_lifetime());
+                Some((
+                    Measured { at, size: host.server.measure(host.now())?, key_lifetime },
+                    began.elapsed(),
+                ))
             });
-            if let Ok((measured, took)) = answered.await {
+            if let Some((measured, took)) = measured.await.flatten() {
                 lock(&region.state).measured = Some(measured);
                 sleep(took * PAUSE_FACTOR).await;
             }

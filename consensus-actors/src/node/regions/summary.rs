@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use consensus_core::{
     NodeId,
     directory::Directory,
-    regions::{Reports, leaders},
+    regions::{Reports, Size, leaders, root_of},
 };
 
 use super::HostedRegion;
@@ -15,12 +15,40 @@ use crate::{
         error::{Code, Error},
         sync::lock,
     },
+    config::table::{REGIONS_SPLIT_BYTES, REGIONS_SPLIT_CALLS},
     group::region::{ShardedFamily, node_of},
     node::Shared,
 };
 
+/// The status of a family has the warnings of so many regions.
+const WARNINGS_MAX: usize = 5;
+
+/// Returns why a region stays above a limit.
+fn warning(
+    size: &Size,
+    (bytes_max, calls_max): (u64, u64),
+    failure: Option<&str>,
+) -> Option<String> {
+    let (is_large, is_busy) = (size.bytes > bytes_max, size.calls > calls_max);
+    Some(match (&size.largest, &size.hot_key, failure) {
+        (Some((key, bytes)), ..) if *bytes > bytes_max => {
+            format!("the key {key:?} alone takes {bytes} bytes")
+        }
+        (_, Some(key), _) if is_busy => {
+            format!("the key {key:?} gets most of {} calls a second", size.calls)
+        }
+        (.., Some(reason)) if is_large || is_busy => {
+            format!("its last split was aborted: {reason}")
+        }
+        _ => return None,
+    })
+}
+
 pub(crate) fn unknown_region(name: &str) -> Error {
-    Error::new(Code::UnknownGroup, format!("there is no region {name:?}; see `regions list`"))
+    Error::new(
+        Code::UnknownGroup,
+        format!("there is no region {name:?}; see `regions list`, or name a family and a key"),
+    )
 }
 
 impl Shared {
@@ -30,12 +58,16 @@ impl Shared {
         let (state, reports) =
             (directory.state().unwrap_or_default(), directory.regions.reports(self));
         let (map, leaders) = (state.regions(), leaders(&reports));
+        let settings = self.settings();
+        let limits = (settings.get(&REGIONS_SPLIT_BYTES).0, settings.get(&REGIONS_SPLIT_CALLS));
         let is_wanted = |family: &ShardedFamily| only.is_none_or(|it| it == family.name);
         let all = directory.regions.all().into_iter().filter(|it| is_wanted(&it.family));
-        let mut regions =
-            Vec::from_iter(all.map(|it| it.describe(&state, leaders.get(&it.id).map(|it| it.0))));
-        regions.sort_by(|a, b| {
-            (&a.family, a.name.len(), &a.name).cmp(&(&b.family, b.name.len(), &b.name))
+        let mut regions = Vec::from_iter(
+            all.map(|it| it.describe(&state, limits, leaders.get(&it.id).map(|it| it.0))),
+        );
+        regions.sort_by_cached_key(|it| {
+            let root = root_of(&it.name).0;
+            (it.family.clone(), root.len(), root.to_owned(), !it.serves, it.span.clone())
         });
         let members =
             if state.members().is_empty() { self.known_members() } else { state.members().clone() };
@@ -52,7 +84,15 @@ impl Shared {
                 capacity: reports.get(&node).map_or(0, |it| it.capacity),
             }
         }));
-        let mut list = RegionList { paused: map.is_paused, families: Vec::new(), nodes, regions };
+        let mut list = RegionList {
+            paused: map.is_paused,
+            lacks_directory: !directory.is_founded(),
+            lacks_directory_leader: directory.status().is_some_and(|it| it.leader.is_none())
+                || !self.hears_majority(),
+            families: Vec::new(),
+            nodes,
+            regions,
+        };
         let families = self.sharded_families().into_iter().filter(|it| is_wanted(it));
         list.families = families.map(|it| self.sum_up(&it, &list, &state, &reports)).collect();
         list
@@ -65,8 +105,10 @@ impl Shared {
         state: &Directory,
         reports: &Reports,
     ) -> FamilyStatus {
-        let (rows, here) =
-            (list.regions.iter().filter(|it| it.family == family.name), self.id.number());
+        let (rows, here) = (
+            list.regions.iter().filter(|it| it.family == family.name && it.serves),
+            self.id.number(),
+        );
         let count = |test: &dyn Fn(&RegionRow) -> bool| rows.clone().filter(|it| test(it)).count();
         let node = |id: &u64| list.nodes.iter().find(|it| it.id == *id);
         let wanted =
@@ -97,10 +139,16 @@ impl Shared {
             regions: count(&|_| true),
             leaderless: count(&|it| it.leader.is_none()),
             under_replicated: count(&|it| {
-                it.nodes.iter().filter_map(node).filter(|it| it.up).count() < wanted
+                it.nodes.iter().filter_map(node).filter(|it| layout(it.id).is_some()).count()
+                    < wanted
             }),
             in_one_zone: count(&depends_on_zone),
-            moving: count(&|it| it.moving.is_some()),
+            moving: count(&|it| it.moving.is_some() || it.hand_over.is_some()),
+            warnings: rows
+                .clone()
+                .filter_map(|it| Some((it.name.clone(), it.warning.clone()?)))
+                .take(WARNINGS_MAX)
+                .collect(),
             replicas_here: count(&|it| it.nodes.contains(&here)),
             leaders_here: count(&|it| it.leader == Some(here)),
             keys: rows.clone().map(|it| it.keys).sum(),
@@ -114,6 +162,7 @@ impl Shared {
         let directory = self.directory.as_ref()?;
         let (mut all, reports) = (directory.regions.all(), directory.regions.reports(self));
         all.retain(|it| only.is_none_or(|only| only == it.family.name || only == it.group.name));
+        all.retain(|it| it.group.is_routed());
         // A family that is new to a running cluster begins when all nodes are updated.
         all.retain(|it| {
             it.family.is_placed()
@@ -157,7 +206,8 @@ impl Shared {
 }
 
 impl HostedRegion {
-    fn describe(&self, state: &Directory, leader: Option<NodeId>) -> RegionRow {
+    /// `limits` are the bytes and the calls beyond which a region is split.
+    fn describe(&self, state: &Directory, limits: (u64, u64), leader: Option<NodeId>) -> RegionRow {
         let (region, led, status) = (
             state.regions().regions.get(&self.id),
             lock(&self.state).led.clone(),
@@ -176,6 +226,21 @@ impl HostedRegion {
             leader: if self.family.is_placed() { leader } else { status.leader }
                 .map(NodeId::number),
             nodes,
+            serves: self.group.is_routed(),
+            span: region.and_then(|it| it.keys.span.clone()),
+            pinned: region.is_some_and(|it| it.keys.is_pinned),
+            hand_over: region.and_then(|it| it.hand_over.as_ref()).map(|it| {
+                match it.source == self.id {
+                    true => format!("gives {} to {}", it.span, it.target),
+                    false => format!("gets {}", it.span),
+                }
+            }),
+            warning: warning(
+                &size,
+                limits,
+                region.and_then(|it| it.failure.as_ref()).map(|it| &*it.1),
+            ),
+            calls: size.calls,
             keys: size.keys,
             bytes: size.bytes,
             moving: region.and_then(|it| it.moving).map(|it| RegionMove {

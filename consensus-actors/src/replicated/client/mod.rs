@@ -167,7 +167,7 @@ impl<S: StateMachine> Client<S> {
     pub(crate) fn of_group(group: &Group) -> Self {
         match group.eventual {
             Some(_) => Self::of_sink(group.sink()),
-            None => Self::of_inbox(Arc::clone(&group.log.inbox)),
+            None => Self { sink: group.sink(), ..Self::of_inbox(Arc::clone(&group.log.inbox)) },
         }
     }
 

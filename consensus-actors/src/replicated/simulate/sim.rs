@@ -41,6 +41,9 @@ const RUNS_FOR_ALL_FAULTS: u64 = 50;
 /// Timers must fire once, subscribers must get each event, and messages must arrive in order.
 /// Timers that are due after the run are fired at its end.
 ///
+/// For a keyed state, each seed also splits and merges a family while it takes commands. Invariants
+/// must hold for each key, and queries must have the same answers after a move.
+///
 /// [`simulate`](macro@crate::simulate) turns a simulation into a test. Without the macro:
 ///
 /// ```
@@ -142,6 +145,8 @@ pub struct Checked {
     /// The number of operations that were answered. The others were refused, or have an unknown
     /// outcome.
     pub answered: usize,
+    /// How often the keys of a keyed state have moved to another region.
+    pub moves: u64,
     counts: Counts,
 }
 
@@ -308,7 +313,27 @@ impl<S: Replicated> Sim<S> {
             self.check_faults_happened(&totals, runs)?;
         }
         let Totals { operations, answered, counts, .. } = totals;
-        Ok(Checked { runs, operations, answered, counts })
+        let mut moves = 0;
+        if S::IS_KEYED
+            && self.protocols.iter().any(|it| *it != Protocol::Eventual && !it.is_byzantine())
+        {
+            for seed in one.map_or(0..=self.seeds - 1, |it| it..=it) {
+                moves += self.move_keys(seed)?;
+            }
+        }
+        Ok(Checked { runs, operations, answered, moves, counts })
+    }
+
+    fn move_keys(&self, seed: u64) -> Result<u64, String> {
+        let (moves, _) = super::quiet::without_panic_output(|| {
+            consensus_core::sim::move_keys::<S>(seed, self.ops, &self.operations)
+        });
+        let About { title, command, .. } = self.about(seed);
+        moves.map_err(|reason| {
+            format!(
+                "{title}: seed {seed:#x} fails while regions split and merge: {reason}\n{command}"
+            )
+        })
     }
 
     fn plan(&self) -> Result<Plan, PlanError> {

@@ -270,6 +270,8 @@ impl ProtocolHandle for Tickets {
 
     fn request_follower_progress(&self, _: oneshot::Sender<Vec<(NodeId, Index)>>) {}
 
+    fn set_presence(&self, _: NodeId, _: bool) {}
+
     fn take_snapshot(&self) {}
 }
 
@@ -306,7 +308,10 @@ fn start_replica(node: NodeId, protocol: &Arc<Tickets>) -> Addr<Replica<NameList
         group_status: Arc::new(GroupStatus::new(clock)),
         archive,
         workers,
-        has_standby: false,
+        standby_workers: None,
+        storage: GroupId(0),
+        family: None,
+        thread_to_end: None,
 
         byzantine: None,
         data: None,

@@ -87,6 +87,8 @@ impl State {
                     // One faulty replica could forge a message, or suppress a timer.
                     EffectCommand::Deliver { .. }
                     | EffectCommand::Acknowledge(_)
+                    | EffectCommand::DeliverWithin { .. }
+                    | EffectCommand::AcknowledgeIn(..)
                     | EffectCommand::CancelTimer { .. }
                     | EffectCommand::RetryLetter(_)
                     | EffectCommand::DropLetter(_) => false,
@@ -94,7 +96,11 @@ impl State {
                 Some(GroupCommand::KeyLifetime(it)) => {
                     is_replica && it == self.config.byzantine.key_lifetime
                 }
-                Some(GroupCommand::Advance { .. } | GroupCommand::PassOver { .. }) => false,
+                Some(
+                    GroupCommand::Advance { .. }
+                    | GroupCommand::PassOver { .. }
+                    | GroupCommand::HandOver(_),
+                ) => false,
             }
     }
 }

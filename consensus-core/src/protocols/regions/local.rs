@@ -57,6 +57,11 @@ impl LocalReplicas {
     /// Follows a map of any age. Returns whether the table has changed.
     pub fn follow(&mut self, node: NodeId, map: &RegionMap) -> bool {
         let mut has_changed = false;
+        for (_, own) in
+            self.0.iter_mut().filter(|(group, it)| !it.is_deleted && map.deleted.contains(group))
+        {
+            (own.first, own.is_deleted, has_changed) = (Vec::new(), true, true);
+        }
         for (group, region) in &map.regions {
             let unsharded = LocalReplica::default();
             let own = self.0.get(group).or_else(|| region.first.is_empty().then_some(&unsharded));

@@ -1,5 +1,7 @@
 //! The part of the directory that says which nodes have the replicas of each region.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::{Mutant, ReplicaId, replica_id::GENERATION_MAX};
@@ -9,6 +11,7 @@ use crate::{
         membership::{Membership, voters::NodeId},
         process::GroupId,
     },
+    state::ranges::{Plan, Span},
 };
 
 /// The regions of all sharded families, and the nodes that can hold them.
@@ -20,6 +23,10 @@ pub struct RegionMap {
     pub draining: Vec<NodeId>,
     /// The regions.
     pub regions: SortedMap<GroupId, Region>,
+    /// The id of the last hand-over.
+    pub last_id: u64,
+    /// The regions that no longer exist.
+    pub deleted: BTreeSet<GroupId>,
     /// Whether an operator has stopped the driver.
     pub is_paused: bool,
     #[serde(skip)]
@@ -51,6 +58,23 @@ pub struct Region {
     pub generation: u32,
     /// The change that is under way.
     pub moving: Option<Move>,
+    /// Its keys, as of its last hand-over that has ended.
+    pub keys: RegionKeys,
+    /// The hand-over of which it is the source or the target.
+    pub hand_over: Option<Plan>,
+    /// The id of its last hand-over, and the reason, if that was aborted.
+    pub failure: Option<(u64, String)>,
+}
+
+/// Which keys a region has.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegionKeys {
+    /// `None` before a split has ended, and after a merge.
+    pub span: Option<Span>,
+    /// The id of the hand-over that has given it this span.
+    pub epoch: u64,
+    /// Whether an operator has split it off, so that only an operator merges it.
+    pub is_pinned: bool,
 }
 
 /// A change of a region's replicas.
@@ -94,8 +118,8 @@ pub enum Command {
         by: NodeId,
         /// The name of the family.
         family: String,
-        /// The names of its groups.
-        regions: Vec<String>,
+        /// Its groups.
+        regions: Vec<(String, RegionKeys)>,
         /// The number of replicas of a new group.
         replicas: usize,
     },
@@ -112,10 +136,36 @@ pub enum Command {
         /// Members that it has removed for good.
         removed: Vec<ReplicaId>,
     },
+    /// Begins to hand the positions from `at` on to a new region.
+    Split {
+        /// The region, and the epoch that it must have.
+        source: (GroupId, u64),
+        /// The position.
+        at: String,
+        /// The nodes of the new region.
+        nodes: Vec<NodeId>,
+        /// See [`RegionKeys::is_pinned`].
+        is_pinned: bool,
+    },
+    /// Begins to hand all positions of a region to the one below it, if it has this epoch.
+    Merge(GroupId, u64),
+    /// Reports that the hand-over with this source and id was released, or why it was aborted.
+    Ended(GroupId, u64, Result<(), String>),
+    /// Deletes a region that has no span and no unfinished transaction.
+    Delete(GroupId),
+    /// Takes over the last id and the deleted regions of the cluster from which this one was restored.
+    Inherit(u64, Vec<GroupId>),
     /// Begins or ends the drain of a node.
     Drain(NodeId, bool),
     /// Stops or continues the driver.
     Pause(bool),
+}
+
+impl RegionKeys {
+    /// Returns the keys of a root that was never split.
+    pub fn all() -> Self {
+        Self { span: Some(Span::default()), ..Self::default() }
+    }
 }
 
 impl Region {
@@ -239,6 +289,16 @@ impl RegionMap {
                     region.on_committed(&voters, &removed);
                 }
             }
+            Command::Split { source, at, nodes, is_pinned } => {
+                _ = self.on_split(source, &at, &nodes, is_pinned, members)
+            }
+            Command::Merge(source, epoch) => _ = self.on_merge(source, epoch),
+            Command::Ended(source, id, result) => _ = self.on_ended(source, id, result),
+            Command::Delete(group) => self.on_delete(group),
+            Command::Inherit(id, deleted) => {
+                self.last_id = self.last_id.max(id);
+                self.deleted.extend(deleted);
+            }
             Command::Drain(node, is_on) => {
                 self.draining.retain(|it| *it != node);
                 self.draining.extend(is_on.then_some(node));
@@ -252,7 +312,7 @@ impl RegionMap {
     fn on_add_family(
         &mut self,
         family: &str,
-        names: Vec<String>,
+        regions: Vec<(String, RegionKeys)>,
         count: usize,
         members: &Membership,
         exists: &dyn Fn(GroupId) -> bool,
@@ -270,10 +330,15 @@ impl RegionMap {
         for replica in self.regions.values().flat_map(Region::wanted) {
             loads.get_mut(&replica.node).into_iter().for_each(|load| *load += 1);
         }
-        for name in names {
+        for (name, keys) in regions {
             let group = GroupId::named(&name);
-            let mut region =
-                Region { name, family: family.to_owned(), generation: 1, ..Region::default() };
+            let mut region = Region {
+                name,
+                family: family.to_owned(),
+                keys,
+                generation: 1,
+                ..Region::default()
+            };
             if exists(group) {
                 region.replicas =
                     members.members().map(|node| ReplicaId { node, generation: 0 }).collect();

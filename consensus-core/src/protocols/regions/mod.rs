@@ -17,15 +17,17 @@ mod map;
 mod mutant;
 mod replica_id;
 mod report;
+mod splits;
 mod steps;
 
 pub use driver::{Action, Driver, Limits};
 pub use local::{LocalReplica, LocalReplicas};
-pub use map::{Command, Move, NodeRecord, Reason, Region, RegionMap};
+pub use map::{Command, Move, NodeRecord, Reason, Region, RegionKeys, RegionMap};
 #[cfg(not(feature = "mutants"))]
 pub(crate) use mutant::Mutant;
 #[cfg(feature = "mutants")]
 pub use mutant::Mutant;
 pub use replica_id::{NODE_ID_MAX, ReplicaId};
 pub use report::{HostedFamily, Led, Report, Reports, Size, leaders};
+pub use splits::root_of;
 pub use steps::Step;

@@ -26,6 +26,9 @@ crate::base::bug_switch::mutants! {
     /// Bytes are balanced without regard to zones.
     ZonesIgnored = "zones-ignored", "balancing_keeps_the_zones",
         "balancing never reduces the zones of a region";
+    /// Two regions are merged as soon as their load dips.
+    MergedAtOnce = "merged-at-once", "a_busy_region_splits_and_merges_only_when_it_stays_quiet",
+        "regions do not split and merge back and forth";
     /// A full node gets more replicas.
     CapacityIgnored = "capacity-ignored", "a_full_node_gets_nothing",
         "no move takes a node beyond its capacity";

@@ -13,7 +13,10 @@ use crate::{
         membership::{Membership, voters::NodeId},
         process::GroupId,
     },
-    state::replica::Versions,
+    state::{
+        ranges::{Owner, Span},
+        replica::{KEY_LIFETIME, Versions},
+    },
 };
 
 /// The latest report of each node that is up.
@@ -67,15 +70,32 @@ pub struct Led {
     pub key_lifetime: Duration,
     /// Its size.
     pub size: Size,
+    /// Its span and name, once it has had a hand-over.
+    pub owned: Option<(Span, Owner)>,
     /// Why its move does not go on.
     pub obstacle: Option<String>,
+}
+
+impl Led {
+    /// Returns the report of a group that was not measured.
+    pub fn new(term: u64, voters: Vec<NodeId>, versions: Versions) -> Self {
+        Self {
+            term,
+            voters,
+            versions,
+            key_lifetime: KEY_LIFETIME,
+            size: Size::default(),
+            owned: None,
+            obstacle: None,
+        }
+    }
 }
 
 impl Report {
     /// Returns whether two reports differ in more than the sizes of groups.
     pub fn differs_beyond_sizes(&self, other: &Self) -> bool {
         let is_same = |(a, b): (&Led, &Led)| {
-            (a.term, &a.voters, a.versions) == (b.term, &b.voters, b.versions)
+            (a.term, &a.voters, a.versions, &a.owned) == (b.term, &b.voters, b.versions, &b.owned)
         };
         (self.capacity, &self.families, &self.behind, &self.ready)
             != (other.capacity, &other.families, &other.behind, &other.ready)

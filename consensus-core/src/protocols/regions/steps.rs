@@ -66,7 +66,10 @@ impl Region {
         }
         // A leader that removed itself would leave the region without one for an election timeout.
         let up = self.wanted().filter(votes).filter_map(|it| Some((it, reports.get(&it.node)?)));
-        match up.filter(|(_, it)| !it.behind.contains(&group)).min_by_key(|(_, it)| it.led.len()) {
+        match up
+            .filter(|(_, it)| !it.behind.contains(&group) && it.families.contains_key(&self.family))
+            .min_by_key(|(_, it)| it.led.len())
+        {
             Some((successor, _)) => Some(Step::Transfer(successor)),
             None if wanted.iter().all(votes) => Some(Step::Await(wanted.first()?.node)),
             None => Some(Step::Change(Change::All(promote(&wanted).collect()), None)),

@@ -12,6 +12,7 @@
 mod context;
 mod item;
 mod item_list;
+mod moves;
 mod options;
 mod requests;
 mod scan;
@@ -21,6 +22,8 @@ pub(crate) use context::Collected;
 pub use context::{KeyTarget, Recipient, Sink, Target};
 pub use item::{Item, Kind};
 pub use item_list::ItemList;
+pub use moves::Spans;
+pub(crate) use moves::{Remainder, Staged};
 pub use options::{Emits, Limit, Options};
 pub use requests::{EffectCommand, EffectQuery, EventPage, Start, Table};
 pub use scan::{KeyPage, KeyRange, PAGE_KEYS_MAX};

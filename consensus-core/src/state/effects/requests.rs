@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Item, KeyRange};
+use super::{Item, KeyRange, Spans};
 use crate::{
     base::codec::{from_compact, to_compact},
     contract::process::GroupId,
-    state::{keyed::split_key, replica::MARK},
+    state::{keyed::split_key, ranges::Span, replica::MARK},
 };
 
 /// An entry about effects. Unless stated, its reply is the number of items that it has changed.
@@ -59,6 +59,13 @@ pub enum EffectCommand {
     RetryLetter(u64),
     /// Removes the dead letter with this revision.
     DropLetter(u64),
+    /// Does what [`Self::Deliver`] does, if the sender or the receiver was split.
+    #[doc(hidden)]
+    DeliverWithin { from: GroupId, spans: Spans, messages: Vec<Item> },
+    /// Does what [`Self::Acknowledge`] does, if the group has this epoch. In another one, the
+    /// revisions may be those of other messages.
+    #[doc(hidden)]
+    AcknowledgeIn(u64, Vec<u64>),
 }
 
 impl EffectCommand {
@@ -83,7 +90,7 @@ impl EffectCommand {
 
     /// Returns the user's commands that the entry itself has.
     pub(crate) fn commands(&self) -> Vec<&[u8]> {
-        if let Self::Deliver { messages, .. } = self {
+        if let Self::Deliver { messages, .. } | Self::DeliverWithin { messages, .. } = self {
             return messages.iter().map(Item::value).collect();
         }
         if let Self::Fenced { command, .. } = self { vec![command] } else { Vec::new() }
@@ -117,10 +124,23 @@ pub enum EffectQuery {
         /// The revision after which messages and dead letters are wanted.
         after: u64,
     },
+    /// Answers a query for all keys with the keys of a span, if the group owns that.
+    #[doc(hidden)]
+    Within(Span, Bytes),
+    /// Answers with the group's [`Ownership`](crate::ranges::Ownership), if it has that record.
+    #[doc(hidden)]
+    Ownership,
 }
 
 impl EffectQuery {
     const TAG: u8 = 32;
+
+    /// Returns the query for the keys of a span.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn within(self, span: &Span) -> Self {
+        if span.is_all() { self } else { Self::Within(span.clone(), self.to_request()) }
+    }
 
     /// Returns the query as a client sends it.
     pub fn to_request(&self) -> Bytes {
@@ -169,4 +189,9 @@ pub struct EventPage {
     pub upto: u64,
     /// Whether the replica has later revisions.
     pub has_more: bool,
+    /// Set if the oldest events begin at different revisions below and above this position. The two
+    /// parts must then be read singly.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub divide_at: Option<String>,
 }

@@ -33,12 +33,14 @@ pub struct KeyPage {
 }
 
 impl KeyRange {
-    pub(crate) fn first(&self) -> &str {
+    #[doc(hidden)]
+    pub fn first(&self) -> &str {
         (&self.start).max(&self.prefix)
     }
 
     /// Returns whether a key from [`first`](Self::first) on is in the range.
-    pub(crate) fn reaches(&self, key: &str) -> bool {
+    #[doc(hidden)]
+    pub fn reaches(&self, key: &str) -> bool {
         key.starts_with(&self.prefix) && self.end.as_deref().is_none_or(|end| key < end)
     }
 

@@ -10,7 +10,10 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{Collected, EXAMINED_MAX, EventPage, Item, ItemList, Kind, Limit, PAGE_LIMIT, Start};
+use super::{
+    Collected, EXAMINED_MAX, EventPage, Item, ItemList, Kind, Limit, PAGE_LIMIT, Start,
+    moves::SpanNumbers,
+};
 use crate::{
     base::{
         bug_switch::Bugs,
@@ -18,7 +21,10 @@ use crate::{
         time::WallTime,
     },
     contract::process::GroupId,
-    state::replica::{Mutant, RestoreError},
+    state::{
+        ranges::{Layout, Span},
+        replica::{Mutant, RestoreError},
+    },
 };
 
 /// The timers, events and messages of a group.
@@ -29,7 +35,7 @@ pub struct Tables {
     timers: ItemList,
     /// The same timers, by key and name.
     named_timers: ItemList,
-    events: ItemList,
+    pub(super) events: ItemList,
     pub(crate) outbox: ItemList,
     pub(crate) dead_letters: ItemList,
     pub(crate) bugs: Bugs<Mutant>,
@@ -42,16 +48,18 @@ pub(crate) struct Numbers {
     /// Tells these revisions from those of another cluster. 0 before the group has effects.
     pub(crate) origin: u32,
     /// The revision up to which events are no longer retained.
-    dropped: u64,
+    pub(super) dropped: u64,
     pub(crate) is_suspended: bool,
-    /// The last revision that was delivered here, by [sender](Tables::delivered).
-    delivered: BTreeMap<String, u64>,
+    /// The last revision that was delivered here, by [sender](Tables::sender).
+    pub(super) delivered: BTreeMap<String, u64>,
     /// The latest token of each singleton.
     pub(crate) tokens: BTreeMap<String, u64>,
+    #[serde(default, skip_serializing_if = "crate::state::fields::is_default")]
+    pub(super) spans: SpanNumbers,
 }
 
-fn due(timer: &Item) -> (WallTime, u64) {
-    (timer.time(), timer.revision())
+fn due(timer: &Item) -> (WallTime, u64, &[u8]) {
+    (timer.time(), timer.revision(), timer.key())
 }
 
 fn named(timer: &Item) -> (&[u8], &[u8]) {
@@ -112,10 +120,15 @@ impl Tables {
         self.numbers.counter
     }
 
-    /// Returns the last revision that a group has delivered to the recipient of `message`.
-    pub(crate) fn delivered(&mut self, from: GroupId, message: &Item) -> &mut u64 {
+    /// Returns the name under which the deliveries of a group to the recipient of `message` are noted.
+    pub(crate) fn sender(&self, from: GroupId, message: &Item) -> String {
         let from = if self.bugs.has(Mutant::SendersShareRevision) { 0 } else { from.0 };
-        self.numbers.delivered.entry(format!("{from:x} {}", message.name_text())).or_default()
+        format!("{from:x} {}", message.name_text())
+    }
+
+    /// Returns the revision up to which all messages of a sender were applied.
+    pub(crate) fn delivered(&mut self, sender: &str) -> &mut u64 {
+        self.numbers.delivered.entry(sender.to_owned()).or_default()
     }
 
     /// Stores the effects of a command. `retained` limits the events.
@@ -130,9 +143,7 @@ impl Tables {
                 Kind::Event => self.add_event(item, retained),
                 Kind::Deletion => {
                     if !self.bugs.has(Mutant::DeleteKeepsTimers) {
-                        for timer in Vec::from_iter(self.timers_of(item.key()).cloned()) {
-                            self.cancel_timer(timer.key(), timer.name());
-                        }
+                        self.cancel_timers(item.key());
                     }
                     self.add_event(item, retained);
                 }
@@ -159,7 +170,22 @@ impl Tables {
         self.named_timers.seek(&|it| it.key() < key).take_while(move |it| it.key() == key)
     }
 
-    fn set_timer(&mut self, timer: &Item) {
+    /// Returns the keys from `first` on that have timers.
+    pub(crate) fn timer_keys<'a>(&'a self, first: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+        let first = self.named_timers.seek(&|it| it.key() < first.as_bytes()).next();
+        let timers = std::iter::successors(first, |last| {
+            self.named_timers.seek(&|it| it.key() <= last.key()).next()
+        });
+        timers.filter_map(|it| str::from_utf8(it.key()).ok())
+    }
+
+    pub(crate) fn cancel_timers(&mut self, key: &[u8]) {
+        for timer in Vec::from_iter(self.timers_of(key).cloned()) {
+            self.cancel_timer(key, timer.name());
+        }
+    }
+
+    pub(super) fn set_timer(&mut self, timer: &Item) {
         self.cancel_timer(timer.key(), timer.name());
         self.named_timers.insert(timer, &|it| named(it) < named(timer));
         self.timers.insert(timer, &|it| due(it) < due(timer));
@@ -194,6 +220,11 @@ impl Tables {
 impl Tables {
     fn add_event(&mut self, event: Item, retained: Option<Limit>) {
         let Some(Limit { items, bytes }) = retained else { return };
+        // A merge must not push out the events of one side, which may all have lower revisions.
+        let has_merged =
+            self.events.first().is_some_and(|it| it.revision() <= self.numbers.spans.merged_at);
+        let [items, bytes] =
+            [items, bytes].map(|it| if has_merged { it.saturating_mul(3) } else { it });
         while (self.events.len() >= items || self.events.bytes() + event.size() > bytes)
             && let Some(oldest) = self.events.pop_first()
         {
@@ -204,23 +235,43 @@ impl Tables {
 
     /// Returns the next events of a key, or of all keys.
     pub fn read_events(&self, key: Option<&str>, start: Start) -> EventPage {
+        self.read_events_within(Layout::Hash, &Span::default(), key, start)
+    }
+
+    /// Returns the next events of a key, or of all keys of a span.
+    pub(crate) fn read_events_within(
+        &self,
+        layout: Layout,
+        span: &Span,
+        key: Option<&str>,
+        start: Start,
+    ) -> EventPage {
+        let mut parts = Vec::from_iter(
+            self.dropped_within(span)
+                .filter(|(it, _)| key.is_none_or(|key| layout.is_in(key.as_bytes(), it))),
+        );
+        parts.dedup_by_key(|it| it.1);
+        let dropped = parts.iter().map(|it| it.1).max().unwrap_or(0);
         let after = match start {
             Start::Now => self.counter(),
-            Start::Oldest => self.dropped(),
-            Start::After(revision) => revision.max(self.dropped()).min(self.counter()),
+            Start::Oldest => dropped,
+            Start::After(revision) => revision.max(dropped).min(self.counter()),
         };
-        let (mut items, mut bytes, mut upto) = (Vec::new(), 0, self.counter());
+        let (mut items, mut bytes, mut upto, mut last) = (Vec::new(), 0, self.counter(), 0);
         for (examined, event) in self.events.after(after).enumerate() {
-            if items.len() == PAGE_LIMIT.items
+            let is_full = items.len() >= PAGE_LIMIT.items
                 || bytes >= PAGE_LIMIT.bytes
-                || examined == EXAMINED_MAX
-            {
+                || examined >= EXAMINED_MAX;
+            if std::mem::replace(&mut last, event.revision()) < last && is_full {
                 if !self.bugs.has(Mutant::CursorPassesEvents) {
                     upto = event.revision() - 1;
                 }
                 break;
             }
-            if key.is_none_or(|key| key.as_bytes() == event.key()) {
+            if key.map_or_else(
+                || span.is_all() || layout.is_in(event.key(), span),
+                |key| key.as_bytes() == event.key(),
+            ) {
                 bytes += event.size();
                 items.push(event.clone());
             }
@@ -231,6 +282,11 @@ impl Tables {
             items,
             upto,
             has_more: upto < self.counter(),
+            divide_at: parts
+                .into_iter()
+                .nth(1)
+                .filter(|_| start == Start::Oldest)
+                .map(|it| it.0.start),
         }
     }
 }
@@ -292,8 +348,11 @@ impl Tables {
                 Kind::DeadLetter => self.dead_letters.push(item),
             }
         }
-        let mut timers = Vec::from_iter(self.named_timers.iter().map(|it| (due(it), it)));
-        timers.sort_unstable_by_key(|(due, _)| *due);
+        let mut timers =
+            Vec::from_iter(self.named_timers.iter().map(|it| ((it.time(), it.revision()), it)));
+        timers.sort_unstable_by(|(a, it), (b, other)| {
+            a.cmp(b).then_with(|| it.key().cmp(other.key()))
+        });
         timers.into_iter().for_each(|(_, timer)| self.timers.push(timer.clone()));
         Ok(prepared)
     }

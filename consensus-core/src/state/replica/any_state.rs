@@ -149,6 +149,12 @@ pub trait AnyState: Any + Send {
     /// Returns the keys of a family from `first` on.
     fn keys_from(&self, first: &str) -> Box<dyn Iterator<Item = &str> + '_>;
 
+    /// Removes the state of a key.
+    fn remove_state(&mut self, key: &str);
+
+    /// Moves the states of another family into this one.
+    fn take_states(&mut self, other: &mut dyn AnyState);
+
     /// Returns the number of keys of a family.
     fn key_count(&self) -> usize;
 
@@ -244,6 +250,14 @@ impl<S: StateMachine> AnyState for S {
 
     fn keys_from(&self, first: &str) -> Box<dyn Iterator<Item = &str> + '_> {
         self.state_keys(first)
+    }
+
+    fn remove_state(&mut self, key: &str) {
+        self.delete_state(key);
+    }
+
+    fn take_states(&mut self, other: &mut dyn AnyState) {
+        self.add_states((other as &mut dyn Any).downcast_mut().expect(SAME_TYPE));
     }
 
     fn key_count(&self) -> usize {

@@ -4,8 +4,8 @@
 //! stored reply, and it is applied once as any command is. Its commands share the index of the
 //! entry, so only those that [never read it](crate::StateMachine::may_batch) are accepted.
 //!
-//! The replicas execute the commands in order. They end early at a command that a transaction has
-//! locked, or when the replies are long. The batch's reply has the replies of the executed
+//! The replicas execute the commands in order. They end early at a command whose key is locked,
+//! frozen or moved, or when the replies are long. The batch's reply has the replies of the executed
 //! commands. The client sends the others again, one by one.
 //!
 //! ```text
@@ -228,8 +228,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
         // A reply of one byte takes six.
         let mut replies = Vec::with_capacity(1 + 6 * count);
         replies.push(0);
-        let mut executed = 0;
+        let (mut executed, mut unchecked) =
+            (0, self.ranges.as_ref().and_then(|_| Batch::in_command(batch)));
         for _ in 0..count {
+            if unchecked.as_mut().and_then(Batch::next).is_some_and(|it| self.enter(it).is_err()) {
+                break;
+            }
             let result = match keyed.as_mut().and_then(Batch::read) {
                 Some((Some(key), command)) => self
                     .execute_with_key(commands, key, command)

@@ -11,9 +11,10 @@ use crate::{
     state::{
         effects::{
             Collected, DEAD_LETTERS_LIMIT, EFFECTS_FROM, ENTRY_LIMIT, EXAMINED_MAX, EffectCommand,
-            Item, Kind, NAME_BYTES_MAX, Tables,
+            Item, Kind, NAME_BYTES_MAX, Spans, Tables,
         },
         keyed::{split_key, with_key},
+        ranges,
         releases::check_each,
         state_machine::{Cx, Key, operation_name},
         transaction::Parts,
@@ -161,6 +162,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             .iter()
             .take_while(is_due)
             .take(EXAMINED_MAX)
+            .filter(|it| self.check_key(it.key(), true).is_ok())
             .map(move |it| (it, is_locked(it)))
     }
 
@@ -190,12 +192,21 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 
     pub(super) fn execute_effect_command(&mut self, command: EffectCommand) -> Reply {
+        if self.ranges.is_some() {
+            self.check_effect_keys(&command)?;
+        }
         let number: u64 = match command {
             // Only a faulty replica sends it so early. A snapshot could not keep its result.
             _ if !self.knows_effects() => return Err(Rejection::Malformed),
             EffectCommand::Fire { .. } => self.fire(),
-            EffectCommand::Deliver { from, messages } => self.deliver(from, &messages),
-            EffectCommand::Acknowledge(all) => {
+            EffectCommand::Deliver { from, messages } => {
+                self.deliver(from, Spans::default(), &messages)
+            }
+            EffectCommand::DeliverWithin { from, spans, messages } => {
+                self.deliver(from, spans, &messages)
+            }
+            EffectCommand::AcknowledgeIn(epoch, _) if epoch != self.epoch() => 0,
+            EffectCommand::Acknowledge(all) | EffectCommand::AcknowledgeIn(_, all) => {
                 all.into_iter().filter_map(|it| self.effects.outbox.remove_revision(it)).count()
                     as u64
             }
@@ -216,6 +227,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             EffectCommand::Delete(key) => return self.delete(key),
             EffectCommand::Resume => mem::take(&mut self.effects.numbers.is_suspended).into(),
             EffectCommand::CancelTimer { key, name } => {
+                self.enter(&with_key(&key, &[]))?;
                 self.effects.cancel_timer(key.as_bytes(), name.as_bytes()).is_some().into()
             }
             EffectCommand::RetryLetter(revision) => {
@@ -233,6 +245,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 
     fn execute_encoded(&mut self, command: &[u8]) -> Reply {
+        self.enter(command)?;
         let Ok(Read::User(mut commands)) = self.read_users_command(command) else {
             return Err(Rejection::Malformed);
         };
@@ -253,11 +266,21 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 
     /// Applies new messages in order, up to one whose state is locked.
-    fn deliver(&mut self, from: GroupId, messages: &[Item]) -> u64 {
+    fn deliver(&mut self, from: GroupId, spans: Spans, messages: &[Item]) -> u64 {
         let Some(first) = messages.first() else { return 0 };
-        let mut last = *self.effects.delivered(from, first);
+        let sender = self.effects.sender(from, first);
+        let (mut last, marks) =
+            (*self.effects.delivered(&sender), self.effects.marks(&sender, first.revision()));
         for message in messages {
             if message.revision() <= last && !self.bugs.has(Mutant::MessageAppliedAgain) {
+                continue;
+            }
+            let is_within = |spans: &Spans| {
+                spans.has(message, self.layout())
+                    || self.range_bugs.has(ranges::Mutant::MarkIgnoresSpans)
+            };
+            if marks.iter().any(|(spans, upto)| message.revision() <= *upto && is_within(spans)) {
+                last = message.revision();
                 continue;
             }
             if DEAD_LETTERS_LIMIT.is_reached_by(&self.effects.dead_letters) {
@@ -287,7 +310,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
             }
             last = message.revision();
         }
-        *self.effects.delivered(from, first) = last;
+        match spans.is_all() {
+            true => *self.effects.delivered(&sender) = last,
+            false => self.effects.add_mark(sender, spans, last),
+        }
         last
     }
 
@@ -305,6 +331,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 
     fn delete(&mut self, key: String) -> Reply {
+        self.enter(&with_key(&key, &[]))?;
         let parts = self.parts_of(key.as_bytes());
         if self.is_locked(&parts) {
             return Err(Rejection::Locked);

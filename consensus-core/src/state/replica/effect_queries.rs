@@ -9,6 +9,7 @@ use crate::{
     state::{
         effects::{EffectQuery, KeyPage, KeyRange, PAGE_LIMIT, Table},
         keyed::with_key,
+        ranges::{Layout, Span},
     },
 };
 
@@ -28,13 +29,24 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.transactions.forget_changes();
     }
 
-    pub(super) fn answer_effect_query(&self, query: EffectQuery) -> Reply {
+    pub(super) fn answer_effect_query(&self, query: EffectQuery, span: &Span) -> Reply {
         let tables = &self.effects;
         Ok(match query {
-            EffectQuery::Scan(range) => to_compact(&self.scan(&range)?),
+            EffectQuery::Scan(range) => to_compact(&self.scan(&range, span)?),
             EffectQuery::Events { key, start } => {
-                to_compact(&tables.read_events(key.as_deref(), start))
+                key.as_ref().map_or_else(
+                    || self.check_span(span, false),
+                    |it| self.check_key(it.as_bytes(), false),
+                )?;
+                to_compact(&tables.read_events_within(self.layout(), span, key.as_deref(), start))
             }
+            EffectQuery::Within(span, query) => {
+                let query = EffectQuery::in_request(&query).filter(|it| {
+                    matches!(it, EffectQuery::Scan(_) | EffectQuery::Events { key: None, .. })
+                });
+                return self.answer_effect_query(query.ok_or(Rejection::Malformed)?, &span);
+            }
+            EffectQuery::Ownership => to_compact(&self.ownership()),
             EffectQuery::WithCursor(query) if GroupCommand::is_encoded_in(&query) => {
                 return Err(Rejection::Malformed);
             }
@@ -46,13 +58,22 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 to_compact(&(!tables.is_suspended()).then_some(token))
             }
             EffectQuery::List { table, key, after } => to_compact(&match (table, key) {
+                (Table::Timers, Some(key)) if self.check_key(key.as_bytes(), false).is_err() => {
+                    (0, Vec::new())
+                }
                 (Table::Timers, Some(key)) => (
                     tables.timers_of(key.as_bytes()).count(),
                     PAGE_LIMIT.take(&mut tables.timers_of(key.as_bytes())),
                 ),
-                (Table::Timers, None) => {
-                    (tables.timers().len(), PAGE_LIMIT.take(&mut tables.timers().iter()))
-                }
+                (Table::Timers, None) => (
+                    tables.timers().len(),
+                    PAGE_LIMIT.take(
+                        &mut tables
+                            .timers()
+                            .iter()
+                            .filter(|it| self.check_key(it.key(), false).is_ok()),
+                    ),
+                ),
                 (Table::Outbox, _) => {
                     (tables.outbox.len(), PAGE_LIMIT.take(&mut tables.outbox.after(after)))
                 }
@@ -66,7 +87,15 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// A page ends before a locked key, which a committed transaction may have created or deleted.
     /// The next page waits for that lock alone, so a scan goes on among many transactions.
-    fn scan(&self, range: &KeyRange) -> Result<KeyPage, Rejection> {
+    fn scan(&self, range: &KeyRange, span: &Span) -> Result<KeyPage, Rejection> {
+        self.check_span(span, false)?;
+        let mut range = range.clone();
+        if self.layout() == Layout::Range {
+            (range.start, range.end) = (
+                range.start.max(span.start.clone()),
+                range.end.into_iter().chain(span.end.clone()).min(),
+            );
+        }
         let locked = self.transactions.first_locked(range.first()).filter(|key| range.reaches(key));
         if locked == Some(range.first()) {
             return Err(Rejection::Locked);
@@ -76,9 +105,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
             .keys_from(range.first())
             .take_while(|key| locked.is_none_or(|it| *key < it));
         let answer = |key: &str| {
-            Some(match &range.query {
-                Some(query) => self.query(&with_key(key, query)),
-                None => Ok(Bytes::new()),
+            (span.is_all() || self.layout().is_in(key.as_bytes(), span)).then(|| {
+                match &range.query {
+                    Some(query) => self.query(&with_key(key, query)),
+                    None => Ok(Bytes::new()),
+                }
             })
         };
         let page = range.page(&mut keys, &answer)?;

@@ -19,6 +19,7 @@ use crate::{
     contract::log::Index,
     state::{
         effects::EffectCommand,
+        ranges::Step,
         replica::{Batch, EnvelopeRef, Versions},
         transaction::TransactionCommand,
     },
@@ -59,6 +60,9 @@ pub enum GroupCommand {
     KeyLifetime(Duration),
     /// An entry about timers, messages, singletons or deletion.
     Effect(EffectCommand),
+    /// An entry that moves keys between two regions.
+    #[doc(hidden)]
+    HandOver(Step),
 }
 
 impl GroupCommand {
@@ -109,6 +113,10 @@ impl Encode for GroupCommand {
                 out.push(EffectCommand::TAG);
                 out.extend_from_slice(&to_compact(command));
             }
+            Self::HandOver(step) => {
+                out.push(Step::TAG);
+                out.extend_from_slice(&to_compact(step));
+            }
             Self::Transaction(command) => {
                 out.push(4);
                 command.encode(out);
@@ -133,6 +141,7 @@ impl Decode for GroupCommand {
             // The tags 5 and 6 are those of batches.
             7 => Ok(Self::KeyLifetime(Duration::from_millis(take_u64(input)?))),
             EffectCommand::TAG => from_compact(&std::mem::take(input), "command").map(Self::Effect),
+            Step::TAG => from_compact(&std::mem::take(input), "step").map(Self::HandOver),
             tag => Err(DecodeError::UnknownTag { what: "command of the framework", tag }),
         }
     }

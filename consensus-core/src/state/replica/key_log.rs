@@ -97,6 +97,16 @@ impl KeyLog {
         self.records(self.numbers.clone())
     }
 
+    /// Returns the records from a number on.
+    pub(super) fn iter_from(&self, number: u64) -> impl Iterator<Item = (u64, Record<'_>)> {
+        self.records(number.max(self.numbers.start)..self.numbers.end)
+    }
+
+    /// Returns the time of the last record.
+    pub(super) fn latest(&self) -> WallTime {
+        self.numbers.clone().rev().find_map(|it| Some(self.record(it)?.at)).unwrap_or_default()
+    }
+
     fn records(&self, numbers: Range<u64>) -> impl Iterator<Item = (u64, Record<'_>)> {
         numbers.filter_map(|number| Some((number, self.record(number)?)))
     }

@@ -12,6 +12,7 @@ use crate::{
     state::{
         effects::EffectCommand,
         keyed::{split_key, with_key},
+        ranges::Layout,
     },
 };
 
@@ -57,6 +58,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let (command, digest) = inner
             .as_deref()
             .map_or((command, digest), |it| (it, twox_hash::XxHash3_128::oneshot(it)));
+        if !super::GroupCommand::is_encoded_in(command) {
+            self.check_operation(command, true)?;
+        }
         let key = self.stored_key(key, command);
         if let Some(reply) = self.first_reply(&key, digest, command)
             && !self.bugs.has(Mutant::KeyExecutedAgain)
@@ -84,7 +88,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
         match split_key(command) {
             // A key that an earlier version has stored counts for the whole group until it expires.
             Some((state, _)) if is_scoped && !self.keys.contains(&key) => {
-                Cow::Owned(scoped_to_state(state, &key))
+                Cow::Owned(match self.layout() {
+                    Layout::Hash => scoped_to_state(state, &key),
+                    Layout::Range => {
+                        [&[0xfc], &*with_key(&String::from_utf8_lossy(state), &key)].concat()
+                    }
+                })
             }
             Some(_) | None => key,
         }

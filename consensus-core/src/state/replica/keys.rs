@@ -9,6 +9,7 @@
 //!
 //! A caller's key is UTF-8. Keys with a narrower scope begin with a byte that UTF-8 does not use:
 //! 0xfd for the framework's own notes, 0xfe for one state of a family, and 0xff for transactions.
+//! After 0xfe comes the hash of the state's key. A family in ranges has 0xfc and that key instead.
 
 use std::{
     borrow::Cow,
@@ -25,10 +26,17 @@ use super::{
     mutant::Mutant,
     saved::{put_reply, take_reply},
 };
-use crate::base::{
-    bug_switch::Bugs,
-    codec::{DecodeError, put_bytes, put_u64, take_bytes, take_u64, take_u128},
-    time::WallTime,
+use crate::{
+    base::{
+        bug_switch::Bugs,
+        codec::{DecodeError, put_bytes, put_u64, take_bytes, take_u64, take_u128},
+        time::WallTime,
+    },
+    state::{
+        effects::EXAMINED_MAX,
+        keyed::split_key,
+        ranges::{Layout, Span},
+    },
 };
 
 /// The framework version from which on a key counts for one state of a family, and the key of a
@@ -239,12 +247,67 @@ impl Keys {
         let mut bytes = Vec::new();
         self.log.iter().try_for_each(|(number, record)| {
             bytes.clear();
-            put_u64(&mut bytes, record.at.0);
-            put_bytes(&mut bytes, &unpacked(record.key));
-            bytes.extend_from_slice(&record.digest.to_le_bytes());
-            put_reply(&mut bytes, &self.reply(number, record));
+            self.put_one(&mut bytes, number, record);
             out.write_all(&bytes)
         })
+    }
+
+    fn put_one(&self, out: &mut Vec<u8>, number: u64, record: Record<'_>) {
+        put_u64(out, record.at.0);
+        put_bytes(out, &unpacked(record.key));
+        out.extend_from_slice(&record.digest.to_le_bytes());
+        put_reply(out, &self.reply(number, record));
+    }
+
+    /// Encodes the keys of a span from the number `next` on. Also returns whether that were all.
+    pub(super) fn read_span(
+        &self,
+        layout: Layout,
+        span: &Span,
+        next: &mut u64,
+        left: &mut usize,
+    ) -> (Bytes, bool) {
+        let (mut out, mut records) = (Vec::new(), self.log.iter_from(*next));
+        for (number, record) in records.by_ref().take(EXAMINED_MAX) {
+            *next = number + 1;
+            let is_moved = match unpacked(record.key).split_first() {
+                Some((0xfc, rest)) => {
+                    split_key(rest).is_some_and(|(state, _)| span.contains(state))
+                }
+                Some((0xfe, rest)) => rest
+                    .first_chunk()
+                    .is_some_and(|it| span.contains(&Layout::of_hash(u64::from_le_bytes(*it)))),
+                Some((0xff, claimed)) => layout.is_in(claimed, span),
+                // A key without a scope counts for all states.
+                Some(_) | None => true,
+            };
+            if is_moved {
+                self.put_one(&mut out, number, record);
+            }
+            if out.len() >= *left {
+                break;
+            }
+        }
+        *left = left.saturating_sub(out.len());
+        (out.into(), records.next().is_none())
+    }
+
+    /// Adds what [`Self::read_span`] has encoded. A key becomes as young as the youngest one here.
+    pub(super) fn add_moved(&mut self, mut input: Bytes) -> Result<(), DecodeError> {
+        let mut latest = self.log.latest();
+        while !input.is_empty() {
+            let (at, key) = (WallTime(take_u64(&mut input)?), take_bytes(&mut input)?);
+            let (digest, reply) = (take_u128(&mut input)?, take_reply(&mut input)?);
+            // A span that returns finds the keys that it has left.
+            if self.log.find(&packed(&key)).is_none_or(|(_, it)| it.at < at)
+                || self.get(&key) != Some((digest, reply.clone()))
+            {
+                latest = latest.max(at);
+                self.forget(&key);
+                self.remember(&key, digest, reply, latest);
+            }
+        }
+        Ok(())
     }
 
     /// Reads one key that [`Self::write`] wrote, and adds it to `keys`. An error adds nothing.

@@ -26,7 +26,9 @@ mod key_log;
 mod keyed_commands;
 mod keys;
 mod mutant;
+mod pages;
 mod program;
+mod ranges;
 mod reading;
 mod reply;
 mod saved;
@@ -57,12 +59,16 @@ pub(crate) use keys::{scoped_to_state, unquoted, without_scope};
 pub use mutant::Mutant;
 #[cfg(not(feature = "mutants"))]
 pub(crate) use mutant::Mutant;
+pub(crate) use pages::CopyCursor;
 pub use program::{FRAMEWORK_VERSION, Program, Versions};
+#[doc(hidden)]
+pub use ranges::with_key_of;
 pub use reply::{REPLY_BYTES_MAX, Rejection, Reply};
 pub(crate) use reply::{copy_reply, encode_reply};
 pub use saved::{RestoreError, SaveError};
 pub(crate) use saved::{put_reply, take_reply};
 pub use sessions::{SESSION_LIFETIME, SESSION_WINDOW, SESSIONS_MAX};
+#[doc(hidden)]
 pub use size::Size;
 pub use stopped::{StopReason, Stopped};
 pub use transactions::TRANSACTIONS_FROM;
@@ -81,6 +87,7 @@ use crate::{
     },
     state::{
         effects::{EFFECTS_FROM, Tables},
+        ranges::{Mutant as RangeMutant, Step},
         state_machine::Cx,
         transaction::{Parts, TransactionTable},
     },
@@ -112,6 +119,8 @@ pub struct Replica<S: ?Sized> {
     stopped: Option<Box<Stopped>>,
     transactions: TransactionTable,
     effects: Tables,
+    ranges: Option<Box<ranges::Ranges>>,
+    range_bugs: Bugs<RangeMutant>,
     /// Whether the part that a command changes is noted. Otherwise each command counts as a change
     /// of the whole state, for transactions that read it.
     notes_parts: bool,
@@ -130,6 +139,8 @@ enum Read {
     User(Box<dyn Commands>),
     /// A command of the framework. It is large, and every command moves this enum.
     Group(Box<GroupCommand>),
+    /// A step of a hand-over, with the page that it ends.
+    Page(Box<(Step, pages::ReadPage)>),
 }
 
 impl Replica<()> {
@@ -150,6 +161,8 @@ impl Replica<()> {
             stopped: None,
             transactions: TransactionTable::default(),
             effects: Tables::default(),
+            ranges: None,
+            range_bugs: Bugs::default(),
             notes_parts: state_type.has_transactions(),
             scratch: Vec::new(),
             bugs: Bugs::default(),
@@ -174,6 +187,8 @@ impl Replica<()> {
             stopped: self.stopped,
             transactions: self.transactions,
             effects: self.effects,
+            ranges: self.ranges,
+            range_bugs: self.range_bugs,
             notes_parts: self.notes_parts,
             scratch: self.scratch,
             bugs: self.bugs,
@@ -213,6 +228,8 @@ impl AnyReplica {
             stopped: self.stopped.clone(),
             transactions: self.transactions.clone(),
             effects: self.effects.clone(),
+            ranges: self.ranges.clone(),
+            range_bugs: self.range_bugs,
             notes_parts: self.notes_parts,
             scratch: Vec::new(),
             bugs: self.bugs,
@@ -425,6 +442,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                     Err(Rejection::Panicked) => forgets,
                     // The command has changed nothing, and is sent again.
                     Err(Rejection::Locked) => true,
+                    Err(Rejection::Moved) => self.range_bugs.has(RangeMutant::MovedNotStored),
                     _ => false,
                 };
                 if !is_forgotten {
@@ -441,8 +459,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         match read {
             Read::User(mut commands) => match commands.batched() {
                 Some(count) => self.execute_batch(&mut *commands, count, command),
-                None => self.execute_single(&mut *commands),
+                None => self.enter(command).and_then(|()| self.execute_single(&mut *commands)),
             },
+            Read::Page(page) => self.execute_step(page.0, Some(page.1)),
             Read::Group(command) => self.execute_group_command(*command),
             Read::Session => Err(Rejection::Malformed),
         }
@@ -478,7 +497,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             true => self.program.version(),
             false => self.versions.program,
         };
-        let mut cx = Cx::new(self.group, self.applied, self.now).with_version(version);
+        let mut cx = Cx::new(self.group, self.seen_index(), self.now).with_version(version);
         cx.collected.counter = self.counter();
         // The first framework version accepts replies that decode to another value.
         let is_checked = self.versions.framework >= 1;
@@ -507,6 +526,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
     #[inline(never)]
     fn execute_group_command(&mut self, command: GroupCommand) -> Reply {
         match command {
+            // The leader sends it again after the hand-over.
+            GroupCommand::Raise { .. } if !self.may_raise() => {
+                encode_reply(&mut self.scratch, &self.versions.program, true)
+            }
+            GroupCommand::HandOver(step) => self.execute_step(step, None),
             GroupCommand::Raise { to, fields } => {
                 if self.versions.framework < KEYS_STAY_FROM && to.framework >= KEYS_STAY_FROM {
                     self.keys.unquote();

@@ -20,6 +20,7 @@ use crate::{
     state::{
         effects::EffectCommand,
         keyed::{STATE_KEY_BYTES_MAX, split_key, with_key},
+        ranges::Action,
         state_machine::operation_name,
         transaction::{Call, TransactionCommand, TransactionQuery},
     },
@@ -68,7 +69,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
         match self.read_command(command).map_err(|reason| reason.to_string())? {
             Read::User(command) => Ok(Some(command)),
-            Read::Session | Read::Group(_) => Ok(None),
+            Read::Session | Read::Group(_) | Read::Page(_) => Ok(None),
         }
     }
 
@@ -189,6 +190,14 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 }
             }
 
+            GroupCommand::HandOver(step) => {
+                if let Action::Expect(_, rules) = &step.action {
+                    self.check_versions(rules.versions)?;
+                }
+                if let Some(page) = self.read_ended_page(step)? {
+                    return Ok(Read::Page(Box::new((step.clone(), page))));
+                }
+            }
             GroupCommand::KeyLifetime(_)
             | GroupCommand::Advance { .. }
             | GroupCommand::Effect(_)

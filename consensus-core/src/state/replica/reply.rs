@@ -55,6 +55,9 @@ pub enum Rejection {
     /// The command has the token of a singleton that another task has taken over.
     #[error("the fencing token is not the latest one")]
     Fenced,
+    /// Another region has the key.
+    #[error("another region has the key")]
+    Moved,
 }
 
 impl Rejection {
@@ -70,6 +73,7 @@ impl Rejection {
             | Self::RequestReused
             | Self::KeyReused
             | Self::Fenced
+            | Self::Moved
             | Self::Locked => Outcome::NotApplied,
         }
     }

@@ -9,7 +9,8 @@
 //!
 //! The versions are omitted while the group uses the first ones. Builds that support only the first
 //! versions ignore the bytes after the keys. The transactions are there from version 2 of the
-//! framework on, and the lifetime of keys follows them from version 5 on.
+//! framework on, and the lifetime of keys follows them from version 5 on. A region that has had a
+//! hand-over adds its span.
 
 use std::{
     io::{self, BufRead, Read, Write},
@@ -29,14 +30,14 @@ use super::{
 use crate::{
     base::{
         codec::{
-            DecodeError, put_all, put_bytes, put_u32, put_u64, take_all, take_bytes, take_u8,
-            take_u32, take_u64,
+            DecodeError, from_compact, put_all, put_bytes, put_u32, put_u64, take_all, take_bytes,
+            take_u8, take_u32, take_u64, to_compact,
         },
         msgpack::{EncodeError, Nils},
         time::WallTime,
     },
     contract::log::Index,
-    state::effects::Tables,
+    state::{effects::Tables, ranges::Ownership},
 };
 
 /// The reason why a replica cannot be restored from a snapshot.
@@ -162,6 +163,19 @@ impl<S: AnyState + ?Sized> Replica<S> {
         Ok(())
     }
 
+    /// Reads the span in a snapshot of this group, whatever the type of its state.
+    ///
+    /// # Errors
+    /// [`RestoreError`].
+    #[doc(hidden)]
+    pub fn read_ownership(
+        &mut self,
+        input: &mut dyn Read,
+    ) -> Result<Option<Ownership>, RestoreError> {
+        self.program = super::Program::former(u32::MAX, &[]);
+        self.load_tables(input, false).map(|_| self.ownership().cloned())
+    }
+
     /// Makes this the first state of a new cluster, whose log begins after `index`. The old cluster
     /// must not have reached that index. Sessions end, and idempotency keys stay.
     pub fn begin_new_cluster(&mut self, index: Index) {
@@ -258,6 +272,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
         if versions.framework >= KEY_SETTINGS_FROM && !self.bugs.has(Mutant::KeyLifetimeNotSaved) {
             put_u64(out, self.key_lifetime.as_millis() as u64);
+            self.ranges.iter().for_each(|it| out.extend_from_slice(&to_compact(it)));
         }
     }
 
@@ -279,6 +294,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
         if self.versions.framework >= KEY_SETTINGS_FROM && !input.is_empty() {
             self.key_lifetime = Duration::from_millis(take_u64(input)?);
+            self.ranges = (!input.is_empty()).then(|| from_compact(input, "span")).transpose()?;
         }
         Ok(form)
     }
@@ -341,6 +357,7 @@ impl Rejection {
             Self::ReplyDropped => 9,
             Self::Locked => 10,
             Self::Fenced => 11,
+            Self::Moved => 12,
         }
     }
 
@@ -357,6 +374,7 @@ impl Rejection {
             9 => Self::ReplyDropped,
             10 => Self::Locked,
             11 => Self::Fenced,
+            12 => Self::Moved,
             _ => return None,
         })
     }

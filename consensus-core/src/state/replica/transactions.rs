@@ -27,7 +27,7 @@ use crate::{
 pub const TRANSACTIONS_FROM: u32 = 2;
 
 /// This note is in the table of keys as long as former homes may have keys of an earlier release.
-const FORMER_HOMES: &[u8] = b"\xfdformer homes";
+pub(super) const FORMER_HOMES: &[u8] = b"\xfdformer homes";
 
 impl<S: AnyState + ?Sized> Replica<S> {
     /// Enables known bugs of transactions, for tests that must detect them.
@@ -73,6 +73,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if !self.knows_transactions() {
             return Err(Rejection::Malformed);
         }
+        self.enter_transaction(&command)?;
         let key = match &command {
             TransactionCommand::Begin { id, key } => return self.begin_transaction(*id, key),
             TransactionCommand::Commit { id, key: Some(key), .. } => {
@@ -89,11 +90,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
         };
         let position = Position {
             group: self.group,
-            index: self.applied,
+            index: self.seen_index(),
             now: self.now,
             version: self.versions.program,
             counter: self.counter(),
         };
+        self.transactions.applied = self.applied;
         let site = Site { position, kept_fields: self.kept_fields.as_deref() };
         let answer = match self.transactions.apply(&mut self.machine, site, command) {
             Ok(answer) => answer,
@@ -204,6 +206,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if query.queries().iter().any(|query| is_deeper(query, COMMAND_DEPTH_MAX)) {
             return Err(Rejection::Malformed);
         }
+        query.queries().iter().try_for_each(|it| self.check_operation(it, false))?;
         match self.transactions.answer(&self.machine, query) {
             Ok(answer) => Ok(answer.encoded().into()),
             Err(Blocked) => Err(Rejection::Locked),
@@ -278,13 +281,14 @@ impl<S: AnyState + ?Sized> Replica<S> {
     pub fn query(&self, query: &[u8]) -> Reply {
         if let Some((&MARK, rest)) = query.split_first() {
             return match EffectQuery::in_request(query) {
-                Some(query) => self.answer_effect_query(query),
+                Some(query) => self.answer_effect_query(query, &Default::default()),
                 None => self.answer_transaction(rest),
             };
         }
         if is_deeper(query, COMMAND_DEPTH_MAX) || self.check_state_keys(query).is_err() {
             return Err(Rejection::Malformed);
         }
+        self.check_operation(query, false)?;
         let has_locks = self.has_locks() && !self.transactions.bugs().has(Mutant::QueryIgnoresLock);
         let is_locked = |parts: &Parts| self.lock_holder(parts).is_some();
         self.machine.answer_encoded(query, has_locks.then_some(&is_locked))

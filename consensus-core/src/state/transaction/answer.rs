@@ -155,3 +155,15 @@ impl Decode for Answer {
         })
     }
 }
+
+impl Answer {
+    /// Returns what a region would answer that was deleted, after it had finished all transactions.
+    #[doc(hidden)]
+    pub fn of_deleted_group(command: &super::TransactionCommand) -> Self {
+        match command {
+            super::TransactionCommand::Resolve { .. } => Self::Decided(Some(Decision::Abort)),
+            super::TransactionCommand::Finish { .. } => Self::Finished { overridden: None },
+            _ => Self::Expired,
+        }
+    }
+}

@@ -20,6 +20,9 @@ pub const CALLS_MAX: usize = 1_024;
 /// The maximum number of participants of a transaction.
 pub const PARTICIPANTS_MAX: usize = 64;
 
+/// The same limit if some participants are regions. Each call may then be in another one.
+pub const REGIONS_MAX: usize = 4_096;
+
 /// Whether a transaction takes effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Decision {
@@ -347,7 +350,7 @@ impl Decode for TransactionCommand {
                 waits: take_bool(input)?,
                 key: take_list(input, 1)?.pop(),
                 calls: take_list(input, CALLS_MAX)?,
-                participants: take_list(input, PARTICIPANTS_MAX)?,
+                participants: take_list(input, REGIONS_MAX)?,
                 replies: take_bytes(input)?,
             },
             3 => Self::Finish { id, decision: Decision::decode(input)? },

@@ -63,6 +63,10 @@ impl LockTable {
             .or_else(|| Some(self.keys.range(Key::new(first)..).next()?.0.as_str()))
     }
 
+    pub(super) fn has_where(&self, is_wanted: &dyn Fn(&str) -> bool) -> bool {
+        self.whole.is_some() || self.keys.keys().any(|it| is_wanted(it.as_str()))
+    }
+
     /// Locks parts that are free.
     pub fn lock(&mut self, id: TransactionId, parts: &Parts) {
         match parts {

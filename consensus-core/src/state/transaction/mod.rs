@@ -50,8 +50,8 @@ pub use answer::Answer;
 pub(crate) use branch::{Position, Site};
 pub(crate) use calls::carry_out;
 pub use command::{
-    CALLS_MAX, Call, Decision, FORGET_MAX, PARTICIPANTS_MAX, Participant, TransactionCommand,
-    TransactionKey, TransactionQuery,
+    CALLS_MAX, Call, Decision, FORGET_MAX, PARTICIPANTS_MAX, Participant, REGIONS_MAX,
+    TransactionCommand, TransactionKey, TransactionQuery,
 };
 pub use coordinator::{Coordinator, Effect, Event, Role, Verdict, Vote};
 pub use id::{InvalidTransactionId, TransactionId};

@@ -9,9 +9,7 @@ use super::{
     answer::Answer,
     branch::{Branch, Override, Site, copied},
     calls::{Replies, carry_out},
-    command::{
-        Call, Decision, PARTICIPANTS_MAX, Participant, TransactionCommand, TransactionQuery,
-    },
+    command::{Call, Decision, Participant, REGIONS_MAX, TransactionCommand, TransactionQuery},
     id::TransactionId,
     locks::{ChangeTable, LockTable, Parts},
     mutant::Mutant,
@@ -55,6 +53,8 @@ pub(crate) struct TransactionTable {
     overrides: BTreeMap<TransactionId, Override>,
     /// It follows from the log since the last restore, and is not saved.
     changes: ChangeTable,
+    /// The index of the entry that is being applied. After a hand-over, commands see a higher one.
+    pub(crate) applied: Index,
     /// The effects of the entry that is being applied.
     effects: Collected,
     bugs: Bugs<Mutant>,
@@ -118,6 +118,10 @@ impl TransactionTable {
     /// Returns a transaction that has locked one of these parts.
     pub(crate) fn holder(&self, parts: &Parts) -> Option<TransactionId> {
         self.locks.holder(parts)
+    }
+
+    pub(crate) fn has_lock_where(&self, is_wanted: &dyn Fn(&str) -> bool) -> bool {
+        self.locks.has_where(is_wanted)
     }
 
     /// Returns the first locked key from `first` on.
@@ -334,7 +338,7 @@ impl TransactionTable {
             if !leaves_changes {
                 self.effects = carry_out(state, site, calls).unwrap_or_default().1;
             }
-            self.changes.note(&parts, position.index);
+            self.changes.note(&parts, self.applied);
             replies
         };
         if !participants.is_empty() {
@@ -366,7 +370,7 @@ impl TransactionTable {
                 // same.
                 let prepared = Site { position: branch.position, ..site };
                 self.effects = carry_out(state, prepared, &branch.calls).unwrap_or_default().1;
-                self.changes.note(&branch.parts, site.position.index);
+                self.changes.note(&branch.parts, self.applied);
             }
         }
         Answer::Finished { overridden: None }
@@ -494,7 +498,7 @@ impl TransactionTable {
         })?;
         take_all(input, |input| {
             let (id, at) = (TransactionId::decode(input)?, WallTime(take_u64(input)?));
-            let participants = take_list(input, PARTICIPANTS_MAX)?;
+            let participants = take_list(input, REGIONS_MAX)?;
             self.committed.insert(id, Committed { at, participants });
             Ok(())
         })?;

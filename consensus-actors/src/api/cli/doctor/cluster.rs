@@ -368,7 +368,17 @@ impl<'a> Cluster<'a> {
     fn check_service(&self, node: &NodeStatus, name: &str, group: &GroupState, out: &mut Findings) {
         let (id, probe) = (&node.node, probe(node, name));
         for member in &group.members {
-            if self.node(member).is_some_and(|it| find_group(it, name).is_none()) {
+            let sharded = self.node(member).and_then(|it| {
+                it.families
+                    .iter()
+                    .find(|it| crate::config::sharding::family_of(name) == Some(&it.name))
+            });
+            if let Some(family) = sharded {
+                out.add(
+                    format!("node {id} does not shard {}", family.name),
+                    format!("start it with {}", family.layout),
+                );
+            } else if self.node(member).is_some_and(|it| find_group(it, name).is_none()) {
                 out.add(format!("node {member} does not host {name}"), SAME_RELEASE);
             }
         }

@@ -4,11 +4,22 @@ use super::Findings;
 use crate::answers::{FamilyStatus, RegionList};
 
 pub(super) fn check(list: &RegionList, out: &mut Findings) {
+    if list.lacks_directory_leader && !list.families.is_empty() {
+        out.add(
+            "the directory has no leader, so regions are not repaired, and members cannot change",
+            "start a majority of all nodes; if that is lost, `backup save` or `recover`",
+        );
+    }
+    let otherwise = if list.lacks_directory {
+        "; a new cluster needs all nodes in --peers once"
+    } else {
+        ", or remove them"
+    };
     for it @ FamilyStatus { name, regions, .. } in &list.families {
         if !it.awaited_nodes.is_empty() {
             out.add(
                 format!("{name} waits for the nodes {:?}", it.awaited_nodes),
-                format!("start them with the same program and {}, or remove them", it.layout),
+                format!("start them with the same program and {}{otherwise}", it.layout),
             );
         }
         if it.leaderless > 0 && (it.is_placed || it.awaited_nodes.is_empty()) {
@@ -22,6 +33,12 @@ pub(super) fn check(list: &RegionList, out: &mut Findings) {
             out.add(
                 format!("{} of {regions} regions of {name} lack replicas", it.under_replicated),
                 "start the missing nodes; after `regions.dead_after`, nodes with room take over",
+            );
+        }
+        for (region, warning) in &it.warnings {
+            out.add(
+                format!("{region} is too large or too busy: {warning}"),
+                "one key cannot be split, so spread its data; an aborted split is tried again",
             );
         }
         if it.in_one_zone > 0 && it.is_placed {

@@ -84,7 +84,7 @@ pub(in crate::api::cli) struct Changing {
     #[arg(long)]
     pub(in crate::api::cli) yes: bool,
     /// How long to wait for the end of the change. After that, the change continues without this
-    /// command.
+    /// command. A node with regions is only drained, until the command is run again.
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = duration)]
     pub(in crate::api::cli) wait: Duration,
     #[command(flatten)]

@@ -7,23 +7,19 @@ use consensus_core::{
     client::{Ask, Client, RetryTimes},
     sorted::SortedMap,
 };
-use tokio::sync::oneshot;
 
 use super::connection::ConnectError;
 use crate::{
     base::{
         clock::NodeClock,
-        error::{Code, Error, Result},
+        error::{Code, Error},
     },
-    group::calls::{
-        call::Answer,
-        pending_call::{CallReceiver, PendingCall},
-    },
+    group::calls::pending_call::{CallReceiver, CallSender, PendingCall, RemoteGroup},
     net::transport::{Network, client_handshake::Greeting},
 };
 
 /// The channel for the answer to a call.
-pub(super) type Caller = oneshot::Sender<Result<Answer>>;
+pub(super) type Caller = crate::group::calls::pending_call::Responder;
 
 /// When requests are sent again. The times are those of a node with an election timeout of 1 s.
 pub(super) const TIME_LIMIT: RetryTimes =
@@ -49,6 +45,20 @@ pub(crate) struct ClientConfig {
 }
 
 impl ClientConfig {
+    pub(super) fn for_group(&self, name: &str) -> Self {
+        let mut config = Self { group: GroupId::named(name), name: name.into(), ..self.clone() };
+        name.clone_into(&mut config.greeting.group);
+        config
+    }
+
+    pub(super) fn channel(&self, has_key: bool) -> (Arc<CallSender>, CallReceiver) {
+        CallSender::new(RemoteGroup {
+            name: self.name.to_string(),
+            addresses: self.seeds.clone(),
+            has_key,
+        })
+    }
+
     /// Starts the call `first`, and those that wait in `others`, as far as `pass` returns them.
     pub(super) fn start_calls(
         &self,
@@ -76,7 +86,7 @@ impl ClientConfig {
         (now, wall): (Time, WallTime),
     ) {
         if let Err(error) = eventual.apply_to_log(&mut ask, after, self.group, &self.name) {
-            answer.send(Err(error)).ok();
+            answer.send(Err(error));
             return;
         }
         let deadline = now + deadline.unwrap_or(DEFAULT_DEADLINE);
@@ -87,7 +97,7 @@ impl ClientConfig {
             ask => client.call(ask, answer, wall, deadline).map(drop),
         };
         if let Err((error, answer)) = started {
-            answer.send(Err(Error::of_call(&error, &self.name))).ok();
+            answer.send(Err(Error::of_call(&error, &self.name)));
         }
     }
 

@@ -106,10 +106,15 @@ impl ConnectionTask {
     /// until the group was not found in time.
     pub(crate) async fn run(
         mut self,
-        mut calls: CallReceiver,
+        calls: CallReceiver,
         (found, deadline): (oneshot::Sender<Result>, Duration),
     ) {
         self.search = Some((found, Instant::now() + crate::base::duration::bounded(deadline)));
+        self.serve(calls).await;
+    }
+
+    /// Does the same for a group that is known to exist.
+    pub(super) async fn serve(mut self, mut calls: CallReceiver) {
         let mut alarm = pin!(sleep_until(Instant::now()));
         let mut open = true;
         while open || !self.is_quiet() {
@@ -306,7 +311,7 @@ impl ConnectionTask {
                         true => Err(self.config.not_found(&self.errors)),
                         false => Answer::from_result(result, *group, name),
                     };
-                    caller.send(answer).ok();
+                    caller.send(answer);
                 }
             }
         }
@@ -317,9 +322,7 @@ impl ConnectionTask {
         let Self { connection, waiting, config, .. } = self;
         let Some(framed) = connection.writable() else { return };
         // Such a request may wait long. The node would count the rest of its frame for that time.
-        if self.client.leader().is_some()
-            && let Some(request) = self.node_calls.next_request()
-        {
+        if let Some(request) = self.node_calls.next_request(self.client.leader().is_some()) {
             return framed
                 .write_frame(|body| put_item(body, config.group, Kind::Request, &request));
         }

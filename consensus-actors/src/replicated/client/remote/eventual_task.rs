@@ -21,7 +21,7 @@ use consensus_core::{
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::{
-    config::{Caller, ClientConfig, DEFAULT_DEADLINE, TIME_LIMIT},
+    config::{ClientConfig, DEFAULT_DEADLINE, TIME_LIMIT},
     connection::{self, ConnectError, Connection, Event},
 };
 use crate::{
@@ -52,7 +52,7 @@ const TICK: Duration = Duration::from_millis(50);
 
 struct OpenCall {
     request: Request,
-    caller: Caller,
+    caller: tokio::sync::oneshot::Sender<Result<crate::group::calls::call::Answer>>,
     deadline: Instant,
     /// The node that may have run the command.
     taken_by: Option<NodeId>,
@@ -158,8 +158,13 @@ impl EventualTask {
         };
         let deadline = Instant::now() + crate::base::duration::bounded(request.timeout);
         self.last_call += 1;
-        let call =
-            OpenCall { request, caller: call.answer, deadline, taken_by: None, is_repeated: false };
+        let call = OpenCall {
+            request,
+            caller: call.answer.channel,
+            deadline,
+            taken_by: None,
+            is_repeated: false,
+        };
         self.calls.insert(self.last_call, call);
         self.unsent.push_back(self.last_call);
     }

@@ -62,7 +62,10 @@ use crate::{
         sharding::group_name,
         table::{TLS_DIR, TLS_NODE_NAME},
     },
-    group::calls::pending_call::{CallSender, RemoteGroup},
+    group::calls::{
+        pending_call::{CallSender, CallSink},
+        router::Router,
+    },
     net::{
         keys::Keys,
         tls::Tls,
@@ -181,7 +184,7 @@ impl<S: Replicated> Connecting<S> {
     }
 
     /// Connects to the group, or to each group of the family.
-    async fn connect(self, is_family: bool) -> Result<Vec<Arc<CallSender>>> {
+    async fn connect(self, is_family: bool) -> Result<Vec<Arc<dyn CallSink>>> {
         let network = tls_stream::network(self.read_certificates()?.as_ref());
         let (keys, deadline) = (self.read_keys()?, self.deadline?);
         if self.addresses.is_empty() {
@@ -215,10 +218,20 @@ impl<S: KeyedState> Connecting<S> {
     /// [`Code::OtherType`] if the group has a single state, and the errors of
     /// [`Client::connect`].
     pub async fn family(self) -> Result<Family<S>> {
-        Ok(Family::of_groups(
-            self.connect(true).await?.into_iter().map(|it| Client::of_sink(it)).collect(),
-        ))
+        Ok(Family::of_groups(self.connect(true).await?.into_iter().map(Client::of_sink).collect()))
     }
+}
+
+/// Adds a router, which connects to a region when it is first called.
+fn with_router(root: Arc<CallSender>, config: ClientConfig) -> Arc<dyn CallSink> {
+    let runtime = Handle::current();
+    let connect = move |name: &str| {
+        let config = config.for_group(name);
+        let (sender, calls) = config.channel(false);
+        runtime.spawn(ConnectionTask::new(config).serve(calls));
+        Some(sender as _)
+    };
+    Router::new(root, Default::default(), config::DEFAULT_DEADLINE, Box::new(connect))
 }
 
 fn failed_thread() -> Error {
@@ -240,7 +253,7 @@ impl Search {
     fn start(
         self,
         on_caller_runtime: bool,
-    ) -> Result<oneshot::Receiver<Result<Vec<Arc<CallSender>>>>> {
+    ) -> Result<oneshot::Receiver<Result<Vec<Arc<dyn CallSink>>>>> {
         let (found, result) = oneshot::channel();
         let run = async move {
             let mut tasks = Vec::new();
@@ -268,15 +281,9 @@ impl Search {
     async fn connect(
         self,
         tasks: &mut Vec<tokio::task::JoinHandle<()>>,
-    ) -> Result<Vec<Arc<CallSender>>> {
+    ) -> Result<Vec<Arc<dyn CallSink>>> {
         let Self { mut config, keys, deadline, is_family, is_keyed, is_mergeable } = self;
-        let channel = |it: &ClientConfig| {
-            CallSender::new(RemoteGroup {
-                name: it.name.to_string(),
-                addresses: it.seeds.clone(),
-                has_key: keys.is_some(),
-            })
-        };
+        let channel = |it: &ClientConfig| it.channel(keys.is_some());
         let mut size = 0;
         if is_family || is_mergeable && keys.is_none() {
             config.greeting = config.greeting.knowing_eventual().knowing_families();
@@ -304,12 +311,7 @@ impl Search {
         let mut senders = Vec::new();
         // The names have the number of groups, so a node that lies about it causes only an error.
         for name in (0..size.max(1)).map(|number| group_name(&config.name, number, size)) {
-            let mut config = ClientConfig {
-                group: GroupId::named(&name),
-                name: name.as_str().into(),
-                ..config.clone()
-            };
-            config.greeting.group = name;
+            let (family, config) = (&config, config.for_group(&name));
             let ((sender, calls), (found, result)) = (channel(&config), oneshot::channel());
             tasks.push(match keys.clone() {
                 None => tokio::spawn(ConnectionTask::new(config).run(calls, (found, deadline))),
@@ -318,7 +320,11 @@ impl Search {
                 }
             });
             result.await.unwrap_or_else(|_| Err(failed_thread()))?;
-            senders.push(sender);
+            senders.push(if size > 0 && keys.is_none() {
+                with_router(sender, family.clone())
+            } else {
+                sender
+            });
         }
         Ok(senders)
     }

@@ -34,6 +34,7 @@ struct Open {
     call: PendingCall,
     deadline: Instant,
     is_transaction: bool,
+    needs_leader: bool,
     /// `Unknown` once a transaction is sent.
     outcome: Outcome,
 }
@@ -56,16 +57,24 @@ impl NodeCalls {
         self.started += 1;
         self.calls.insert(
             FIRST + self.started,
-            Open { call, deadline, is_transaction, outcome: Outcome::NotApplied },
+            Open {
+                call,
+                deadline,
+                is_transaction,
+                needs_leader: !matches!(request, NodeRequest::Routes(_)),
+                outcome: Outcome::NotApplied,
+            },
         );
         self.unsent.push_back(FIRST + self.started);
         None
     }
 
     /// Returns the next request, which the caller must write.
-    pub(super) fn next_request(&mut self) -> Option<Attempted> {
+    pub(super) fn next_request(&mut self, has_leader: bool) -> Option<Attempted> {
         loop {
-            let number = self.unsent.pop_front()?;
+            let is_due = |it| has_leader || self.calls.get(it).is_none_or(|it| !it.needs_leader);
+            let place = self.unsent.iter().position(is_due)?;
+            let number = self.unsent.remove(place)?;
             if let Some(open) = self.calls.get_mut(&number)
                 && let Ask::Query { query, level } = open.call.ask.clone()
             {
@@ -107,7 +116,7 @@ impl NodeCalls {
             }
             Ok(NodeAnswer::Error(error)) | Err(error) => Err(error),
         };
-        open.call.answer.send(answer).ok();
+        open.call.answer.send(answer);
     }
 
     pub(super) fn on_connection_ended(&mut self) {
@@ -117,7 +126,7 @@ impl NodeCalls {
 
     pub(super) fn tick(&mut self) {
         let now = Instant::now();
-        self.fail(&|open| open.deadline <= now || open.call.answer.is_closed());
+        self.fail(&|open| open.deadline <= now || open.call.answer.channel.is_closed());
     }
 
     fn fail(&mut self, is_over: &dyn Fn(&Open) -> bool) {

@@ -169,7 +169,7 @@ impl SigningTask {
                     signing.push(Attempted { attempt, request })
                 }
                 ClientEffect::Finish { caller, result, .. } => {
-                    drop(caller.send(Answer::from_result(result, *group, name)))
+                    caller.send(Answer::from_result(result, *group, name))
                 }
             }
         }

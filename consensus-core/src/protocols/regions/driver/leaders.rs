@@ -34,12 +34,18 @@ impl Round<'_> {
         self.driver.transfers.retain(|_, (_, at)| self.now.since(*at) < REST);
         let mut regions = vec![Leading::default(); self.nodes.len()];
         let mut others = regions.clone();
-        for row in &self.rows {
-            let candidates = if row.leader.is_some() { &row.nodes[..] } else { &[] };
+        for row in self.rows.iter().filter(|it| it.weight() > 0) {
+            let candidates = &Vec::from_iter(
+                row.nodes
+                    .iter()
+                    .copied()
+                    .filter(|it| row.is_steady() && self.nodes[*it].hosts(row)),
+            );
             self.count(&mut regions, row.group, leaders.get(&row.group).map(|it| it.0), candidates);
         }
-        for (group, (leader, led)) in
-            leaders.iter().filter(|(it, _)| !self.map.regions.contains_key(it))
+        for (group, (leader, led)) in leaders
+            .iter()
+            .filter(|(it, _)| !self.map.regions.contains_key(it) && !self.map.deleted.contains(it))
         {
             let is_free = self
                 .nodes

@@ -1,10 +1,11 @@
-//! The placement driver: it decides which replicas and leaders move.
+//! The placement driver: it decides which replicas, keys and leaders move.
 //!
 //! Each round starts from the map and the reports, and counts running moves as finished. Between
 //! rounds the driver keeps only times, so a new leader of the directory starts with an empty one.
 
 mod leaders;
 mod replicas;
+mod spans;
 
 use std::time::Duration;
 
@@ -41,6 +42,27 @@ pub struct Limits {
     pub copies_max: usize,
     /// How many bytes of copies a node sends or receives in a second, on average.
     pub copy_rate: u64,
+    /// The size, and the calls in a second, beyond which a region is split.
+    pub split_bytes: u64,
+    /// See [`Self::split_bytes`].
+    pub split_calls: u64,
+    /// For how long two neighbours must be small and quiet before they are merged.
+    pub merge_after: Duration,
+    /// For how long an emptied region tells late callers that its keys have moved.
+    pub linger: Duration,
+}
+
+impl Limits {
+    /// The defaults of the settings.
+    pub const USUAL: Self = Self {
+        dead_after: Duration::from_secs(300),
+        copies_max: 2,
+        copy_rate: 32 << 20,
+        split_bytes: 32 << 20,
+        split_calls: 10_000,
+        merge_after: Duration::from_secs(600),
+        linger: Duration::from_secs(60),
+    };
 }
 
 /// A decision of the driver.
@@ -65,6 +87,9 @@ pub struct Driver {
     transfers: SortedMap<GroupId, (NodeId, Time)>,
     /// The size of each region when it last had a leader.
     bytes: SortedMap<GroupId, u64>,
+    spans: SortedMap<GroupId, spans::SpanTimes>,
+    /// Since when a node runs without a family that it has registered.
+    absent: SortedMap<(NodeId, String), Time>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -84,6 +109,8 @@ struct Node<'a> {
     /// `None` while it is down.
     report: Option<&'a Report>,
     is_dead: bool,
+    /// The families for which it counts as dead, since its program no longer has them.
+    dead_for: Vec<String>,
     /// Whether it keeps its replicas: it votes, and is not drained.
     stays: bool,
     /// Whether it takes more replicas and leaders.
@@ -92,6 +119,7 @@ struct Node<'a> {
     weight: u64,
     bytes: u64,
     copies: usize,
+    hand_overs: usize,
     /// The places of its regions among the rows.
     rows: Vec<usize>,
 }
@@ -107,9 +135,29 @@ struct Row<'a> {
     bytes: u64,
 }
 
+impl Node<'_> {
+    /// Returns whether it is up, and runs the family of a region.
+    fn hosts(&self, row: &Row<'_>) -> bool {
+        self.report.is_some_and(|it| it.families.contains_key(&row.region.family))
+    }
+
+    fn is_dead_for(&self, row: &Row<'_>) -> bool {
+        self.is_dead || self.dead_for.contains(&row.region.family)
+    }
+}
+
 impl Row<'_> {
     fn weight(&self) -> u64 {
-        self.bytes.max(WEIGHT_MIN)
+        if self.region.keys.span.is_none() && self.region.hand_over.is_none() {
+            0
+        } else {
+            self.bytes.max(WEIGHT_MIN)
+        }
+    }
+
+    /// Returns whether the region serves keys, and nothing changes it.
+    fn is_steady(&self) -> bool {
+        self.leader.is_some() && self.region.keys.span.is_some() && self.region.hand_over.is_none()
     }
 }
 
@@ -134,6 +182,8 @@ impl Driver {
             avoided: SortedMap::new(),
             transfers: SortedMap::new(),
             bytes: SortedMap::new(),
+            spans: SortedMap::new(),
+            absent: SortedMap::new(),
         }
     }
 
@@ -145,6 +195,8 @@ impl Driver {
         members: &Membership,
         reports: &Reports,
     ) -> Vec<Action> {
+        self.bytes.retain(|group, _| map.regions.contains_key(group));
+        self.spans.retain(|group, _| map.regions.contains_key(group));
         self.avoided.retain(|_, until| now < *until);
         self.moves.retain(|group, (generation, _)| {
             map.regions.get(group).is_some_and(|it| it.generation == *generation)
@@ -168,9 +220,11 @@ impl Driver {
             return round.actions;
         }
         let is_mended = round.mend_replicas();
+        round.split_and_delete();
         let mut releases = round.nodes.iter().filter_map(|it| Some(it.report?.release));
         if releases.next().is_some_and(|first| releases.all(|it| it == first)) {
             if is_mended {
+                round.merge();
                 round.balance_bytes();
             }
             round.balance_leaders(&leaders);
@@ -199,8 +253,22 @@ impl Driver {
             .and_then(|own| map.nodes.values().position(|it| it.zone == own.zone));
         let (age, stays) =
             (now.since(times.since), members.is_voter(id) && !map.draining.contains(&id));
+        let lacks = |family: &String| report.is_some_and(|it| !it.families.contains_key(family));
+        self.absent.retain(|(node, family), _| *node != id || lacks(family));
+        let mut dead_for = Vec::from_iter(
+            map.nodes
+                .get(&id)
+                .into_iter()
+                .flat_map(|it| it.families.keys())
+                .filter(|it| lacks(it))
+                .cloned(),
+        );
+        dead_for.retain(|it| {
+            now.since(*self.absent.entry((id, it.clone())).or_insert(now)) >= self.limits.dead_after
+        });
         Node {
             id,
+            dead_for,
             zone: zone.unwrap_or(usize::MAX),
             report,
             is_dead: !is_up && age >= self.limits.dead_after,
@@ -209,6 +277,7 @@ impl Driver {
             weight: 0,
             bytes: 0,
             copies: 0,
+            hand_overs: 0,
             rows: Vec::new(),
         }
     }
@@ -221,7 +290,10 @@ impl<'a> Round<'a> {
 
     fn add_row(&mut self, group: GroupId, region: &'a Region, leader: Option<(NodeId, &'a Led)>) {
         let known = self.driver.bytes.entry(group).or_default();
-        *known = leader.map_or(*known, |(_, led)| led.size.bytes);
+        let is_current = |(_, led): &(_, &Led)| {
+            region.hand_over.is_none() && led.size.epoch == region.keys.epoch
+        };
+        *known = leader.filter(is_current).map_or(*known, |(_, led)| led.size.bytes);
         let bytes = *known;
         let leader = leader.and_then(|(node, led)| Some((self.place(node)?, led)));
         let nodes = region.wanted().filter_map(|it| self.place(it.node)).collect();
@@ -230,6 +302,11 @@ impl<'a> Round<'a> {
             let node = &mut self.nodes[*place];
             (node.weight, node.bytes) = (node.weight + row.weight(), node.bytes + bytes);
             node.rows.push(self.rows.len());
+        }
+        if let Some((leader, _)) =
+            row.leader.filter(|_| region.hand_over.as_ref().is_some_and(|it| it.source == group))
+        {
+            self.nodes[leader].hand_overs += 1;
         }
         // A region without a leader copies nothing, and must not hold up the others.
         if let Some(change) = region.moving

@@ -72,17 +72,16 @@ impl Round<'_> {
         let nodes = row.nodes.iter().map(|it| &self.nodes[*it]);
         let worst = nodes.clone().max_by_key(|it| {
             (
-                it.is_dead,
+                it.is_dead_for(row),
                 !it.stays,
                 self.in_zone(row, it.zone, None),
-                it.report.is_none(),
+                !it.hosts(row),
                 it.weight,
             )
         })?;
         // A node that is down may return, so the others keep their data.
-        let may_leave =
-            worst.report.is_none() || nodes.filter(|it| it.report.is_some()).count() > count;
-        let reason = if worst.is_dead || has > count && may_leave {
+        let may_leave = !worst.hosts(row) || nodes.filter(|it| it.hosts(row)).count() > count;
+        let reason = if worst.is_dead_for(row) || has > count && may_leave {
             Reason::Repair
         } else if !worst.stays {
             Reason::Drain
@@ -102,7 +101,7 @@ impl Round<'_> {
                 .nodes
                 .iter()
                 .map(|it| &self.nodes[*it])
-                .filter(|it| it.report.is_some() && Some(it.id) != from);
+                .filter(|it| it.hosts(row) && Some(it.id) != from);
             let has_room = self.moves < MOVES_MAX;
             if has_room && up.count() * 2 >= row.region.replicas.len() {
                 self.begin(at, from, None, reason);
@@ -118,7 +117,7 @@ impl Round<'_> {
             .map_or(usize::MAX, crowd);
         let slots = self.driver.limits.copies_max;
         let best = (0..self.nodes.len())
-            .filter(|it| crowd(*it) < limit && self.fits(row, *it))
+            .filter(|it| crowd(*it) < limit && !row.nodes.contains(it) && self.fits(row, *it))
             .min_by_key(|it| {
                 (
                     crowd(*it),
@@ -176,7 +175,7 @@ impl Round<'_> {
                 let is_free =
                     |row: &Row<'_>| row.leader.is_some_and(|(it, _)| self.may_copy(it, slots));
                 let best = rows
-                    .filter(|(_, row)| self.fits(row, to))
+                    .filter(|(_, row)| !row.nodes.contains(&to) && self.fits(row, to))
                     .max_by_key(|(_, row)| (is_free(row), row.weight()));
                 // A lighter source would later have to get a replica back, so the target waits.
                 let Some((at, row)) = best else { continue };
@@ -191,8 +190,8 @@ impl Round<'_> {
     fn may_balance(&self, row: &Row<'_>, from: usize, zone: usize) -> bool {
         let crowd = |zone| self.in_zone(row, zone, Some(self.nodes[from].id));
         (crowd(zone) <= crowd(self.nodes[from].zone) || self.map.bugs.has(Mutant::ZonesIgnored))
-            && row.leader.is_some()
-            && row.nodes.iter().all(|it| self.nodes[*it].report.is_some())
+            && row.is_steady()
+            && row.nodes.iter().all(|it| self.nodes[*it].hosts(row))
     }
 
     /// Returns how many replicas of a region are in a zone, apart from one.
@@ -205,11 +204,10 @@ impl Round<'_> {
     }
 
     /// Returns whether a node can get a replica of a region.
-    fn fits(&self, row: &Row<'_>, place: usize) -> bool {
+    pub(super) fn fits(&self, row: &Row<'_>, place: usize) -> bool {
         let (node, family) = (&self.nodes[place], &row.region.family);
         let Some((report, (_, led))) = node.report.zip(row.leader) else { return false };
         node.takes
-            && !row.nodes.contains(&place)
             && (node.bytes + row.bytes <= report.capacity
                 || self.map.bugs.has(Mutant::CapacityIgnored))
             && report

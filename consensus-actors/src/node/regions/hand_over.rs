@@ -1,0 +1,116 @@
+//! Runs the [`HandOver`] of a region that this node leads.
+
+use std::{sync::Arc, time::Duration};
+
+use consensus_core::{
+    GroupId,
+    client::Ask,
+    directory::Directory,
+    ranges::{HandOver, Next, Plan, Progress, Step},
+    regions::Command,
+};
+use tokio::time::sleep;
+
+use super::{BUSY_PAUSE, HostedRegion};
+use crate::{
+    base::{runtime, sync::lock},
+    config::table::REGIONS_FREEZE_MAX,
+    group::calls::call::Call,
+    node::{Shared, directory::LocalDirectory},
+};
+
+/// The pause while the process waits for locks, or for a state that is lent.
+const POLL_EVERY: Duration = Duration::from_millis(1);
+
+fn planned<'a>(region: &HostedRegion, node: &Shared, state: &'a Directory) -> Option<&'a Plan> {
+    let plan = state.regions().regions.get(&region.id)?.hand_over.as_ref()?;
+    (plan.source == region.id
+        && region.group.status().1.leader == Some(node.id)
+        && !region.group.log.status.is_stopped())
+    .then_some(plan)
+}
+
+/// Starts the process, if the map has a plan for it.
+pub(super) fn start(
+    region: &Arc<HostedRegion>,
+    node: &Arc<Shared>,
+    directory: &Arc<LocalDirectory>,
+    state: &Directory,
+) {
+    let Some(plan) = planned(region, node, state).cloned() else { return };
+    if std::mem::replace(&mut lock(&region.state).is_handing_over, true) {
+        return;
+    }
+    let (region, node, directory) = (Arc::clone(region), Arc::clone(node), Arc::clone(directory));
+    runtime::spawn(async move {
+        if let Some(result) = run(&region, &node, &directory, &plan).await {
+            let (from, to) = (&region.group.name, &plan.target);
+            match &result {
+                Ok(()) => tracing::info!(from, to, span = %plan.span, "keys have moved"),
+                Err(reason) => tracing::warn!(from, to, ?reason, "a split or a merge is aborted"),
+            }
+            let ended = Command::Ended(plan.source, plan.id, result);
+            while is_due(&region, &node, &directory, &plan) {
+                directory.change_regions(vec![ended.clone()]).await.ok();
+                sleep(BUSY_PAUSE).await;
+            }
+        }
+        lock(&region.state).is_handing_over = false;
+        directory.regions.wake();
+    });
+}
+
+fn is_due(region: &HostedRegion, node: &Shared, directory: &LocalDirectory, plan: &Plan) -> bool {
+    directory.state().is_some_and(|state| planned(region, node, &state) == Some(plan))
+}
+
+/// Returns the result, unless this node loses the leadership.
+async fn run(
+    region: &HostedRegion,
+    node: &Shared,
+    directory: &LocalDirectory,
+    plan: &Plan,
+) -> Option<Result<(), String>> {
+    let mut process =
+        HandOver::new(plan.clone(), region.family.layout, node.settings().get(&REGIONS_FREEZE_MAX));
+    let mut reply = Progress::Done;
+    while is_due(region, node, directory, plan) {
+        if process.may_pause() {
+            node.backup_peers.pause.wait_for_end().await;
+        }
+        let next;
+        (next, process, reply) = region
+            .group
+            .log
+            .replica()
+            .ask(move |host| {
+                (host.server.hand_over(host.now(), &mut process, &reply), process, reply)
+            })
+            .await?;
+        match next {
+            None | Some(Next::Wait) => sleep(POLL_EVERY).await,
+            Some(Next::Ended(result)) => return Some(result),
+            Some(Next::Send(to, step, deadline)) => {
+                if matches!(reply, Progress::Failed(_)) {
+                    sleep(BUSY_PAUSE).await;
+                }
+                reply = send(node, to, &step, deadline).await.unwrap_or_else(Progress::Failed);
+            }
+        }
+    }
+    None
+}
+
+async fn send(
+    node: &Shared,
+    to: GroupId,
+    step: &Step,
+    deadline: Duration,
+) -> Result<Progress, String> {
+    let sink = node.groups.sink(to).ok_or("the leader does not host the other region")?;
+    let name = sink.name().to_owned();
+    let reply =
+        Call::<Progress>::new(sink, Ok(Ask::Command(step.to_request()))).deadline(deadline).await;
+    reply
+        .map_err(|error| format!("{name} has not taken a step in time ({})", error.code().as_str()))
+}

@@ -1,0 +1,123 @@
+//! A program's calls, transactions, scans and streams while regions split and merge.
+
+use std::{
+    collections::BTreeMap,
+    io::{Read, Write},
+    net::TcpStream,
+};
+
+use consensus_actors::{Family, effects::Events, prelude::*};
+
+use super::{Account, AccountClient, host, next, soon};
+use crate::ports::free_address;
+
+const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
+
+/// Repeats an operator's request until the answer has a text.
+fn operate(node: &Node, path: &str, wanted: &str) {
+    let is_done = |_| {
+        let (mut socket, mut answer) =
+            (TcpStream::connect(node.http().unwrap()).unwrap(), String::new());
+        write!(
+            socket,
+            "POST /v1/regions/{path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
+        )
+        .unwrap();
+        socket.read_to_string(&mut answer).unwrap();
+        std::thread::sleep(std::time::Duration::from_millis(50));
+        answer.contains(wanted)
+    };
+    assert!((0..600).any(is_done), "{path}");
+}
+
+/// Reads the next event of each key. With `bank`, it subscribes anew after each one.
+async fn read_round(
+    events: &mut Events<u64>,
+    cents: std::ops::RangeInclusive<u64>,
+    bank: Option<&Family<Account>>,
+) {
+    let mut seen = BTreeMap::<_, Vec<_>>::new();
+    for _ in 0..KEYS.len() * cents.clone().count() {
+        let event = soon(events.try_next()).await.unwrap().unwrap();
+        seen.entry(event.key).or_default().extend(event.value);
+        if let Some(bank) = bank {
+            *events =
+                bank.events().after(events.cursor().to_string().parse().unwrap()).await.unwrap();
+        }
+    }
+    assert_eq!(seen, KEYS.map(|it| (it.to_owned(), cents.clone().collect())).into());
+}
+
+async fn check(sharding: &str, is_remote: bool) {
+    let (data, address) = (tempfile::tempdir().unwrap(), free_address());
+    let file = data.path().join("settings.toml");
+    std::fs::write(&file, format!("sharding = {sharding:?}")).unwrap();
+    let nodes = [Node::builder()
+        .file(file)
+        .unwrap()
+        .id(1)
+        .peer(1, &address)
+        .http(free_address())
+        .data(data.path().join("1"))
+        .start()
+        .unwrap()];
+    let mut bank = host(&nodes, 1).await.remove(0);
+    if is_remote {
+        bank = AccountClient::connect([&address], "bank").family().await.unwrap();
+    }
+    let pay = |name: u64| {
+        bank.transaction()
+            .calls(KEYS.map(|it| bank.at(it).add(1)))
+            .key(name.to_string())
+            .timeout("30s")
+            .commit()
+    };
+    let (mut events, mut watch) =
+        (bank.events().await.unwrap(), bank.at("e").cents().watch().await.unwrap());
+    assert_eq!(watch.try_next().await, Ok(Some(0)));
+    let split = |key| (format!("bank/split?at={key}"), "\"done\":true");
+    let merge = |id| (format!("bank.1-of-1.r{id}/merge"), "merged");
+    for (cents, (path, wanted)) in
+        (1..).zip([split("c"), split("e"), merge(1), split("b"), merge(2), merge(4)])
+    {
+        let (_, cursor) = bank.at("e").cents().cursor().await.unwrap();
+        pay(cents).await.unwrap();
+        let (_, token) = bank.at("e").cents().token().await.unwrap();
+        operate(&nodes[0], &path, wanted);
+        // Each kind of request is once the first to meet the change.
+        for kind in cents..cents + 3 {
+            match kind % 3 {
+                0 => assert_eq!(bank.at("e").cents().after(token).await, Ok(cents)),
+                1 => assert_eq!(
+                    bank.scan().query(|it| it.cents()).await.unwrap().items,
+                    KEYS.map(|it| (it.to_owned(), cents))
+                ),
+                _ => read_round(&mut events, cents..=cents, None).await,
+            }
+        }
+        for earlier in 1..=cents {
+            assert_eq!(pay(earlier).await, Ok((vec![earlier; KEYS.len()],)));
+        }
+        assert_eq!(soon(watch.try_next()).await, Ok(Some(cents)));
+        assert_eq!(
+            next(&mut bank.at("e").events().after(cursor).await.unwrap()).await,
+            Some(cents)
+        );
+        read_round(&mut bank.events().oldest().await.unwrap(), 1..=cents, Some(&bank)).await;
+    }
+    nodes[0].stop();
+}
+
+// Goal: replies, tokens, cursors and streams from before a split or a merge hold after it.
+#[tokio::test]
+async fn a_node_follows_its_keys() {
+    check("range", false).await;
+    check("hash", false).await;
+}
+
+// Goal: the same for another program, which learns of regions only from answers.
+#[tokio::test]
+async fn a_remote_client_follows_its_keys() {
+    check("range", true).await;
+    check("hash", true).await;
+}

@@ -1,0 +1,176 @@
+//! Splits and merges a family of the user's states while it takes commands.
+//!
+//! This checks the user's type. The hand-over itself meets faults in `tests/regions`.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::{
+    Random,
+    workload::{AnyWorkload, Body, Workload, bodies},
+};
+use crate::{
+    GroupId,
+    base::{
+        codec::{Encode, from_compact},
+        time::{Time, WallTime},
+    },
+    contract::log::Decided,
+    state::{
+        effects::EffectCommand,
+        keyed::{Keyed, with_key},
+        ranges::{Action, HandOver, Layout, Next, Plan, Progress, Span},
+        replica::{
+            self, AnyReplica, AnyState, Envelope, GroupCommand, Reply, RequestId, SessionId,
+            StateType, Versions,
+        },
+        state_machine::StateMachine,
+    },
+};
+
+/// The first key stays, and the others move. Any type of keys can read a number.
+const KEYS: [&str; 3] = ["1", "2", "3"];
+const ROOT: &str = "simulated";
+
+/// The time between two entries.
+const STEP: Duration = Duration::from_millis(20);
+
+/// Runs so many operations, and returns the number of hand-overs.
+///
+/// # Errors
+/// What is wrong with the type, for people.
+pub fn move_keys<S: StateMachine>(
+    seed: u64,
+    operations: usize,
+    workload: &dyn Workload<S>,
+) -> Result<u64, String> {
+    let check = |family: &dyn AnyState| {
+        family.typed::<Keyed<S>>().states().values().try_for_each(|it| workload.check(it))
+    };
+    run(StateType::of::<Keyed<S>>(), &workload, &check, seed, operations)
+}
+
+struct Family<'a> {
+    /// The root, and the region that was split off last.
+    groups: [Box<AnyReplica>; 2],
+    now: WallTime,
+    check: &'a dyn Fn(&dyn AnyState) -> Result<(), String>,
+    queries: Vec<Bytes>,
+}
+
+fn run(
+    state: &'static StateType,
+    workload: &dyn AnyWorkload,
+    check: &dyn Fn(&dyn AnyState) -> Result<(), String>,
+    seed: u64,
+    operations: usize,
+) -> Result<u64, String> {
+    let (mut random, mut commands, mut id) = (Random::new(seed, 0), Vec::new(), 0);
+    let mut family = Family {
+        groups: [ROOT, ""].map(|it| state.replica(GroupId::named(it))),
+        now: WallTime(1_700_000_000_000),
+        check,
+        queries: Vec::new(),
+    };
+    for (body, _) in bodies(workload, &mut random, operations)? {
+        match body {
+            Body::Command(it) => commands.push(it),
+            Body::Query(it) => family.queries.push(it),
+        }
+    }
+    let raise =
+        GroupCommand::Raise { to: Versions::known(state.program.version()), fields: Vec::new() };
+    family.apply(0, raise.encoded().into())?.ok();
+    while !commands.is_empty() {
+        let name = format!("{ROOT}.r{}", id + 1);
+        family.groups[1] = state.replica(GroupId::named(&name));
+        for (source, target) in [(ROOT, &*name), (&name, ROOT)] {
+            id += 1;
+            let span = Span { start: KEYS[1].to_owned(), end: None };
+            family.hand_over(
+                &Plan {
+                    id,
+                    source: GroupId::named(source),
+                    target: target.to_owned(),
+                    span,
+                    is_merge: target == ROOT,
+                },
+                &mut commands,
+                &mut random,
+            )?;
+        }
+    }
+    Ok(id)
+}
+
+impl Family<'_> {
+    fn commit(&mut self, group: usize, body: replica::Body) -> Result<Reply, String> {
+        self.now = self.now + STEP;
+        let (replica, command) =
+            (&mut self.groups[group], Some(Envelope { at: self.now, body }.encoded().into()));
+        let reply =
+            replica.apply(&Decided { index: replica.applied().next(), command, ticket: None });
+        (self.check)(replica.machine())?;
+        reply.ok_or_else(|| replica.stopped().map(ToString::to_string).unwrap_or_default())
+    }
+
+    fn apply(&mut self, group: usize, command: Bytes) -> Result<Reply, String> {
+        self.commit(group, replica::Body::Open)?.ok();
+        let (session, request) = (SessionId(self.groups[group].applied().0), RequestId(1));
+        self.commit(group, replica::Body::InSession { session, request, low: request, command })
+    }
+
+    fn answers(&self, group: usize) -> Vec<Reply> {
+        self.queries
+            .iter()
+            .flat_map(|query| {
+                KEYS[1..].iter().map(move |key| self.groups[group].query(&with_key(key, query)))
+            })
+            .collect()
+    }
+
+    fn hand_over(
+        &mut self,
+        plan: &Plan,
+        commands: &mut Vec<Bytes>,
+        random: &mut Random,
+    ) -> Result<(), String> {
+        let (mut process, source) =
+            (HandOver::new(plan.clone(), Layout::Range, STEP), usize::from(plan.is_merge));
+        let (mut reply, mut before) = (Progress::Done, Vec::new());
+        loop {
+            let (group, step) = match process.step(Time::ZERO, &mut self.groups[source], reply) {
+                Next::Send(to, step, _) => {
+                    (if to == plan.source { source } else { 1 - source }, step)
+                }
+                Next::Wait => unreachable!("no key is locked"),
+                Next::Ended(result) => return result,
+            };
+            if step.action == Action::Release {
+                before = self.answers(source);
+            }
+            let encoded = self.apply(group, step.to_request())?.map_err(|it| it.to_string())?;
+            reply = from_compact(&encoded, "reply").map_err(|it| it.to_string())?;
+            if matches!(step.action, Action::Activate(_)) && self.answers(group) != before {
+                return Err(
+                    "a query has another answer after its key has moved; encode all fields \
+                            that queries read"
+                        .to_owned(),
+                );
+            }
+            for _ in 0..random.below(6) {
+                let key = KEYS[random.place(KEYS.len())];
+                let owner = self.groups.iter().position(|it| {
+                    it.ownership().is_some_and(|it| it.check(key.as_bytes(), true).is_ok())
+                });
+                if let Some(owner) = owner
+                    && let Some(command) = commands.pop()
+                {
+                    self.apply(owner, with_key(key, &command).into())?.ok();
+                    self.apply(owner, EffectCommand::Fire { behind: None }.to_request())?.ok();
+                }
+            }
+        }
+    }
+}

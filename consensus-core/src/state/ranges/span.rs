@@ -1,0 +1,236 @@
+//! Positions of keys, intervals of them, and maps from intervals to values.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::contract::process::GroupId;
+
+/// How a key gets its position, which is a text.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Layout {
+    /// The position is the key's hash, as 16 hexadecimal digits.
+    #[default]
+    Hash,
+    /// The position is the key.
+    Range,
+}
+
+impl Layout {
+    /// Returns the position of a key.
+    pub fn position(self, key: &[u8]) -> String {
+        self.with_position(key, |it| String::from_utf8_lossy(it).into_owned())
+    }
+
+    /// Returns whether a key lies in a span.
+    #[inline]
+    pub fn is_in(self, key: &[u8], span: &Span) -> bool {
+        self.with_position(key, |it| span.contains(it))
+    }
+
+    #[inline]
+    pub(crate) fn with_position<T>(self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> T {
+        match self {
+            Self::Hash => read(&Self::of_hash(twox_hash::XxHash3_64::oneshot(key))),
+            Self::Range => read(key),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn of_hash(hash: u64) -> [u8; 16] {
+        let digits: [u8; 16] = std::array::from_fn(|at| (hash >> (60 - 4 * at)) as u8 & 0xf);
+        digits.map(|it| it + if it < 10 { b'0' } else { b'a' - 10 })
+    }
+}
+
+/// An interval of positions. It is never empty, and by default has all.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Span {
+    /// The first position.
+    pub start: String,
+    /// The first position after it, if there is one.
+    pub end: Option<String>,
+}
+
+impl Span {
+    /// Returns the span of one position.
+    pub fn at(position: String) -> Self {
+        Self { end: Some(format!("{position}\0")), start: position }
+    }
+
+    /// Returns whether it has all positions.
+    pub fn is_all(&self) -> bool {
+        self.start.is_empty() && self.end.is_none()
+    }
+
+    /// Returns whether it has a position.
+    #[inline]
+    pub fn contains(&self, position: &[u8]) -> bool {
+        self.start.as_bytes() <= position
+            && self.end.as_ref().is_none_or(|end| position < end.as_bytes())
+    }
+
+    /// Returns whether it has all positions of another span.
+    pub fn covers(&self, other: &Self) -> bool {
+        self.start <= other.start
+            && self.end.as_ref().is_none_or(|end| other.end.as_ref().is_some_and(|it| it <= end))
+    }
+
+    /// Returns the positions that two spans share.
+    pub fn and(&self, other: &Self) -> Option<Self> {
+        let (start, end) =
+            ((&self.start).max(&other.start), self.end.iter().chain(&other.end).min());
+        end.is_none_or(|end| start < end).then(|| Self { start: start.clone(), end: end.cloned() })
+    }
+
+    /// Returns the part below a position.
+    pub fn below(&self, position: &str) -> Option<Self> {
+        self.and(&Self { start: String::new(), end: Some(position.to_owned()) })
+    }
+
+    /// Returns the part from a position on.
+    pub fn from(&self, position: &str) -> Option<Self> {
+        self.and(&Self { start: position.to_owned(), end: None })
+    }
+
+    /// Returns this span together with the one just below it, if there is one.
+    #[must_use]
+    pub fn joined_to(&self, lower: Option<&Self>) -> Self {
+        Self { start: lower.unwrap_or(self).start.clone(), end: self.end.clone() }
+    }
+}
+
+impl fmt::Display for Span {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let bound = |it: &str| if it.is_empty() { String::new() } else { format!("{it:?}") };
+        write!(f, "{}..{}", bound(&self.start), bound(self.end.as_deref().unwrap_or_default()))
+    }
+}
+
+/// A value for each position. Neighbouring parts have different values.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SpanMap<T> {
+    first: T,
+    /// The later parts, by their first positions.
+    rest: Vec<(String, T)>,
+}
+
+impl<T: Clone + PartialEq> SpanMap<T> {
+    /// Creates a map with one value.
+    pub fn new(first: T) -> Self {
+        Self { first, rest: Vec::new() }
+    }
+
+    /// Returns the value, if all positions have the same.
+    #[inline]
+    pub fn only(&self) -> Option<&T> {
+        self.rest.is_empty().then_some(&self.first)
+    }
+
+    #[inline]
+    fn place(&self, position: &[u8]) -> usize {
+        self.rest.partition_point(|(start, _)| start.as_bytes() <= position)
+    }
+
+    #[inline]
+    fn part(&self, place: usize) -> (&str, &T) {
+        place
+            .checked_sub(1)
+            .and_then(|it| self.rest.get(it))
+            .map_or(("", &self.first), |(start, it)| (start, it))
+    }
+
+    fn span(&self, place: usize) -> Span {
+        Span {
+            start: self.part(place).0.to_owned(),
+            end: self.rest.get(place).map(|it| it.0.clone()),
+        }
+    }
+
+    /// Returns the value for a key.
+    #[inline]
+    pub fn of_key(&self, layout: Layout, key: &[u8]) -> &T {
+        self.only().unwrap_or_else(|| self.part(layout.with_position(key, |it| self.place(it))).1)
+    }
+
+    /// Returns the part that has a key.
+    pub fn span_of(&self, layout: Layout, key: &[u8]) -> Span {
+        self.span(layout.with_position(key, |it| self.place(it)))
+    }
+
+    /// Returns the parts within a span, in order.
+    pub fn within(&self, span: &Span) -> impl Iterator<Item = (Span, &T)> + use<'_, T> {
+        let span = span.clone();
+        (self.place(span.start.as_bytes())..=self.rest.len())
+            .map_while(move |it| Some((self.span(it).and(&span)?, self.part(it).1)))
+    }
+
+    /// Returns all parts, in order.
+    pub fn parts(&self) -> impl Iterator<Item = (Span, &T)> {
+        self.within(&Span::default())
+    }
+
+    /// Returns the values of all parts.
+    pub fn values(&self) -> impl Iterator<Item = &T> {
+        [&self.first].into_iter().chain(self.rest.iter().map(|it| &it.1))
+    }
+
+    /// Sets the value of a span.
+    pub fn set(&mut self, span: &Span, value: T) {
+        let from = self.rest.partition_point(|(start, _)| *start < span.start);
+        let upto = span.end.as_ref().map_or(self.rest.len(), |end| self.place(end.as_bytes()));
+        let after =
+            span.end.clone().map(|end| (end, self.part(upto).1.clone())).filter(|it| it.1 != value);
+        if span.start.is_empty() {
+            self.first = value.clone();
+        }
+        let own = (*self.part(from).1 != value).then(|| (span.start.clone(), value));
+        self.rest.splice(from..upto.max(from), own.into_iter().chain(after));
+    }
+}
+
+/// The group that has owned a span since a hand-over.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Owner {
+    /// The name of the group.
+    pub name: String,
+    /// The id of the hand-over, or 0.
+    pub epoch: u64,
+}
+
+impl Owner {
+    /// Returns the id of the group.
+    pub fn group(&self) -> GroupId {
+        GroupId::named(&self.name)
+    }
+}
+
+/// What a caller knows of the owners within a root. It may be outdated, since each group checks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Routes {
+    /// The layout of the family.
+    pub layout: Layout,
+    /// The owners.
+    pub owners: SpanMap<Owner>,
+}
+
+impl Routes {
+    /// Returns the routes of a root that was never split.
+    pub fn new(layout: Layout, root: &str) -> Self {
+        Self { layout, owners: SpanMap::new(Owner { name: root.to_owned(), epoch: 0 }) }
+    }
+
+    /// Returns whether [`Self::learn`] would change something.
+    pub fn lacks(&self, span: &Span, epoch: u64) -> bool {
+        epoch > 0 && self.owners.within(span).any(|(_, it)| it.epoch < epoch)
+    }
+
+    /// Takes an owner, where no later one is known.
+    pub fn learn(&mut self, span: &Span, owner: &Owner) {
+        let older = self.owners.within(span).filter(|(_, it)| it.epoch < owner.epoch);
+        for part in Vec::from_iter(older.map(|it| it.0)) {
+            self.owners.set(&part, owner.clone());
+        }
+    }
+}

@@ -1,0 +1,416 @@
+//! Checks that a group owns the keys of a request, and applies the entries of a hand-over.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    AnyState, Batch, EnvelopeRef, GroupCommand, Rejection, Replica, Reply, pages::ReadPage,
+    transactions::FORMER_HOMES,
+};
+use crate::{
+    base::{
+        bug_switch::Bugs,
+        codec::{Decode, to_compact},
+    },
+    contract::log::Index,
+    state::{
+        effects::{EFFECTS_FROM, EffectCommand, EffectQuery, Staged},
+        keyed::split_key,
+        ranges::{
+            Action, Counters, Layout, Mutant, Ownership, Phase, Progress, Rules, Settlement, Span,
+            Step,
+        },
+        transaction::{Call, Parts, TransactionCommand},
+    },
+};
+
+/// How many keys one entry looks at when it frees data. Callers wait for so long.
+const SWEPT_MAX: usize = 4_096;
+
+/// What a replica of a region has for hand-overs.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Ranges {
+    pub(super) own: Ownership,
+    /// What is added to the index that commands see.
+    index_offset: u64,
+    /// The pieces of a page that has not ended.
+    pub(super) pieces: Vec<Bytes>,
+    pub(super) staged: Staged,
+    /// Only the replica of the running process has it.
+    #[serde(skip)]
+    pub(super) changes: Option<Changes>,
+}
+
+/// The keys of a span that have changed since they were last read for a page.
+#[derive(Clone, Debug)]
+pub(super) struct Changes {
+    pub(super) id: u64,
+    pub(super) span: Span,
+    pub(super) keys: BTreeSet<String>,
+}
+
+impl Ranges {
+    fn new(own: Ownership) -> Box<Self> {
+        Box::new(Self {
+            own,
+            index_offset: 0,
+            pieces: Vec::new(),
+            staged: Staged::default(),
+            changes: None,
+        })
+    }
+}
+
+/// Calls `read` with the key of the state that a command or query is for, if it is for one.
+#[inline]
+pub fn with_key_of<T>(request: &[u8], read: impl FnOnce(&[u8]) -> T) -> Option<T> {
+    match split_key(request) {
+        Some((key, _)) => Some(read(key)),
+        None => inner_key(request).map(|key| read(&key)),
+    }
+}
+
+fn inner_key(request: &[u8]) -> Option<Vec<u8>> {
+    match (EffectCommand::in_request(request), EffectQuery::in_request(request)) {
+        (Some(EffectCommand::Delete(key) | EffectCommand::CancelTimer { key, .. }), _)
+        | (_, Some(EffectQuery::Events { key: Some(key), .. })) => Some(key.into()),
+        (Some(EffectCommand::Fenced { command: it, .. }), _)
+        | (_, Some(EffectQuery::WithCursor(it))) => Some(split_key(&it)?.0.into()),
+        _ => None,
+    }
+}
+
+/// Checks.
+impl<S: AnyState + ?Sized> Replica<S> {
+    /// Puts a known bug of the hand-over back, for tests that must find it.
+    #[cfg(feature = "mutants")]
+    #[doc(hidden)]
+    pub fn set_range_bug(&mut self, bug: Mutant) {
+        self.range_bugs = Bugs::only(bug);
+    }
+
+    pub(crate) fn range_bugs(&self) -> Bugs<Mutant> {
+        self.range_bugs
+    }
+
+    /// Returns which keys the group owns, unless it takes all that it is sent.
+    #[doc(hidden)]
+    #[inline]
+    pub fn ownership(&self) -> Option<&Ownership> {
+        self.ranges.as_ref().map(|it| &it.own)
+    }
+
+    /// Returns the id of the last hand-over that has changed which keys the group owns.
+    #[doc(hidden)]
+    pub fn epoch(&self) -> u64 {
+        self.ownership().map_or(0, |it| it.epoch)
+    }
+
+    pub(crate) fn layout(&self) -> Layout {
+        self.ownership().map(|it| it.layout).unwrap_or_default()
+    }
+
+    /// Returns the index that a command sees.
+    #[inline]
+    pub(super) fn seen_index(&self) -> Index {
+        Index(self.applied.0 + self.ranges.as_ref().map_or(0, |it| it.index_offset))
+    }
+
+    /// Returns false while the versions must stay equal to those of another group.
+    pub(crate) fn may_raise(&self) -> bool {
+        self.ownership().is_none_or(|it| it.phase == Phase::Idle)
+            || self.range_bugs.has(Mutant::RaisedDuringCopy)
+    }
+
+    /// Checks that the group serves a key. `Locked` means that the request must wait.
+    #[inline]
+    pub(super) fn check_key(&self, key: &[u8], writes: bool) -> Result<(), Rejection> {
+        let Some(own) =
+            self.ownership().filter(|_| writes || !self.range_bugs.has(Mutant::MovedKeyRead))
+        else {
+            return Ok(());
+        };
+        own.layout.with_position(key, |it| {
+            own.check(it, writes && !self.range_bugs.has(Mutant::FrozenKeyChanged))
+        })
+    }
+
+    pub(super) fn check_span(&self, span: &Span, writes: bool) -> Result<(), Rejection> {
+        self.ownership()
+            .filter(|_| writes || !self.range_bugs.has(Mutant::PartialSpanRead))
+            .map_or(Ok(()), |it| it.check_span(span, writes))
+    }
+
+    /// Checks the key of an encoded command or query of the user.
+    #[inline]
+    pub(super) fn check_operation(&self, operation: &[u8], writes: bool) -> Result<(), Rejection> {
+        if self.ranges.is_none() {
+            return Ok(());
+        }
+        self.check_key(split_key(operation).ok_or(Rejection::Malformed)?.0, writes)
+    }
+
+    /// Checks the key of a command that is about to run, and notes that it changes.
+    #[inline]
+    pub(super) fn enter(&mut self, command: &[u8]) -> Result<(), Rejection> {
+        self.check_operation(command, true).map(|()| self.note_changed(command))
+    }
+
+    #[inline]
+    fn note_changed(&mut self, command: &[u8]) {
+        if let Some(Ranges { own, changes: Some(changes), .. }) = self.ranges.as_deref_mut()
+            && let Some((key, _)) =
+                split_key(command).filter(|(key, _)| own.layout.is_in(key, &changes.span))
+        {
+            changes.keys.insert(String::from_utf8_lossy(key).into_owned());
+        }
+    }
+
+    fn check_transaction_keys(&self, command: &TransactionCommand) -> Result<(), Rejection> {
+        command
+            .calls()
+            .iter()
+            .try_for_each(|(Call::Command(it) | Call::Query(it))| self.check_operation(it, true))?;
+        match command {
+            TransactionCommand::Begin { key, .. } => {
+                key.claimed().map_or(Ok(()), |it| self.check_key(it, true))
+            }
+            TransactionCommand::Commit { .. }
+                if self.ownership().is_some_and(|it| it.span.is_none()) =>
+            {
+                Err(Rejection::Moved)
+            }
+            // It must not wait, since the hand-over may be waiting for its locks.
+            TransactionCommand::Commit { key: Some(key), .. } => key
+                .claimed()
+                .map_or(Ok(()), |it| self.check_key(it, true).or(Err(Rejection::Moved))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Does for an entry of a transaction what [`Self::enter`] does for a command.
+    pub(super) fn enter_transaction(
+        &mut self,
+        command: &TransactionCommand,
+    ) -> Result<(), Rejection> {
+        let Some(ranges) = &self.ranges else { return Ok(()) };
+        self.check_transaction_keys(command)?;
+        if ranges.changes.is_some() {
+            for Call::Command(it) | Call::Query(it) in
+                [command.calls(), self.transactions.calls_committed_by(command)].concat()
+            {
+                self.note_changed(&it);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether some entries must wait for a hand-over.
+    #[inline]
+    pub(crate) fn holds_entries(&self) -> bool {
+        self.ownership().is_some_and(|it| matches!(it.phase, Phase::Frozen(_) | Phase::Loaded(_)))
+    }
+
+    /// Returns whether the leader keeps an entry back, since the replicas would let it wait.
+    pub(crate) fn must_hold(&self, entry: &Bytes) -> bool {
+        let Some(command) =
+            EnvelopeRef::command(entry).filter(|it| Batch::in_command(it).is_none())
+        else {
+            return false;
+        };
+        let checked = with_key_of(&command, |key| self.check_key(key, true)).unwrap_or_else(|| {
+            match GroupCommand::decode_all(command) {
+                Ok(GroupCommand::Transaction(it)) => self.check_transaction_keys(&it),
+                Ok(GroupCommand::Effect(it)) => self.check_effect_keys(&it),
+                Ok(_) | Err(_) => Ok(()),
+            }
+        });
+        checked == Err(Rejection::Locked)
+    }
+
+    /// Checks the keys of an entry about messages.
+    pub(super) fn check_effect_keys(&self, command: &EffectCommand) -> Result<(), Rejection> {
+        match command {
+            EffectCommand::Deliver { .. } => self.check_span(&Span::default(), true),
+            EffectCommand::DeliverWithin { spans, .. } => self.check_span(&spans.receivers, true),
+            EffectCommand::RetryLetter(it) | EffectCommand::DropLetter(it) => self
+                .effects
+                .dead_letters
+                .find(*it)
+                .map_or(Ok(()), |it| self.check_operation(it.value(), true)),
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn is_frozen_without_locks(&self, id: u64) -> bool {
+        let Some(Ownership { layout, phase: Phase::Frozen(given), .. }) =
+            self.ownership().filter(|it| it.last == id)
+        else {
+            return false;
+        };
+        !self.transactions.has_lock_where(&|key| layout.is_in(key.as_bytes(), &given.span))
+            || self.range_bugs.has(Mutant::LocksIgnored)
+    }
+}
+
+/// Changes.
+impl<S: AnyState + ?Sized> Replica<S> {
+    pub(crate) fn rules(&self) -> Rules {
+        Rules {
+            versions: self.versions,
+            fields: self.fields.clone(),
+            key_lifetime: self.key_lifetime,
+            origin: self.effects.numbers.origin,
+        }
+    }
+
+    pub(crate) fn counters(&self) -> Counters {
+        Counters { index: self.seen_index().0, time: self.now, revision: self.effects.counter() }
+    }
+
+    /// Notes from now on which keys of a span change.
+    pub(crate) fn note_changes(&mut self, id: u64, span: &Span) {
+        if let Some(ranges) = self
+            .ranges
+            .as_mut()
+            .filter(|it| it.own.last == id && matches!(it.own.phase, Phase::Copying(_)))
+        {
+            ranges.changes = Some(Changes { id, span: span.clone(), keys: BTreeSet::new() });
+        }
+    }
+
+    /// Applies a step. `page` is the page that it ends.
+    pub(super) fn execute_step(&mut self, step: Step, page: Option<ReadPage>) -> Reply {
+        // A snapshot could not keep the result.
+        if !self.state_type.is_family
+            || !self.knows_effects() && !matches!(step.action, Action::Expect(..))
+        {
+            return Err(Rejection::Malformed);
+        }
+        let counters = self.counters();
+        let mut ranges =
+            self.ranges.take().unwrap_or_else(|| Ranges::new(Ownership::before(&step)));
+        let progress = match ranges.own.after(&step, counters, self.range_bugs) {
+            None => ranges.own.without_effect(&step),
+            Some(next) => self
+                .take_step(&mut ranges, next, step.action, page)
+                .unwrap_or_else(|it| Progress::Failed(it.to_owned())),
+        };
+        self.ranges = Some(ranges);
+        Ok(to_compact(&progress))
+    }
+
+    fn take_step(
+        &mut self,
+        ranges: &mut Ranges,
+        mut next: Ownership,
+        action: Action,
+        page: Option<ReadPage>,
+    ) -> Result<Progress, &'static str> {
+        match action {
+            Action::Begin(_) => {
+                self.expire_keys();
+                if self.keys.contains(FORMER_HOMES) {
+                    return Err("idempotency keys of an earlier release must first expire");
+                }
+            }
+            Action::Expect(_, rules) if next.span.is_none() => {
+                (self.fields, self.key_lifetime, self.effects.numbers.origin) =
+                    (rules.fields, rules.key_lifetime, rules.origin);
+                self.set_versions(rules.versions);
+            }
+            Action::Expect(_, rules) if rules.versions != self.versions => {
+                return Err("the two regions use different versions; finish the update");
+            }
+            Action::Load { piece, .. } => match page {
+                Some(page) => self.store_page(ranges, page)?,
+                None => ranges.pieces.push(piece),
+            },
+            Action::Release => {
+                ranges.changes = None;
+                self.effects.keep_messages(&next);
+            }
+            Action::Activate(counters) => self.activate(ranges, counters),
+            Action::Abort => ranges.changes = None,
+            Action::Drop | Action::Discard => {
+                (ranges.pieces, ranges.staged) = Default::default();
+                self.sweep(&mut next, SWEPT_MAX);
+            }
+            Action::Own | Action::Expect(..) | Action::Freeze => {}
+        }
+        if next.epoch != ranges.own.epoch {
+            // Streams and transactions that have read before this entry must ask again.
+            self.effects.next_revision();
+            self.transactions.note_change(&Parts::All, self.applied);
+        }
+        ranges.own = next;
+        Ok(if matches!(ranges.own.phase, Phase::Sweeping(_)) {
+            Progress::Partly
+        } else {
+            Progress::Done
+        })
+    }
+
+    fn activate(&mut self, ranges: &mut Ranges, Counters { index, time, revision }: Counters) {
+        if !self.range_bugs.has(Mutant::IndexNotRaised) {
+            ranges.index_offset = ranges.index_offset.max(index.saturating_sub(self.applied.0));
+        }
+        self.raise(time, revision);
+        if let Phase::Loaded(span) = &ranges.own.phase {
+            self.effects.activate(
+                span,
+                ranges.own.span.as_ref(),
+                std::mem::take(&mut ranges.staged),
+            );
+        }
+    }
+
+    pub(super) fn raise(&mut self, time: crate::base::time::WallTime, revision: u64) {
+        if !self.range_bugs.has(Mutant::TimeNotRaised) {
+            self.now = self.now.max(time);
+        }
+        if !self.range_bugs.has(Mutant::CounterNotRaised) {
+            self.effects.numbers.counter = self.effects.counter().max(revision);
+        }
+    }
+
+    /// Frees the data of up to `limit` keys outside the span. Idempotency keys expire by themselves.
+    fn sweep(&mut self, own: &mut Ownership, limit: usize) {
+        let Phase::Sweeping(first) = &own.phase else { return };
+        let mut keys = self.keys_with_data(first);
+        let foreign = keys
+            .by_ref()
+            .take(limit)
+            .filter(|key| own.span.as_ref().is_none_or(|it| !own.layout.is_in(key.as_bytes(), it)));
+        let (foreign, next) =
+            (Vec::from_iter(foreign.map(str::to_owned)), keys.next().map(str::to_owned));
+        drop(keys);
+        foreign.iter().for_each(|key| self.remove_key(key));
+        if next.is_none() {
+            self.effects.keep_events(own);
+        }
+        own.phase = next.map_or(Phase::Idle, Phase::Sweeping);
+    }
+
+    /// Gives a copy its span in a new cluster, and ends its hand-over.
+    #[doc(hidden)]
+    pub fn settle(&mut self, settlement: &Settlement) {
+        if self.ranges.is_none() && settlement.epoch == 0 {
+            return;
+        }
+        self.versions.framework = self.versions.framework.max(EFFECTS_FROM);
+        if let Some(mut ranges) = self.ranges.take() {
+            self.activate(&mut ranges, Counters::default());
+        }
+        let mut kept = Ownership {
+            span: settlement.kept.clone(),
+            phase: Phase::Sweeping(String::new()),
+            ..settlement.ownership()
+        };
+        self.effects.keep_messages(&kept);
+        self.sweep(&mut kept, usize::MAX);
+        self.ranges = Some(Ranges::new(settlement.ownership()));
+    }
+}
