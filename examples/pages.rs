@@ -1,7 +1,7 @@
 //! A store of pages that grows with its cluster: each page is a state of a sharded family.
 //!
 //! ```console
-//! $ cargo run --release -p examples --example pages -- dev --nodes 5 --sharding hash --groups 16
+//! $ cargo run --release -p examples --example pages -- dev --nodes 5 --sharding hash
 //! $ cargo run --release -p examples --example pages -- call pages put --key home text=Welcome
 //! 1
 //! $ cargo run --release -p examples --example pages -- regions list

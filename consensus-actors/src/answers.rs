@@ -282,6 +282,67 @@ pub(crate) struct Peer {
     pub(crate) is_older: bool,
 }
 
+/// `GET /v1/overview`.
+#[derive(Default, Serialize)]
+pub(crate) struct Overview {
+    pub(crate) node: u64,
+    pub(crate) cluster: String,
+    pub(crate) caller: Option<String>,
+    pub(crate) role: String,
+    pub(crate) dev_base_port: Option<u16>,
+    pub(crate) members: Vec<u64>,
+    pub(crate) actors: Vec<ActorRow>,
+    /// The nodes that have answered, the called one first.
+    pub(crate) nodes: Vec<NodeOverview>,
+}
+
+/// A group, or all groups of a family.
+#[derive(Default, Serialize)]
+pub(crate) struct ActorRow {
+    pub(crate) name: String,
+    pub(crate) state: &'static str,
+    pub(crate) protocol: &'static str,
+    pub(crate) keyed: bool,
+    pub(crate) sharded: bool,
+    pub(crate) sagas: bool,
+    pub(crate) events: bool,
+    pub(crate) effects: bool,
+    pub(crate) groups: usize,
+    pub(crate) leaderless: usize,
+    /// How many groups each node leads.
+    pub(crate) leaders: SortedMap<u64, usize>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct NodeOverview {
+    pub(crate) id: u64,
+    pub(crate) address: Option<String>,
+    pub(crate) zone: Option<String>,
+    pub(crate) release: String,
+    pub(crate) unready: Option<String>,
+    pub(crate) hears: Vec<u64>,
+    pub(crate) cut_from: Vec<u64>,
+    pub(crate) leads: usize,
+    pub(crate) activity: Activity,
+    pub(crate) groups: Vec<GroupState>,
+    /// Those of the requested group.
+    pub(crate) snapshots: Vec<SnapshotFile>,
+}
+
+/// Sums since the node has started. Only a sample of the commits is counted.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Activity {
+    pub(crate) uptime_ms: u64,
+    pub(crate) calls: u64,
+    pub(crate) elections: u64,
+    pub(crate) commits: u64,
+    pub(crate) commit_us: u64,
+    pub(crate) syncs: u64,
+    pub(crate) sync_us: u64,
+}
+
 /// `GET /v1/regions`.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -555,6 +616,18 @@ pub(crate) struct OpenTransaction {
     pub(crate) decision: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) actual: Option<Option<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) locks: Option<Locks>,
+}
+
+/// What a transaction has locked in a group.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Locks {
+    /// The number of keys; `None` for the whole state.
+    pub(crate) count: Option<usize>,
+    /// The beginnings of the first keys, if the caller may list keys.
+    pub(crate) keys: Vec<String>,
 }
 
 /// The answer to an operator's request about a saga or a transaction.

@@ -11,29 +11,15 @@ import json
 import os
 import random
 import re
-import shutil
 import signal
-import subprocess
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from cluster import TOOLS, Case, cli, eventually, kill, split_or_merge, start
+from browser import BrowserCase, expect
+from cluster import Case, cli, eventually, kill, split_or_merge, start
 
 MONEY, PRICE = 10**9, 1000
-BROWSER = """
-const browser = await (await import("playwright-core")).chromium.launch({ executablePath: process.argv[1] });
-const [one, other] = [await browser.newPage(), await browser.newPage()];
-await one.goto(process.argv[2]);
-await other.goto(process.argv[3]);
-const seat = (page, text) => page.getByText(text, { exact: true });
-await seat(other, "7 Free").click();
-await seat(one, "7 Held").click();
-await seat(other, "7 Paid").waitFor();
-console.log("paid");
-await seat(other, "7 Free").waitFor();
-await browser.close();
-"""
 
 
 def stream(node, path, cursor=None):
@@ -50,7 +36,7 @@ def stream(node, path, cursor=None):
                 fields = {}
 
 
-class Booking(Case):
+class Booking(BrowserCase):
     def send(self, path, body, key):
         """Repeats a request at any node until its outcome is known."""
 
@@ -100,7 +86,7 @@ class Booking(Case):
         print(f"{moves} splits and merges,", end=" ")
 
     def book_under_kills(self, count, **settings):
-        settings |= dict(program="booking", groups=2, snapshot_every=500, digest_every="2s")
+        settings |= {"program": "booking", "groups": 2, "snapshot_every": 500, "digest_every": "2s"}
         self.nodes = nodes = start(self.cluster(count, **settings))
         self.is_over, self.has_ended, seen = threading.Event(), threading.Event(), collections.defaultdict(list)
         self.addCleanup(self.has_ended.set)
@@ -135,14 +121,14 @@ class Booking(Case):
     def test_a_page_follows_the_seats_across_a_restart(self):
         first, second, _ = start(self.cluster(program="booking", groups=1))
         first.call("deposit", "wallets/keys/guest", cents=PRICE)
-        pages = [f"http://{node.http}/shows/a" for node in (first, second)]
-        command = ["node", "--input-type=module", "-e", BROWSER, shutil.which("chromium"), *pages]
-        with subprocess.Popen(command, cwd=TOOLS, stdout=subprocess.PIPE, text=True) as browser:
-            self.assertEqual(browser.stdout.readline(), "paid\n")
-            second.kill()
-            first.call("cancel", "shows/keys/a")
-            second.start()
-        self.assertEqual(browser.returncode, 0)
+        one, other = (self.open(f"http://{node.http}/shows/a") for node in (first, second))
+        other.get_by_text("7 Free", exact=True).click()
+        one.get_by_text("7 Held", exact=True).click()
+        expect(other.get_by_text("7 Paid", exact=True)).to_be_visible()
+        second.kill()
+        first.call("cancel", "shows/keys/a")
+        second.start()
+        expect(other.get_by_text("7 Free", exact=True)).to_be_visible()
 
     def test_streams_end_on_a_node_that_stops_or_is_alone(self):
         nodes = start(self.cluster(program="booking", groups=1))

@@ -333,8 +333,8 @@ class Scene:
         self.found(self.actions.choice(["raft", "raft", "multi_paxos", "raft" if self.sharded else "pbft"]), seed)
 
     def recover(self):
-        """The disks of a majority lose nothing under Raft. Neither does one that has all entries."""
-        if self.protocol == "raft" and self.actions.random() < 0.5:
+        """The disks of a majority lose nothing, except under PBFT. Neither does one that has all entries."""
+        if self.protocol != "pbft" and self.actions.random() < 0.5:
             left = self.random.sample(self.nodes, len(self.nodes) // 2 + 1)
         else:
             left = [self.any()]

@@ -144,6 +144,11 @@ class Bank(Sharded):
             nodes[1].cli("backup", "save", "backup")
             self.check_total()
         moves.result()
+        # Each disk gets a gap, which `recover` must fill from the others.
+        for node in nodes:
+            node.kill()
+            self.send("/v1/groups/bank/keys/account0/commands/deposit", {"cents": 0})
+            start([node])
         self.is_over.set()
         added = list(callers)
         kill(nodes)

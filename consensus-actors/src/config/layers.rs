@@ -100,6 +100,8 @@ pub(crate) struct Layers {
     values: Vec<GivenValue>,
     /// The configuration file that was read.
     file: Option<Arc<str>>,
+    /// Whether `dev` has started the node.
+    pub(super) is_dev: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -216,6 +218,7 @@ impl Layers {
 
     /// Replaces the default values with those for `dev`.
     pub(crate) fn set_dev_defaults(&mut self) {
+        self.is_dev = true;
         for key in TABLE {
             if let Some(value) = key.dev.and_then(|text| key.kind.parse(text)) {
                 let name = SettingName { key, applies_to: AppliesTo::All, peer: None };

@@ -191,6 +191,11 @@ impl Settings {
         Ok(())
     }
 
+    /// Returns whether `dev` has started the node.
+    pub(crate) fn is_dev(&self) -> bool {
+        self.layers.is_dev
+    }
+
     /// Returns the settings of a group.
     pub(crate) fn group<'a>(&'a self, name: &'a str) -> GroupSettings<'a> {
         GroupSettings { node: self, name }

@@ -64,6 +64,9 @@ settings! {
     /// make a browser send them. Name only hosts for which the proxy checks who is calling.
     HTTP_HOSTS: String = Key::node("http_hosts").check(not_empty);
 
+    /// Whether the node serves the web console at `/console`.
+    CONSOLE: bool = Key::node("console").default("true");
+
     /// The directory for the node's data. A relative path starts at the working directory of the
     /// process.
     DATA: PathBuf = Key::node("data").required().check(not_empty);

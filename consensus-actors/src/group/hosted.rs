@@ -114,6 +114,8 @@ impl Log {
 pub(crate) struct TransactionReport {
     /// The transactions that the group has not finished.
     pub(crate) unfinished: Vec<Unfinished>,
+    /// What each of them has locked.
+    pub(crate) locks: Vec<Option<consensus_core::transaction::Parts>>,
     /// The time in the group's log.
     pub(crate) now: WallTime,
 }
@@ -293,8 +295,12 @@ impl Group {
         let (report, reported) = oneshot::channel();
         let status = Arc::clone(&self.log.status);
         self.log.replica().run(move |it| {
-            let unfinished = it.replica().unfinished().collect();
-            report.send(TransactionReport { unfinished, now: status.voter_time() }).ok();
+            let (locks, unfinished) = it
+                .replica()
+                .unfinished()
+                .map(|open| (it.replica().locks_of(open.id).cloned(), open))
+                .unzip();
+            report.send(TransactionReport { unfinished, locks, now: status.voter_time() }).ok();
         });
         reported
     }

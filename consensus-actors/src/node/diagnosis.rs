@@ -39,7 +39,9 @@ pub(crate) async fn of_cluster(node: &Arc<Shared>) -> Vec<NodeStatus> {
 pub(super) async fn of_node(node: &Shared) -> NodeStatus {
     let (mut groups, health) = (node.groups.unsharded(), node.identity.reports.health());
     let mut regions = Vec::new();
-    for (name, group) in node.groups.all().into_iter().filter(|(_, it)| it.family.is_some()) {
+    for (name, group) in
+        node.groups.all().into_iter().filter(|(_, it)| it.family.is_some() && it.is_routed())
+    {
         let it = super::status::describe_status(node.id, &name, &group);
         let has_fault = it.stopped.is_some() || it.disk_stalls;
         if regions.len() < REGIONS_MAX && (has_fault || it.leader == Some(node.id.number())) {

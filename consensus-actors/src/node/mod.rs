@@ -26,6 +26,7 @@ mod missing_journal;
 mod node_requests;
 mod open_journal;
 mod open_transactions;
+mod overview;
 mod peer_disk_file;
 mod peer_questions;
 mod readiness;

@@ -4,16 +4,20 @@ use std::{sync::Arc, time::Duration};
 
 use consensus_core::{
     GroupId,
-    transaction::{Decision, Participant, Unfinished, WaitsFor},
+    transaction::{Decision, Participant, Parts, Unfinished, WaitsFor},
 };
 
 use super::{Shared, peer_questions::Question};
-use crate::answers::OpenTransaction;
+use crate::answers::{Locks, OpenTransaction};
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A peer sends so many of its oldest transactions, which fit into a frame.
 const SENT_MAX: usize = 1_000;
+
+/// A row has so many locked keys, and so many bytes of each.
+const KEYS_MAX: usize = 10;
+const KEY_BYTES_MAX: usize = 128;
 
 impl Shared {
     /// Returns a row for each group and transaction, or for each group of the transaction `only`.
@@ -54,14 +58,31 @@ impl Shared {
                 with_unsharded
             };
             if is_listed && let Ok(report) = group.transactions().await {
-                let rows = report
-                    .unfinished
-                    .iter()
-                    .map(|it| describe(self, &name, it, report.now.since(it.since)));
+                let rows = report.unfinished.iter().zip(&report.locks).map(|(it, locks)| {
+                    OpenTransaction {
+                        locks: locks.as_ref().map(describe_locks),
+                        ..describe(self, &name, it, report.now.since(it.since))
+                    }
+                });
                 found.extend(rows.filter(|it| only.is_none_or(|id| it.id == id)));
             }
         }
         found
+    }
+}
+
+fn describe_locks(parts: &Parts) -> Locks {
+    let Parts::Keys(keys) = parts else { return Locks::default() };
+    let clip = |key: &str| {
+        if key.len() > KEY_BYTES_MAX {
+            format!("{}…", &key[..key.floor_char_boundary(KEY_BYTES_MAX)])
+        } else {
+            key.to_owned()
+        }
+    };
+    Locks {
+        count: Some(keys.len()),
+        keys: keys.iter().take(KEYS_MAX).map(|it| clip(it.as_str())).collect(),
     }
 }
 

@@ -32,6 +32,8 @@ pub(crate) enum Question {
     Copies(u64, super::backup::copies::CopyRequest),
     /// Answered with the unfinished transactions of the regions that the peer leads, or with one.
     Transactions(Option<String>),
+    /// Answered with a text of JSON, which has the replicas of this group or family.
+    Overview(String),
 }
 
 /// Returns the id under which the questions are sent. No group has this name.
@@ -59,7 +61,12 @@ impl Shared {
             let (node, question) = (Arc::clone(self), question.clone());
             async move { Some((peer, timeout(limit, node.questions.ask(peer, &question)).await.ok()??)) }
         };
-        let answers = runtime::join_all(self.answering_peers().into_iter().map(ask)).await;
+        let knows = |peer: &NodeId| {
+            !matches!(question, Question::Overview(_))
+                || self.identity.features.has(*peer, Feature::Regions) == Some(true)
+        };
+        let answers =
+            runtime::join_all(self.answering_peers().into_iter().filter(knows).map(ask)).await;
         answers.into_iter().flatten().collect()
     }
 
@@ -75,14 +82,16 @@ impl Shared {
             Question::Transactions(only) => {
                 reply_to.send(&self.transactions_for_peer(only.as_deref()).await)
             }
-            Question::Diagnosis => {
-                let text =
-                    crate::answers::to_json(&super::diagnosis::of_node(&self).await).to_string();
-                if text.len() < FRAME_BYTES_MAX * 3 / 4 {
-                    reply_to.send(&text);
-                }
-            }
+            Question::Diagnosis => send_json(reply_to, &super::diagnosis::of_node(&self).await),
+            Question::Overview(group) => send_json(reply_to, &self.own_overview(&group)),
         }
+    }
+}
+
+fn send_json(reply_to: ReplyTo, answer: &impl Serialize) {
+    let text = crate::answers::to_json(answer).to_string();
+    if text.len() < FRAME_BYTES_MAX * 3 / 4 {
+        reply_to.send(&text);
     }
 }
 

@@ -2,13 +2,13 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use consensus_core::{Index, NodeId, divergence::Verdict, replica::Versions};
+use consensus_core::{Index, NodeId, divergence::Verdict, replica::Versions, snapshot::Manifest};
 
 use super::Shared;
 use crate::{
     answers::{
         Clients, Comparison, DirectoryStatus, Evidence, GroupState, NodeStatus, ParticipantStatus,
-        PbftStatus, TlsStatus, TransactionCounts, numbers,
+        PbftStatus, SnapshotFile, TlsStatus, TransactionCounts, numbers,
     },
     base::sync::lock,
     config::Choice,
@@ -131,5 +131,16 @@ fn describe_byzantine(ByzantineStatus { verifier, evidence }: &ByzantineStatus) 
         verified: counters.verified.load(Relaxed),
         messages: counters.messages.load(Relaxed),
         evidence: evidence.collect(),
+    }
+}
+
+pub(crate) fn describe_snapshot(snapshot: &Manifest) -> SnapshotFile {
+    SnapshotFile {
+        index: snapshot.cut.index.0,
+        term: snapshot.cut.term,
+        bytes: snapshot.length,
+
+        time: snapshot.at.0,
+        digest: format!("{:016x}", snapshot.id().digest),
     }
 }

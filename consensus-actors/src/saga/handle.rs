@@ -274,6 +274,18 @@ impl Sagas {
         }
     }
 
+    /// Returns the sagas that have ended last, as far as this node's replica knows.
+    pub(crate) async fn last_ended(
+        &self,
+        replica: &crate::group::replica::ReplicaHandle,
+        count: usize,
+    ) -> Vec<Listed> {
+        let rows = replica
+            .ask(move |it| it.replica().machine().typed::<SagaStore>().last_ended(count))
+            .await;
+        rows.into_iter().flatten().map(|row| self.listed(row)).collect()
+    }
+
     async fn rows(&self, after: Option<SagaId>, stuck: bool) -> Result<Vec<Listed>> {
         match self.client.answer(&Query::List { after, stuck }).await? {
             Answer::Rows(rows) => Ok(rows.into_iter().map(|row| self.listed(row)).collect()),

@@ -3,7 +3,10 @@
 //! Each node has a recorder of its own, since a process may have several nodes.
 
 use std::{
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -34,16 +37,56 @@ pub fn install_metrics_recorder() -> bool {
 
 /// The recorder of a node. A node without HTTP has none, and records nothing.
 #[derive(Clone)]
-pub(crate) struct Metrics(Option<Arc<PrometheusRecorder>>);
+pub(crate) struct Metrics {
+    recorder: Option<Arc<PrometheusRecorder>>,
+    pub(crate) totals: Arc<Totals>,
+}
+
+/// Sums over the program's groups, for the console.
+#[derive(Default)]
+pub(crate) struct Totals {
+    pub(crate) calls: AtomicU64,
+    /// How often this node has become a leader.
+    pub(crate) elections: AtomicU64,
+    pub(crate) commits: Durations,
+    pub(crate) syncs: Durations,
+}
+
+/// A number of durations, and their sum in microseconds.
+#[derive(Default)]
+pub(crate) struct Durations([AtomicU64; 2]);
+
+impl Durations {
+    pub(crate) fn add(&self, duration: Duration) {
+        self.0[0].fetch_add(1, Relaxed);
+        self.0[1].fetch_add(duration.as_micros() as u64, Relaxed);
+    }
+
+    pub(crate) fn read(&self) -> [u64; 2] {
+        self.0.each_ref().map(|it| it.load(Relaxed))
+    }
+}
+
+struct Syncs(Histogram, Arc<Totals>);
+
+impl metrics::HistogramFn for Syncs {
+    fn record(&self, seconds: f64) {
+        self.0.record(seconds);
+        self.1.syncs.add(Duration::from_secs_f64(seconds));
+    }
+}
 
 impl Metrics {
     pub(crate) fn new(is_served: bool) -> Self {
         let builder = || PrometheusBuilder::new().set_buckets(&BUCKETS).expect("there are buckets");
-        Self(is_served.then(|| Arc::new(builder().build_recorder())))
+        Self {
+            recorder: is_served.then(|| Arc::new(builder().build_recorder())),
+            totals: Arc::default(),
+        }
     }
 
     fn handles(&self) -> impl Iterator<Item = PrometheusHandle> {
-        self.0.iter().map(|it| it.handle()).chain(APPLICATION.get().cloned().flatten())
+        self.recorder.iter().map(|it| it.handle()).chain(APPLICATION.get().cloned().flatten())
     }
 
     pub(crate) fn render(&self) -> String {
@@ -58,19 +101,22 @@ impl Metrics {
     }
 
     pub(crate) fn fsync(&self) -> Option<Histogram> {
-        Some(with_local_recorder(&**self.0.as_ref()?, || {
+        Some(with_local_recorder(&**self.recorder.as_ref()?, || {
             describe_histogram!(
                 "consensus_fsync_duration_seconds",
                 "A write and sync of the journal."
             );
-            histogram!("consensus_fsync_duration_seconds")
+            Histogram::from_arc(Arc::new(Syncs(
+                histogram!("consensus_fsync_duration_seconds"),
+                Arc::clone(&self.totals),
+            )))
         }))
     }
 
     pub(crate) fn of_group(&self, group: &str) -> Option<GroupMetrics> {
         let labels = [("group", group.to_owned())];
         let by_result = |name: &'static str, result: &'static str| counter!(name, "group" => group.to_owned(), "result" => result);
-        Some(with_local_recorder(&**self.0.as_ref()?, || {
+        Some(with_local_recorder(&**self.recorder.as_ref()?, || {
             describe_counter!("consensus_proposals_total", "Requests to this node for the log.");
             describe_counter!("consensus_snapshots_total", "Snapshots on this node.");
             describe_histogram!(
@@ -92,13 +138,22 @@ impl Metrics {
                 commit: histogram!("consensus_commit_duration_seconds", &labels),
                 apply: histogram!("consensus_apply_duration_seconds", &labels),
                 timed: None,
+                leads: false,
+                // Only the framework's own groups have such names.
+                totals: if group.starts_with('/') {
+                    Arc::default()
+                } else {
+                    Arc::clone(&self.totals)
+                },
             }
         }))
     }
 }
 
 pub(crate) struct GroupMetrics {
-    pub(crate) applied: Counter,
+    applied: Counter,
+    totals: Arc<Totals>,
+    leads: bool,
     rejected: Counter,
     refused: Counter,
     unknown: Counter,
@@ -112,11 +167,26 @@ pub(crate) struct GroupMetrics {
 }
 
 impl GroupMetrics {
+    pub(crate) fn count_commands(&self, count: u64) {
+        self.applied.increment(count);
+        self.totals.calls.fetch_add(count, Relaxed);
+    }
+
+    pub(crate) fn count_query(&self) {
+        self.totals.calls.fetch_add(1, Relaxed);
+    }
+
+    pub(crate) fn on_rerouted(&mut self, leads: bool) {
+        self.totals.elections.fetch_add((leads && !self.leads).into(), Relaxed);
+        (self.timed, self.leads) = (None, leads);
+    }
+
     pub(crate) fn on_answer(&mut self, now: Time, ticket: Ticket, is_applied: bool) {
         if let Some((_, proposed)) = self.timed.take_if(|(timed, _)| *timed == ticket)
             && is_applied
         {
             self.commit.record(now.since(proposed));
+            self.totals.commits.add(now.since(proposed));
         }
     }
 

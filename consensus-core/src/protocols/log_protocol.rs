@@ -1,7 +1,7 @@
 //! The interface of a protocol that replicates a log, for its hosts: the actors of a node, and the
 //! simulator.
 
-use std::{error::Error, fmt, time::Duration};
+use std::{collections::BTreeMap, error::Error, fmt, time::Duration};
 
 use bytes::Bytes;
 
@@ -179,9 +179,27 @@ pub struct StoredLog {
     pub unusable: usize,
     /// Whether the node is a witness, which stores no state.
     pub is_witness: bool,
+    /// Under Multi-Paxos: the latest vote for each index, with its ballot in a sortable form.
+    pub(crate) votes: BTreeMap<u64, ([u64; 3], Option<Bytes>)>,
 }
 
 impl StoredLog {
+    /// Fills the gaps in the logs of one group from each other, where the protocol allows that. The
+    /// vote with the highest ballot counts, so the disks of a majority have all that was chosen.
+    pub fn combine(logs: &mut [&mut Self]) {
+        let mut votes = Vec::from_iter(logs.iter().flat_map(|it| it.votes.clone()));
+        votes.sort_unstable_by_key(|(index, (ballot, _))| (*index, *ballot));
+        if votes.is_empty() {
+            return;
+        }
+        for log in logs {
+            log.votes.extend(votes.iter().cloned());
+            log.entries =
+                (log.after.0 + 1..).map_while(|it| Some(log.votes.get(&it)?.1.clone())).collect();
+            log.unusable = log.votes.range(log.last().next().0..).count();
+        }
+    }
+
     /// Returns the last usable index.
     pub fn last(&self) -> Index {
         Index(self.after.0 + self.entries.len() as u64)

@@ -11,12 +11,11 @@ use super::{
     workload::{AnyWorkload, Body, Workload, bodies},
 };
 use crate::{
-    GroupId,
     base::{
         codec::{Encode, from_compact},
         time::{Time, WallTime},
     },
-    contract::log::Decided,
+    contract::{log::Decided, process::GroupId},
     state::{
         effects::EffectCommand,
         keyed::{Keyed, with_key},
@@ -105,29 +104,32 @@ fn run(
 }
 
 impl Family<'_> {
+    fn group(&mut self, number: usize) -> &mut AnyReplica {
+        let [root, region] = &mut self.groups;
+        if number == 0 { root } else { region }
+    }
+
     fn commit(&mut self, group: usize, body: replica::Body) -> Result<Reply, String> {
         self.now = self.now + STEP;
-        let (replica, command) =
-            (&mut self.groups[group], Some(Envelope { at: self.now, body }.encoded().into()));
+        let (check, command) = (self.check, Some(Envelope { at: self.now, body }.encoded().into()));
+        let replica = self.group(group);
         let reply =
             replica.apply(&Decided { index: replica.applied().next(), command, ticket: None });
-        (self.check)(replica.machine())?;
+        check(replica.machine())?;
         reply.ok_or_else(|| replica.stopped().map(ToString::to_string).unwrap_or_default())
     }
 
     fn apply(&mut self, group: usize, command: Bytes) -> Result<Reply, String> {
         self.commit(group, replica::Body::Open)?.ok();
-        let (session, request) = (SessionId(self.groups[group].applied().0), RequestId(1));
+        let (session, request) = (SessionId(self.group(group).applied().0), RequestId(1));
         self.commit(group, replica::Body::InSession { session, request, low: request, command })
     }
 
-    fn answers(&self, group: usize) -> Vec<Reply> {
-        self.queries
-            .iter()
-            .flat_map(|query| {
-                KEYS[1..].iter().map(move |key| self.groups[group].query(&with_key(key, query)))
-            })
-            .collect()
+    fn answers(&mut self, group: usize) -> Vec<Reply> {
+        let queries = Vec::from_iter(
+            self.queries.iter().flat_map(|query| KEYS[1..].iter().map(|key| with_key(key, query))),
+        );
+        queries.iter().map(|it| self.group(group).query(it)).collect()
     }
 
     fn hand_over(
@@ -140,7 +142,7 @@ impl Family<'_> {
             (HandOver::new(plan.clone(), Layout::Range, STEP), usize::from(plan.is_merge));
         let (mut reply, mut before) = (Progress::Done, Vec::new());
         loop {
-            let (group, step) = match process.step(Time::ZERO, &mut self.groups[source], reply) {
+            let (group, step) = match process.step(Time::ZERO, self.group(source), reply) {
                 Next::Send(to, step, _) => {
                     (if to == plan.source { source } else { 1 - source }, step)
                 }
@@ -160,7 +162,7 @@ impl Family<'_> {
                 );
             }
             for _ in 0..random.below(6) {
-                let key = KEYS[random.place(KEYS.len())];
+                let key = random.pick(&KEYS).expect("there are keys");
                 let owner = self.groups.iter().position(|it| {
                     it.ownership().is_some_and(|it| it.check(key.as_bytes(), true).is_ok())
                 });

@@ -70,7 +70,7 @@ impl History {
                     assert_eq!(places.len(), 1, "a timer or message is applied once")
                 }
                 Err(Outcome::NotApplied) => {
-                    assert!(places.is_empty(), "a refused command is applied")
+                    assert!(places.is_empty(), "the refused command {number} is applied")
                 }
                 Err(Outcome::Unknown) => assert!(places.len() <= 1, "a command is applied twice"),
             }

@@ -7,6 +7,7 @@ use consensus_core::{LogProtocol, multi_paxos::MultiPaxos, raft::Raft, regions::
 use crate::world::World;
 
 fn run<P: LogProtocol>() {
+    #[expect(clippy::disallowed_methods, reason = "it chooses the seeds")]
     let seeds = std::env::var("REGION_SEEDS").unwrap_or_else(|_| "0..60".into());
     let (first, end) = seeds.split_once("..").unwrap();
     let (seeds, mut deleted, mut answered) =

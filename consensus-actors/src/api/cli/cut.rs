@@ -80,6 +80,8 @@ fn members(base_port: u16) -> Result<BTreeSet<u16>> {
         let message = "no `dev` cluster answers; start one, or give its --base-port";
         Error::new(Code::Unreachable, message)
     })?;
-    let ids = typed::<NodeStatus>(&status)?.groups.into_iter().flat_map(|group| group.members);
+    let NodeStatus { groups, directory, .. } = typed(&status)?;
+    let ids =
+        groups.into_iter().map(|it| it.members).chain(directory.map(|it| it.members)).flatten();
     Ok(ids.filter(|id| *id < 100).map(|id| id as u16).collect())
 }

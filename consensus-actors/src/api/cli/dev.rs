@@ -14,7 +14,7 @@ use crate::{
     config::{
         Flag, Sources,
         constants::{CLIENT_KEY, NODES_MIN},
-        table::PROTOCOL,
+        table::{PROTOCOL, SHARDING},
     },
     net::keys::files::generate_keys,
 };
@@ -57,7 +57,11 @@ enum State {
 pub(super) fn dev(application: Application, options: Dev) -> Result<ExitCode> {
     // The configuration is checked here. Otherwise each node would refuse it separately.
     let protocol = options.protocol.iter().map(|name| Flag::ForKey(&PROTOCOL.key, name.clone()));
-    let sources = Sources { file: options.configured.config.clone(), flags: protocol.collect() };
+    let sharding = options.sharding.iter().map(|name| Flag::ForKey(&SHARDING.key, name.clone()));
+    let sources = Sources {
+        file: options.configured.config.clone(),
+        flags: protocol.chain(sharding).collect(),
+    };
     let protocol = sources
         .read()
         .map_err(config::first_error)?
@@ -155,6 +159,9 @@ impl Cluster {
         if let Some(protocol) = &self.options.protocol {
             command.args(["--protocol", protocol]);
         }
+        if let Some(sharding) = &self.options.sharding {
+            command.args(["--sharding", sharding]);
+        }
         if let Some(keys) = &self.keys {
             command.arg("--keys").arg(keys);
         }
@@ -181,7 +188,8 @@ impl Cluster {
         let addr =
             if self.options.base_port == 4700 { String::new() } else { format!(" --addr {addr}") };
         say(format_args!(
-            "data in {}\n\ntry:  {name} status{addr}\n      curl http://{first}/v1/groups\n      \
+            "data in {}\n\nopen: http://{first}/console\n\n\
+             try:  {name} status{addr}\n      curl http://{first}/v1/groups\n      \
              kill -9 PID     (the other nodes continue, and the node {})\n\n{}\n\nCtrl-C stops all \
              nodes.",
             self.data.display(),
@@ -201,13 +209,15 @@ impl Cluster {
         let (join, listen, http) = (self.peer(1), self.peer(next), self.http(next));
         let data = self.data.join(format!("node-{next}"));
         let given = |flag: &str, value: String| format!(" --{flag} {value}");
-        let Dev { configured, protocol, .. } = &self.options;
+        let Dev { configured, protocol, sharding, .. } = &self.options;
         let config = configured.config.as_ref().map(|file| file.display().to_string());
         let config = config.map(|file| given("config", file)).unwrap_or_default();
         let protocol = protocol.clone().map(|name| given("protocol", name)).unwrap_or_default();
+        let sharding = sharding.clone().map(|name| given("sharding", name)).unwrap_or_default();
         format!(
             "add:  {name} serve --id {next} --join {join} --listen {listen} --http {http} \
-             --cluster dev{config}{protocol} --data {}\n      {name} add {next}{addr}",
+             --cluster dev{config}{protocol}{sharding} --dev-defaults --data {}\n      \
+             {name} add {next}{addr}",
             data.display()
         )
     }

@@ -39,7 +39,7 @@ pub(super) struct Recover {
 const MAY_BE_LOST: &str = "
 What may be lost:
 * Commands and decisions that only the missing nodes had, even if they were acknowledged.
-* A part of a transaction, if the copy of one group is older than that of another.
+* A part of a transaction, or its idempotency key, if the copies of two groups differ in age.
 Commands at the end of a log take effect, even if their callers got no answer.";
 
 pub(super) fn recover(options: &Recover) -> Result<ExitCode> {
@@ -47,16 +47,20 @@ pub(super) fn recover(options: &Recover) -> Result<ExitCode> {
         |message: &str| Err(Error::new(Code::Backup, format!("{message}; nothing was written")));
     let open =
         |path: &PathBuf| Survivor::open(path, options.keys.as_deref()).map_err(failure(path));
-    let survivors: Vec<Survivor> = options.directories.iter().map(open).collect::<Result<_>>()?;
+    let mut survivors: Vec<Survivor> =
+        options.directories.iter().map(open).collect::<Result<_>>()?;
     let first = &survivors[0].identity;
     if survivors.iter().any(|it| !it.identity.is_of_cluster_of(first)) {
         return refuse("these directories belong to different clusters");
     }
-    say(format_args!("cluster {}", first.cluster));
-    print_copies(&survivors);
+    let cluster = first.cluster.clone();
+    say(format_args!("cluster {cluster}"));
+    recover::fill_gaps(&mut survivors);
+
     let spans =
         recover::spans(&survivors).map_err(|error| Error::new(Code::Backup, error.to_string()))?;
-    spans.gaps.iter().for_each(|gap| say(format_args!("no disk has {gap}")));
+    print_copies(&survivors, &spans);
+    spans.gaps.iter().for_each(|gap| say(format_args!("no used copy has {gap}")));
     say(MAY_BE_LOST);
     let Some(into) = &options.into else {
         say("\nTo found a new cluster from these copies, add --into DIR.");
@@ -73,15 +77,15 @@ pub(super) fn recover(options: &Recover) -> Result<ExitCode> {
         warn("\nIf the other nodes are gone for good, type the cluster's name:");
         io::stdin().lines().next()?.ok()
     });
-    if answer.as_deref().map(str::trim) != Some(first.cluster.trim()) {
+    if answer.as_deref().map(str::trim) != Some(cluster.trim()) {
         return refuse("the cluster's name was not confirmed: type it, or add --confirm NAME");
     }
     recover::recover(&survivors, spans, into).map_err(failure(into))?;
-    print_next_steps(into, &first.cluster);
+    print_next_steps(into, &cluster);
     Ok(ExitCode::SUCCESS)
 }
 
-fn print_copies(survivors: &[Survivor]) {
+fn print_copies(survivors: &[Survivor], spans: &crate::node::backup::spans::Spans) {
     let names: SortedMap<_, _> = survivors.iter().flat_map(|it| read_names(&it.path)).collect();
     let mut rows = Vec::new();
     for (group, best) in recover::choose(survivors) {
@@ -91,7 +95,8 @@ fn print_copies(survivors: &[Survivor]) {
         copies.retain(|(_, copy)| {
             !copy.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::NotFound)
         });
-        if copies.is_empty() {
+        // A region that was split off matters only if its range is missing.
+        if copies.is_empty() && !(spans.gaps.is_empty() && spans.splits.deleted.contains(&group)) {
             rows.push(
                 [&name, "-", "-", "-", "-", "unusable: no disk has a replica"].map(String::from),
             );

@@ -37,6 +37,10 @@ pub(super) fn group(
     let Request { node, path: [group, ..], .. } = request;
     node.authorize(request.caller(), group, name, is_command)?;
     let group = node.group_of(group, state)?;
+    // Groups with a log count their calls themselves.
+    if group.is_eventual() {
+        node.metrics.totals.calls.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+    }
     node.check_membership().map(|()| group)
 }
 
@@ -50,7 +54,10 @@ pub(super) async fn command(request: Request, is_for_key: bool) -> Result<HttpRe
     };
     let key = header(http, "Idempotency-Key", Code::InvalidKey)?;
     let call = NamedCall { state, name, arguments, eventual: levels::of_write(http)? };
-    group.command(call, key, deadline(http)?)?.await.map(respond)
+    let began = group.is_eventual().then(std::time::Instant::now);
+    let replied = group.command(call, key, deadline(http)?)?.await?;
+    began.inspect(|it| request.node.metrics.totals.commits.add(it.elapsed()));
+    Ok(respond(replied))
 }
 
 fn json_arguments<'a>(body: &'a [u8], in_url: &[(String, String)]) -> Result<JsonArguments<'a>> {

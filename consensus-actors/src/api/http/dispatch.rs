@@ -11,7 +11,7 @@ use actix_web::{
     FromRequest, HttpRequest, HttpResponse, ResponseError,
     body::{BodySize, BoxBody, MessageBody},
     dev::{Payload, ServiceRequest, ServiceResponse},
-    http::header::{ALLOW, CONNECTION, HeaderValue},
+    http::header::{ACCESS_CONTROL_ALLOW_ORIGIN, ALLOW, CONNECTION, HeaderValue},
     web,
 };
 use consensus_core::Outcome;
@@ -122,8 +122,15 @@ pub(super) async fn dispatch(
     // In this form of the path, only `%`, `/` and `+` are still encoded.
     let path = http.match_info().as_str();
     let found = routes::find(http.method(), path);
+    let origin = super::dev::console_origin(&node, &http);
+    let page = match found {
+        Some(_) => None,
+        None if origin.is_some() && http.method() == "OPTIONS" => Some(super::dev::preflight()),
+        None => super::console::answer(&node, &http),
+    };
     let role = match &found {
         Some((route, _)) => route.role,
+        None if page.is_some() => None,
         None if routes::methods(path).is_empty() => Some(Role::Read),
         None => Some(Role::Operate),
     };
@@ -135,9 +142,9 @@ pub(super) async fn dispatch(
         logs_body: true,
     };
     let mut exchange = Exchange::default();
-    let response = match (exchange.begin(&node, &http, &mut payload, needs).await, found) {
+    let mut response = match (exchange.begin(&node, &http, &mut payload, needs).await, found) {
         (Err(error), _) => error.error_response(),
-        (Ok(_), None) => without_route(&node, &http),
+        (Ok(_), None) => page.unwrap_or_else(|| without_route(&node, &http)),
         (Ok(body), Some((route, path))) => {
             let handled = (route.handler)(Request {
                 node,
@@ -154,6 +161,9 @@ pub(super) async fn dispatch(
             }
         }
     };
+    if let Some(origin) = origin {
+        response.headers_mut().insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+    }
     Ok(ServiceResponse::new(http, exchange.end(response)))
 }
 

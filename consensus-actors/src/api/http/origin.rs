@@ -19,7 +19,8 @@ pub(super) struct Hosts(pub(super) Vec<String>);
 pub(super) fn refuse_foreign(request: &HttpRequest) -> Result {
     for header in [ORIGIN, HOST] {
         // With TLS, a browser has checked the host. It may still send a certificate for any page.
-        let is_checked = header == HOST && super::server::is_secure(request);
+        let is_checked =
+            super::server::is_secure(request) && (header == HOST || is_own_page(request));
         if !is_checked && !is_local(request, &header) {
             let message = format!(
                 "the header {header} names another machine; a node answers programs on its own \
@@ -30,6 +31,14 @@ pub(super) fn refuse_foreign(request: &HttpRequest) -> Result {
         }
     }
     Ok(())
+}
+
+/// Returns whether a request over TLS comes from a page that this node has served.
+fn is_own_page(request: &HttpRequest) -> bool {
+    let both = request.headers().get(ORIGIN).zip(request.headers().get(HOST));
+    both.is_some_and(|(origin, host)| {
+        origin.as_bytes().strip_prefix(b"https://") == Some(host.as_bytes())
+    })
 }
 
 /// Returns whether a header is missing, or names this machine or a host of the reverse proxy.

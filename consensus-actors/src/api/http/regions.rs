@@ -25,7 +25,7 @@ pub(super) async fn list(request: Request) -> Result<HttpResponse> {
             format!("{name:?} is not a sharded family; see docs/sharding.md"),
         ));
     }
-    ok(&request.node.describe_regions(only))
+    Ok(HttpResponse::Ok().json(request.node.describe_regions(only)))
 }
 
 #[derive(Deserialize)]

@@ -70,6 +70,10 @@ routes! {
     openapi(): GET "/openapi.json", Some(Read) => openapi::openapi;
     /// Returns the state of the node and its groups, or the diagnoses of all nodes.
     status("diagnose"): GET "/v1/status", Some(Read) => status::status;
+    /// Returns the caller's role, the actors, and each node's health, counters and replicas.
+    overview("group", "peers"): GET "/v1/overview", Some(Read) => status::overview;
+    /// Returns the findings of `doctor` about the cluster.
+    findings(): GET "/v1/findings", Some(Read) => status::findings;
     /// Returns the settings in use, with their sources.
     config(): GET "/v1/config", Some(Operate) => status::config;
     /// Returns a backup of all groups.
@@ -163,7 +167,9 @@ routes! {
     /// Lets timers, sinks and singletons run after a restore.
     resume("group"): POST "/v1/resume", Some(Operate) => effects::resume;
     /// Cuts a node of a `dev` cluster off from these peers, and from no others.
-    cut_links("peers"): POST "/v1/dev/cut", Some(Operate) => cut::cut;
+    cut_links("peers"): POST "/v1/dev/cut", Some(Operate) => dev::cut;
+    /// Ends a node of `dev` at once, without an answer.
+    kill_node(): POST "/v1/dev/kill", Some(Operate) => dev::kill;
     /// Transfers the leadership of a group, or of all groups of a family.
     transfer_leader("to"): POST "/v1/groups/{group}/transfer", Some(Operate) => admin::transfer;
     /// Skips an entry that cannot be read.
@@ -187,8 +193,8 @@ routes! {
     decide(): PUT "/v1/decisions/{name}", Some(Write) => decisions::decide;
     /// Replaces the acceptors of decisions and Paxos Commit, although too few of them are left.
     accept_loss("preview"): POST "/v1/acceptors/accept-loss", Some(Operate) => changes::accept_loss;
-    /// Lists the sagas that have not ended.
-    list_sagas("stuck", "after"): GET "/v1/sagas/{group}", Some(Read) => sagas::list;
+    /// Lists the sagas that have not ended, or the last 100 that have.
+    list_sagas("stuck", "after", "ended"): GET "/v1/sagas/{group}", Some(Read) => sagas::list;
     /// Shows a saga.
     show_saga(): GET "/v1/sagas/{group}/{id}", Some(Read) => sagas::show;
     /// Carries out an order: cancel, retry, skip or abandon.

@@ -5,10 +5,13 @@ use serde::Deserialize;
 
 use super::{Request, ok, read_parameters};
 use crate::{
-    answers::{Done, Sagas},
+    answers::{Done, SagaRow, Sagas},
     base::error::{Code, Error, Result},
     saga::json,
 };
+
+/// The length of the list of ended sagas.
+const ENDED_MAX: usize = 100;
 
 /// The sagas to list.
 #[derive(Deserialize)]
@@ -16,6 +19,8 @@ use crate::{
 struct ListArguments {
     #[serde(default)]
     stuck: bool,
+    #[serde(default)]
+    ended: bool,
     after: Option<String>,
 }
 
@@ -28,14 +33,21 @@ struct OrderArguments {
     step: Option<String>,
 }
 
-/// Lists sagas that have not ended.
+/// Lists sagas that have not ended, or the last that have.
 pub(super) async fn list(request: Request) -> Result<HttpResponse> {
     let Request { node, http, path: [group, ..], .. } = request;
     let sagas = node.sagas(&group)?;
-    let ListArguments { stuck, after } = read_parameters(&http, "?stuck=true&after=ID")?;
+    let ListArguments { stuck, ended, after } = read_parameters(&http, "?stuck=true&after=ID")?;
     let after = after.as_deref().map(json::read_id).transpose()?;
-    let listed = if stuck { sagas.stuck(after).await? } else { sagas.list(after).await? };
-    let listed: Vec<_> = listed.iter().map(json::row).collect();
+    let listed = if ended {
+        sagas.last_ended(node.group(&group)?.log.replica(), ENDED_MAX).await
+    } else if stuck {
+        sagas.stuck(after).await?
+    } else {
+        sagas.list(after).await?
+    };
+    let listed: Vec<_> =
+        listed.iter().map(|it| SagaRow { output: None, ..json::row(it) }).collect();
     ok(&Sagas { sagas: listed })
 }
 

@@ -1,14 +1,13 @@
 //! The snapshots of a group or a family on this node.
 
 use actix_web::HttpResponse;
-use consensus_core::snapshot::Manifest;
 
 use super::{
     Request,
     admin::{answer_for_groups, group_names},
 };
 use crate::{
-    answers::{SnapshotFile, SnapshotTaken, Snapshots},
+    answers::{SnapshotTaken, Snapshots},
     base::error::{Code, Error, Result},
     node::Shared,
 };
@@ -42,8 +41,9 @@ pub(super) async fn take(request: Request) -> Result<HttpResponse> {
 pub(super) async fn list(request: Request) -> Result<HttpResponse> {
     let Request { node, path: [group, ..], .. } = request;
     let results = local_names(&node, &group)?.into_iter().map(|name| {
-        let snapshots =
-            node.group(&name).map(|it| it.log.status.snapshots().iter().map(describe).collect());
+        let snapshots = node.group(&name).map(|it| {
+            it.log.status.snapshots().iter().map(crate::node::status::describe_snapshot).collect()
+        });
         (name, snapshots.map(|all| Snapshots { snapshots: all }))
     });
     answer_for_groups(&group, results.collect())
@@ -60,15 +60,4 @@ fn local_names(node: &Shared, name: &str) -> Result<Vec<String>> {
         ));
     }
     Ok(names)
-}
-
-fn describe(snapshot: &Manifest) -> SnapshotFile {
-    SnapshotFile {
-        index: snapshot.cut.index.0,
-        term: snapshot.cut.term,
-        bytes: snapshot.length,
-
-        time: snapshot.at.0,
-        digest: format!("{:016x}", snapshot.id().digest),
-    }
 }

@@ -1,12 +1,15 @@
 //! The state of the node and its groups.
 
+use std::sync::Arc;
+
 use actix_web::HttpResponse;
 
 use super::{Request, changes, ok};
 use crate::{
-    answers::{Argument, Diagnoses, Groups, Interface, Operation},
+    answers::{Argument, Diagnoses, Groups, Interface, Operation, Overview, RegionList},
+    api::findings::{Findings, cluster::Cluster},
     base::error::Result,
-    node::{diagnosis, members::describe_members, status::describe_node},
+    node::{Shared, diagnosis, members::describe_members, status::describe_node},
 };
 
 /// Answers as long as the process handles requests.
@@ -32,13 +35,53 @@ pub(super) async fn status(request: Request) -> Result<HttpResponse> {
     let Request { node, http, .. } = request;
     let arguments = super::url_arguments(&http).unwrap_or_default();
     if arguments.iter().any(|(name, value)| name == "diagnose" && value == "true") {
-        let (nodes, unfit) =
-            tokio::join!(diagnosis::of_cluster(&node), changes::unfit_to_join(&node));
-        let placement =
-            crate::answers::RegionList { regions: Vec::new(), ..node.describe_regions(None) };
-        return ok(&Diagnoses { nodes, placement, unfit_to_join: unfit });
+        return ok(&diagnose(&node).await);
     }
     ok(&describe_node(&node))
+}
+
+async fn diagnose(node: &Arc<Shared>) -> Diagnoses {
+    let (nodes, unfit_to_join) =
+        tokio::join!(diagnosis::of_cluster(node), changes::unfit_to_join(node));
+    Diagnoses {
+        nodes,
+        unfit_to_join,
+        placement: RegionList { regions: Vec::new(), ..node.describe_regions(None) },
+    }
+}
+
+pub(super) async fn findings(request: Request) -> Result<HttpResponse> {
+    let (answer, mut found) = (diagnose(&request.node).await, Findings::default());
+    Cluster::new(&answer).check(&mut found);
+    for group in answer.nodes[0].groups.iter().filter(|it| it.sagas && it.leader.is_some()) {
+        // If the group does not answer, another finding says so.
+        let stuck = async { request.node.sagas(&group.name)?.stuck(None).await }.await;
+        stuck
+            .iter()
+            .flatten()
+            .for_each(|it| found.add_stuck_saga(&group.name, &format!("{:032x}", it.id.0)));
+    }
+    ok(&serde_json::json!({ "findings": found }))
+}
+
+#[derive(serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+struct OverviewParameters {
+    #[serde(default)]
+    group: String,
+    peers: Option<bool>,
+}
+
+pub(super) async fn overview(request: Request) -> Result<HttpResponse> {
+    let OverviewParameters { group, peers } =
+        super::read_parameters(&request.http, "?group=NAME&peers=false")?;
+    let overview = request.node.overview(&group, peers != Some(false)).await;
+    Ok(HttpResponse::Ok().json(Overview {
+        caller: request.caller().name.clone(),
+        role: request.caller().role.to_string(),
+        dev_base_port: super::dev::base_port(&request.node),
+        ..overview
+    }))
 }
 
 /// Returns the effective settings and their sources.

@@ -115,14 +115,24 @@ struct ListArguments {
 
 /// Lists the transactions that the groups on this node have not finished.
 pub(super) async fn list(request: Request) -> Result<HttpResponse> {
-    let Request { node, http, .. } = request;
-    let ListArguments { all } = read_parameters(&http, "?all=true, or no parameters")?;
+    let Request { node, http, .. } = &request;
+    let ListArguments { all } = read_parameters(http, "?all=true, or no parameters")?;
     let mut found = node.open_transactions(None).await;
     found.retain(|it| all || Duration::from_millis(it.age_ms) >= USUAL_AGE);
-    ok(&Transactions {
-        transactions: found,
-        unlisted_regions: node.describe_regions(None).families.iter().map(|it| it.leaderless).sum(),
-    })
+    answer_with(&request, found)
+}
+
+fn answer_with(request: &Request, mut transactions: Vec<OpenTransaction>) -> Result<HttpResponse> {
+    for OpenTransaction { group, locks, .. } in &mut transactions {
+        if let Some(locks) = locks
+            && request.node.authorize(request.caller(), group, "scan", false).is_err()
+        {
+            locks.keys.clear();
+        }
+    }
+    let unlisted_regions =
+        request.node.describe_regions(None).families.iter().map(|it| it.leaderless).sum();
+    ok(&Transactions { transactions, unlisted_regions })
 }
 
 fn read_id(text: &str) -> Result<TransactionId> {
@@ -146,13 +156,9 @@ async fn find_one(node: &Arc<Shared>, id: &str) -> Result<(TransactionId, Vec<Op
 
 /// Shows an unfinished transaction, with a row for each group.
 pub(super) async fn show(request: Request) -> Result<HttpResponse> {
-    let Request { node, path: [id, ..], .. } = request;
-    let (_, found) = find_one(&node, &id).await?;
+    let (_, found) = find_one(&request.node, &request.path[0]).await?;
 
-    ok(&Transactions {
-        transactions: found,
-        unlisted_regions: node.describe_regions(None).families.iter().map(|it| it.leaderless).sum(),
-    })
+    answer_with(&request, found)
 }
 
 /// The arguments of an operator's request.

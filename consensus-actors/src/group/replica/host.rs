@@ -714,6 +714,9 @@ impl ReplicaHost {
                 self.spans.on_answer(ticket);
                 if let Some(metrics) = metrics {
                     metrics.on_answer(now, ticket, failure.is_none());
+                    if is_query && failure.is_none() {
+                        metrics.count_query();
+                    }
                     failure.filter(|_| !is_query).inspect(|failure| metrics.count_failure(failure));
                 }
             }
@@ -728,7 +731,9 @@ impl ReplicaHost {
             Event::Ignored(reason) => {
                 tracing::warn!(%group, ?reason, "a client's request is ignored")
             }
-            Event::Rerouted => metrics.iter_mut().for_each(|metrics| metrics.timed = None),
+            Event::Rerouted => metrics
+                .iter_mut()
+                .for_each(|metrics| metrics.on_rerouted(self.server.leader() == Some(*node))),
             Event::ReleasesChanged => self.publish_releases(),
             Event::Stopped(Some(reason)) => tracing::error!(
                 %node, %group, %reason,
@@ -784,7 +789,7 @@ impl ReplicaHost {
             Ok(_) => 1,
             Err(rejection) => return on_rejected(*rejection),
         };
-        metrics.inspect(|metrics| metrics.applied.increment(succeeded as u64));
+        metrics.inspect(|metrics| metrics.count_commands(succeeded as u64));
     }
 
     /// Publishes the releases of the members, for operators and for the sending of snapshots.

@@ -76,7 +76,7 @@ impl Plan {
             let (key, mut opening, mut readers) = (topic.key(), Vec::new(), Vec::new());
             if !groups
                 .first()
-                .is_some_and(|it| it.remote().map_or(it.group().is_some(), |it| !it.has_key))
+                .is_some_and(|it| it.group().is_some() || it.remote().is_some_and(|it| !it.has_key))
             {
                 return Err(without_streams());
             }

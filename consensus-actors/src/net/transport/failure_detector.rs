@@ -107,7 +107,7 @@ impl FailureDetector {
         *lock(&self.0.cut) = peers;
     }
 
-    pub(super) fn is_cut(&self, peer: NodeId) -> bool {
+    pub(crate) fn is_cut(&self, peer: NodeId) -> bool {
         lock(&self.0.cut).contains(&peer)
     }
 

@@ -28,7 +28,8 @@ pub(crate) enum Feature {
     Fragments,
     /// The node runs the directory, and answers questions about the cluster.
     Directory,
-    /// The node knows regions: their reports, their items, and their part of the directory.
+    /// The node knows regions: their reports, their items, and their part of the directory. It also
+    /// answers the question for its overview.
     Regions,
 }
 

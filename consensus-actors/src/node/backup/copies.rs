@@ -43,7 +43,10 @@ pub(in crate::node) type PendingState =
 
 /// The copies that this node keeps for its peers, by the number of the attempt.
 #[derive(Default)]
-pub(crate) struct Pins(Mutex<SortedMap<u64, (Instant, SortedMap<String, PendingState>)>>);
+pub(crate) struct Pins(Mutex<SortedMap<u64, Pinned>>);
+
+/// The time of the last request, and the copies by name.
+type Pinned = (Instant, SortedMap<String, PendingState>);
 
 /// A request about the copies of one attempt.
 #[derive(Clone, Serialize, Deserialize)]

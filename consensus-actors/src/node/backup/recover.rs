@@ -350,11 +350,22 @@ impl GroupCopy {
     }
 }
 
+/// Fills the gaps in the copies of each group from each other.
+pub(crate) fn fill_gaps(survivors: &mut [Survivor]) {
+    for group in Vec::from_iter(choose(survivors).into_keys()) {
+        let logs = survivors
+            .iter_mut()
+            .filter_map(|it| Some(&mut it.groups.get_mut(&group)?.as_mut().ok()?.log));
+        StoredLog::combine(&mut Vec::from_iter(logs));
+    }
+}
+
 /// Returns the best copy of each group, or `None` for a group without a usable one.
 pub(crate) fn choose(survivors: &[Survivor]) -> SortedMap<GroupId, Option<&GroupCopy>> {
     let best = |group| {
         let copies = survivors.iter().filter_map(|it| it.groups.get(group)?.as_ref().ok());
-        copies.max_by_key(|copy| (!copy.has_diverged, copy.log.term, copy.log.last()))
+        copies
+            .max_by_key(|copy| (!copy.has_diverged, copy.log.term, copy.log.last(), copy.log.after))
     };
     survivors.iter().flat_map(|it| it.groups.keys()).map(|group| (*group, best(group))).collect()
 }

@@ -72,6 +72,7 @@ pub(crate) struct Regions {
     links: OnceLock<Links>,
     /// Whether all replicas have caught up once since the start.
     was_ready: AtomicBool,
+    spans_changed: tokio::sync::Notify,
     changes: watch::Sender<()>,
 }
 
@@ -124,6 +125,7 @@ impl Regions {
             exchange: Mutex::default(),
             links: OnceLock::new(),
             was_ready: AtomicBool::new(false),
+            spans_changed: Default::default(),
             changes: watch::Sender::new(()),
         })
     }

@@ -122,6 +122,11 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
         let mut report = report_of_node(&node, regions);
         let awaited = all.iter().filter(|it| it.add_to_report(&mut report)).count();
         let due = if report == sent { REPEAT_AFTER } else { SIZES_AFTER };
+        if report.led.iter().any(|(id, it)| {
+            it.owned.is_some() && sent.led.get(id).is_none_or(|old| old.owned != it.owned)
+        }) {
+            regions.spans_changed.notify_one();
+        }
         if regions.store_report(node.id, report.clone()) || sent_at.elapsed() >= due {
             lock(&regions.exchange).informed = SortedSet::new();
             (sent, sent_at) = (report, Instant::now());

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use consensus_core::Index;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{IDLE_PAUSE, Measured};
 use crate::{
@@ -47,12 +47,18 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
                 ))
             });
             if let Some((measured, took)) = measured.await.flatten() {
-                lock(&region.state).measured = Some(measured);
+                let epoch = measured.size.epoch;
+                if lock(&region.state).measured.replace(measured).map_or(0, |it| it.size.epoch)
+                    != epoch
+                {
+                    directory.regions.wake();
+                }
                 sleep(took * PAUSE_FACTOR).await;
             }
         }
         node.records.allow_segments((snapshots / 2).div_ceil(segment) as usize);
-        sleep(IDLE_PAUSE).await;
+        // After a split or a merge, the old sizes are far off.
+        timeout(IDLE_PAUSE, directory.regions.spans_changed.notified()).await.ok();
     }
 }
 

@@ -196,15 +196,15 @@ impl Shared {
                 }
                 (_, Some((failed, reason))) if *failed == id => {
                     return Err(refusal(format!(
-                        "{name} keeps its keys: {reason}; then call again"
+                        "{name} keeps its keys: {reason}; call again later"
                     )));
                 }
-                _ if region.keys.epoch >= id
+                _ if (root_of(name).1 + 1..=region.keys.epoch).contains(&id)
                     && state.regions().regions.contains_key(&GroupId::named(&new)) =>
                 {
                     return answer(true, format!("{name} is split; the new region is {new}"));
                 }
-                _ if region.keys.epoch >= id && region.keys.span.is_none() => {
+                _ if region.keys.epoch == id && region.keys.span.is_none() => {
                     return answer(true, format!("{name} is merged"));
                 }
                 _ => {

@@ -47,7 +47,7 @@ fn warning(
 pub(crate) fn unknown_region(name: &str) -> Error {
     Error::new(
         Code::UnknownGroup,
-        format!("there is no region {name:?}; see `regions list`, or name a family and a key"),
+        format!("there is no region {name:?}; see `regions list` for the regions of a family"),
     )
 }
 

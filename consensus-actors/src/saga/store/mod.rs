@@ -332,6 +332,13 @@ const fn operation(name: &'static str, doc: &'static str) -> Operation {
     Operation { name, arguments: &[], doc }
 }
 
+impl SagaStore {
+    /// Returns the sagas that have ended last, the latest first.
+    pub(super) fn last_ended(&self, count: usize) -> Vec<Row> {
+        self.ended_order.iter().rev().take(count).filter_map(|it| self.row(*it)).collect()
+    }
+}
+
 impl StateMachine for SagaStore {
     type Command = Command;
     type Reply = Reply;

@@ -1,7 +1,5 @@
 //! The log on the disk of a single node, and the first records of a restored group.
 
-use std::collections::BTreeMap;
-
 use super::{ACCEPTOR, LEARNER, message::Value, record::Record};
 use crate::{
     contract::{colocated_roles::Entry, record_mux::FIRST},
@@ -17,26 +15,25 @@ pub(super) fn first_records(cut: &Cut) -> Vec<Entry<Record>> {
 
 /// Returns the acceptor's latest votes after the snapshot, up to the first slot without one.
 pub(super) fn read(records: impl Iterator<Item = Record>) -> StoredLog {
-    let (mut log, mut votes) = (StoredLog::default(), BTreeMap::new());
+    let mut log = StoredLog::default();
     for record in records {
         match record {
             Record::Snapshot(cut) => (log.after, log.snapshot_term) = (cut.index, cut.term),
             Record::Accepted { ballot, first, values, .. } => {
                 for (slot, value) in (first.0..).zip(values.iter()) {
-                    if votes.get(&slot).is_none_or(|(known, _)| *known <= ballot) {
-                        votes.insert(slot, (ballot, value.clone()));
+                    let command = match value {
+                        Value::Command(command) => Some(command.clone()),
+                        Value::NoOp | Value::Membership(_) => None,
+                    };
+                    let rank = [ballot.era.0, ballot.round.0, ballot.node.number()];
+                    if log.votes.get(&slot).is_none_or(|(known, _)| *known <= rank) {
+                        log.votes.insert(slot, (rank, command));
                     }
                 }
             }
             Record::Round(_) | Record::Promised(_) | Record::Forgotten { .. } => {}
         }
     }
-    while let Some((_, value)) = votes.remove(&log.last().next().0) {
-        log.entries.push(match value {
-            Value::Command(command) => Some(command),
-            Value::NoOp | Value::Membership(_) => None,
-        });
-    }
-    log.unusable = votes.range(log.last().next().0..).count();
+    StoredLog::combine(&mut [&mut log]);
     log
 }

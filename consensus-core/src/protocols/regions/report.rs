@@ -95,7 +95,8 @@ impl Report {
     /// Returns whether two reports differ in more than the sizes of groups.
     pub fn differs_beyond_sizes(&self, other: &Self) -> bool {
         let is_same = |(a, b): (&Led, &Led)| {
-            (a.term, &a.voters, a.versions, &a.owned) == (b.term, &b.voters, b.versions, &b.owned)
+            (a.term, &a.voters, a.versions, &a.owned, a.size.epoch)
+                == (b.term, &b.voters, b.versions, &b.owned, b.size.epoch)
         };
         (self.capacity, &self.families, &self.behind, &self.ready)
             != (other.capacity, &other.families, &other.behind, &other.ready)

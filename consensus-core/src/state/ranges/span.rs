@@ -103,7 +103,12 @@ impl Span {
 
 impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let bound = |it: &str| if it.is_empty() { String::new() } else { format!("{it:?}") };
+        const SHOWN_MAX: usize = 48;
+        let bound = |it: &str| match it.split_at(it.floor_char_boundary(SHOWN_MAX)) {
+            ("", _) => String::new(),
+            (all, "") => format!("{all:?}"),
+            (first, _) => format!("{first:?}…"),
+        };
         write!(f, "{}..{}", bound(&self.start), bound(self.end.as_deref().unwrap_or_default()))
     }
 }

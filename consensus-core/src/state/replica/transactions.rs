@@ -45,6 +45,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.transactions.holder(parts)
     }
 
+    /// Returns what a transaction has locked, if it is prepared.
+    pub fn locks_of(&self, id: TransactionId) -> Option<&Parts> {
+        self.transactions.locks_of(id)
+    }
+
     /// Returns the transactions that the group has not finished.
     pub fn unfinished(&self) -> impl Iterator<Item = Unfinished> + '_ {
         self.transactions.unfinished()

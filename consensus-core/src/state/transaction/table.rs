@@ -185,6 +185,10 @@ impl TransactionTable {
         branches.chain(committed).chain(overrides)
     }
 
+    pub(crate) fn locks_of(&self, id: TransactionId) -> Option<&Parts> {
+        self.branches.get(&id).map(|it| &it.parts)
+    }
+
     /// Returns the calls of the prepared branch that an entry commits, if it does.
     pub(crate) fn calls_committed_by(&self, command: &TransactionCommand) -> &[Call] {
         let (TransactionCommand::Commit { id, .. }

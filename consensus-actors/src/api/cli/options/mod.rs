@@ -144,6 +144,9 @@ pub(super) struct Dev {
     /// Default: the protocol in the configuration, then the one that the application sets.
     #[arg(long, value_name = "NAME")]
     pub(super) protocol: Option<String>,
+    /// The sharding of all families: fixed, hash or range.
+    #[arg(long, value_name = "NAME")]
+    pub(super) sharding: Option<String>,
     /// Does not restart a node that has crashed.
     #[arg(long)]
     pub(super) no_restart: bool,

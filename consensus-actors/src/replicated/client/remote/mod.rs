@@ -80,6 +80,9 @@ const DEFAULT_DEADLINE: Duration = Duration::from_secs(5);
 /// The interval between ticks while the client has calls.
 const TICK: Duration = Duration::from_millis(10);
 
+/// The receivers of calls to a group, or to each group of a family.
+type Sinks = Vec<Arc<dyn CallSink>>;
+
 /// A client that is not connected yet. `.await` finds its group and returns the typed client.
 ///
 /// It is ready once it has reached any node that hosts the group. The group needs no leader for
@@ -184,7 +187,7 @@ impl<S: Replicated> Connecting<S> {
     }
 
     /// Connects to the group, or to each group of the family.
-    async fn connect(self, is_family: bool) -> Result<Vec<Arc<dyn CallSink>>> {
+    async fn connect(self, is_family: bool) -> Result<Sinks> {
         let network = tls_stream::network(self.read_certificates()?.as_ref());
         let (keys, deadline) = (self.read_keys()?, self.deadline?);
         if self.addresses.is_empty() {
@@ -250,10 +253,7 @@ struct Search {
 
 impl Search {
     /// Starts the tasks of the client, on the caller's runtime or on a new thread.
-    fn start(
-        self,
-        on_caller_runtime: bool,
-    ) -> Result<oneshot::Receiver<Result<Vec<Arc<dyn CallSink>>>>> {
+    fn start(self, on_caller_runtime: bool) -> Result<oneshot::Receiver<Result<Sinks>>> {
         let (found, result) = oneshot::channel();
         let run = async move {
             let mut tasks = Vec::new();
@@ -278,10 +278,7 @@ impl Search {
     }
 
     /// Adds a task for each group to `tasks`, and waits until all have found their groups.
-    async fn connect(
-        self,
-        tasks: &mut Vec<tokio::task::JoinHandle<()>>,
-    ) -> Result<Vec<Arc<dyn CallSink>>> {
+    async fn connect(self, tasks: &mut Vec<tokio::task::JoinHandle<()>>) -> Result<Sinks> {
         let Self { mut config, keys, deadline, is_family, is_keyed, is_mergeable } = self;
         let channel = |it: &ClientConfig| it.channel(keys.is_some());
         let mut size = 0;

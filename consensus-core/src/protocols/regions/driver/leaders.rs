@@ -5,7 +5,10 @@
 
 use std::{cmp::Reverse, collections::VecDeque, time::Duration};
 
-use super::{Action, Round};
+use super::{
+    Action, Round,
+    places::{List, NodeAt, OfNode},
+};
 use crate::{
     base::sorted::SortedMap,
     contract::{membership::voters::NodeId, process::GroupId},
@@ -26,14 +29,14 @@ const CHAINS_MAX: usize = 32;
 struct Leading {
     count: usize,
     /// The groups that it can give to the node at each place.
-    offers: SortedMap<usize, Vec<GroupId>>,
+    offers: SortedMap<NodeAt, Vec<GroupId>>,
 }
 
 impl Round<'_> {
     pub(super) fn balance_leaders(&mut self, leaders: &SortedMap<GroupId, (NodeId, &Led)>) {
         self.driver.transfers.retain(|_, (_, at)| self.now.since(*at) < REST);
-        let mut regions = vec![Leading::default(); self.nodes.len()];
-        let mut others = regions.clone();
+        let mut regions = self.nodes.alike();
+        let mut others = self.nodes.alike();
         for row in self.rows.iter().filter(|it| it.weight() > 0) {
             let candidates = &Vec::from_iter(
                 row.nodes
@@ -67,10 +70,10 @@ impl Round<'_> {
 
     fn count(
         &self,
-        table: &mut [Leading],
+        table: &mut List<OfNode, Leading>,
         group: GroupId,
         leader: Option<NodeId>,
-        candidates: &[usize],
+        candidates: &[NodeAt],
     ) {
         let recent = self.driver.transfers.get(&group);
         let pending = recent.filter(|(_, at)| self.now.since(*at) < PENDING).map(|(to, _)| *to);
@@ -85,12 +88,12 @@ impl Round<'_> {
     }
 
     /// Returns the shortest chain from a node with many leaders to one with at least two fewer.
-    fn find_chain(&self, table: &[Leading]) -> Option<Vec<(usize, usize)>> {
-        let load = |at: usize| if self.nodes[at].stays { table[at].count } else { usize::MAX };
-        let mut starts = Vec::from_iter(0..table.len());
+    fn find_chain(&self, table: &List<OfNode, Leading>) -> Option<Vec<(NodeAt, NodeAt)>> {
+        let load = |at: NodeAt| if self.nodes[at].stays { table[at].count } else { usize::MAX };
+        let mut starts = Vec::from_iter(table.places());
         starts.sort_by_key(|it| Reverse(load(*it)));
         // A node that one search has reached is of no use to the later ones.
-        let mut previous = vec![None; table.len()];
+        let mut previous = table.alike::<Option<NodeAt>>();
         for start in starts {
             let mut queue =
                 VecDeque::from_iter(previous[start].replace(start).is_none().then_some(start));
@@ -98,7 +101,7 @@ impl Round<'_> {
                 if let Some(end) = table[from].offers.keys().copied().min_by_key(|it| load(*it))
                     && load(end) + 2 <= load(start)
                 {
-                    let back = |(from, _): &(usize, usize)| {
+                    let back = |(from, _): &(NodeAt, NodeAt)| {
                         Some((previous[*from].filter(|_| *from != start)?, *from))
                     };
                     return Some(std::iter::successors(Some((from, end)), back).collect());
@@ -114,7 +117,7 @@ impl Round<'_> {
         None
     }
 
-    fn transfer(&mut self, table: &mut [Leading], from: usize, to: usize) {
+    fn transfer(&mut self, table: &mut List<OfNode, Leading>, from: NodeAt, to: NodeAt) {
         let Some(group) = table[from].offers.get(&to).and_then(|it| it.last().copied()) else {
             return;
         };

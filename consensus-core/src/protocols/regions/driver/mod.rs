@@ -4,11 +4,13 @@
 //! rounds the driver keeps only times, so a new leader of the directory starts with an empty one.
 
 mod leaders;
+mod places;
 mod replicas;
 mod spans;
 
 use std::time::Duration;
 
+use self::places::{List, NodeAt, OfNode, OfRow, RowAt};
 use super::{Command, Led, Reason, Region, RegionMap, Report, Reports, leaders};
 use crate::{
     base::{sorted::SortedMap, time::Time},
@@ -121,7 +123,7 @@ struct Node<'a> {
     copies: usize,
     hand_overs: usize,
     /// The places of its regions among the rows.
-    rows: Vec<usize>,
+    rows: Vec<RowAt>,
 }
 
 /// A region in one round.
@@ -129,9 +131,9 @@ struct Row<'a> {
     group: GroupId,
     region: &'a Region,
     /// The place of the leader among the nodes. `None` if there is none, or the region moves.
-    leader: Option<(usize, &'a Led)>,
+    leader: Option<(NodeAt, &'a Led)>,
     /// The places of its nodes.
-    nodes: Vec<usize>,
+    nodes: Vec<NodeAt>,
     bytes: u64,
 }
 
@@ -165,8 +167,8 @@ struct Round<'a> {
     driver: &'a mut Driver,
     now: Time,
     map: &'a RegionMap,
-    nodes: Vec<Node<'a>>,
-    rows: Vec<Row<'a>>,
+    nodes: List<OfNode, Node<'a>>,
+    rows: List<OfRow, Row<'a>>,
     /// The number of running moves.
     moves: usize,
     actions: Vec<Action>,
@@ -207,8 +209,8 @@ impl Driver {
             driver: self,
             now,
             map,
-            nodes,
-            rows: Vec::new(),
+            nodes: List::new(nodes),
+            rows: List::new(Vec::new()),
             moves: 0,
             actions: Vec::new(),
         };
@@ -284,8 +286,8 @@ impl Driver {
 }
 
 impl<'a> Round<'a> {
-    fn place(&self, node: NodeId) -> Option<usize> {
-        self.nodes.binary_search_by_key(&node, |it| it.id).ok()
+    fn place(&self, node: NodeId) -> Option<NodeAt> {
+        self.nodes.search(|it| it.id.cmp(&node))
     }
 
     fn add_row(&mut self, group: GroupId, region: &'a Region, leader: Option<(NodeId, &'a Led)>) {
@@ -301,7 +303,6 @@ impl<'a> Round<'a> {
         for place in &row.nodes {
             let node = &mut self.nodes[*place];
             (node.weight, node.bytes) = (node.weight + row.weight(), node.bytes + bytes);
-            node.rows.push(self.rows.len());
         }
         if let Some((leader, _)) =
             row.leader.filter(|_| region.hand_over.as_ref().is_some_and(|it| it.source == group))
@@ -321,7 +322,8 @@ impl<'a> Round<'a> {
                 self.cancel_if_stuck(&row, change.to);
             }
         }
-        self.rows.push(row);
+        let at = self.rows.push(row);
+        self.rows[at].nodes.iter().for_each(|it| self.nodes[*it].rows.push(at));
     }
 
     fn cancel_if_stuck(&mut self, row: &Row<'_>, to: Option<NodeId>) {

@@ -2,7 +2,10 @@
 
 use std::{cmp::Reverse, time::Duration};
 
-use super::{Action, Round, Row};
+use super::{
+    Action, Round, Row,
+    places::{NodeAt, RowAt},
+};
 use crate::{
     base::sorted::SortedMap,
     contract::membership::voters::NodeId,
@@ -37,10 +40,13 @@ impl Round<'_> {
         let staying = self.nodes.iter().filter(|it| it.stays).count().max(1);
         let needs = Vec::from_iter(
             self.rows
-                .iter()
-                .enumerate()
+                .places()
+                .zip(self.rows.iter())
                 .filter_map(|(at, row)| {
-                    Some((at, row.leader.and(counts.get(&*row.region.family))?.min(&staying)))
+                    Some((
+                        at,
+                        row.leader.and_then(|_| counts.get(&*row.region.family))?.min(&staying),
+                    ))
                 })
                 .filter_map(|(at, count)| {
                     Some((at, *count, self.need(&self.rows[at], *count)?.reason))
@@ -94,7 +100,7 @@ impl Round<'_> {
     }
 
     /// Returns false if the move must wait for another.
-    fn mend(&mut self, at: usize, Need { reason, from, adds }: Need) -> bool {
+    fn mend(&mut self, at: RowAt, Need { reason, from, adds }: Need) -> bool {
         let row = &self.rows[at];
         if !adds {
             let up = row
@@ -109,14 +115,16 @@ impl Round<'_> {
             return has_room;
         }
         let Some((leader, _)) = row.leader else { return true };
-        let crowd = |place: usize| self.in_zone(row, self.nodes[place].zone, from);
-        let release = |place: usize| self.nodes[place].report.map(|it| it.release);
+        let crowd = |place: NodeAt| self.in_zone(row, self.nodes[place].zone, from);
+        let release = |place: NodeAt| self.nodes[place].report.map(|it| it.release);
         let limit = from
             .and_then(|it| self.place(it))
             .filter(|_| reason == Reason::Zones)
             .map_or(usize::MAX, crowd);
         let slots = self.driver.limits.copies_max;
-        let best = (0..self.nodes.len())
+        let best = self
+            .nodes
+            .places()
             .filter(|it| crowd(*it) < limit && !row.nodes.contains(it) && self.fits(row, *it))
             .min_by_key(|it| {
                 (
@@ -138,7 +146,8 @@ impl Round<'_> {
     pub(super) fn balance_bytes(&mut self) {
         let slots = (self.driver.limits.copies_max - 1).max(1);
         let mut order = Vec::from_iter(
-            (0..self.nodes.len())
+            self.nodes
+                .places()
                 .filter(|it| self.nodes[*it].stays && self.nodes[*it].report.is_some()),
         );
         let mean =
@@ -187,7 +196,7 @@ impl Round<'_> {
         }
     }
 
-    fn may_balance(&self, row: &Row<'_>, from: usize, zone: usize) -> bool {
+    fn may_balance(&self, row: &Row<'_>, from: NodeAt, zone: usize) -> bool {
         let crowd = |zone| self.in_zone(row, zone, Some(self.nodes[from].id));
         (crowd(zone) <= crowd(self.nodes[from].zone) || self.map.bugs.has(Mutant::ZonesIgnored))
             && row.is_steady()
@@ -204,7 +213,7 @@ impl Round<'_> {
     }
 
     /// Returns whether a node can get a replica of a region.
-    pub(super) fn fits(&self, row: &Row<'_>, place: usize) -> bool {
+    pub(super) fn fits(&self, row: &Row<'_>, place: NodeAt) -> bool {
         let (node, family) = (&self.nodes[place], &row.region.family);
         let Some((report, (_, led))) = node.report.zip(row.leader) else { return false };
         node.takes
@@ -218,13 +227,13 @@ impl Round<'_> {
             && !self.driver.avoided.contains_key(&(row.group, node.id))
     }
 
-    fn may_copy(&self, place: usize, slots: usize) -> bool {
+    fn may_copy(&self, place: NodeAt, slots: usize) -> bool {
         let node = &self.nodes[place];
         node.copies < slots
             && self.driver.nodes.get(&node.id).is_some_and(|it| it.copies_from <= self.now)
     }
 
-    fn begin(&mut self, at: usize, from: Option<NodeId>, to: Option<usize>, reason: Reason) {
+    fn begin(&mut self, at: RowAt, from: Option<NodeId>, to: Option<NodeAt>, reason: Reason) {
         let Some((leader, _)) = self.rows[at].leader.take() else { return };
         let row = &self.rows[at];
         if let Some(from) = from.and_then(|it| self.place(it)) {

@@ -5,7 +5,10 @@
 
 use std::time::Duration;
 
-use super::{Action, Round, Row};
+use super::{
+    Action, Round, Row,
+    places::{NodeAt, RowAt},
+};
 use crate::{
     base::time::Time,
     contract::process::GroupId,
@@ -47,7 +50,7 @@ impl<'a> Row<'a> {
 }
 
 impl Round<'_> {
-    fn times(&mut self, at: usize) -> &mut SpanTimes {
+    fn times(&mut self, at: RowAt) -> &mut SpanTimes {
         let (times, epoch) = (
             self.driver.spans.entry(self.rows[at].group).or_default(),
             self.rows[at].region.keys.epoch,
@@ -59,7 +62,7 @@ impl Round<'_> {
     }
 
     /// Returns whether a region may begin a hand-over now, and then counts that.
-    fn attempt(&mut self, at: usize) -> bool {
+    fn attempt(&mut self, at: RowAt) -> bool {
         let (now, slots) = (self.now, self.driver.limits.copies_max);
         let Some((leader, _)) =
             self.rows[at].leader.filter(|(it, _)| self.nodes[*it].hand_overs < slots)
@@ -79,7 +82,7 @@ impl Round<'_> {
 
     pub(super) fn split_and_delete(&mut self) {
         let (now, limits, mut id) = (self.now, self.driver.limits, self.map.last_id);
-        for at in 0..self.rows.len() {
+        for at in self.rows.places() {
             let (Row { group, region, .. }, Some(size)) = (&self.rows[at], self.rows[at].size())
             else {
                 continue;
@@ -122,11 +125,11 @@ impl Round<'_> {
     }
 
     /// Chooses the nodes of a new region. The data is copied in any case, so they are the lightest.
-    fn first_nodes(&self, source: &Row<'_>) -> Option<Vec<usize>> {
-        let mut chosen: Vec<usize> = Vec::new();
+    fn first_nodes(&self, source: &Row<'_>) -> Option<Vec<NodeAt>> {
+        let mut chosen: Vec<NodeAt> = Vec::new();
         for _ in &source.nodes {
-            let is_own = |it: &usize| source.nodes.contains(it);
-            let free = (0..self.nodes.len()).filter(|it| {
+            let is_own = |it: &NodeAt| source.nodes.contains(it);
+            let free = self.nodes.places().filter(|it| {
                 !chosen.contains(it)
                     && (is_own(it) && self.nodes[*it].stays || self.fits(source, *it))
             });
@@ -146,9 +149,10 @@ impl Round<'_> {
 
     pub(super) fn merge(&mut self) {
         let (now, limits) = (self.now, self.driver.limits);
-        let split = self.rows.iter().map(|it| it.region).enumerate().filter_map(|(at, it)| {
-            Some((root_of(&it.name).0, it.keys.span.as_ref().filter(|it| !it.is_all())?, at))
-        });
+        let split =
+            self.rows.places().map(|at| (at, self.rows[at].region)).filter_map(|(at, it)| {
+                Some((root_of(&it.name).0, it.keys.span.as_ref().filter(|it| !it.is_all())?, at))
+            });
         let mut order = Vec::from_iter(split);
         order.sort_unstable();
         for ((.., lower), (_, span, upper)) in order.iter().zip(order.iter().skip(1)) {

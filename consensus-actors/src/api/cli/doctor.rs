@@ -1,11 +1,7 @@
 //! `doctor`: reads the configuration and the state of all nodes, and says what to mend.
 
-mod cluster;
-mod regions;
-
 use std::{process::ExitCode, thread, time::Duration};
 
-use serde::Serialize;
 use serde_json::json;
 
 use super::{
@@ -18,6 +14,7 @@ use super::{
 };
 use crate::{
     answers::{Diagnoses, Diagnosis, GroupState, NodeStatus, Problem, SagaRow, Sagas},
+    api::findings::{Findings, cluster},
     base::error::{Code, Error, Result},
     config::Sources,
     node::security::Security,
@@ -26,15 +23,6 @@ use crate::{
 /// With findings, the cluster is asked again after this time. An election, or a connection after a
 /// restart, has usually ended by then.
 const SECOND_LOOK_AFTER: Duration = Duration::from_secs(1);
-
-#[derive(Default, Serialize)]
-struct Findings(Vec<Finding>);
-
-#[derive(PartialEq, Serialize)]
-struct Finding {
-    problem: String,
-    fix: String,
-}
 
 /// Prints the findings. Returns exit code 1 if there are any.
 pub(super) fn doctor(target: &Target) -> ExitCode {
@@ -80,15 +68,6 @@ fn diagnose(node: &Endpoint) -> Result<Diagnoses> {
 }
 
 impl Findings {
-    fn add(&mut self, problem: impl Into<String>, fix: impl Into<String>) {
-        // Parts of both come from other nodes, and must not control the terminal.
-        let [problem, fix] =
-            [problem.into(), fix.into()].map(|it| it.replace(char::is_control, " "));
-        if self.0.iter().all(|known| known.problem != problem) {
-            self.0.push(Finding { problem, fix });
-        }
-    }
-
     fn check_configuration(&mut self, target: &Target) {
         let sources = Sources { file: target.configured.config.clone(), flags: Vec::new() };
         let problems = match sources.read() {
@@ -120,12 +99,7 @@ impl Findings {
                 let query = [("stuck".to_owned(), "true".to_owned())];
                 let (_, stuck) = http::get(node, &http::path(&["v1", "sagas", name]), &query)?;
                 for SagaRow { id, .. } in typed::<Sagas>(&stuck)?.sagas {
-                    self.add(
-                        format!("saga {id} of {name} is stuck"),
-                        format!(
-                            "`saga show {name} {id}`, then `saga retry`, `cancel` or `abandon`"
-                        ),
-                    );
+                    self.add_stuck_saga(name, &id);
                 }
             }
         }

@@ -20,7 +20,7 @@ const IN_DOUBT_MS_MAX: u64 = 10_000;
 const SAME_RELEASE: &str = "`serve` with the same release on all nodes";
 
 /// The diagnoses of the nodes that have answered, the called one first.
-pub(super) struct Cluster<'a> {
+pub(in crate::api) struct Cluster<'a> {
     nodes: Vec<&'a NodeStatus>,
     unfit_to_join: &'a SortedMap<u64, String>,
     placement: &'a crate::answers::RegionList,
@@ -47,7 +47,7 @@ fn find_group<'a>(node: &'a NodeStatus, name: &str) -> Option<&'a GroupState> {
     node.groups.iter().find(|group| group.name == name)
 }
 
-pub(super) fn probe<'a>(node: &'a NodeStatus, name: &str) -> Option<&'a Probe> {
+pub(in crate::api) fn probe<'a>(node: &'a NodeStatus, name: &str) -> Option<&'a Probe> {
     diagnosis(node).groups.get(name)
 }
 
@@ -119,7 +119,7 @@ fn check_effects(node: &NodeStatus, group: &GroupState, out: &mut Findings) {
 }
 
 impl<'a> Cluster<'a> {
-    pub(super) fn new(answer: &'a Diagnoses) -> Self {
+    pub(in crate::api) fn new(answer: &'a Diagnoses) -> Self {
         let called = &answer.nodes[0];
         let has_keys = diagnosis(called).has_keys
             || called.groups.iter().any(|group| group.protocol == "pbft");
@@ -135,7 +135,7 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    pub(super) fn check(&self, out: &mut Findings) {
+    pub(in crate::api) fn check(&self, out: &mut Findings) {
         for node in &self.nodes {
             self.check_node(node, out);
             // A node that is no member has no current view of the groups.

@@ -1,0 +1,37 @@
+//! What is wrong with a cluster, and how to mend it: for `doctor` and for the console.
+
+pub(super) mod cluster;
+mod regions;
+
+use serde::Serialize;
+
+#[derive(Default, Serialize)]
+pub(super) struct Findings(pub(super) Vec<Finding>);
+
+#[derive(PartialEq, Serialize)]
+pub(super) struct Finding {
+    pub(super) problem: String,
+    pub(super) fix: String,
+    /// The group and the id, if it is about a saga.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    saga: Option<[String; 2]>,
+}
+
+impl Findings {
+    pub(super) fn add(&mut self, problem: impl Into<String>, fix: impl Into<String>) {
+        // Parts of both come from other nodes, and must not control the terminal.
+        let [problem, fix] =
+            [problem.into(), fix.into()].map(|it| it.replace(char::is_control, " "));
+        if self.0.iter().all(|known| known.problem != problem) {
+            self.0.push(Finding { problem, fix, saga: None });
+        }
+    }
+
+    pub(super) fn add_stuck_saga(&mut self, group: &str, id: &str) {
+        self.add(
+            format!("saga {id} of {group} is stuck"),
+            format!("`saga show {group} {id}`, then `saga retry`, `cancel` or `abandon`"),
+        );
+        self.0.last_mut().into_iter().for_each(|it| it.saga = Some([group, id].map(Into::into)));
+    }
+}
