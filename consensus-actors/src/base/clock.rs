@@ -115,6 +115,11 @@ impl NodeClock {
 pub(crate) trait TickReceiver: Send + Sync {
     /// Sends a tick.
     fn tick(&self);
+
+    /// Returns whether it needs no tick until it gets another input.
+    fn is_idle(&self) -> bool {
+        false
+    }
 }
 
 /// Registers a receiver of ticks.

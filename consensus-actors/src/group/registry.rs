@@ -41,11 +41,16 @@ pub(crate) struct Groups {
     records: Records,
     archive: Addr<Archive>,
     tables: Mutex<Tables>,
+    /// An idle region is checked once in so many ticks, since there may be thousands.
+    idle_period: u128,
 }
 
 #[derive(Default)]
 struct Tables {
     running: SortedMap<GroupId, Running>,
+    /// The receivers that were not idle at the last check, and the ticks until the next one.
+    busy: Vec<Arc<dyn TickReceiver>>,
+    ticks_left: u128,
     /// The program's groups, once they take calls. The directory is not among them.
     by_name: SortedMap<String, Arc<Group>>,
     /// The number of groups of each family.
@@ -73,8 +78,13 @@ pub(crate) struct Running {
 }
 
 impl Groups {
-    pub(crate) fn new(detector: FailureDetector, records: Records, archive: Addr<Archive>) -> Self {
-        Self { detector, records, archive, tables: Mutex::default() }
+    pub(crate) fn new(
+        detector: FailureDetector,
+        records: Records,
+        archive: Addr<Archive>,
+        idle_period: u128,
+    ) -> Self {
+        Self { idle_period, detector, records, archive, tables: Mutex::default() }
     }
 
     /// Checks that a group can be started under this name.
@@ -98,6 +108,7 @@ impl Groups {
     pub(crate) fn start(&self, id: GroupId, running: Running, snapshots: Option<Open>) {
         snapshots.into_iter().for_each(|open| self.archive.do_send(open));
         let former = lock(&self.tables).running.insert(id, running);
+        lock(&self.tables).ticks_left = 0;
         former.into_iter().for_each(|it| (it.end_actors)());
     }
 
@@ -119,6 +130,7 @@ impl Groups {
     pub(crate) fn stop(&self, name: &str) {
         let mut tables = lock(&self.tables);
         tables.by_name.remove(name);
+        (tables.busy, tables.ticks_left) = (Vec::new(), 0);
         tables.stopped.insert(GroupId::named(name));
         let ids = tables.running.iter().filter(|(_, it)| *it.name == *name).map(|(id, _)| *id);
         let ended: Vec<_> = Vec::from_iter(ids)
@@ -235,6 +247,13 @@ impl Groups {
 
 impl TickReceiver for Groups {
     fn tick(&self) {
-        lock(&self.tables).running.values().for_each(|running| running.ticks.tick());
+        let Tables { running, busy, ticks_left, .. } = &mut *lock(&self.tables);
+        if *ticks_left == 0 {
+            *busy =
+                running.values().map(|it| &it.ticks).filter(|it| !it.is_idle()).cloned().collect();
+            *ticks_left = self.idle_period.max(1);
+        }
+        *ticks_left -= 1;
+        busy.iter().for_each(|it| it.tick());
     }
 }

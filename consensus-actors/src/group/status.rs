@@ -256,6 +256,13 @@ impl GroupStatus {
         *lock(&self.wake_at) = at;
     }
 
+    /// Returns whether the replica has no calls, timers, messages or streams.
+    pub(crate) fn is_idle(&self) -> bool {
+        !self.has_calls.load(Ordering::Relaxed)
+            && lock(&self.wake_at).is_none()
+            && !self.feed.has_followers()
+    }
+
     pub(crate) fn needs_tick(&self) -> bool {
         self.has_calls.load(Ordering::Relaxed)
             || lock(&self.wake_at).is_some_and(|at| at <= self.clock.now())

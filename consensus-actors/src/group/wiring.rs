@@ -260,6 +260,10 @@ impl<C: InputSink<Process: HostedLog>> GroupReceiver for GroupInput<C> {
 }
 
 impl<C: InputSink<Process: HostedLog>> TickReceiver for GroupInput<C> {
+    fn is_idle(&self) -> bool {
+        self.group_status.is_region && self.slot.is_at_rest() && self.group_status.is_idle()
+    }
+
     fn tick(&self) {
         if !self.slot.is_at_rest() {
             self.slot.send([C::Process::tick(|| self.clock.wall())]);

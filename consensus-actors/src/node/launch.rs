@@ -340,8 +340,12 @@ pub(crate) fn assemble(
     let mut tasks = connect_to_peers(&links, &network, &identity, join);
     let clock = Clock::launch(time.clone(), tick);
     clock.do_send(clock::Register(Arc::new(identity.failure_detector.clone())));
-    let groups =
-        Arc::new(Groups::new(identity.failure_detector.clone(), records.clone(), archive.clone()));
+    let groups = Arc::new(Groups::new(
+        identity.failure_detector.clone(),
+        records.clone(),
+        archive.clone(),
+        settings.get(&HEARTBEAT).as_nanos() / tick.as_nanos(),
+    ));
     clock.do_send(clock::Register(Arc::clone(&groups) as _));
     let transactions = Arc::new(TransactionServices::new(&groups));
     let (write_pause, metrics) = (Arc::default(), Metrics::new(http.is_some()));

@@ -339,7 +339,7 @@ impl<P: LogProtocol> World<P> {
     fn send(&mut self, from: NodeId, to: NodeId, packet: Packet<P::Message>) {
         let fate = if self.has_faults && from != to { self.random.below(100) } else { 99 };
         // Clients rely on it that a connection repeats no request.
-if fate == 1 || fate == 0 && !matches!(packet, Packet::Request(..)) {
+        if fate == 1 || fate == 0 && !matches!(packet, Packet::Request(..)) {
             self.network.push((
                 self.now + self.random.between(TICK, TIMEOUT * 8),
                 from,
