@@ -210,7 +210,7 @@ class Console(BrowserCase):
             expect(page.locator("button:not(form.queries button)")).to_have_count(0)
         follow(page, "Sign out")
         sign_in(token := Path("tls/operate.token").read_text())
-        follow(page, "Actors", "shop")
+        follow(page, "Actors")
         expect(call(page, "add", by=5)).to_have_text("5")
 
         foreign = {"Authorization": f"Bearer {token}", "Origin": other, "Host": own.removeprefix("https://")}

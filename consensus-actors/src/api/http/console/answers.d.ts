@@ -20,7 +20,7 @@ export interface NodeState {
 export interface Activity { uptime_ms: number; calls: number; elections: number; commits: number; commit_us: number; syncs: number; sync_us: number }
 
 export interface Replica {
-  name: string; role: string; witness: boolean; leader: number | null; term: number; committed: number; applied: number; last: number;
+  name: string; protocol: string; role: string; witness: boolean; leader: number | null; term: number; committed: number; applied: number; last: number;
   snapshot: number; stopped: string | null; members: number[]; version: number;
 }
 

@@ -36,7 +36,7 @@ function drawLink(a, b) {
   };
   const ends = { x1: from.x, y1: from.y, x2: to.x, y2: to.y };
   // With an even number of nodes, links cross in their middles.
-  const share = cluster.members.length % 2 ? 0.5 : 0.42;
+  const share = cluster.members.length % 2 ? 0.5 : a % 2 === b % 2 ? 0.33 : 0.5;
   const [x, y] = [from.x + (to.x - from.x) * share, from.y + (to.y - from.y) * share];
   return svg("g", { class: `link ${state}`, ...(isDev() ? { role: "button", tabindex: 0, onclick: toggle, onkeydown } : { role: "img" }) },
     svg("title", {}, isDev() ? `${cut ? "Heal" : "Cut"} the ${name}` : `The ${name} is ${state}`), svg("line", { ...ends, class: "wide" }), svg("line", ends),
@@ -53,7 +53,7 @@ function roleOf(node) {
 function drawNode(id) {
   const [{ x, y }, node, r] = [point(id), nodeOf(id), Math.min(48, 330 / cluster.members.length)];
   const tone = !isUp(id) ? "bad" : !node || node.unready ? "warn" : node.leads ? "accent" : "";
-  const role = node ? roleOf(node) : isUp(id) ? "no details" : "down";
+  const role = node ? roleOf(node) : !isUp(id) ? "down" : cluster.actors.some((it) => it.leaders[id]) ? "leads" : "no details";
   return svg("g", { class: `node ${tone}`, role: "img" }, svg("title", {}, `node ${id}: ${role}`), svg("circle", { cx: x, cy: y, r }),
     r > 30 ? [svg("text", { x, y: y - 2, class: "name" }, `node ${id}`), svg("text", { x, y: y + 15 }, role)] : r > 8 && svg("text", { x, y: y + 4 }, id));
 }
@@ -80,8 +80,9 @@ function nodeRow(id) {
 /** @param {{findings: {problem: string, fix: string, saga?: string[]}[]}} answer */
 function findings(answer) {
   const withCode = (/** @type {string} */ text) => text.split("`").map((it, at) => (at % 2 ? html("code", {}, it) : it));
-  return answer.findings.length === 0 ? row(badge("no findings", "good")) : html("ul", { class: "findings" }, answer.findings.map((it) =>
-    html("li", {}, it.saga ? link(it.problem, ["sagas", ...it.saga]) : it.problem, note(...withCode(it.fix)))));
+  const hasCuts = cluster.nodes.some((it) => it.cut_from.length > 0);
+  return [hasCuts && note("Links are cut on purpose. Heal them before you follow any other advice."), answer.findings.length === 0 ? row(badge("no findings", "good")) : html("ul", { class: "findings" }, answer.findings.map((it) =>
+    html("li", {}, it.saga ? link(it.problem, ["sagas", ...it.saga]) : it.problem, note(...withCode(it.fix)))))];
 }
 
 /** @param {Place} place */
@@ -90,13 +91,13 @@ export function clusterView({ signal }) {
   const health = () => cluster.nodes.map((it) => [it.id, it.hears, Boolean(it.unready)]).join();
   let known = health();
   addEventListener("cluster", () => {
-    if (known !== health()) setTimeout(refresh, 1000);
+    if (known !== health()) for (const delay of [1000, 3500]) setTimeout(refresh, delay);
     known = health();
   }, { signal });
   const heads = ["Node", "Health", "Role", "Zone", "Address", "Release", "Up for", "Calls/s", "Disk sync", "Entries behind", "Break it"];
   return [
     html("h1", {}, "Cluster"),
-    isDev() && note("Each node has a copy of your state. Start the load, then cut all links of the leader, or kill it. Another node takes over."),
+    isDev() && note("Several nodes have a copy of your state. Start the load, then cut all links of the leader, or kill it. Another node takes over."),
     html("div", { class: "columns" }, card("Nodes and links", following(signal, drawNodes)),
       card("Activity", isDev() && loadSwitch(signal), following(signal, chart))),
     card(null, following(signal, () => table(heads, cluster.members.map(nodeRow), "There are no members."))),

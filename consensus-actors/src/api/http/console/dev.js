@@ -46,7 +46,7 @@ async function runLoad(actor, command, signal) {
     const headers = { "Idempotency-Key": `${run}-${done}`, "Consensus-Deadline": "500ms" };
     try {
       const options = { method: "POST", body, headers, signal: AbortSignal.timeout(1500) };
-      const { reply } = await request(callPath(actor, `demo-${done % KEYS}`, "commands", command.name), options);
+      const { reply } = await request(callPath(actor, String(done % KEYS), "commands", command.name), options);
       done += 1;
       update(load.status, "last reply ", html("strong", {}, clip(JSON.stringify(reply), 40)));
     } catch (error) {

@@ -57,12 +57,13 @@ function plain({ type, minimum }, name, { isSample }) {
   const placeholder = type === "integer" ? `a whole number${minimum === 0 ? " from 0" : ""}` : type ? "a number" : "JSON";
   const element = html("input", { "aria-label": name, required: true, placeholder, value: isSample && "1" });
   const read = () => {
+    const text = element.value.trim().replace(/^(-?)0+(?=\d)/, "$1");
     try {
-      JSON.parse(element.value);
+      JSON.parse(text);
     } catch {
       throw new Error(`${name} must be ${placeholder}`);
     }
-    return element.value.trim();
+    return text;
   };
   return { element, read };
 }

@@ -27,7 +27,7 @@ function replicas(actor, name) {
   const [first, last] = [Math.min(...all.map((it) => it.snapshot)), Math.max(...all.map((it) => it.last))];
   const rows = [...new Set(all.flatMap((it) => it.members))].sort((a, b) => a - b).map((id) => {
     const [it, node] = [nodeOf(id)?.groups.find((group) => group.name === name), html("strong", {}, `node ${id}`)];
-    if (!it) return [node, badge("no answer", "bad")];
+    if (!it) return [node, all.some((other) => other.leader === id) ? badge("leader, without details", "warn") : badge("no answer", "bad")];
     const mayLead = it.leader !== id && !it.witness && it.role !== "learner" && !["pbft", "eventual"].includes(actor.protocol);
     return [node, html("div", {}, badge(it.witness ? `${it.role}, witness` : it.role, it.leader === id ? "accent" : it.leader ? "" : "warn"), it.stopped && failure(it.stopped)),
       count(it.term), count(it.committed), count(it.applied), it.snapshot ? count(it.snapshot) : "none", drawLog(it, first, last),

@@ -104,7 +104,9 @@ export function live(signal, pause, load, render) {
  * @param {Place} place @param {string} name @param {string} label @param {Record<string, string>} [choices] the label of each value
  */
 export function filter({ parameters }, name, label, choices) {
-  const input = choices ? html("select", {}, Object.entries(choices).map(([value, it]) => html("option", { value }, it))) : html("input");
+  // A key may have line breaks, which an `input` would hide.
+  const text = name === "key" ? html("textarea", { rows: 1 }) : html("input");
+  const input = choices ? html("select", {}, Object.entries(choices).map(([value, it]) => html("option", { value }, it))) : text;
   input.value = parameters.get(name) ?? "";
   input.oninput = () => {
     parameters.set(name, input.value);

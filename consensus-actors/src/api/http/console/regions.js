@@ -57,7 +57,7 @@ export function regionMap(family, place) {
       card("Ranges by node", note("Ranges of keys or hashes are in order from left to right, and wider if they are larger."), drawMap(family, list, place),
         html("div", { class: "axis" }, legend({ leader: "accent", follower: "muted", moving: "warn", "no leader": "bad" }), list.paused
           ? verb("Resume placement", "The regions of all families are repaired, balanced, split and merged again.", () => post(["v1", "regions", "resume"]))
-          : verb("Pause placement", "No region of any family is repaired, moved, split or merged until you resume.", () => post(["v1", "regions", "pause"])))),
+          : verb("Pause placement", "Until you resume, no region of any family is repaired, moved, split or merged by itself.", () => post(["v1", "regions", "pause"])))),
       card(null, table(["Region", "Range", "Leader", "Nodes", "Keys", "Size", "Calls/s", "Note"], rows, "No region matches."),
         found.length > ROWS_MAX && note(`${count(found.length - ROWS_MAX)} more match. Use the filter to find one.`))];
   };

@@ -12,7 +12,7 @@ export let cluster = { node: 0, cluster: "", caller: null, role: "read", dev_bas
 /** @type {{time: number, calls: number, latency: number | null, elections: number}[]} */
 export const samples = [];
 
-/** The recent counters of each node, oldest first. @type {Map<number, Activity[]>} */
+/** The last two counters of each node, oldest first. @type {Map<number, Activity[]>} */
 const counters = new Map();
 
 /** The group or family whose replicas the open view shows. */
@@ -39,19 +39,30 @@ function rates(last, first) {
     sync: rise("sync_us") / rise("syncs") / 1000, elections: rise("elections") };
 }
 
-/** Returns the activity of a node in the last seconds. @param {NodeState} node */
+/** Returns the activity of a node in the last sample. @param {NodeState} node */
 export const recent = (node) => rates(node.activity, counters.get(node.id)?.[0] ?? node.activity);
+
+/** The latest term of each group in which a leader was seen. @type {Map<string, number>} */
+const terms = new Map();
+
+/** Under PBFT the nodes count no elections, since each takes calls itself. So its views are compared. */
+function newViews() {
+  const led = cluster.nodes.flatMap((node) => node.groups.filter((it) => it.protocol === "pbft" && it.leader === node.id));
+  const risen = led.filter((it) => it.term > (terms.get(it.name) ?? it.term)).length;
+  for (const it of led) terms.set(it.name, Math.max(it.term, terms.get(it.name) ?? 0));
+  return risen;
+}
 
 function addSample() {
   const all = cluster.nodes.flatMap(({ id, activity }) => {
-    const known = counters.get(id) ?? [];
-    const last = known.at(-1);
+    const last = counters.get(id)?.at(-1);
     const goesOn = last && last.uptime_ms < activity.uptime_ms && last.calls <= activity.calls;
-    counters.set(id, goesOn ? [...known.slice(-5), activity] : [activity]);
+    counters.set(id, goesOn ? [last, activity] : [activity]);
     return goesOn ? [rates(activity, last)] : [];
   });
   const sum = (/** @type {keyof ReturnType<typeof rates>} */ name) => all.reduce((total, it) => total + it[name], 0);
-  samples.push({ time: Date.now(), calls: sum("calls"), latency: sum("commitUs") / sum("commits") / 1000 || null, elections: sum("elections") });
+  samples.push({ time: Date.now(), calls: sum("calls"), latency: sum("commitUs") / sum("commits") / 1000 || null,
+    elections: sum("elections") + newViews() });
   if (!all.length) samples.pop();
   while (samples[0]?.time < Date.now() - HISTORY) samples.shift();
 }
