@@ -125,7 +125,7 @@ settings! {
     REGIONS_REPLICAS: u64 = Key::group("regions.replicas").default("3").check(replicas);
 
     /// After how long the replicas of a silent node are made anew on other nodes.
-    REGIONS_DEAD_AFTER: Duration = Key::node("regions.dead_after").default("5m").check(above_zero);
+    REGIONS_DEAD_AFTER: Duration = Key::node("regions.dead_after").default("300s").check(above_zero);
 
     /// The encoded size of regions beyond which no replica moves to this node. Default: half of the
     /// memory that the process can use when it starts.
@@ -144,7 +144,7 @@ settings! {
     REGIONS_SPLIT_CALLS: u64 = Key::node("regions.split_calls").default("10000").check(above_zero);
 
     /// For how long two neighbours must together stay below a quarter of both limits to be merged.
-    REGIONS_MERGE_AFTER: Duration = Key::node("regions.merge_after").default("10m");
+    REGIONS_MERGE_AFTER: Duration = Key::node("regions.merge_after").default("600s");
 
     /// For how long commands may wait for a split or a merge. It is then aborted, and tried later.
     REGIONS_FREEZE_MAX: Duration = Key::node("regions.freeze_max").default("1s").check(above_zero);

@@ -280,14 +280,14 @@ mod tests {
     #[test]
     fn other_formats_are_refused() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        for format in [FORMAT - 1, WITH_DIRECTORY + 1] {
+        for format in [FORMAT - 1, WITH_REGIONS + 1] {
             let text = format!(r#"{{"format": {format}, "cluster": "c", "node": 2}}"#);
             fs::write(directory.path().join("identity.json"), text).expect("the file is written");
             let refused = IdentityFile::read(directory.path()).expect_err("another format");
             assert_eq!(refused.code(), Code::Disk);
             let text = refused.to_string();
             assert!(text.contains(&format!("is of format {format}")), "{text}");
-            assert!(text.contains("reads formats 2 to 5; use the release that wrote it"), "{text}");
+            assert!(text.contains("reads formats 2 to 6; use the release that wrote it"), "{text}");
         }
     }
 }

@@ -128,7 +128,7 @@ fn an_unknown_name_is_refused_with_a_suggestion() {
             (add("/v1/groups/hits/commands/get"), "CX152", "GET /v1/groups/hits/queries/get"),
             (get("/v1/groups/hits/queries/add"), "CX152", "POST /v1/groups/hits/commands/add"),
             (get("/v2/status"), "CX154", "/v1/status"),
-            (get("/"), "CX154", "/v1/status"),
+            (get("/index"), "CX154", "/v1/status"),
         ];
         for (answer, code, advice) in expected {
             let detail = answer.refused(404, code);

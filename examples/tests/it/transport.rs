@@ -75,7 +75,7 @@ fn silent_connections_do_not_keep_peers_out() {
     let follower = cluster.ids().find(|id| *id != leader).expect("there are others");
     let port = cluster.peer(leader);
     let open = |_| TcpStream::connect(port).expect("the port is open");
-    let mut silent: Vec<TcpStream> = (0..100).map(open).collect();
+    let mut silent: Vec<TcpStream> = (0..300).map(open).collect();
     cluster.await_log(leader, &["connection closed", "are already open"]);
     cluster.kill(follower);
     silent.extend((0..10).map(open));
@@ -105,7 +105,7 @@ fn garbage_of_a_peer_closes_its_connection_only() {
         (vec![0xff; 64], "a frame of"),
         (wrong, "checksum"),
         (peer::frame(b"no items"), ""),
-        (peer::frame(&peer::item("hits", 9, b"")), "item"),
+        (peer::frame(&peer::item("hits", 200, b"")), "item"),
         (peer::frame(&peer::item("hits", 0, b"no message")), ""),
         (peer::frame(&peer::item("hits", 1, b"no request")), ""),
         (peer::frame(&peer::item("hits", 2, b"no response")), ""),

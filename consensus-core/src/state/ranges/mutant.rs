@@ -21,7 +21,7 @@ crate::base::bug_switch::mutants! {
     /// A key that is deleted during the copy stays in the target.
     DeletesForgotten = "range-deletes-forgotten",
         "known_bugs_are_found",
-        "the activated data equals the frozen data";
+        "the activated data has no deleted key";
     /// A command changes a frozen key.
     FrozenKeyChanged = "range-frozen-key-changed",
         "every_order_of_a_hand_over_is_safe",
@@ -77,7 +77,7 @@ crate::base::bug_switch::mutants! {
     /// The target does not learn which messages the source has had.
     MarksLeftBehind = "range-marks-left-behind",
         "known_bugs_are_found",
-        "a message is applied once";
+        "a message is applied once, also if its receiver moves";
     /// A mark covers the messages of all keys.
     MarkIgnoresSpans = "range-mark-ignores-spans",
         "known_bugs_are_found",
