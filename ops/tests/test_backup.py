@@ -49,7 +49,7 @@ class Backup(Case):
 
     def test_mistakes_change_no_file(self):
         whole = (OPS / "tests/bank-format-1.backup").read_bytes()
-        later = whole[:16] + b"\2" + whole[17:]
+        later = whole[:16] + b"\3" + whole[17:]
         for content, reason in (whole[:-1], "end is missing"), (later, "later release"), (b"x" * 99, "not a backup"):
             Path("file").write_bytes(content)
             self.assertIn(reason, cli("backup", "check", "file", code=1))

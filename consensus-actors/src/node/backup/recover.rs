@@ -65,6 +65,8 @@ pub(crate) struct GroupCopy {
     pub(crate) log: StoredLog,
     pub(crate) has_diverged: bool,
     base: Base,
+    /// The last index before gaps were filled from other copies.
+    own_last: Index,
 }
 
 /// The state before a log's first entry.
@@ -198,7 +200,7 @@ impl Survivor {
             _ => self.find_snapshot(group, storage, &log)?,
         };
         let has_diverged = group_files::divergence_marker(&self.path, storage).exists();
-        Ok(GroupCopy { log, has_diverged, base })
+        Ok(GroupCopy { own_last: log.last(), log, has_diverged, base })
     }
 
     fn read_log<P: LogProtocol>(
@@ -364,8 +366,10 @@ pub(crate) fn fill_gaps(survivors: &mut [Survivor]) {
 pub(crate) fn choose(survivors: &[Survivor]) -> SortedMap<GroupId, Option<&GroupCopy>> {
     let best = |group| {
         let copies = survivors.iter().filter_map(|it| it.groups.get(group)?.as_ref().ok());
-        copies
-            .max_by_key(|copy| (!copy.has_diverged, copy.log.term, copy.log.last(), copy.log.after))
+        // The later snapshot wins a tie: the votes that it has replaced correct no other copy.
+        copies.max_by_key(|copy| {
+            (!copy.has_diverged, copy.log.term, copy.log.last(), copy.log.after, copy.own_last)
+        })
     };
     survivors.iter().flat_map(|it| it.groups.keys()).map(|group| (*group, best(group))).collect()
 }
