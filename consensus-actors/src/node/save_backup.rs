@@ -35,6 +35,9 @@ const IN_DOUBT_MAX: Duration = Duration::from_secs(5);
 /// How long an eventual group may take to pull what this node lacks.
 const PULL_TIME_LIMIT: Duration = Duration::from_secs(30);
 
+/// How long a node that has just started may take to catch up with the directory.
+const DIRECTORY_WAIT: Duration = Duration::from_secs(5);
+
 /// How many decisions are read at once.
 const DECISIONS_AT_ONCE: usize = 256;
 
@@ -80,7 +83,7 @@ impl Shared {
             ));
         }
         let _turn = self.backup_peers.turn.lock().await;
-        let groups = self.groups_to_save();
+        let groups = self.groups_to_save().await;
         groups.iter().try_for_each(|(name, group)| self.check_group(name, group))?;
         pull_eventual_data(&groups).await?;
         check_room_for_records(&groups).await?;
@@ -132,7 +135,7 @@ impl Shared {
     }
 
     /// Leaves out the new regions of splits that are not decided. A merged region may have decisions.
-    fn groups_to_save(&self) -> Groups {
+    async fn groups_to_save(&self) -> Groups {
         let (mut groups, state) = (
             self.groups.all(),
             self.directory.as_ref().and_then(|it| it.state()).unwrap_or_default(),
@@ -145,19 +148,27 @@ impl Shared {
                     .get(&GroupId::named(name))
                     .is_some_and(|it| it.keys.epoch > 0)
         });
-        // A new sharded family has no data until all nodes host it.
-        groups.retain(|name, it| {
-            it.family.is_none()
-                || it.is_placed()
-                || !state.is_complete()
-                || state.origin(GroupId::named(name)).is_some()
-        });
+        // A new sharded family has no data until all nodes host it. The local state of the
+        // directory may be too old to tell.
+        let is_new = |it: &Group| it.family.is_some() && !it.is_placed() && !it.has_replica();
+        if let Some(directory) = &self.directory
+            && groups.values().any(|it| is_new(it))
+        {
+            self.await_directory(Instant::now() + DIRECTORY_WAIT).await;
+            let state = directory.current_state().await.unwrap_or_default();
+            groups.retain(|name, it| {
+                !is_new(it)
+                    || !state.is_complete()
+                    || state.origin(GroupId::named(name)).is_some()
+                    || it.family.as_ref().is_some_and(|it| state.regions().has_family(&it.name))
+            });
+        }
         groups
     }
 
     /// Reads the index of each group, and the span of each region.
     async fn read_groups(&self) -> Result<Vec<(Arc<Group>, Index, Option<Ownership>)>> {
-        let reads = self.groups_to_save().into_values().map(async |group| {
+        let reads = self.groups_to_save().await.into_values().map(async |group| {
             let read = match group.is_placed() {
                 true => Call::<Option<Ownership>>::of_effect_query(
                     group.sink(),
