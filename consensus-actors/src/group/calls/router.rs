@@ -37,10 +37,10 @@ use crate::{
 };
 
 /// What each repeat adds to the pause before the next, and the longest pause.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(50));
+const PAUSE: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(50));
 
 /// How often a request without a deadline is repeated. That takes about five seconds.
-const REPEATS_MAX: u32 = 112;
+const REPEATS_MAX: u32 = 125;
 
 /// The deadline of a request for owners.
 const ASK_DEADLINE: Duration = Duration::from_millis(500);

@@ -6,7 +6,7 @@ use consensus_core::{
     GroupId,
     client::Ask,
     directory::Directory,
-    ranges::{HandOver, Next, Plan, Progress, Step},
+    ranges::{Action, HandOver, Next, Plan, Progress, Step},
     regions::Command,
 };
 use tokio::time::sleep;
@@ -21,6 +21,12 @@ use crate::{
 
 /// The pause while the process waits for locks, or for a state that is lent.
 const POLL_EVERY: Duration = Duration::from_millis(1);
+
+/// The pause between two pages, in which the commands that have waited are committed.
+const PAGE_PAUSE: Duration = Duration::from_millis(2);
+
+/// The pause before the source frees the data, in which the new owner serves the calls that waited.
+const DROP_PAUSE: Duration = Duration::from_millis(25);
 
 fn planned<'a>(region: &HostedRegion, node: &Shared, state: &'a Directory) -> Option<&'a Plan> {
     let plan = state.regions().regions.get(&region.id)?.hand_over.as_ref()?;
@@ -76,6 +82,7 @@ async fn run(
     let mut reply = Progress::Done;
     while is_due(region, node, directory, plan) {
         if process.may_pause() {
+            sleep(PAGE_PAUSE).await;
             node.backup_peers.pause.wait_for_end().await;
         }
         let next;
@@ -93,6 +100,8 @@ async fn run(
             Some(Next::Send(to, step, deadline)) => {
                 if matches!(reply, Progress::Failed(_)) {
                     sleep(BUSY_PAUSE).await;
+                } else if step.action == Action::Drop {
+                    sleep(if reply == Progress::Done { DROP_PAUSE } else { PAGE_PAUSE }).await;
                 }
                 reply = send(node, to, &step, deadline).await.unwrap_or_else(Progress::Failed);
             }

@@ -32,7 +32,7 @@ use crate::{
 
 /// The number of chunks after which the file is synced. A single sync of the whole file would block
 /// the journal on the same disk for a long time.
-const SYNC_CHUNKS: usize = 16;
+const SYNC_CHUNKS: usize = 2;
 
 /// A snapshot of up to this length is always read back at once.
 const WHOLE_BYTES: u64 = 1 << 20;
