@@ -13,8 +13,8 @@ use std::{
 
 use bytes::Bytes;
 use consensus_core::{
-    GroupId, Index, Outcome, decisions::Name, effects::EffectQuery, ranges::Ownership,
-    sorted::SortedMap,
+    GroupId, Index, Outcome, decisions::Name, directory::Directory, effects::EffectQuery,
+    ranges::Ownership, sorted::SortedMap,
 };
 use tokio::time::{Instant, sleep, timeout};
 
@@ -66,6 +66,11 @@ fn refusal(message: impl Into<String>) -> Error {
     Error::new(Code::Backup, message)
 }
 
+/// A new sharded family has no data until all nodes host it.
+fn is_new_family(group: &Group) -> bool {
+    group.family.is_some() && !group.is_placed() && !group.has_replica()
+}
+
 impl Shared {
     pub(crate) async fn backup(self: Arc<Self>, pause_max: Duration) -> Result<Backup> {
         let limit = self.backup_peers.pause_max();
@@ -83,11 +88,12 @@ impl Shared {
             ));
         }
         let _turn = self.backup_peers.turn.lock().await;
-        let groups = self.groups_to_save().await;
+        let directory = self.directory_for_backup().await;
+        let groups = self.groups_to_save(&directory);
         groups.iter().try_for_each(|(name, group)| self.check_group(name, group))?;
         pull_eventual_data(&groups).await?;
         check_room_for_records(&groups).await?;
-        let (states, Spans { sharded, splits, .. }) = self.find_cut(pause_max).await?;
+        let (states, Spans { sharded, splits, .. }) = self.find_cut(&directory, pause_max).await?;
         let time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
 
         // Decisions never change. They are read after the cut, so no state knows a missing one.
@@ -134,41 +140,44 @@ impl Shared {
         Ok(())
     }
 
-    /// Leaves out the new regions of splits that are not decided. A merged region may have decisions.
-    async fn groups_to_save(&self) -> Groups {
-        let (mut groups, state) = (
-            self.groups.all(),
-            self.directory.as_ref().and_then(|it| it.state()).unwrap_or_default(),
-        );
-        groups.retain(|name, it| {
-            it.is_routed()
-                || state
-                    .regions()
-                    .regions
-                    .get(&GroupId::named(name))
-                    .is_some_and(|it| it.keys.epoch > 0)
+    /// Reads the directory if there are sharded families. Its local state may be too old.
+    async fn directory_for_backup(&self) -> Arc<Directory> {
+        let is_needed = self.groups.all().values().any(|it| it.is_placed() || is_new_family(it));
+        let Some(directory) = self.directory.as_ref().filter(|_| is_needed) else {
+            return Arc::default();
+        };
+        self.await_directory(Instant::now() + DIRECTORY_WAIT).await;
+        directory.current_state().await.map(Into::into).unwrap_or_default()
+    }
+
+    /// Leaves out the new regions of splits that are not decided, and families that have no data
+    /// yet. A merged region may have decisions. `first` is the directory at the start of the backup.
+    fn groups_to_save(&self, first: &Directory) -> Groups {
+        let local = self.directory.as_ref().and_then(|it| it.state()).unwrap_or_default();
+        let mut groups = self.groups.all();
+        groups.retain(|name, group| {
+            let id = GroupId::named(name);
+            let has_had_keys =
+                |it: &Directory| it.regions().regions.get(&id).is_some_and(|it| it.keys.epoch > 0);
+            let is_founded = |it: &Directory| {
+                it.origin(id).is_some()
+                    || group.family.as_ref().is_some_and(|own| it.regions().has_family(&own.name))
+            };
+            (group.is_routed() || has_had_keys(first) || has_had_keys(&local))
+                && (!is_new_family(group)
+                    || !first.is_complete()
+                    || is_founded(first)
+                    || is_founded(&local))
         });
-        // A new sharded family has no data until all nodes host it. The local state of the
-        // directory may be too old to tell.
-        let is_new = |it: &Group| it.family.is_some() && !it.is_placed() && !it.has_replica();
-        if let Some(directory) = &self.directory
-            && groups.values().any(|it| is_new(it))
-        {
-            self.await_directory(Instant::now() + DIRECTORY_WAIT).await;
-            let state = directory.current_state().await.unwrap_or_default();
-            groups.retain(|name, it| {
-                !is_new(it)
-                    || !state.is_complete()
-                    || state.origin(GroupId::named(name)).is_some()
-                    || it.family.as_ref().is_some_and(|it| state.regions().has_family(&it.name))
-            });
-        }
         groups
     }
 
     /// Reads the index of each group, and the span of each region.
-    async fn read_groups(&self) -> Result<Vec<(Arc<Group>, Index, Option<Ownership>)>> {
-        let reads = self.groups_to_save().await.into_values().map(async |group| {
+    async fn read_groups(
+        &self,
+        directory: &Directory,
+    ) -> Result<Vec<(Arc<Group>, Index, Option<Ownership>)>> {
+        let reads = self.groups_to_save(directory).into_values().map(async |group| {
             let read = match group.is_placed() {
                 true => Call::<Option<Ownership>>::of_effect_query(
                     group.sink(),
@@ -201,17 +210,18 @@ impl Shared {
 
     async fn find_cut(
         self: &Arc<Self>,
+        directory: &Directory,
         pause_max: Duration,
     ) -> Result<(Vec<(String, Index, PendingState)>, Spans)> {
         // Nodes that have just paused refuse to do so again. By the second attempt all accept.
         for delay in [Duration::ZERO, pause_max * INTERVAL_FACTOR] {
             sleep(delay).await;
             // If a group has no leader, this fails before any write is delayed.
-            let mut before = self.read_groups().await?;
+            let mut before = self.read_groups(directory).await?;
             let (_resume, end) = (ResumeOnDrop(&self.backup_peers), Instant::now() + pause_max);
             self.backup_peers.pause_all(pause_max);
             loop {
-                let after = self.read_groups().await?;
+                let after = self.read_groups(directory).await?;
                 if before
                     .iter()
                     .map(|it| (&it.0.name, it.1))

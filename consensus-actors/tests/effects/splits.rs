@@ -15,7 +15,8 @@ const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
 /// Repeats an operator's request until the answer has a text.
 fn operate(node: &Node, path: &str, wanted: &str) {
-    let is_done = |_| {
+    let is_done = |attempt: u64| {
+        std::thread::sleep(std::time::Duration::from_millis(50 * attempt.min(1)));
         let (mut socket, mut answer) =
             (TcpStream::connect(node.http().unwrap()).unwrap(), String::new());
         write!(
@@ -24,7 +25,6 @@ fn operate(node: &Node, path: &str, wanted: &str) {
         )
         .unwrap();
         socket.read_to_string(&mut answer).unwrap();
-        std::thread::sleep(std::time::Duration::from_millis(50));
         answer.contains(wanted)
     };
     assert!((0..600).any(is_done), "{path}");
