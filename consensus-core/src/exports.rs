@@ -13,6 +13,8 @@ pub use crate::contract::process::Seat;
 pub use crate::contract::record_mux as numbering;
 #[cfg(feature = "mutants")]
 pub use crate::protocols::mutants;
+#[cfg(feature = "zab")]
+pub use crate::protocols::zab;
 #[doc(hidden)]
 pub use crate::{
     base::sorted,
@@ -45,7 +47,7 @@ pub use crate::{
     },
     protocols::{
         atomic_commit, decisions, eventual,
-        log_protocol::{LogConfig, LogProtocol, StoredLog},
+        log_protocol::{Capability, LogConfig, LogProtocol, StoredLog},
         multi_paxos, pbft, raft, saga,
         single_decree::{fast_paxos, paxos},
     },

@@ -4,29 +4,32 @@ use syn::Ident;
 
 use crate::{error::Errors, options};
 
-/// The name of each protocol in attributes, and its variant of `Protocol`.
-const SUPPORTED: [(&str, &str); 4] =
-    [("raft", "Raft"), ("multi_paxos", "MultiPaxos"), ("pbft", "Pbft"), ("eventual", "Eventual")];
+/// The name of each protocol in attributes, its variant of `Protocol`, and whether it is built.
+const SUPPORTED: &[(&str, &str, bool)] = &[
+    ("raft", "Raft", true),
+    ("multi_paxos", "MultiPaxos", true),
+    ("pbft", "Pbft", true),
+    ("eventual", "Eventual", true),
+    ("zab", "Zab", cfg!(feature = "zab")),
+];
 
-const PLANNED: [&str; 2] = ["epaxos", "zab"];
-
-/// Returns whether `word` names a supported protocol. Reports an error if not.
+/// Returns whether `word` names a protocol of this build. Reports an error if not.
 pub(crate) fn check(word: &Ident, errors: &mut Errors) -> bool {
-    let name = word.to_string();
-    if variant(&name).is_some() {
-        return true;
-    }
-    let supported = SUPPORTED.map(|(name, _)| name);
-    if PLANNED.contains(&&*name) {
-        let known = supported.join(" or ");
-        errors.at(word, format_args!("protocol `{name}` is not supported yet; use {known}"));
-    } else {
-        errors.at(word, options::unknown("protocol", word, &supported));
-    }
+    let message = match SUPPORTED.iter().find(|(name, ..)| word == name) {
+        Some((.., true)) => return true,
+        Some((name, ..)) => format!(
+            "protocol `{name}` is a Cargo feature; add `features = [\"{name}\"]` to the line of \
+             `consensus-actors` in Cargo.toml"
+        ),
+        None => {
+            options::unknown("protocol", word, &Vec::from_iter(SUPPORTED.iter().map(|it| it.0)))
+        }
+    };
+    errors.at(word, message);
     false
 }
 
 /// Returns the variant of `Protocol` with this name.
 pub(crate) fn variant(name: &str) -> Option<&'static str> {
-    SUPPORTED.iter().find(|(supported, _)| *supported == name).map(|(_, variant)| *variant)
+    SUPPORTED.iter().find(|(supported, ..)| *supported == name).map(|(_, variant, _)| *variant)
 }

@@ -66,6 +66,9 @@ class Backup(Case):
     def test_multi_paxos(self):
         self.restore_and_recover(3, protocol="multi_paxos", placement="apart", decisions_protocol="fast_paxos")
 
+    def test_zab(self):
+        self.restore_and_recover(3, protocol="zab")
+
     def test_pbft(self):
         cli("keys", "generate", "keys")
         self.restore_and_recover(4, protocol="pbft", keys=Path("keys").resolve())

@@ -4,7 +4,7 @@
 use std::str::FromStr;
 
 use consensus_core::{
-    LogProtocol,
+    Capability, LogProtocol,
     eventual::Machine,
     sim::{Faults, eventual_faults},
 };
@@ -14,37 +14,40 @@ use crate::config::constants::NODES_MIN;
 /// Generates [`Protocol`] and `with_protocol!` from a list of protocols. The first argument is a
 /// dollar sign, which the generated macro needs.
 macro_rules! protocols {
-    ($d:tt $($variant:ident = $name:literal, $process:ty, $what:literal;)+) => {
+    ($d:tt $($(#[$cfg:meta])? $variant:ident = $name:literal, $process:ty, $what:literal;)+) => {
         /// A replication protocol.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         #[non_exhaustive]
         pub enum Protocol {
-            $(#[doc = $what] $variant,)+
+            $(#[doc = $what] $(#[$cfg])? $variant,)+
         }
 
         impl Protocol {
-            /// All protocols.
-            pub const SUPPORTED: &'static [Self] = &[$(Self::$variant),+];
+            /// The names of all protocols, with those whose Cargo feature is off.
+            const NAMES: &'static [&'static str] = &[$($name),+];
+
+            /// All protocols of this build.
+            pub const SUPPORTED: &'static [Self] = &[$($(#[$cfg])? Self::$variant),+];
 
             /// Returns whether the protocol tolerates nodes that lie. It then needs keys, and four
             /// nodes or more.
             pub fn is_byzantine(self) -> bool {
                 match self {
-                    $(Self::$variant => <$process as consensus_core::LogProtocol>::BYZANTINE,)+
+                    $($(#[$cfg])? Self::$variant => <$process as LogProtocol>::BYZANTINE,)+
                 }
             }
 
             /// Returns the protocol's name as it is written in attributes and configuration.
             pub fn name(self) -> &'static str {
                 match self {
-                    $(Self::$variant => $name,)+
+                    $($(#[$cfg])? Self::$variant => $name,)+
                 }
             }
 
             /// Returns a description of the protocol in one line.
             pub(crate) fn description(self) -> &'static str {
                 match self {
-                    $(Self::$variant => $what,)+
+                    $($(#[$cfg])? Self::$variant => $what,)+
                 }
             }
         }
@@ -53,7 +56,7 @@ macro_rules! protocols {
         macro_rules! with_protocol {
             ($d protocol:expr, $d process:ident => $d value:expr) => {
                 match $d protocol {
-                    $($crate::config::protocols::Protocol::$variant => {
+                    $($(#[$cfg])? $crate::config::protocols::Protocol::$variant => {
                         type $d process = $process;
                         $d value
                     })+
@@ -72,12 +75,27 @@ protocols! { $
     // The process is that of the small log beside the data.
     Eventual = "eventual", consensus_core::raft::Raft,
         "Eventual consistency: no leader, writes on any node, states that merge.";
+    #[cfg(feature = "zab")]
+    Zab = "zab", consensus_core::zab::Zab, "Zab: ZooKeeper's protocol; a leader, crash faults.";
 }
 
 impl Protocol {
     /// The protocols that run any state on any cluster, without keys. [`Self::SUPPORTED`] also has
     /// the others.
     pub const ALL: [Self; 2] = [Self::Raft, Self::MultiPaxos];
+
+    /// Returns what to do if `name` is a protocol that this build lacks.
+    pub(crate) fn missing_feature(name: &str) -> Option<String> {
+        (Self::NAMES.contains(&name) && name.parse::<Self>().is_err()).then(|| format!(
+            "this program was built without {name}; add `features = [\"{name}\"]` to the line of \
+             `consensus-actors` in its Cargo.toml"
+        ))
+    }
+
+    /// Checks that the protocol has a capability.
+    pub(crate) fn check(self, capability: Capability) -> Result<(), &'static str> {
+        capability.check(with_protocol!(self, P => P::LACKS))
+    }
 
     /// Returns the faults that a simulation of the protocol can have.
     pub(crate) fn faults(self) -> Faults {

@@ -105,9 +105,9 @@ settings! {
     /// `election_timeout`.
     HEARTBEAT: Duration = Key::node("heartbeat").default("100ms").dev("60ms");
 
-    /// The protocol that replicates the group: raft, multi_paxos, pbft or eventual. All members
+    /// The protocol that replicates the group: raft, multi_paxos, zab, pbft or eventual. All members
     /// must use the same one. It cannot be changed while the group has data.
-    PROTOCOL: Protocol = Key::group("protocol").default("raft").check(choice::<Protocol>);
+    PROTOCOL: Protocol = Key::group("protocol").default("raft").check(protocol);
 
     /// The number of groups of a family, up to 1024. The keys of the family are spread over them.
     /// All nodes must use the same number. It cannot be changed after the family was founded.
@@ -369,6 +369,12 @@ fn choice<T: Choice>(value: &Value) -> Result<(), String> {
     }
     let (what, meant) = (T::NOUN, did_you_mean(name, known()));
     Err(format!("there is no {what} {name:?}{meant}; there are {}", listed(known())))
+}
+
+fn protocol(value: &Value) -> Result<(), String> {
+    let missing =
+        if let Value::Text(name) = value { Protocol::missing_feature(name) } else { None };
+    missing.map_or_else(|| choice::<Protocol>(value), Err)
 }
 
 fn priority(value: &Value) -> Result<(), String> {

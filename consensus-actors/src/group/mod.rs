@@ -33,3 +33,5 @@ pub(crate) mod streams;
 pub(crate) mod threads;
 pub(crate) mod wiring;
 pub(crate) mod write_pause;
+#[cfg(feature = "zab")]
+pub(crate) mod zab;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use actix::{Arbiter, ArbiterHandle};
 use consensus_core::{
-    GroupId, LogConfig, LogProtocol, Membership, RecoverError, Token, client::Attempt,
+    Capability, GroupId, LogConfig, LogProtocol, Membership, RecoverError, Token, client::Attempt,
     codec::Decode, multi_paxos::MultiPaxos, pbft::Signer, regions::ReplicaId, replica::AnyReplica,
     server, snapshot::Cut,
 };
@@ -407,7 +407,8 @@ impl NodeActor {
             return self.groups.connect(group, receiver);
         };
         self.peer_table.update_membership(group, &Membership::default());
-        let has_witnesses = self.settings.group(name).get(&PROTOCOL) != Protocol::MultiPaxos;
+        let has_witnesses =
+            self.settings.group(name).get(&PROTOCOL).check(Capability::Witnesses).is_ok();
         let first = directory.wait(group, has_witnesses);
         let directory = Arc::downgrade(directory);
         let groups = Arc::clone(&self.groups);

@@ -44,6 +44,9 @@ pub trait LogProtocol: Process<Message: Encode + Decode, Record: Encode + Decode
     /// Whether the protocol tolerates replicas that lie. It then needs [`LogConfig::byzantine`].
     const BYZANTINE: bool = false;
 
+    /// What hosts must refuse under this protocol, each with the message for the user.
+    const LACKS: &'static [(Capability, &'static str)] = &[];
+
     /// Returns the faults that simulations of this protocol can have. Some faults need a feature
     /// that not every protocol has.
     fn faults() -> Faults {
@@ -161,6 +164,28 @@ pub trait LogProtocol: Process<Message: Encode + Decode, Record: Encode + Decode
 
     /// Describes a record, for traces.
     fn describe_record(record: &Self::Record) -> String;
+}
+
+/// Something that not every protocol has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Capability {
+    /// Reads under a lease.
+    Leases,
+    /// Voters that store no commands.
+    Witnesses,
+    /// Families whose groups are placed on some of the nodes.
+    Sharding,
+}
+
+impl Capability {
+    /// Checks that this is not in the [`LogProtocol::LACKS`] of a protocol.
+    ///
+    /// # Errors
+    /// The message for the user.
+    pub fn check(self, lacks: &[(Self, &'static str)]) -> Result<(), &'static str> {
+        lacks.iter().find(|(it, _)| *it == self).map_or(Ok(()), |(_, message)| Err(message))
+    }
 }
 
 /// The log on the disk of one node. Its last entries may not be committed.
@@ -339,5 +364,18 @@ impl LogConfig {
             #[cfg(feature = "mutants")]
             bug: None,
         }
+    }
+
+    /// Checks that the configuration needs nothing in the [`LogProtocol::LACKS`] of a protocol.
+    ///
+    /// # Errors
+    /// The message for the user.
+    pub fn check_capabilities(
+        &self,
+        lacks: &[(Capability, &'static str)],
+    ) -> Result<(), &'static str> {
+        let has_witness = self.membership.members().any(|it| self.membership.is_witness(it));
+        let needed = [(Capability::Leases, self.lease), (Capability::Witnesses, has_witness)];
+        needed.iter().filter(|(_, is_needed)| *is_needed).try_for_each(|(it, _)| it.check(lacks))
     }
 }

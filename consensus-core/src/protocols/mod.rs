@@ -16,3 +16,5 @@ pub mod regions;
 pub mod saga;
 pub(crate) mod sim_hooks;
 pub(crate) mod single_decree;
+#[cfg(feature = "zab")]
+pub mod zab;

@@ -18,46 +18,47 @@ use crate::{
 /// Creates [`Bug`] from the parts that have known bugs. Each part names the function that returns
 /// the script or test for a rule.
 macro_rules! known_bugs {
-    ($($(#[$attribute:meta])* $part:ident($mutant:ty), $pinned_by:ident;)+) => {
+    ($($(#[$attribute:meta])* $part:ident($mutant:ty), $pinned_by:ident $(, if $feature:literal)?;)+) => {
         /// A known bug of any part.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Bug {
-            $($(#[$attribute])* $part($mutant),)+
+            $($(#[$attribute])* $(#[cfg(feature = $feature)])? $part($mutant),)+
         }
 
         impl Bug {
             /// Returns all bugs.
             pub fn all() -> impl Iterator<Item = Self> {
                 let none = std::iter::empty();
-                $(let none = none.chain(<$mutant>::ALL.iter().copied().map(Self::$part));)+
+                $($(#[cfg(feature = $feature)])?
+                let none = none.chain(<$mutant>::ALL.iter().copied().map(Self::$part));)+
                 none
             }
 
             /// Returns the name, which is unique.
             pub fn name(self) -> &'static str {
                 match self {
-                    $(Self::$part(mutant) => mutant.name(),)+
+                    $($(#[cfg(feature = $feature)])? Self::$part(mutant) => mutant.name(),)+
                 }
             }
 
             /// Returns whether a few thousand random runs do not show the bug reliably.
             pub fn is_seldom(self) -> bool {
                 match self {
-                    $(Self::$part(mutant) => mutant.is_seldom(),)+
+                    $($(#[cfg(feature = $feature)])? Self::$part(mutant) => mutant.is_seldom(),)+
                 }
             }
 
             /// Returns the rule that is broken.
             pub fn rule(self) -> &'static str {
                 match self {
-                    $(Self::$part(mutant) => mutant.rule(),)+
+                    $($(#[cfg(feature = $feature)])? Self::$part(mutant) => mutant.rule(),)+
                 }
             }
 
             /// Returns the golden script or the test that checks the rule.
             pub fn pinned_by(self) -> &'static str {
                 match self {
-                    $(Self::$part(mutant) => mutant.$pinned_by(),)+
+                    $($(#[cfg(feature = $feature)])? Self::$part(mutant) => mutant.$pinned_by(),)+
                 }
             }
         }
@@ -108,6 +109,9 @@ known_bugs! {
     /// Of the hand-over.
     #[doc(hidden)]
     Ranges(crate::state::ranges::Mutant), test;
+    /// Of Zab.
+    #[doc(hidden)]
+    Zab(super::zab::Mutant), script, if "zab";
 }
 
 impl Bug {

@@ -32,8 +32,13 @@ const fn of_decisions<P: Deciding>() -> (Decide, ShrinkDecisions) {
 }
 
 /// The simulations of stores, by protocol.
-pub static STORE_SIMULATIONS: [(Run, Shrink); 3] =
-    [of_log::<Raft>(), of_log::<MultiPaxos>(), of_log::<Pbft>()];
+pub static STORE_SIMULATIONS: &[(Run, Shrink)] = &[
+    of_log::<Raft>(),
+    of_log::<MultiPaxos>(),
+    of_log::<Pbft>(),
+    #[cfg(feature = "zab")]
+    of_log::<crate::protocols::zab::Zab>(),
+];
 
 /// The simulations of decisions, by protocol.
 pub static DECISION_SIMULATIONS: [(Decide, ShrinkDecisions); 2] =

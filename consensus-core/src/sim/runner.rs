@@ -13,6 +13,7 @@ use super::{
     event::Event,
     failure::{Failure, Flaw},
     group::Group,
+    leases::Leases,
     log_checker,
     operations::Ended,
     plan::Plan,
@@ -27,9 +28,9 @@ use super::{
 };
 use crate::{
     base::sorted::SortedMap,
-    contract::membership::voters::NodeId,
+    contract::{membership::voters::NodeId, read::ReadLevel},
     protocols::{
-        log_protocol::LogProtocol,
+        log_protocol::{Capability, LogProtocol},
         sim_hooks::{log::Adversary, random::Random},
     },
     state::{
@@ -103,7 +104,13 @@ pub(super) fn draw_script<P: LogProtocol>(
     if state.effects.is_deletable && rollout.is_none() {
         super::effects::add_deletions(&mut bodies, plan.seed());
     }
-    let mut script = Script::draw(&able, (program, begins), bodies, probes);
+    let declares_leases = bodies.iter().any(|(_, level)| *level == ReadLevel::Lease);
+    let leases = match Capability::Leases.check(P::LACKS) {
+        Ok(()) => Leases::draw(&able, declares_leases),
+        Err(message) if declares_leases => return Err(message.to_owned()),
+        Err(_) => Leases::default(),
+    };
+    let mut script = Script::draw(&able, (program, begins), bodies, probes, leases);
     if P::FLEXIBLE_QUORUMS {
         script.environment.draw_quorums(plan);
     }

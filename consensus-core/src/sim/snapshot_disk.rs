@@ -72,28 +72,7 @@ impl SnapshotDisk {
 
     #[cfg(feature = "mutants")]
     pub(super) fn with_bug(mut self, bug: Option<Bug>) -> Self {
-        self.bug = match bug {
-            Some(Bug::Snapshot(mutant)) => Some(mutant),
-            Some(
-                Bug::Raft(_)
-                | Bug::Replica(_)
-                | Bug::Client(_)
-                | Bug::Identity(_)
-                | Bug::Paxos(_)
-                | Bug::MultiPaxos(_)
-                | Bug::FastPaxos(_)
-                | Bug::Saga(_)
-                | Bug::Transaction(_)
-                | Bug::Directory(_)
-                | Bug::Regions(_)
-                | Bug::Ranges(_)
-                | Bug::PaxosCommit(_)
-                | Bug::ThreePhaseCommit(_)
-                | Bug::Pbft(_)
-                | Bug::Eventual(_),
-            )
-            | None => None,
-        };
+        self.bug = if let Some(Bug::Snapshot(mutant)) = bug { Some(mutant) } else { None };
         self
     }
 

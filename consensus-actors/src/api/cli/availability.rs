@@ -61,7 +61,7 @@ fn needed_nodes(nodes: u32) -> Vec<(&'static str, u32)> {
     let (majority, faulty) = (nodes / 2 + 1, (nodes - 1) / 3);
     let pbft = (u64::from(nodes) >= NODES_MIN).then(|| ("pbft", (nodes + faulty) / 2 + 1));
     let eventual = [("eventual, one", 1), ("eventual, quorum", majority), ("eventual, all", nodes)];
-    [("raft", majority), ("multi_paxos", majority)]
+    [("raft", majority), ("multi_paxos", majority), ("zab", majority)]
         .into_iter()
         .chain(pbft)
         .chain(eventual)

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use actix_web::{HttpRequest, HttpResponse, web};
-use consensus_core::{NodeId, client::Admin, replica::Versions};
+use consensus_core::{Capability, NodeId, client::Admin, replica::Versions};
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -346,6 +346,11 @@ async fn check_change(
     }
     let mut groups = Vec::new();
     for (name, group) in affected_groups(node, change_request, only)? {
+        if change_request.change().makes_witness() {
+            group.protocol.check(Capability::Witnesses).map_err(|reason| {
+                Error::new(Code::BadChange, format!("in group {name:?}: {reason}"))
+            })?;
+        }
         groups.push((name, group.status().1.membership, Some(group)));
     }
     if groups.is_empty() {

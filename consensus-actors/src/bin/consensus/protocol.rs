@@ -85,6 +85,11 @@ impl Simulated {
         matches!(self, Self::Log(_))
     }
 
+    /// Returns whether runs have reads under a lease.
+    pub(super) fn has_leases(self) -> bool {
+        matches!(self, Self::Log(protocol) if tools::has_leases(protocol))
+    }
+
     /// Returns whether the protocol tolerates replicas that lie.
     pub(super) fn is_byzantine(self) -> bool {
         matches!(self, Self::Log(protocol) if protocol.is_byzantine())

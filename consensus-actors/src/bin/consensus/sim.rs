@@ -203,7 +203,11 @@ impl Campaign<'_> {
         // level.
         let has_levels = self.options.protocol.has_history();
         if has_levels && self.plan.faults() != Faults::NONE {
-            missing.extend(tally.reads.missing(tally.seeds).into_iter().map(Served::name));
+            let is_possible =
+                |it: &Served| *it != Served::Lease || self.options.protocol.has_leases();
+            missing.extend(
+                tally.reads.missing(tally.seeds).into_iter().filter(is_possible).map(Served::name),
+            );
         }
         if !missing.is_empty() {
             progress.print(format_args!(

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use actix::ArbiterHandle;
 use consensus_core::{
-    GroupId, Membership, Status,
+    Capability, GroupId, Membership, Status,
     codec::Encode,
     raft::Raft,
     ranges::Layout,
@@ -99,6 +99,8 @@ impl Shared {
             "an eventual family has all keys on all nodes; use raft or multi_paxos"
         } else if settings.get(&PROTOCOL).is_byzantine() || self.identity.auth.is_some() {
             "with pbft or `keys`, members never change; use raft or multi_paxos without keys"
+        } else if let Err(reason) = settings.get(&PROTOCOL).check(Capability::Sharding) {
+            reason
         } else if !settings.is_default(&PRIORITY) {
             "the placement driver chooses its leaders; set `priority` only for other groups"
         } else if settings.find(&PHASE1).or_else(|| settings.find(&PHASE2)).is_some() {

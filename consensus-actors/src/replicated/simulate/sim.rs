@@ -2,7 +2,10 @@
 
 use std::{env, fmt, io::Write as _, panic::Location, thread, time::Duration};
 
-use consensus_core::sim::{Counts, Faults, Plan, PlanError};
+use consensus_core::{
+    Capability,
+    sim::{Counts, Faults, Plan, PlanError},
+};
 
 use super::{
     About, faults,
@@ -315,7 +318,11 @@ impl<S: Replicated> Sim<S> {
         let Totals { operations, answered, counts, .. } = totals;
         let mut moves = 0;
         if S::IS_KEYED
-            && self.protocols.iter().any(|it| *it != Protocol::Eventual && !it.is_byzantine())
+            && self.protocols.iter().any(|it| {
+                *it != Protocol::Eventual
+                    && !it.is_byzantine()
+                    && it.check(Capability::Sharding).is_ok()
+            })
         {
             for seed in one.map_or(0..=self.seeds - 1, |it| it..=it) {
                 moves += self.move_keys(seed)?;

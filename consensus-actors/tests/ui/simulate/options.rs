@@ -28,7 +28,7 @@ fn both(sim: Sim<Counter>) {}
 #[simulate(profile(netwrk))]
 fn profile(sim: Sim<Counter>) {}
 
-#[simulate(protocols(raft, epaxos, raftt))]
+#[simulate(protocols(raft, gossip, raftt))]
 fn protocols(sim: Sim<Counter>) {}
 
 fn main() {}

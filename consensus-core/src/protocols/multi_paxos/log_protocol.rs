@@ -21,7 +21,7 @@ use crate::{
         read::Read,
     },
     protocols::{
-        log_protocol::{LogConfig, LogProtocol, StoredLog},
+        log_protocol::{Capability, LogConfig, LogProtocol, StoredLog},
         sim_hooks::{
             fault::{Fault, Faults, Profile},
             log::{Broken, Judge},
@@ -34,6 +34,11 @@ impl LogProtocol for ColocatedRoles<Role> {
     type Judge = Observer;
 
     const FLEXIBLE_QUORUMS: bool = true;
+
+    const LACKS: &'static [(Capability, &'static str)] = &[(
+        Capability::Witnesses,
+        "Multi-Paxos does not support witnesses: all members of the group store commands",
+    )];
 
     fn faults() -> Faults {
         // These faults need features that only Raft has: witnesses, groups that stop their

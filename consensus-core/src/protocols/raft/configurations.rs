@@ -114,7 +114,7 @@ impl State {
     /// A removed voter may campaign until its removal is committed. It may be the only replica with
     /// the entry that removes it, and the replicas without the entry cannot be elected without its
     /// vote (dissertation 4.2.2, figure 4.6).
-    pub(super) fn may_campaign(&self) -> bool {
+    pub(crate) fn may_campaign(&self) -> bool {
         let (membership, id) = (self.membership(), self.id());
         let is_witness = membership.is_witness(id) || self.is_witness();
         let is_open = self.membership_index() > self.committed();
@@ -139,7 +139,7 @@ impl State {
     }
 
     /// Returns all voters but this replica.
-    pub(super) fn other_voters(&self) -> impl Iterator<Item = NodeId> + use<> {
+    pub(crate) fn other_voters(&self) -> impl Iterator<Item = NodeId> + use<> {
         let membership = self.membership().clone();
         self.peers().filter(move |node| membership.is_voter(*node))
     }

@@ -78,7 +78,7 @@ impl State {
     /// Returns the priority with which this replica would take over from a leader, or `None` while
     /// it is unfit. A replica with a full disk takes no commands, so it does not take over. It
     /// still campaigns if there is no leader, since reads need one, too.
-    pub(super) fn offered_priority(&self) -> Option<u8> {
+    pub(crate) fn offered_priority(&self) -> Option<u8> {
         self.effective_priority().filter(|_| !self.storage_full())
     }
 

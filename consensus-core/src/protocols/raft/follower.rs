@@ -37,7 +37,7 @@ impl Follower {
     }
 
     /// Hashes into `out` what [`Raft::fingerprint`] promises.
-    pub(super) fn fingerprint(&self, out: &mut impl Hasher) {
+    pub(crate) fn fingerprint(&self, out: &mut impl Hasher) {
         let Self { reads } = self;
         reads.fingerprint(out);
     }

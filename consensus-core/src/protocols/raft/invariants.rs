@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::{
-    Raft, Role,
+    Leader, Raft, Role, State,
     message::{AppendResult, Message, Term},
     mirror::{Committed, Link, Mirror},
 };
@@ -158,13 +158,16 @@ impl Observer {
     /// # Errors
     /// The first [`Violation`] found.
     pub fn recovered(&mut self, replica: &Raft) -> Result<(), Violation> {
-        let node = replica.state().config().id();
-        let first = replica.state().config().membership();
+        self.recovered_state(replica.state())
+    }
+
+    pub(crate) fn recovered_state(&mut self, state: &State) -> Result<(), Violation> {
+        let (node, first) = (state.config().id(), state.config().membership());
         if self.membership.1.is_empty() {
             self.membership.1 = first.clone();
             self.committed.first = first.clone();
         }
-        let mirror = Mirror::of(replica, &self.committed);
+        let mirror = Mirror::of(state, &self.committed);
         let known = self.mirrors.get(&node);
         if known.is_some_and(|known| !known.can_recover_as(&mirror)) {
             return Err(Violation::Order {
@@ -234,21 +237,31 @@ impl Observer {
     /// # Errors
     /// The first [`Violation`] found.
     pub fn observe(&mut self, replica: &Raft, effects: &[Effect<Raft>]) -> Result<(), Violation> {
-        let (node, state) = (replica.state().config().id(), replica.state());
+        let leader = if let Role::Leader(leader) = replica.role() { Some(leader) } else { None };
+        self.observe_state(replica.state(), leader, effects)
+    }
+
+    pub(crate) fn observe_state(
+        &mut self,
+        state: &State,
+        leader: Option<&Leader>,
+        effects: &[Effect<Raft>],
+    ) -> Result<(), Violation> {
+        let node = state.config().id();
         let known = self.mirrors.remove(&node);
-        let mut mirror = known.unwrap_or_else(|| Mirror::of(replica, &self.committed));
+        let mut mirror = known.unwrap_or_else(|| Mirror::of(state, &self.committed));
         let last = mirror.log.last();
         // A leader commits under the configuration that it had before the step.
         let deciding = mirror.membership().clone();
         let followed = mirror.apply_records(effects, &self.committed);
         let rewritten = followed.map_err(|at| Violation::SnapshotOfCommitted { node, at })?;
-        let judged = order(node, &mirror, replica)
-            .and_then(|()| leader_append_only(&mirror, replica, rewritten, last));
+        let judged = order(node, &mirror, state, leader)
+            .and_then(|()| leader_append_only(&mirror, state, leader.is_some(), rewritten, last));
         let committed = mirror.committed;
         mirror.term = state.term();
         mirror.committed = state.committed();
         mirror.stable = state.stable();
-        mirror.leads = matches!(replica.role(), Role::Leader(_));
+        mirror.leads = leader.is_some();
         self.mirrors.insert(node, mirror);
         judged?;
         self.compaction(node, effects)?;
@@ -456,8 +469,12 @@ impl Observer {
 }
 
 /// Checks a replica against the last observation of it. The mirror's log is already up to date.
-fn order(node: NodeId, mirror: &Mirror, replica: &Raft) -> Result<(), Violation> {
-    let state = replica.state();
+fn order(
+    node: NodeId,
+    mirror: &Mirror,
+    state: &State,
+    leader: Option<&Leader>,
+) -> Result<(), Violation> {
     let fail = |what| Err(Violation::Order { node, what });
     let last = state.log().last_index();
     let end = mirror.log.at(last).map(|link| link.term);
@@ -470,7 +487,7 @@ fn order(node: NodeId, mirror: &Mirror, replica: &Raft) -> Result<(), Violation>
     if state.log().last_term() > state.term() {
         return fail("the log has an entry of a later term than the replica's");
     }
-    if let Role::Leader(leader) = replica.role()
+    if let Some(leader) = leader
         && leader
             .progress()
             .any(|(_, progress)| progress.matched() >= progress.next() || progress.matched() > last)
@@ -491,12 +508,11 @@ fn order(node: NodeId, mirror: &Mirror, replica: &Raft) -> Result<(), Violation>
 
 fn leader_append_only(
     mirror: &Mirror,
-    replica: &Raft,
+    state: &State,
+    leads: bool,
     rewritten: Option<Index>,
     last: Index,
 ) -> Result<(), Violation> {
-    let state = replica.state();
-    let leads = matches!(replica.role(), Role::Leader(_));
     if leads && mirror.leads && mirror.term == state.term() && rewritten.is_some_and(|at| at < last)
     {
         return Err(Violation::LeaderAppendOnly { node: state.config().id(), term: state.term() });

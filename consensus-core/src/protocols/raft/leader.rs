@@ -57,11 +57,22 @@ pub struct Leader {
 impl Leader {
     /// Starts to lead: appends a no-op and sends it to every follower as a probe.
     pub(super) fn new(_: Elected, state: &mut State, now: Time, out: &mut Effects<Raft>) -> Self {
+        Self::begin(state, now, &SortedMap::new(), out)
+    }
+
+    /// Starts to lead after any kind of election. `starts` has the index after which a follower
+    /// probably needs entries.
+    pub(crate) fn begin(
+        state: &mut State,
+        now: Time,
+        starts: &SortedMap<NodeId, Index>,
+        out: &mut Effects<Raft>,
+    ) -> Self {
         assert!(state.voted_for() == Some(state.id()), "a leader has voted for itself");
         let last = state.log.last_index();
-        let peers = state.peers();
+        let probe = |peer| Progress::new(starts.get(&peer).copied().unwrap_or(last));
         let mut leader = Self {
-            progress: peers.map(|peer| (peer, Progress::new(last))).collect(),
+            progress: state.peers().map(|peer| (peer, probe(peer))).collect(),
             noop: last.next(),
             proposals: Proposals::begin(last.next(), inherited_bytes(state)),
             reads: ReadRounds::default(),
@@ -88,12 +99,12 @@ impl Leader {
     }
 
     /// Returns the index of the first entry of this leader's term.
-    pub(super) fn noop(&self) -> Index {
+    pub(crate) fn noop(&self) -> Index {
         self.noop
     }
 
     /// Hashes into `out` what [`Raft::fingerprint`] promises.
-    pub(super) fn fingerprint(&self, name: &impl Fn(NodeId) -> NodeId, out: &mut impl Hasher) {
+    pub(crate) fn fingerprint(&self, name: &impl Fn(NodeId) -> NodeId, out: &mut impl Hasher) {
         #[rustfmt::skip]
         let Self {
             progress, noop, proposals, reads, check_quorum, transfer_candidates: _, changes,

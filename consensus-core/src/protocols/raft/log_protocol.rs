@@ -270,7 +270,7 @@ impl Judge<Raft> for Observer {
 
 impl Observer {
     /// Describes the violation, and what each replica has at the index where it shows.
-    fn broken(&self, violation: &Violation) -> Broken {
+    pub(crate) fn broken(&self, violation: &Violation) -> Broken {
         let at = match violation {
             Violation::LogMatching { at, .. }
             | Violation::LeaderCompleteness { at, .. }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::{
-    Raft,
+    Raft, State,
     message::{Entry, Payload, Term},
     record::Record,
     retained_records::RetainedRecords,
@@ -204,8 +204,7 @@ pub(super) struct Mirror {
 impl Mirror {
     /// Makes the mirror of a replica that was rebuilt from its disk, so everything that it has is
     /// durable. The entries that its snapshot covers are taken from `committed`.
-    pub(super) fn of(replica: &Raft, committed: &Committed) -> Self {
-        let state = replica.state();
+    pub(super) fn of(state: &State, committed: &Committed) -> Self {
         let (base, first) = (state.log().base(), state.config().membership());
         let mut start = committed.upto(base);
         if base == Index::ZERO {

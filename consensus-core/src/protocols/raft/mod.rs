@@ -105,6 +105,8 @@ mod state;
 mod timer;
 mod transfer;
 mod wire;
+#[cfg(feature = "zab")]
+mod without_elections;
 
 use std::{
     hash::{Hash, Hasher},

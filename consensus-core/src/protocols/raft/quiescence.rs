@@ -216,7 +216,7 @@ impl State {
     }
 
     /// Tells whether a node answers, according to the host.
-    pub(super) fn is_present(&self, node: NodeId) -> bool {
+    pub(crate) fn is_present(&self, node: NodeId) -> bool {
         !self.rest.silent.contains(&node)
     }
 
@@ -228,7 +228,7 @@ impl State {
     }
 
     /// Wakes this replica if it is at rest.
-    pub(super) fn wake(&mut self, now: Time) {
+    pub(crate) fn wake(&mut self, now: Time) {
         if std::mem::take(&mut self.rest.is_on) {
             self.reset_election_timer(now);
         }

@@ -21,7 +21,7 @@ struct Replay {
 
 impl State {
     /// Rebuilds the state from durable records.
-    pub(super) fn recover(
+    pub(crate) fn recover(
         config: Config,
         now: Time,
         records: impl IntoIterator<Item = (Token, Record)>,

@@ -113,7 +113,7 @@ impl State {
     }
 
     /// Refuses commands, since this replica does not lead.
-    pub(super) fn refuse(&self, submissions: Vec<Submission>, out: &mut Effects<Raft>) {
+    pub(crate) fn refuse(&self, submissions: Vec<Submission>, out: &mut Effects<Raft>) {
         self.refuse_tickets(submissions.into_iter().map(|submission| submission.ticket), out);
     }
 

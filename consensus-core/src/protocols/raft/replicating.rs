@@ -73,7 +73,7 @@ impl Leader {
         }
     }
 
-    pub(super) fn broadcast_heartbeat(
+    pub(crate) fn broadcast_heartbeat(
         &mut self,
         state: &mut State,
         now: Time,

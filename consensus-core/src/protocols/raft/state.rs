@@ -152,7 +152,7 @@ impl State {
     }
 
     /// Hashes into `out` what [`Raft::fingerprint`] promises.
-    pub(super) fn fingerprint(&self, name: &impl Fn(NodeId) -> NodeId, out: &mut impl Hasher) {
+    pub(crate) fn fingerprint(&self, name: &impl Fn(NodeId) -> NodeId, out: &mut impl Hasher) {
         // Left out: the configuration and the memberships, which follow from the log; the timer,
         // which only decides when things happen; and, without check-quorum, the time of the last
         // leader's message and the length of leases.
@@ -252,7 +252,7 @@ impl State {
     }
 
     /// Sets the leader of this term, and routes clients to it.
-    pub(super) fn follow(&mut self, leader: Option<NodeId>, out: &mut Effects<Raft>) {
+    pub(crate) fn follow(&mut self, leader: Option<NodeId>, out: &mut Effects<Raft>) {
         if self.leader != leader {
             self.leader = leader;
             self.rest.is_on = false;
@@ -331,7 +331,7 @@ impl State {
 
     /// Returns the record that must be durable before the current term, vote or log is sent to a
     /// peer.
-    pub(super) fn barrier(&self) -> Option<Token> {
+    pub(crate) fn barrier(&self) -> Option<Token> {
         (self.persisting > self.durable).then_some(self.persisting)
     }
 

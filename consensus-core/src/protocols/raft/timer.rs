@@ -41,7 +41,7 @@ impl State {
     }
 
     /// Notes a message of the current term's leader.
-    pub(super) fn on_leader_message(&mut self, now: Time) {
+    pub(crate) fn on_leader_message(&mut self, now: Time) {
         self.timer.last_leader_message = Some(now);
         self.reset_election_timer(now);
     }
@@ -56,7 +56,7 @@ impl State {
     }
 
     /// Tells whether a message of a leader arrived within the shortest election timeout.
-    fn heard_leader_recently(&self, now: Time) -> bool {
+    pub(crate) fn heard_leader_recently(&self, now: Time) -> bool {
         self.timer.last_leader_message.is_some_and(|at| now < at + self.config.election_timeout())
     }
 
@@ -83,7 +83,7 @@ impl State {
     }
 
     /// Tells whether the election timer ran out.
-    pub(super) fn has_election_timed_out(&self, now: Time) -> bool {
+    pub(crate) fn has_election_timed_out(&self, now: Time) -> bool {
         self.timer.election.has_run_out(now)
     }
 

@@ -167,9 +167,9 @@ impl Script {
         (program, versions): (Program, Versions),
         bodies: Vec<(Body, ReadLevel)>,
         probes: Vec<Body>,
+        leases: Leases,
     ) -> Self {
-        let declared = bodies.iter().any(|(_, level)| *level == ReadLevel::Lease);
-        let mut environment = Environment::draw(plan, declared);
+        let mut environment = Environment::with_leases(plan, leases);
         // A segment must have room for the longest possible record.
         let all = bodies.iter().map(|(body, _)| body).chain(&probes);
         let longest = all.map(|body| body.bytes().len()).max();
@@ -254,8 +254,11 @@ impl Script {
 impl Environment {
     /// Draws the behaviour of the group and its environment.
     pub(super) fn draw(plan: &Plan, declares_leases: bool) -> Self {
+        Self::with_leases(plan, Leases::draw(plan, declares_leases))
+    }
+
+    fn with_leases(plan: &Plan, leases: Leases) -> Self {
         let mut random = Random::new(plan.seed(), SETUP);
-        let leases = Leases::draw(plan, declares_leases);
         // Each run has some kinds of fault and lacks others. All of them together would hide what
         // each alone shows (Groce et al., "Swarm Testing", 2012).
         let all = plan.faults();

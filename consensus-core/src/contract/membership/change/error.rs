@@ -44,7 +44,7 @@ pub enum ChangeError {
         node: NodeId,
     },
     /// The group's protocol has no witnesses.
-    #[error("Multi-Paxos does not support witnesses: all members of the group store commands")]
+    #[error("the protocol does not support witnesses: all members of the group store commands")]
     NoWitnesses,
     /// The configured sizes of quorums do not fit the number of voters after the change.
     #[error(

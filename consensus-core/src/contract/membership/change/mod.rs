@@ -84,6 +84,11 @@ pub const MEMBERS_MAX: usize = 64;
 pub const CONTACT_BYTES_MAX: usize = 255;
 
 impl Change {
+    /// Returns whether the change makes a member a witness.
+    pub fn makes_witness(&self) -> bool {
+        self.steps().iter().any(|it| matches!(it, Self::Witness { .. }))
+    }
+
     /// Returns the single changes in this one.
     fn steps(&self) -> &[Self] {
         match self {

@@ -1,0 +1,149 @@
+//! Synchronization and broadcast: the leader gives each follower its history, and then proposes.
+
+use std::hash::{Hash, Hasher};
+
+use super::{Message, State, Zab, Zxid, mutant::Mutant};
+use crate::{
+    base::{
+        sorted::{SortedMap, SortedSet},
+        time::Time,
+    },
+    contract::{
+        error::SubmitError,
+        log::Index,
+        membership::{change::ChangeError, voters::NodeId},
+        process::{Effect, Effects, Input},
+        role::advance,
+    },
+    protocols::raft::{self, Control, Raft, Term},
+};
+
+#[derive(Clone, Debug)]
+pub(super) struct Broadcast {
+    pub(super) replication: raft::Leader,
+    /// The followers that have acknowledged the epoch.
+    connected: SortedSet<NodeId>,
+}
+
+impl Broadcast {
+    /// Appends NEWLEADER, and sends each follower what it lacks.
+    pub(super) fn begin(
+        state: &mut State,
+        now: Time,
+        histories: &SortedMap<NodeId, Zxid>,
+        out: &mut Effects<Zab>,
+    ) -> Self {
+        let starts = histories
+            .iter()
+            .map(|(node, last)| (*node, common_prefix(state, *node, *last)))
+            .collect();
+        let replication = raft::Leader::begin(&mut state.log, now, &starts, &mut state.effects);
+        let mut broadcast = Self { replication, connected: histories.keys().copied().collect() };
+        broadcast.flush(state, now, out);
+        broadcast
+    }
+
+    pub(super) fn fingerprint(&self, out: &mut impl Hasher) {
+        self.connected.hash(out);
+        self.replication.fingerprint(&|it| it, out);
+    }
+
+    /// Asks a member that does not follow this node to accept the epoch.
+    pub(super) fn invite(
+        &mut self,
+        state: &mut State,
+        now: Time,
+        node: NodeId,
+        out: &mut Effects<Zab>,
+    ) {
+        if self.replication.progress().any(|(it, _)| it == node) {
+            state.log.wake(now);
+            state.send(node, Message::NewEpoch { epoch: state.epoch(), has_quorum: true }, out);
+        }
+    }
+
+    /// From here on the follower gets the history, and each later proposal after it (ZAB-P06).
+    pub(super) fn on_ack_epoch(
+        &mut self,
+        state: &mut State,
+        now: Time,
+        from: NodeId,
+        last: Zxid,
+        out: &mut Effects<Zab>,
+    ) {
+        if !state.has_bug(Mutant::LateFollowerLeftOut) {
+            self.connected.insert(from);
+        }
+        state.log.wake(now);
+        let index = common_prefix(state, from, last);
+        self.replication.resume_after(&state.log, from, index, &mut state.effects);
+        self.flush(state, now, out);
+    }
+
+    /// Passes an input to the log. Returns whether this node still leads.
+    #[inline]
+    pub(super) fn step(
+        &mut self,
+        state: &mut State,
+        now: Time,
+        input: Input<Raft>,
+        out: &mut Effects<Zab>,
+    ) -> bool {
+        let mut leads = true;
+        match input {
+            Input::Submit(submissions) if state.route().is_none() => {
+                state.log.refuse(submissions, &mut state.effects)
+            }
+            Input::Control(Control::Change { ticket, change }) if change.makes_witness() => {
+                out.push(Effect::Answer {
+                    ticket,
+                    error: SubmitError::Change(ChangeError::NoWitnesses),
+                });
+            }
+            input => {
+                leads =
+                    advance(&mut self.replication, &mut state.log, now, input, &mut state.effects)
+                        .is_none()
+            }
+        }
+        self.flush(state, now, out);
+        leads
+    }
+
+    #[inline]
+    fn flush(&mut self, state: &mut State, now: Time, out: &mut Effects<Zab>) {
+        // A leader proposes only after it has delivered all of the earlier epochs.
+        if state.route().is_none()
+            && state.log.leader().is_some()
+            && (state.log.committed() >= self.replication.noop()
+                || state.has_bug(Mutant::ServesBeforeSynchronization))
+        {
+            state.set_route(Some(state.id()), out);
+            if !state.has_bug(Mutant::UpToDateNotSent) {
+                self.replication.broadcast_heartbeat(&mut state.log, now, &mut state.effects);
+            }
+        }
+        let is_established = state.route().is_some();
+        let wrap = |to, message: raft::Message| match self.connected.contains(&to) {
+            true if is_established => Message::Broadcast(message),
+            true => Message::Sync(message),
+            false => Message::NewEpoch { epoch: message.term().0, has_quorum: true },
+        };
+        state.flush_with(wrap, out);
+    }
+}
+
+/// Returns up to where a follower with the zxid `last` keeps its history. If the leader has no entry
+/// of that epoch, this may be too far. The follower then refuses, and names an earlier zxid
+/// (ZAB-P10).
+fn common_prefix(state: &State, follower: NodeId, last: Zxid) -> Index {
+    let log = state.log.log();
+    let index = log.may_agree(last.counter, Term(last.epoch));
+    let method = match index {
+        _ if index < log.base() => "snapshot",
+        _ if index < last.counter => "truncation",
+        _ => "diff",
+    };
+    tracing::debug!(%follower, %last, %index, method, "synchronizes a follower");
+    if state.has_bug(Mutant::DiffAcrossGap) { index.max(log.base()) } else { index }
+}

@@ -1,0 +1,178 @@
+//! Following: accepts the leader's epoch, then its history, then its proposals.
+//!
+//! An observer has this role, too. No quorum counts it.
+
+use std::hash::{Hash, Hasher};
+
+use super::{Looking, Message, Notification, Standing, State, Zab, mutant::Mutant, state::Sorted};
+use crate::{
+    base::time::Time,
+    contract::{
+        membership::voters::NodeId,
+        process::{Effects, Input},
+        role::{Next, Step, advance},
+    },
+    protocols::raft::{self, Raft},
+};
+
+/// The role of a replica that has chosen a leader.
+#[derive(Clone, Debug)]
+pub struct Following {
+    leader: NodeId,
+    /// When `FollowerInfo` is sent next; `None` once the epoch is acknowledged.
+    asks_at: Option<Time>,
+    replication: raft::Follower,
+}
+
+impl Following {
+    pub(super) fn new(state: &mut State, now: Time, leader: NodeId) -> Self {
+        state.log.on_leader_message(now);
+        state.followed = Some(leader);
+        Self { leader, asks_at: Some(now), replication: raft::Follower::default() }
+    }
+
+    /// Begins discovery with the winner of an election.
+    pub(super) fn begin(state: &mut State, now: Time, leader: NodeId) -> Next<Zab> {
+        Next::Redeliver(Self::new(state, now, leader).into(), Input::Tick)
+    }
+
+    pub(super) fn fingerprint(&self, out: &mut impl Hasher) {
+        (self.leader, self.asks_at.is_some()).hash(out);
+        self.replication.fingerprint(out);
+    }
+
+    fn on_tick(&mut self, state: &mut State, now: Time, out: &mut Effects<Zab>) -> Next<Zab> {
+        if !state.log.is_at_rest() && state.log.has_election_timed_out(now) {
+            return Looking::begin(state, now, false);
+        }
+        if self.asks_at.is_some_and(|at| now >= at) {
+            self.asks_at = Some(now + state.log.config().heartbeat());
+            state.send(self.leader, Message::FollowerInfo { epoch: state.epoch() }, out);
+        }
+        self.replicate(state, now, Input::Tick, out)
+    }
+
+    fn on_notification(
+        &self,
+        state: &mut State,
+        now: Time,
+        from: NodeId,
+        notification: Notification,
+    ) -> Next<Zab> {
+        let has_leader = if from == self.leader {
+            // An earlier epoch shows that the notification is from before this leadership.
+            matches!(notification.standing, Standing::Leading(_))
+                || self.asks_at.is_none() && notification.epoch < state.epoch()
+        } else {
+            let is_alive = state.log.is_at_rest() || state.log.heard_leader_recently(now);
+            is_alive && !state.is_transfer(&notification) || state.is_retired(from)
+        };
+        if has_leader { Next::Stay } else { Looking::join(state, now, from, notification) }
+    }
+
+    fn on_new_epoch(
+        &mut self,
+        state: &mut State,
+        now: Time,
+        epoch: u64,
+        out: &mut Effects<Zab>,
+    ) -> Next<Zab> {
+        if epoch > state.epoch() {
+            self.retire(state, out);
+        }
+        state.accept_epoch(epoch, Some(self.leader), out);
+        state.log.on_leader_message(now);
+        self.asks_at = None;
+        // Two nodes may choose the same epoch. Only one of them may get a quorum for it.
+        let counts = state.log.voted_for() == Some(self.leader)
+            || state.has_bug(Mutant::EpochAcknowledgedTwice);
+        state.promise(self.leader, Message::AckEpoch { epoch, last: state.last(), counts }, out);
+        Next::Stay
+    }
+
+    /// Tells whether a message is of the leader and the epoch that this node follows (ZAB-P13).
+    fn is_current(&self, state: &State, from: NodeId, message: &raft::Message) -> bool {
+        from == self.leader && self.asks_at.is_none() && message.term().0 == state.epoch()
+            || state.has_bug(Mutant::FormerLeaderFollowed)
+    }
+
+    #[inline]
+    fn on_leader_message(
+        &mut self,
+        state: &mut State,
+        now: Time,
+        message: raft::Message,
+        out: &mut Effects<Zab>,
+    ) -> Next<Zab> {
+        if let raft::Message::TimeoutNow { last_index, last_term, .. } = message {
+            // The leader gives up the transfer if nothing follows.
+            let takes_over = state
+                .own_vote(true)
+                .is_some_and(|it| (it.last.counter, it.last.epoch) == (last_index, last_term.0));
+            return if takes_over { Looking::begin(state, now, true) } else { Next::Stay };
+        }
+        self.replicate(state, now, Input::Receive { from: self.leader, message }, out)
+    }
+
+    #[inline]
+    fn replicate(
+        &mut self,
+        state: &mut State,
+        now: Time,
+        input: Input<Raft>,
+        out: &mut Effects<Zab>,
+    ) -> Next<Zab> {
+        let ended = advance(&mut self.replication, &mut state.log, now, input, &mut state.effects);
+        state.flush(out);
+        if ended.is_some() { Looking::begin(state, now, false) } else { Next::Stay }
+    }
+}
+
+impl Step<Zab> for Following {
+    fn name(&self) -> &'static str {
+        "follower"
+    }
+
+    fn step(
+        &mut self,
+        state: &mut State,
+        now: Time,
+        input: Input<Zab>,
+        out: &mut Effects<Zab>,
+    ) -> Next<Zab> {
+        let (from, message) = match input.into() {
+            Sorted::ForLog(Input::Tick) => return self.on_tick(state, now, out),
+            Sorted::ForLog(input) => return self.replicate(state, now, input, out),
+            Sorted::Message(from, message) => (from, message),
+        };
+        match message {
+            Message::Broadcast(it) if self.is_current(state, from, &it) => {
+                if state.route().is_none() {
+                    state.set_route(Some(from), out);
+                }
+                self.on_leader_message(state, now, it, out)
+            }
+            Message::Sync(it) if self.is_current(state, from, &it) => {
+                self.on_leader_message(state, now, it, out)
+            }
+            Message::Notification(it) => self.on_notification(state, now, from, it),
+            Message::NewEpoch { epoch, .. } if from == self.leader && epoch >= state.epoch() => {
+                self.on_new_epoch(state, now, epoch, out)
+            }
+            Message::FollowerInfo { .. }
+            | Message::NewEpoch { .. }
+            | Message::AckEpoch { .. }
+            | Message::Sync(_)
+            | Message::Broadcast(_) => {
+                state.notify(from, Standing::Following, out);
+                Next::Stay
+            }
+        }
+    }
+
+    fn retire(&mut self, state: &mut State, out: &mut Effects<Zab>) {
+        state.disconnect(out);
+        self.replication.retire(&mut state.log, &mut state.effects);
+        state.flush(out);
+    }
+}

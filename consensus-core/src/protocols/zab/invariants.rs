@@ -1,0 +1,88 @@
+//! Zab's safety properties, checked after every step of every test.
+//!
+//! The invariants of the shared log give integrity, agreement, total order and both primary orders.
+//! This file adds the promises of discovery, and primary integrity.
+
+use super::{Message, Role, Zab};
+use crate::{
+    base::time::Time,
+    contract::{
+        membership::{Membership, voters::NodeId},
+        process::{Effect, Token},
+    },
+    protocols::{
+        raft::{self, Payload, Raft, Term, invariants},
+        sim_hooks::log::{Broken, Judge},
+    },
+};
+
+/// Everything observed of a group so far.
+#[derive(Clone, Debug, Default)]
+pub struct Observer(invariants::Observer);
+
+impl Judge<Zab> for Observer {
+    fn recovered(&mut self, process: &Zab) -> Result<(), Broken> {
+        self.0.recovered_state(&process.state.log).map_err(|it| self.0.broken(&it))
+    }
+
+    fn stepped(&mut self, process: &Zab, effects: &[Effect<Zab>]) -> Result<(), Broken> {
+        let (log, mut writes) = (&process.state.log, Vec::<Effect<Raft>>::new());
+        for effect in effects {
+            if let Effect::Persist { token, record } = effect {
+                writes.push(Effect::Persist { token: *token, record: record.0.clone() });
+            } else if let Effect::Compact { before } = effect {
+                writes.push(Effect::Compact { before: *before });
+            }
+        }
+        let leader = match &process.role {
+            Role::Leading(it) => it.replication(),
+            Role::Looking(_) | Role::Following(_) => None,
+        };
+        self.0.observe_state(log, leader, &writes).map_err(|it| self.0.broken(&it))?;
+        let Some(leader) = leader.filter(|it| log.committed() < it.noop()) else { return Ok(()) };
+        let has_proposed =
+            log.log().from(leader.noop()).iter().any(|it| it.payload != Payload::NoOp);
+        if has_proposed || process.state.route().is_some() {
+            let what = format!(
+                "primary integrity: {} serves before a quorum has its history",
+                process.state.id()
+            );
+            return Err(Broken { what, evidence: Vec::new() });
+        }
+        Ok(())
+    }
+
+    fn leased(&mut self, _: NodeId, _: Time, _: Option<Time>) -> Result<(), Broken> {
+        Ok(())
+    }
+
+    fn membership(&self) -> &Membership {
+        Judge::membership(&self.0)
+    }
+
+    fn pending(&self) -> Vec<Membership> {
+        Judge::pending(&self.0)
+    }
+
+    fn durable(&mut self, node: NodeId, upto: Token) -> Result<(), Broken> {
+        Judge::durable(&mut self.0, node, upto)
+    }
+
+    /// To accept an epoch promises what a vote promises in Raft.
+    fn sent(&mut self, from: NodeId, to: NodeId, message: &Message) -> Result<(), Broken> {
+        let (leader, epoch, granted) = match message {
+            Message::Notification(_) | Message::FollowerInfo { .. } => return Ok(()),
+            Message::Sync(it) | Message::Broadcast(it) => {
+                return Judge::sent(&mut self.0, from, to, it);
+            }
+            Message::NewEpoch { epoch, .. } => (from, *epoch, true),
+            Message::AckEpoch { epoch, counts, .. } => (to, *epoch, *counts),
+        };
+        Judge::sent(
+            &mut self.0,
+            from,
+            leader,
+            &raft::Message::VoteReply { term: Term(epoch), granted },
+        )
+    }
+}

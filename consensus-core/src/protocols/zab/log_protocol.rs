@@ -1,0 +1,135 @@
+//! Implements [`LogProtocol`] for Zab.
+
+use std::error::Error;
+
+use super::{Config, Message, Observer, Record, Zab, message::TAG};
+#[cfg(feature = "mutants")]
+use crate::protocols::mutants::Bug;
+use crate::{
+    base::{bug_switch::Bugs, time::Time},
+    client::Admin,
+    contract::{
+        error::RecoverError,
+        membership::voters::NodeId,
+        process::{Input, Status, Ticket, Token},
+        read::Read,
+        role::{Seated, Step},
+    },
+    protocols::{
+        log_protocol::{Capability, LogConfig, LogProtocol, StoredLog},
+        raft::{Control, Raft},
+        sim_hooks::fault::{Fault, Faults, Profile},
+    },
+    storage::snapshot::Cut,
+};
+
+impl LogProtocol for Zab {
+    type Judge = Observer;
+
+    const LACKS: &'static [(Capability, &'static str)] = &[
+        (
+            Capability::Leases,
+            "zab has no leases, since its followers may join an election at any time; remove `lease`, or use raft",
+        ),
+        (
+            Capability::Witnesses,
+            "zab has no witnesses, since the node with the latest history must be able to lead; use a voter or a learner",
+        ),
+        (
+            Capability::Sharding,
+            "zab elects with messages between all members, which is too many for thousands of regions; use raft or multi_paxos",
+        ),
+    ];
+
+    fn faults() -> Faults {
+        Profile::All.faults().without(Fault::Temptation).without(Fault::WitnessLetGo)
+    }
+
+    #[cfg(feature = "mutants")]
+    fn bugs() -> Vec<Bug> {
+        super::Mutant::ALL.iter().copied().map(Bug::Zab).collect()
+    }
+
+    fn configure(config: &LogConfig) -> Result<Config, Box<dyn Error + Send + Sync>> {
+        config.check_capabilities(Self::LACKS)?;
+        // Zab always works as Raft does with these two.
+        let config = LogConfig { pre_vote: true, check_quorum: true, ..config.clone() };
+        #[cfg(feature = "mutants")]
+        if let Some(Bug::Zab(mutant)) = config.bug {
+            let config = LogConfig { bug: mutant.in_shared_log().map(Bug::Raft), ..config };
+            return Ok(Config { log: Raft::configure(&config)?, bugs: Bugs::only(mutant) });
+        }
+        Ok(Config { log: Raft::configure(&config)?, bugs: Bugs::default() })
+    }
+
+    fn read(reads: Vec<Read>) -> Input<Self> {
+        Input::Control(Control::Read(reads))
+    }
+
+    fn admin(ticket: Ticket, admin: Admin) -> Input<Self> {
+        Input::Control(Control::of(ticket, admin))
+    }
+
+    fn resign(ticket: Ticket) -> Input<Self> {
+        Input::Control(Control::Resign { ticket })
+    }
+
+    fn storage_full(full: bool) -> Input<Self> {
+        Input::Control(Control::StorageFull(full))
+    }
+
+    fn behind(behind: bool) -> Input<Self> {
+        Input::Control(Control::Behind(behind))
+    }
+
+    fn presence(node: NodeId, present: bool) -> Input<Self> {
+        Input::Control(if present { Control::Alive(node) } else { Control::Silent(node) })
+    }
+
+    fn take_snapshot() -> Input<Self> {
+        Input::Control(Control::TakeSnapshot)
+    }
+
+    fn make_room() -> Input<Self> {
+        Input::Control(Control::MakeRoom)
+    }
+
+    fn has_written(record: &[u8]) -> bool {
+        record.first() == Some(&TAG)
+    }
+
+    fn first_records(cut: &Cut) -> Vec<Record> {
+        Raft::first_records(cut).into_iter().map(Record).collect()
+    }
+
+    fn stored_log(
+        config: Config,
+        records: Vec<(Token, Record)>,
+    ) -> Result<StoredLog, RecoverError> {
+        Raft::stored_log(config.log, records.into_iter().map(|(token, it)| (token, it.0)).collect())
+    }
+
+    fn lease_until(&self) -> Option<Time> {
+        None
+    }
+
+    fn is_at_rest(&self) -> bool {
+        Self::is_idle(&self.state)
+    }
+
+    fn snapshot(&self) -> Option<Cut> {
+        self.state.log.snapshot().cloned()
+    }
+
+    fn status(&self) -> Status {
+        <Self as Seated>::status(&self.state, self.role.name())
+    }
+
+    fn describe_message(message: &Message) -> String {
+        message.to_string()
+    }
+
+    fn describe_record(record: &Record) -> String {
+        Raft::describe_record(&record.0)
+    }
+}

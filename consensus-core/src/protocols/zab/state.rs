@@ -1,0 +1,238 @@
+//! The state that all roles share, and how the effects of the shared log reach the host.
+
+use std::hash::{Hash, Hasher};
+
+use super::{Message, Notification, Record, Standing, Vote, Zab, Zxid, mutant::Mutant};
+use crate::{
+    base::{bug_switch::Bugs, time::Time},
+    contract::{
+        error::RecoverError,
+        log::Index,
+        membership::voters::NodeId,
+        process::{Effect, Effects, Input, Ticket, Token},
+        snapshots::Report,
+    },
+    protocols::raft::{self, Payload, Raft, Term},
+};
+
+/// The configuration of a replica, from [`configure`](crate::LogProtocol::configure).
+#[derive(Clone, Debug)]
+pub struct Config {
+    pub(super) log: raft::Config,
+    pub(super) bugs: Bugs<Mutant>,
+}
+
+/// The state of a replica apart from its role.
+#[derive(Clone, Debug)]
+pub struct State {
+    /// The accepted epoch, the history and the snapshots.
+    pub(super) log: raft::State,
+    /// The effects of `log` in this step.
+    pub(super) effects: Effects<Raft>,
+    /// The latest round of elections that this node has taken part in.
+    pub(super) round: u64,
+    /// The leader of the role `Following`.
+    pub(super) followed: Option<NodeId>,
+    /// The leader, once a quorum has its history.
+    route: Option<NodeId>,
+    /// The transfers that are done when the successor serves.
+    transfers: Vec<Ticket>,
+    bugs: Bugs<Mutant>,
+}
+
+/// An input, by the part that handles it.
+pub(super) enum Sorted {
+    Message(NodeId, Message),
+    ForLog(Input<Raft>),
+}
+
+impl From<Input<Zab>> for Sorted {
+    #[inline]
+    fn from(input: Input<Zab>) -> Self {
+        Self::ForLog(match input {
+            Input::Receive { from, message } => return Self::Message(from, message),
+            Input::Tick => Input::Tick,
+            Input::Submit(submissions) => Input::Submit(submissions),
+            Input::Persisted { upto } => Input::Persisted { upto },
+            Input::Snapshot(report) => Input::Snapshot(report),
+            Input::Control(control) => Input::Control(control),
+        })
+    }
+}
+
+impl State {
+    pub(super) fn recover(
+        config: Config,
+        now: Time,
+        records: impl IntoIterator<Item = (Token, Record)>,
+    ) -> Result<Self, RecoverError> {
+        let records = Vec::from_iter(records.into_iter().map(|(token, it)| (token, it.0)));
+        Ok(Self {
+            log: raft::State::recover(config.log, now, records)?,
+            effects: Effects::default(),
+            round: 0,
+            followed: None,
+            route: None,
+            transfers: Vec::new(),
+            bugs: config.bugs,
+        })
+    }
+
+    pub(super) fn fingerprint(&self, out: &mut impl Hasher) {
+        self.log.fingerprint(&|it| it, out);
+        (self.round, self.route, &self.transfers).hash(out);
+    }
+
+    pub(super) fn has_bug(&self, mutant: Mutant) -> bool {
+        self.bugs.has(mutant)
+    }
+
+    pub(super) fn id(&self) -> NodeId {
+        self.log.config().id()
+    }
+
+    /// Returns the accepted epoch.
+    pub(super) fn epoch(&self) -> u64 {
+        self.log.term().0
+    }
+
+    pub(super) fn route(&self) -> Option<NodeId> {
+        self.route
+    }
+
+    /// Returns the end of the history.
+    pub(super) fn last(&self) -> Zxid {
+        let log = self.log.log();
+        let mut last = Zxid { epoch: log.last_term().0, counter: log.last_index() };
+        if self.has_bug(Mutant::EpochAheadOfHistory) {
+            last.epoch = self.epoch();
+        } else if self.has_bug(Mutant::CurrentEpochIgnored) {
+            let mut entries = log.from(Index::ZERO).iter();
+            last.epoch = entries.rfind(|it| it.payload != Payload::NoOp).map_or(0, |it| it.term.0);
+        } else if self.has_bug(Mutant::CounterWraps) {
+            last.counter.0 &= u64::from(u32::MAX);
+        }
+        last
+    }
+
+    /// Returns this node's vote for itself, if it could lead. The best vote spreads to all nodes,
+    /// so a candidate that reaches no quorum would keep all others from winning.
+    pub(super) fn own_vote(&self, is_successor: bool) -> Option<Vote> {
+        let log = &self.log;
+        let could_lead =
+            log.may_campaign() && log.membership().reached_by_majority(|it| log.is_present(it));
+        let priority = log.offered_priority().filter(|_| could_lead)?;
+        Some(Vote { last: self.last(), is_successor, priority, candidate: self.id() })
+    }
+
+    /// Tells whether a notification begins the election of the present leader's successor.
+    pub(super) fn is_transfer(&self, Notification { epoch, standing, .. }: &Notification) -> bool {
+        let Standing::Looking(Some(vote)) = standing else { return false };
+        vote.is_successor
+            && vote.last >= self.last()
+            && [*epoch, vote.last.epoch] == [self.epoch(); 2]
+    }
+
+    /// Tells whether a node was removed for good. It may not know that.
+    pub(super) fn is_retired(&self, node: NodeId) -> bool {
+        self.log.membership_at(self.log.committed()).is_retired(node)
+    }
+
+    /// Accepts an epoch if it is later than the accepted one.
+    pub(super) fn accept_epoch(
+        &mut self,
+        epoch: u64,
+        leader: Option<NodeId>,
+        out: &mut Effects<Zab>,
+    ) {
+        if epoch > self.epoch() {
+            self.log.accept_term(Term(epoch), leader, &mut self.effects);
+            self.flush(out);
+        }
+    }
+
+    /// Sends a message that promises nothing.
+    pub(super) fn send(&self, to: NodeId, message: Message, out: &mut Effects<Zab>) {
+        out.push(Effect::Send { to: self.log.config().peer(to), message, after: None });
+    }
+
+    /// Sends a message once the accepted epoch and the history are durable (ZAB-P12).
+    pub(super) fn promise(&self, to: NodeId, message: Message, out: &mut Effects<Zab>) {
+        let after = self.log.barrier().filter(|_| !self.has_bug(Mutant::EpochNotDurable));
+        out.push(Effect::Send { to: self.log.config().peer(to), message, after });
+    }
+
+    pub(super) fn notify(&self, to: NodeId, standing: Standing, out: &mut Effects<Zab>) {
+        let notification = Notification { round: self.round, epoch: self.epoch(), standing };
+        self.send(to, Message::Notification(notification), out);
+    }
+
+    /// Sends calls to this leader from now on.
+    pub(super) fn set_route(&mut self, leader: Option<NodeId>, out: &mut Effects<Zab>) {
+        if std::mem::replace(&mut self.route, leader) != leader {
+            out.push(Effect::Route { leader });
+        }
+        self.transfers.drain(..).for_each(|ticket| out.push(Effect::Done { ticket }));
+    }
+
+    /// Gives up the leader, or the leadership.
+    pub(super) fn disconnect(&mut self, out: &mut Effects<Zab>) {
+        self.log.follow(None, &mut self.effects);
+        self.set_route(None, out);
+    }
+
+    /// Passes an input to the log while there is no leader. Returns whether the epoch has risen.
+    pub(super) fn step_without_leader(
+        &mut self,
+        now: Time,
+        input: Input<Raft>,
+        out: &mut Effects<Zab>,
+    ) -> bool {
+        if let Input::Snapshot(Report::Saved(saved)) = &input
+            && self.has_bug(Mutant::SnapshotPreventsStart)
+        {
+            assert!(
+                saved.cut.term <= self.last().epoch,
+                "the current epoch is older than the snapshot"
+            );
+        }
+        let has_risen = self.log.step_without_leader(now, input, &mut self.effects);
+        self.flush(out);
+        has_risen
+    }
+
+    /// Passes on the effects of the log, in a role that does not lead.
+    pub(super) fn flush(&mut self, out: &mut Effects<Zab>) {
+        self.flush_with(|_, message| Message::Broadcast(message), out);
+    }
+
+    /// Passes on the effects of the log. `wrap` makes the message for a node.
+    #[inline]
+    pub(super) fn flush_with(
+        &mut self,
+        wrap: impl Fn(NodeId, raft::Message) -> Message,
+        out: &mut Effects<Zab>,
+    ) {
+        for effect in self.effects.drain() {
+            out.push(match effect {
+                Effect::Persist { token, record } => {
+                    Effect::Persist { token, record: Record(record) }
+                }
+                Effect::Send { to, message, after } => {
+                    Effect::Send { to, message: wrap(to.node, message), after }
+                }
+                Effect::Apply(decided) => Effect::Apply(decided),
+                Effect::ReadReady { ticket, at } => Effect::ReadReady { ticket, at },
+                Effect::Answer { ticket, error } => Effect::Answer { ticket, error },
+                Effect::Done { ticket } if self.route.is_none() && self.log.leader().is_some() => {
+                    self.transfers.push(ticket);
+                    continue;
+                }
+                Effect::Done { ticket } => Effect::Done { ticket },
+                Effect::Route { .. } => continue,
+                Effect::Compact { before } => Effect::Compact { before },
+                Effect::Snapshot(order) => Effect::Snapshot(order),
+            });
+        }
+    }
+}

@@ -1,0 +1,254 @@
+//! Processes with their disks and links. Nothing happens unless the test says so, and the protocol's
+//! invariants are checked after each step.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    hash::{DefaultHasher, Hash, Hasher},
+    rc::Rc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use consensus_core::{
+    Effect, Effects, Index, Input, LogConfig, LogProtocol, NodeId, Time, Token,
+    codec::{Decode, Encode},
+    sim::{Broken, Judge},
+    snapshot::{Cut, Order, Report, Saved, SnapshotId},
+};
+
+/// A protocol that scripts can run.
+pub(crate) trait Scripted: LogProtocol<Judge: Clone> {
+    fn hash_state(&self, out: &mut DefaultHasher);
+
+    /// Returns the entry for a command's text. It ends with a space and that text.
+    fn entry(text: &str) -> Bytes {
+        format!(" {text}").into()
+    }
+
+    /// Returns the input for a verb that only this protocol has.
+    fn input(verb: &str, _: &[&str]) -> Input<Self> {
+        panic!("{verb} is no verb")
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct Node<P> {
+    config: Rc<LogConfig>,
+    pub(crate) process: P,
+    now: Time,
+    records: Vec<(Token, Bytes)>,
+    durable: Token,
+    /// Whether records wait for [`Cluster::sync`].
+    pub(crate) is_slow: bool,
+    held: Vec<(Token, u64, Bytes)>,
+    snapshots: Vec<Saved>,
+    /// The state machine: all commands that were applied.
+    pub(crate) applied: Vec<String>,
+    /// The state that the last read has seen.
+    pub(crate) seen: Option<String>,
+}
+
+#[derive(Clone)]
+pub(crate) struct Cluster<P: Scripted> {
+    pub(crate) nodes: BTreeMap<u64, Rc<Node<P>>>,
+    pub(crate) links: BTreeMap<(u64, u64), VecDeque<Bytes>>,
+    snapshots: BTreeMap<SnapshotId, Rc<(Saved, Vec<String>)>>,
+    judge: P::Judge,
+    pub(crate) trace: Option<Vec<String>>,
+}
+
+pub(crate) fn id(node: u64) -> NodeId {
+    NodeId::new(node).unwrap()
+}
+
+fn check(verdict: Result<(), Broken>) {
+    verdict.unwrap_or_else(|it| panic!("{}: {:?}", it.what, it.evidence));
+}
+
+impl<P: Scripted> Cluster<P> {
+    pub(crate) fn new(configs: impl Iterator<Item = LogConfig>) -> Self {
+        let (mut nodes, mut judge) = (BTreeMap::new(), P::Judge::default());
+        for config in configs {
+            let process =
+                P::recover(P::configure(&config).unwrap(), Time::ZERO, Vec::new()).unwrap();
+            check(judge.recovered(&process));
+            let node = Node {
+                config: config.into(),
+                process,
+                now: Time::ZERO,
+                records: Vec::new(),
+                durable: Token(0),
+                is_slow: false,
+                held: Vec::new(),
+                snapshots: Vec::new(),
+                applied: Vec::new(),
+                seen: None,
+            };
+            nodes.insert(node.config.id.number(), Rc::new(node));
+        }
+        Self { nodes, links: BTreeMap::new(), snapshots: BTreeMap::new(), judge, trace: None }
+    }
+
+    pub(crate) fn node(&mut self, node: u64) -> &mut Node<P> {
+        Rc::make_mut(self.nodes.get_mut(&node).unwrap())
+    }
+
+    pub(crate) fn note(&mut self, line: impl FnOnce() -> String) {
+        if let Some(trace) = &mut self.trace {
+            trace.push(line());
+        }
+    }
+
+    pub(crate) fn fingerprint(&self) -> u64 {
+        let mut out = DefaultHasher::new();
+        for node in self.nodes.values() {
+            node.process.hash_state(&mut out);
+            (node.now, &node.applied, &node.held, node.is_slow).hash(&mut out);
+        }
+        self.links.iter().filter(|(_, it)| !it.is_empty()).for_each(|it| it.hash(&mut out));
+        out.finish()
+    }
+
+    pub(crate) fn step(&mut self, node: u64, input: Input<P>) {
+        let (mut out, mut reports) = (Effects::default(), Vec::new());
+        let Node { process, now, .. } = self.node(node);
+        process.step(*now, input, &mut out);
+        check(self.judge.stepped(&self.nodes[&node].process, out.as_slice()));
+        for effect in out.drain() {
+            let own = self.node(node);
+            match effect {
+                Effect::Persist { token, record } => {
+                    own.records.push((token, record.encoded().into()))
+                }
+                Effect::Send { to, message, after: Some(token) } if token > own.durable => {
+                    own.held.push((token, to.node.number(), message.encoded().into()));
+                }
+                Effect::Send { to, message, .. } => {
+                    self.send(node, to.node.number(), message.encoded().into())
+                }
+                Effect::Apply(entries) => {
+                    for command in entries.iter().filter_map(|it| it.command.as_ref()) {
+                        let text =
+                            String::from_utf8_lossy(command).rsplit(' ').next().unwrap().to_owned();
+                        self.note(|| format!("n{node} applies {text}"));
+                        self.node(node).applied.push(text);
+                    }
+                }
+                Effect::ReadReady { .. } => own.seen = Some(own.applied.join(" ")),
+                Effect::Answer { error, .. } => self.note(|| format!("n{node} answers: {error}")),
+                Effect::Done { .. } => self.note(|| format!("n{node} answers: done")),
+                Effect::Route { leader } => self.note(|| format!("n{node} routes to {leader:?}")),
+                Effect::Compact { before } => own.records.retain(|(token, _)| *token >= before),
+                Effect::Snapshot(order) => reports.extend(self.order(node, order)),
+            }
+        }
+        if !self.nodes[&node].is_slow {
+            self.sync(node);
+        }
+        reports.into_iter().for_each(|it| self.step(node, Input::Snapshot(it)));
+    }
+
+    fn send(&mut self, from: u64, to: u64, bytes: Bytes) {
+        check(self.judge.sent(id(from), id(to), &P::Message::decode_all(bytes.clone()).unwrap()));
+        self.links.entry((from, to)).or_default().push_back(bytes);
+    }
+
+    fn order(&mut self, node: u64, order: Order) -> Option<Report> {
+        match order {
+            Order::Take(cut) => {
+                let id = SnapshotId { index: cut.index, term: cut.term, digest: node };
+                let saved = Saved { id, cut, parts: 1, length: 0 };
+                self.snapshots
+                    .insert(id, (saved.clone(), self.nodes[&node].applied.clone()).into());
+                self.node(node).snapshots.push(saved.clone());
+                return Some(Report::Saved(saved));
+            }
+            Order::Fetch { to, snapshot, part } => {
+                return Some(Report::Fetched { to, snapshot, part, bytes: Some(Bytes::new()) });
+            }
+            Order::Store { from, snapshot, .. } => {
+                let saved = self.snapshots[&snapshot].0.clone();
+                self.node(node).snapshots.push(saved.clone());
+                return Some(Report::Stored { from, snapshot, next: 1, whole: Some(saved) });
+            }
+            Order::Restore(snapshot) => {
+                self.note(|| format!("n{node} restores {snapshot}"));
+                self.node(node).applied = self.snapshots[&snapshot].1.clone();
+            }
+            Order::Decline | Order::Prune { .. } => {}
+        }
+        None
+    }
+
+    /// Makes all records of a node durable.
+    pub(crate) fn sync(&mut self, node: u64) {
+        let own = self.node(node);
+        let Some(&(upto, _)) = own.records.last().filter(|it| it.0 > own.durable) else { return };
+        own.durable = upto;
+        check(self.judge.durable(id(node), upto));
+        for (_, to, bytes) in std::mem::take(&mut self.node(node).held) {
+            self.send(node, to, bytes);
+        }
+        self.step(node, Input::Persisted { upto });
+    }
+
+    /// Ends a process, and starts it from its durable records and its snapshots.
+    pub(crate) fn restart(&mut self, node: u64) {
+        let own = self.node(node);
+        own.records.retain(|(token, _)| *token <= own.durable);
+        let read = |(token, bytes): &(Token, Bytes)| {
+            (*token, P::Record::decode_all(bytes.clone()).unwrap())
+        };
+        let records = Vec::from_iter(own.records.iter().map(read));
+        own.process = P::recover(P::configure(&own.config).unwrap(), own.now, records).unwrap();
+        (own.held, own.applied, own.is_slow) = (Vec::new(), Vec::new(), false);
+        let first = own.process.snapshot().map_or(Index::ZERO, |Cut { index, .. }| index);
+        let snapshots = own.snapshots.clone();
+        check(self.judge.recovered(&self.nodes[&node].process));
+        for saved in snapshots.into_iter().filter(|it| it.id.index >= first) {
+            if saved.id.index == first {
+                self.order(node, Order::Restore(saved.id));
+            }
+            self.step(node, Input::Snapshot(Report::Saved(saved)));
+        }
+    }
+
+    pub(crate) fn tick(&mut self, node: u64, milliseconds: u64) {
+        let own = self.node(node);
+        own.now = own.now + Duration::from_millis(milliseconds);
+        self.step(node, Input::Tick);
+    }
+
+    /// Delivers the first message of a link, unless its description contains `stop`.
+    pub(crate) fn deliver(&mut self, (from, to): (u64, u64), stop: Option<&str>) -> bool {
+        let Some(link) = self.links.get_mut(&(from, to)).filter(|it| !it.is_empty()) else {
+            return false;
+        };
+        let message = P::Message::decode_all(link[0].clone()).unwrap();
+        if stop.is_some_and(|it| P::describe_message(&message).contains(it)) {
+            return false;
+        }
+        link.pop_front();
+        self.note(|| format!("n{from} -> n{to} {}", P::describe_message(&message)));
+        self.step(to, Input::Receive { from: id(from), message });
+        true
+    }
+
+    /// Delivers messages between these nodes until none is left.
+    pub(crate) fn settle(&mut self, nodes: &[u64], stop: Option<&str>) {
+        let links =
+            Vec::from_iter(nodes.iter().flat_map(|from| nodes.iter().map(|to| (*from, *to))));
+        let ends =
+            (0..10_000).any(|_| links.iter().filter(|it| self.deliver(**it, stop)).count() == 0);
+        assert!(ends, "messages cause each other without end");
+    }
+
+    /// Lets time pass for these nodes. Their messages to other nodes are lost.
+    pub(crate) fn run(&mut self, nodes: &[u64], milliseconds: u64, stop: Option<&str>) {
+        for _ in 0..milliseconds / 100 {
+            nodes.iter().for_each(|it| self.tick(*it, 100));
+            self.settle(nodes, stop);
+        }
+        self.links.retain(|(from, to), _| !nodes.contains(from) || nodes.contains(to));
+    }
+}

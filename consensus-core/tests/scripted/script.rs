@@ -1,0 +1,169 @@
+//! The verbs of the scripts. A verb without nodes is for all nodes.
+//!
+//! | verb | what it does |
+//! | --- | --- |
+//! | `cluster N [spares=N]` | starts N voters, and nodes that are not members |
+//! | `tick MS NODES`, `run MS NODES` | lets time pass, without or with messages |
+//! | `settle NODES`, `deliver FROM TO [N]` | delivers messages; with `until=TEXT`, not that one |
+//! | `drop [FROM TO [N]]`, `repeat FROM TO` | loses messages; sends the first one again, last |
+//! | `slow NODES`, `sync NODES`, `restart NODES` | delays records, makes them durable, loses them |
+//! | `put NODE TEXTS`, `read NODE`, `snapshot NODES` | requests of callers |
+//! | `transfer NODE TO`, `replace NODE OLD NEW`, `observer NODE NEW` | requests of operators |
+//! | `silent NODE PEERS` | reports that peers do not answer |
+//! | `expect NODES [applied=] [role=] [leader=] [seen=]` | fails unless all of it is true |
+//! | `search STEPS` | tries the steps at all points of all orders of messages |
+
+use std::{error::Error, panic::catch_unwind, path::Path};
+
+use consensus_core::{
+    Change, GroupId, Input, LogConfig, Members, Read, ReadLevel, Submission, Ticket, client::Admin,
+    mutants::Bug,
+};
+use goldenscript::{Command, Context};
+
+use crate::{
+    cluster::{Cluster, Scripted, id},
+    search,
+};
+
+struct Runner<P: Scripted> {
+    cluster: Option<Cluster<P>>,
+    bug: Option<Bug>,
+}
+
+pub(crate) fn run<P: Scripted>(path: &Path) {
+    goldenscript::run(&mut Runner::<P> { cluster: None, bug: None }, path).unwrap();
+}
+
+/// Checks that each bug breaks an invariant or an expectation of its script. Another trace is not
+/// enough.
+pub(crate) fn find_bugs<P: Scripted>(folder: &str) {
+    let is_missed = |bug: &Bug| {
+        let path =
+            format!("{}/tests/scripts/{folder}/{}", env!("CARGO_MANIFEST_DIR"), bug.pinned_by());
+        let script = std::fs::read_to_string(path).unwrap();
+        catch_unwind(|| {
+            goldenscript::generate(&mut Runner::<P> { cluster: None, bug: Some(*bug) }, &script)
+        })
+        .is_ok()
+    };
+    let scripted = P::bugs().into_iter().filter(|it| it.pinned_by().ends_with(".txt"));
+    assert_eq!(Vec::from_iter(scripted.filter(is_missed)), []);
+}
+
+impl<P: Scripted> goldenscript::Runner for Runner<P> {
+    type Command = Command;
+
+    fn run(&mut self, command: &Command, _: &Context) -> Result<String, Box<dyn Error>> {
+        let mut arguments = command.consume_args();
+        let words = Vec::from_iter(std::iter::from_fn(|| arguments.next_pos()));
+        if command.name == "cluster" {
+            let voters: u64 = words[0].parse()?;
+            let spares = arguments.take_key("spares").map_or(Ok(0), str::parse)?;
+            self.cluster =
+                Some(Cluster::new((1..=voters + spares).map(|it| config(it, voters, self.bug))));
+            return Ok(String::new());
+        }
+        let cluster = self.cluster.as_mut().ok_or("there is no cluster")?;
+        match &*command.name {
+            "search" => return Ok(search::search(cluster, &words)),
+            "expect" => std::iter::from_fn(|| arguments.next_key())
+                .for_each(|it| expect(cluster, &words, it)),
+            verb => {
+                cluster.trace = Some(Vec::new());
+                carry_out(cluster, verb, &words, arguments.take_key("until"));
+            }
+        }
+        arguments.reject_next()?;
+        Ok(cluster.trace.take().unwrap_or_default().join("\n"))
+    }
+}
+
+/// Each message has one command, and no entry stays behind a snapshot.
+pub(crate) fn config(node: u64, voters: u64, bug: Option<Bug>) -> LogConfig {
+    let members = Members::new((1..=voters).map(id)).filter(|_| node <= voters);
+    let mut config = LogConfig::new(id(node), GroupId(1), members.unwrap_or_default());
+    (config.append_bytes_max, config.tail_entries, config.rests, config.bug) = (1, 0, false, bug);
+    config
+}
+
+fn nodes<P: Scripted>(cluster: &Cluster<P>, words: &[&str]) -> Vec<u64> {
+    match words {
+        [] => cluster.nodes.keys().copied().collect(),
+        _ => words.iter().map(|it| it.parse().unwrap()).collect(),
+    }
+}
+
+fn expect<P: Scripted>(cluster: &Cluster<P>, words: &[&str], (what, expected): (&str, &str)) {
+    for number in nodes(cluster, words) {
+        let node = &cluster.nodes[&number];
+        let actual = match what {
+            "applied" => Some(node.applied.join(" ")),
+            "seen" => node.seen.clone(),
+            "role" => Some(node.process.status().role.to_owned()),
+            "leader" => node.process.status().leader.map(|it| it.number().to_string()),
+            _ => panic!("{what} cannot be expected"),
+        };
+        assert_eq!(actual.as_deref().unwrap_or("none"), expected, "{what} of n{number}");
+    }
+}
+
+pub(crate) fn carry_out<P: Scripted>(
+    cluster: &mut Cluster<P>,
+    verb: &str,
+    words: &[&str],
+    until: Option<&str>,
+) {
+    let number = |place: usize| words[place].parse::<u64>().unwrap();
+    let link = || (number(0), number(1));
+    let count = |cluster: &Cluster<P>| {
+        words.get(2).map_or_else(
+            || cluster.links.get(&link()).map_or(0, |it| it.len()),
+            |it| it.parse().unwrap(),
+        )
+    };
+    let (ticket, contact) = (Ticket(1), "address".to_owned());
+    let change = |change| P::admin(ticket, Admin::Change(change));
+    match verb {
+        "tick" => {
+            nodes(cluster, &words[1..]).into_iter().for_each(|it| cluster.tick(it, number(0)))
+        }
+        "run" => cluster.run(&nodes(cluster, &words[1..]), number(0), until),
+        "settle" => cluster.settle(&nodes(cluster, words), until),
+        "deliver" => (0..count(cluster)).for_each(|_| _ = cluster.deliver(link(), until)),
+        "drop" if words.is_empty() => cluster.links.clear(),
+        "drop" => (0..count(cluster))
+            .for_each(|_| _ = cluster.links.entry(link()).or_default().pop_front()),
+        "repeat" => {
+            let link = cluster.links.entry(link()).or_default();
+            link.extend(link.front().cloned());
+        }
+        "slow" => nodes(cluster, words).into_iter().for_each(|it| cluster.node(it).is_slow = true),
+        "sync" => nodes(cluster, words).into_iter().for_each(|it| cluster.sync(it)),
+        "restart" => nodes(cluster, words).into_iter().for_each(|it| cluster.restart(it)),
+        "snapshot" => {
+            nodes(cluster, words).into_iter().for_each(|it| cluster.step(it, P::take_snapshot()))
+        }
+        "put" => {
+            let submissions =
+                words[1..].iter().map(|it| Submission { ticket, command: P::entry(it) });
+            cluster.step(number(0), Input::Submit(submissions.collect()));
+        }
+        "read" => {
+            cluster.step(number(0), P::read(vec![Read { ticket, level: ReadLevel::Linearizable }]))
+        }
+        "silent" => (1..words.len())
+            .for_each(|it| cluster.step(number(0), P::presence(id(number(it)), false))),
+        "transfer" => {
+            cluster.step(number(0), P::admin(ticket, Admin::Transfer { to: Some(id(number(1))) }))
+        }
+        "replace" => cluster.step(
+            number(0),
+            change(Change::Replace { old: id(number(1)), new: id(number(2)), contact }),
+        ),
+        "observer" => {
+            cluster.step(number(0), change(Change::AddLearner { node: id(number(1)), contact }))
+        }
+        _ => cluster.step(number(0), P::input(verb, &words[1..])),
+    }
+}

@@ -1,0 +1,62 @@
+//! Zab.
+
+use std::hash::DefaultHasher;
+
+use consensus_core::{
+    Effect, Effects, Index, Input, LogProtocol, Process, Time, Token,
+    mutants::Bug,
+    sim::StoreWorkload,
+    snapshot::Cut,
+    zab::{Message, Mutant, Notification, Standing, Zab},
+};
+use test_each_file::test_each_path;
+
+use crate::{cluster::Scripted, random, script};
+
+impl Scripted for Zab {
+    fn hash_state(&self, out: &mut DefaultHasher) {
+        self.fingerprint(out);
+    }
+}
+
+test_each_path! { in "./consensus-core/tests/scripts/zab" as scripts => script::run::<Zab> }
+
+// Goal: each rule has a script that fails without it.
+#[test]
+fn scripts_find_bugs() {
+    script::find_bugs::<Zab>("zab");
+}
+
+// Goal: the invariants hold, and histories are linearizable.
+#[test]
+fn clusters_survive_all_faults() {
+    random::simulate::<Zab, _>(&StoreWorkload);
+}
+
+// Goal: no message of a peer ends the process.
+#[test]
+fn damaged_messages_cause_no_panic() {
+    random::damage_messages::<Zab>();
+}
+
+// Goal: a history beyond 2^32 entries wins against a shorter one (ZAB-P11).
+#[test]
+fn counters_do_not_wrap() {
+    let vote = |index, bug| {
+        let (config, mut out) = (script::config(1, 3, bug), Effects::default());
+        let cut = Cut { index: Index(index), term: 1, membership: config.membership.clone() };
+        let records = Vec::from_iter((1..).map(Token).zip(Zab::first_records(&cut)));
+        let mut process =
+            Zab::recover(Zab::configure(&config).unwrap(), Time::ZERO, records).unwrap();
+        process.step(Time::ZERO, Input::Tick, &mut out);
+        let Effect::Send { message: Message::Notification(sent), .. } = out.as_slice()[0] else {
+            panic!("{out:?}")
+        };
+        let Notification { standing: Standing::Looking(vote), .. } = sent else {
+            panic!("{sent:?}")
+        };
+        vote
+    };
+    let wins = |bug| vote(1 << 32, bug) > vote((1 << 32) - 1, bug);
+    assert!(wins(None) && !wins(Some(Bug::Zab(Mutant::CounterWraps))));
+}
