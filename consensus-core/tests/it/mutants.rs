@@ -95,7 +95,7 @@ fn test(bug: Bug) -> fn() {
         };
     }
     match bug {
-        Bug::Raft(_) | Bug::Paxos(_) | Bug::MultiPaxos(_) | Bug::FastPaxos(_) => {
+        Bug::Raft(_) | Bug::Paxos(_) | Bug::MultiPaxos(_) | Bug::FastPaxos(_) | Bug::Zab(_) => {
             panic!("scripts pin the rules of protocols")
         }
         Bug::Eventual(_) => panic!("`tests/eventual` finds the bugs of eventual groups"),
