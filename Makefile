@@ -1,7 +1,7 @@
 # CONTRIBUTING.md says when to run which target. Only `make fix` changes source files.
 
 .PHONY: check verify fix build-tests test test-docs test-ops soak sample-tests format deny \
-	verify-ops verify-simulations verify-lints lint doc packages bench bench-http bench-regions bench-peers
+	verify-ops verify-ops-half verify-simulations verify-lints lint doc packages bench bench-http bench-regions bench-peers
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
@@ -16,10 +16,17 @@ check:
 # What CI runs. The tests in `ops` mostly wait, so the work that only computes runs beside them.
 verify:
 	$(MAKE) format deny build-tests test test-docs
-	$(MAKE) --jobs=3 verify-ops verify-simulations verify-lints
+	$(MAKE) --jobs=4 verify-ops verify-ops-half verify-simulations verify-lints
+
+# Two halves of about equal time run beside each other, each in a network of its own.
+OPS_TESTS := $(basename $(notdir $(wildcard ops/tests/test_*.py)))
+OPS_HALF := test_backup test_directory test_operators test_protocols test_sharding
 
 verify-ops:
-	ops/tests/run
+	ops/tests/run $(filter-out $(OPS_HALF),$(OPS_TESTS))
+
+verify-ops-half:
+	ops/tests/run $(OPS_HALF)
 
 verify-simulations:
 	nice $(MAKE) --jobs=1 sample-tests
@@ -54,6 +61,7 @@ soak: build-tests
 	KILL_SECONDS=600 ops/tests/run test_effects
 	DIRECTORY_SEEDS=10000 cargo nextest run $(EVERYTHING) directory::
 	REGION_SEEDS=0..10000 cargo test $(EVERYTHING) --test regions
+	cargo test $(EVERYTHING) --test scripted long_search
 	SEEDS=0..200 ops/tests/run test_operators
 
 # CI runs a sample of `soak`. The hash of the commit chooses which.

@@ -135,6 +135,16 @@ pub(crate) struct GroupState {
     pub(crate) eventual: Option<eventual::Status>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) pbft: Option<PbftStatus>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) epaxos: Option<EPaxosStatus>,
+}
+
+/// The instances that the node has proposed since its start, and those on the fast path.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct EPaxosStatus {
+    pub(crate) instances: u64,
+    pub(crate) fast: u64,
 }
 
 #[derive(Default, Serialize, Deserialize)]

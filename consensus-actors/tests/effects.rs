@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 
 use crate::ports::free_address;
 
+mod leaderless;
 mod splits;
 
 const BANK: Target<Account> = Target::named("bank");
@@ -244,7 +245,7 @@ async fn scans_list_keys_in_pages() {
 // events and singletons work under each protocol with a log.
 #[tokio::test]
 async fn singleton_follows_the_leader() {
-    for protocol in [Protocol::Raft, Protocol::MultiPaxos, Protocol::Pbft] {
+    for protocol in [Protocol::Raft, Protocol::MultiPaxos, Protocol::Zab, Protocol::Pbft] {
         let cluster = MemoryCluster::configured(4, |node| node.protocol(protocol)).unwrap();
         let (alarms, (sender, mut runs)) =
             (cluster.host::<Alarm>("alarm").await.unwrap(), mpsc::unbounded_channel());

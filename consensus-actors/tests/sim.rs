@@ -130,8 +130,8 @@ fn bad_input_is_refused() {
         (&["--seed", "18446744073709551615", "--seeds", "2"], "choose others"),
         (
             &["--protocol", "viewstamps"],
-            "[possible values: raft, multi_paxos, pbft, zab, eventual, paxos, fast_paxos, \
-             saga, transaction]",
+            "[possible values: raft, multi_paxos, pbft, zab, epaxos, eventual, paxos, \
+             fast_paxos, saga, transaction]",
         ),
         (&["--protocol", "paxos", "--history", "x"], "--history is for `check`"),
         (

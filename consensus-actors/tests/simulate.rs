@@ -50,8 +50,8 @@ fn every_option_is_known(sim: Sim<Counter>) {
 fn counter_survives_disks(sim: Sim<Counter>) {}
 
 // Goal: without options, a state has all faults that its protocol can have.
-#[simulate(protocols(multi_paxos))]
-fn counter_survives_under_multi_paxos(sim: Sim<Counter>) {}
+#[simulate(protocols(multi_paxos, zab, epaxos))]
+fn counter_survives_under_other_protocols(sim: Sim<Counter>) {}
 
 // Goal: a command that is retried is applied once.
 // Method: the network repeats and loses messages, processes crash, and each execution of the

@@ -11,6 +11,8 @@ pub use crate::contract::colocated_roles as ensemble;
 pub use crate::contract::process::Seat;
 #[deprecated(note = "renamed to `record_mux`")]
 pub use crate::contract::record_mux as numbering;
+#[cfg(feature = "epaxos")]
+pub use crate::protocols::epaxos;
 #[cfg(feature = "mutants")]
 pub use crate::protocols::mutants;
 #[cfg(feature = "zab")]

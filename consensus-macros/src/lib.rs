@@ -48,6 +48,7 @@ mod tests;
 /// * `protocol = raft`, `multi_paxos`, `pbft` or `eventual`: the protocol, unless the configuration
 ///   names one. `eventual` needs fields of `consensus_actors::eventual`, and adds a test of their
 ///   rules for merging. `merge` does the same under another protocol, so that both can be chosen.
+///   `zab` and `epaxos` need the Cargo feature of that name.
 /// * `name = "counter"`: the state's stable name; by default the type's name in snake case.
 /// * `events = Type`: commands emit events of this type. `retain(events = 1_000, bytes = "1MiB")`
 ///   says how many a group keeps for its subscribers.

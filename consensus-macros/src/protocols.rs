@@ -11,6 +11,7 @@ const SUPPORTED: &[(&str, &str, bool)] = &[
     ("pbft", "Pbft", true),
     ("eventual", "Eventual", true),
     ("zab", "Zab", cfg!(feature = "zab")),
+    ("epaxos", "EPaxos", cfg!(feature = "epaxos")),
 ];
 
 /// Returns whether `word` names a protocol of this build. Reports an error if not.

@@ -128,7 +128,7 @@ fn invalid_simulations_become_compile_errors() {
         ("faults(crash), profile(all)", good),
         ("profile(network, disk)", good),
         ("profile = network", good),
-        ("protocols(zab)", good),
+        ("protocols(gossip)", good),
         ("protocols(raft = 3)", good),
         ("=", good),
     ];

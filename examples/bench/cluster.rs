@@ -14,7 +14,9 @@ use std::{
 
 use actix_rt::{ArbiterHandle, SystemRunner};
 use clap::Args;
-use consensus_actors::{Error, Node, NodeBuilder, Placement, Protocol, Result, generate_keys};
+use consensus_actors::{
+    Capability, Error, Node, NodeBuilder, Placement, Protocol, Result, generate_keys,
+};
 use serde_json::Value;
 
 use crate::{
@@ -57,11 +59,16 @@ impl Replication {
         NODES + u64::from(self.protocol.is_byzantine())
     }
 
-    /// Makes the first node the leader, and returns its client. Under PBFT, the first node is the
-    /// primary from the start.
+    /// Returns whether the first node must be made the leader. Under PBFT it is the primary from
+    /// the start, and EPaxos has no leader.
+    pub(crate) fn needs_transfer(self) -> bool {
+        !self.protocol.is_byzantine() && self.protocol.has(Capability::Leader)
+    }
+
+    /// Makes the first node the leader, and returns its client.
     pub(crate) async fn client_of_leader(self, clients: &[MapClient]) -> Result<MapClient> {
         let first = &clients[0];
-        if self.protocol.is_byzantine() {
+        if !self.needs_transfer() {
             first.put(String::new(), String::new()).deadline("20s").await?;
         } else {
             first.client().transfer(Some(1)).deadline("20s").await?;
@@ -137,7 +144,9 @@ impl Member {
             false => node,
         };
         let peers = (1..=self.nodes).filter(|_| self.nodes > 1);
-        peers.fold(node.lease(true), |node, peer| node.peer(peer, self.address(peer)))
+        peers.fold(node.lease(replication.protocol.has(Capability::Leases)), |node, peer| {
+            node.peer(peer, self.address(peer))
+        })
     }
 
     fn address(&self, id: u64) -> String {

@@ -145,8 +145,11 @@ fn main() -> consensus_actors::Result {
         };
         for clients in counts.iter().copied() {
             for replication in options.replications().into_iter().take(mode.protocols()) {
-                if replication.protocol.is_byzantine() && !mode.supports_pbft() {
-                    eprintln!("{mode:?} is skipped: it cannot measure pbft");
+                if !mode.supports(replication.protocol) {
+                    eprintln!(
+                        "{mode:?} is skipped: it cannot measure {}",
+                        replication.protocol.name()
+                    );
                     continue;
                 }
                 let setup = Setup { data: &options.data, clients, span, replication };

@@ -1,7 +1,7 @@
 //! The modes of the benchmark, and their default numbers of clients.
 
 use clap::ValueEnum;
-use consensus_actors::Result;
+use consensus_actors::{Capability, Protocol, Result};
 
 use crate::{
     cluster::Setup,
@@ -118,9 +118,17 @@ impl Mode {
         }
     }
 
-    /// Returns whether the mode can measure PBFT. The others need fewer than four nodes, or a
-    /// learner.
-    pub(crate) fn supports_pbft(self) -> bool {
+    /// Returns whether the mode can measure a protocol.
+    pub(crate) fn supports(self, protocol: Protocol) -> bool {
+        let needs_leases = matches!(self, Self::ReadLease | Self::Replica);
+        let needs_leader =
+            matches!(self, Self::Events | Self::Timers | Self::Recovery | Self::SnapshotGb);
+        (!protocol.is_byzantine() || self.supports_pbft())
+            && (!needs_leases || protocol.has(Capability::Leases))
+            && (!needs_leader || protocol.has(Capability::Leader))
+    }
+
+    fn supports_pbft(self) -> bool {
         !matches!(
             self,
             Self::Events

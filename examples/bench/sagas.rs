@@ -79,7 +79,7 @@ fn committed(address: &str) -> Result<u64> {
 pub(crate) fn trips(setup: &Setup<'_>, mode: &str, nodes: u64, report: &mut Report) -> Result {
     let cluster = LeaderCluster::start(setup, nodes, HostedGroups::Sagas, async |node| {
         let sagas = host(&node).await?;
-        if !setup.replication.protocol.is_byzantine() {
+        if setup.replication.needs_transfer() {
             sagas.transfer(Some(1)).deadline("20s").await?;
         }
         Ok(sagas)

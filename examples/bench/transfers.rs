@@ -62,7 +62,7 @@ pub(crate) fn measure(setup: &Setup<'_>, mode: &str, accounts: Accounts) -> Resu
     let nodes = setup.replication.nodes();
     let cluster = LeaderCluster::start(setup, nodes, HostedGroups::Bank, async |node| {
         let bank = host(&node).await?;
-        if !setup.replication.protocol.is_byzantine() {
+        if setup.replication.needs_transfer() {
             for group in bank.groups() {
                 group.transfer(Some(1)).deadline("20s").await?;
             }

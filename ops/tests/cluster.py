@@ -153,20 +153,20 @@ def kill(nodes):
 class Writer(threading.Thread):
     """Adds 1 again and again. After an error, it repeats the command at the next node."""
 
-    def __init__(self, addresses, group, tls=lambda: None):
+    def __init__(self, addresses, group, tls=lambda: None, command=("add", {"by": 1})):
         super().__init__(daemon=True)
-        self.addresses, self.group, self.tls = addresses, group, tls
+        self.addresses, self.group, self.tls, self.command = addresses, group, tls, command
         self.count, self.longest, self.is_ending = 0, 0, False
         self.start()
 
     def run(self):
         key, began = uuid.uuid4().hex, time.monotonic()
-        path = f"/v1/groups/{self.group}/commands/add"
+        path = f"/v1/groups/{self.group}/commands/{self.command[0]}"
         for address in itertools.cycle(self.addresses):
             time.sleep(0.01)
             headers = {"Idempotency-Key": f"{key}-{self.count}"}
             try:
-                status, _ = request(address, path, {"by": 1}, tls=self.tls(), headers=headers)
+                status, _ = request(address, path, self.command[1], tls=self.tls(), headers=headers)
             except (OSError, http.client.HTTPException):
                 continue
             if status == 200:

@@ -69,6 +69,9 @@ class Backup(Case):
     def test_zab(self):
         self.restore_and_recover(3, protocol="zab")
 
+    def test_epaxos(self):
+        self.restore_and_recover(3, protocol="epaxos")
+
     def test_pbft(self):
         cli("keys", "generate", "keys")
         self.restore_and_recover(4, protocol="pbft", keys=Path("keys").resolve())
@@ -124,7 +127,7 @@ class Backup(Case):
             self.assertEqual([node.query("get", "hits") for node in nodes], [value] * count)
             self.assertEqual(nodes[0].get(f"/v1/decisions/{seed}")["value"], 5)
 
-        if not keys:
+        if not keys and settings["protocol"] != "epaxos":
             joiner = self.node(9, **settings)
             joiner.start(join=nodes[0].peer, listen=joiner.peer)
             eventually(lambda: nodes[0].get("/v1/members")["waiting"])

@@ -43,3 +43,31 @@ class Zab(Case):
         for setting in {"lease": "true"}, {"sharding": "hash"}:
             node = self.node(1, "bank", protocol=self.protocol, **setting)
             self.assertRegex(run(*node.command(), code=None), f"{self.protocol} .*use raft")
+
+
+class EPaxos(Zab):
+    protocol = "epaxos"
+
+    def test_a_family_applies_each_command_once(self):
+        nodes = self.cluster(program="bank", protocol="epaxos", groups=1, snapshot_every=20, digest_every="1s")
+        for node in nodes:
+            node.env["TRANSFERS"] = "0"
+        addresses = [it.http for it in start(nodes)]
+        writers = [Writer(addresses, f"bank/keys/{key}", command=("deposit", {"cents": 1})) for key in "aab"]
+        self.kill_in_turn(nodes, lambda _: [it.await_progress() for it in writers])
+        nodes[1].cli("backup", "save", "backup")
+        first, second, third = (it.finish() for it in writers)
+        for node in nodes:
+            self.assertEqual([node.query("balance", f"bank/keys/{key}") for key in "ab"], [first + second, third])
+            self.assertEqual(eventually(lambda it=node: it.status("bank.1-of-1")["comparison"])["result"], "agrees")
+        self.assertIn("took the fast path", nodes[2].cli("status"))
+        self.assertRegex(nodes[2].get("/metrics"), r"epaxos_fast_instances\S+ [1-9]")
+
+    def test_members_do_not_change(self):
+        node = self.found("counter")[0]
+        changes = {"": {"id": 4, "address": "127.0.0.1:1"}, "/3/demote": {}, "/3/replace": {"id": 4, "address": "127.0.0.1:1"}}
+        for path, body in changes.items():
+            self.assertIn("restore a backup", node.request(f"/v1/members{path}", body)[1]["detail"])
+        self.assertIn("restore a backup", node.request("/v1/members/3", method="DELETE")[1]["detail"])
+        self.assertIn("has no leader", node.request("/v1/groups/hits/transfer", {"to": 2})[1]["detail"])
+        self.assertEqual(node.status("hits")["members"], [1, 2, 3])

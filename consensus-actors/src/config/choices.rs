@@ -63,3 +63,10 @@ pub enum TlsMode {
     /// TLS with all peers and clients.
     Required,
 }
+
+/// Which commands of a family need an order, under a protocol without a leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Interference {
+    Key,
+    All,
+}

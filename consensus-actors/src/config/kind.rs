@@ -6,7 +6,7 @@ use super::sharding::Sharding;
 use crate::{
     base::duration::IntoDuration,
     config::{
-        choices::{DecisionProtocol, TlsMode},
+        choices::{DecisionProtocol, Interference, TlsMode},
         heuristic::HeuristicDecision,
         placement::Placement,
         protocols::Protocol,
@@ -261,6 +261,18 @@ impl Choice for DecisionProtocol {
 
     fn name(self) -> &'static str {
         self.name()
+    }
+}
+
+impl Choice for Interference {
+    const NOUN: &'static str = "interference";
+    const ALL: &'static [Self] = &[Self::Key, Self::All];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Key => "key",
+            Self::All => "all",
+        }
     }
 }
 

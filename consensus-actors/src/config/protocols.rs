@@ -77,6 +77,9 @@ protocols! { $
         "Eventual consistency: no leader, writes on any node, states that merge.";
     #[cfg(feature = "zab")]
     Zab = "zab", consensus_core::zab::Zab, "Zab: ZooKeeper's protocol; a leader, crash faults.";
+    #[cfg(feature = "epaxos")]
+    EPaxos = "epaxos", consensus_core::epaxos::EPaxos,
+        "EPaxos: no leader, one round trip from each node, crash faults.";
 }
 
 impl Protocol {
@@ -92,9 +95,20 @@ impl Protocol {
         ))
     }
 
+    /// Returns whether the protocol has a capability. PBFT and eventual groups check their own.
+    #[doc(hidden)]
+    pub fn has(self, capability: Capability) -> bool {
+        self.check(capability).is_ok()
+    }
+
     /// Checks that the protocol has a capability.
     pub(crate) fn check(self, capability: Capability) -> Result<(), &'static str> {
         capability.check(with_protocol!(self, P => P::LACKS))
+    }
+
+    /// Returns whether each node commits the commands of its own callers.
+    pub(crate) fn is_leaderless(self) -> bool {
+        !self.has(Capability::Leader)
     }
 
     /// Returns the faults that a simulation of the protocol can have.
@@ -126,8 +140,11 @@ impl Protocol {
     /// Checks that the protocol can replicate a state on so many nodes. `trusted` is a field of the
     /// state that is marked `trust`.
     pub(crate) fn check_group(self, nodes: u64, trusted: Option<&str>) -> Result<(), String> {
-        let name = self.name();
+        let (name, most) = (self.name(), with_protocol!(self, P => P::VOTERS_MAX));
         match trusted {
+            _ if nodes > most as u64 => {
+                Err(format!("{name} has at most {most} nodes, not {nodes}"))
+            }
             _ if !self.is_byzantine() => Ok(()),
             Some(field) => Err(format!(
                 "{name} compares the states of all nodes, but the field `{field}` is marked \

@@ -3,13 +3,16 @@
 
 use std::time::Duration;
 
-use consensus_core::raft::{self, ConfigError};
+use consensus_core::{
+    Capability,
+    raft::{self, ConfigError},
+};
 
 use super::{
     key::Setting,
     kind::Typed,
     layers::{Layers, Selector, Sourced},
-    table::{CHECK_QUORUM, CLOCK_DRIFT, ELECTION_TIMEOUT, HEARTBEAT, LEASE},
+    table::{CHECK_QUORUM, CLOCK_DRIFT, ELECTION_TIMEOUT, HEARTBEAT, LEASE, PROTOCOL},
 };
 use crate::base::error::{Code, Error, Result};
 
@@ -51,6 +54,14 @@ fn check_timing(layers: &Layers, selector: Selector<'_>) -> Result {
 /// Leases require voters that refuse other candidates while they have a leader.
 fn check_leases(layers: &Layers, selector: Selector<'_>) -> Result {
     let lease = find_value(layers, selector, &LEASE);
+    if lease.value
+        && let Err(reason) = find_value(layers, selector, &PROTOCOL).value.check(Capability::Leases)
+    {
+        return Err(Error::new(
+            Code::Config,
+            format!("lease is on ({}), but {reason}", lease.origin),
+        ));
+    }
     let check_quorum = find_value(layers, selector, &CHECK_QUORUM);
     let drift = find_value(layers, selector, &CLOCK_DRIFT);
     let percent = u8::try_from(drift.value).unwrap_or(u8::MAX);

@@ -12,7 +12,7 @@ use super::{
 use crate::{
     base::suggest::{did_you_mean, listed},
     config::{
-        choices::{DecisionProtocol, TlsMode},
+        choices::{DecisionProtocol, Interference, TlsMode},
         constants::{COMMAND_BYTES_MAX, FRAME_BYTES_MAX},
         heuristic::HeuristicDecision,
         node_names::{NODE_NAME_DEFAULT, NodeNames},
@@ -105,8 +105,8 @@ settings! {
     /// `election_timeout`.
     HEARTBEAT: Duration = Key::node("heartbeat").default("100ms").dev("60ms");
 
-    /// The protocol that replicates the group: raft, multi_paxos, zab, pbft or eventual. All members
-    /// must use the same one. It cannot be changed while the group has data.
+    /// The protocol that replicates the group: raft, multi_paxos, zab, epaxos, pbft or eventual. All
+    /// members must use the same one. It cannot be changed while the group has data.
     PROTOCOL: Protocol = Key::group("protocol").default("raft").check(protocol);
 
     /// The number of groups of a family, up to 1024. The keys of the family are spread over them.
@@ -115,6 +115,7 @@ settings! {
 
     /// Where a family has its replicas: fixed (on all nodes), or in regions that split and spread
     /// over the nodes, by hash or by range of keys. The only possible change is from fixed to hash.
+    /// Regions need raft or multi_paxos.
     SHARDING: Sharding = Key::group("sharding").default("fixed").check(choice::<Sharding>);
 
     /// The name of the nodes that may fail together with this one, such as a rack. The replicas of
@@ -181,6 +182,12 @@ settings! {
     /// these two has one. Nodes may use different values.
     PLACEMENT: Placement = Key::group("placement").default("together").check(choice::<Placement>);
 
+    /// Which commands of a family need an order, with epaxos. With `key`, only those of one key do,
+    /// and others commit in one round trip. With `all`, waiting commands share their messages,
+    /// which is cheaper where nodes are close. Nodes may use different values.
+    INTERFERENCE: Interference =
+        Key::group("interference").default("key").check(choice::<Interference>);
+
     /// The protocol for the cluster's decisions: paxos or fast_paxos. With fast_paxos, a decision
     /// without competing values takes one round trip instead of two, while about three quarters of
     /// the voters are available: all of three, four of five. All nodes must use the same
@@ -205,6 +212,7 @@ settings! {
     /// candidates. Requires `check_quorum`, and clocks that keep the limit `clock_drift`. All
     /// members should use the same value. Before a member is restarted with a shorter
     /// `election_timeout`, or without `check_quorum`, leases must be turned off on all members.
+    /// zab and epaxos refuse it.
     LEASE: bool = Key::group("lease").default("false");
 
     /// The maximum difference in rate between the clocks of two members, in percent, from 1 to 50.
@@ -224,6 +232,7 @@ settings! {
     /// to six election timeouts, if no other replica has. Without `pre_vote`, all replicas campaign
     /// after one to two. A leader also transfers leadership to a node of higher priority that has
     /// caught up, and that has been in contact for ten election timeouts without a gap.
+    /// With zab, it delays no replica, and decides between equal logs.
     PRIORITY: u64 = Key::group("priority").default("100").check(priority);
 
     /// The highest version of its program to which the group is raised. Default: the latest version

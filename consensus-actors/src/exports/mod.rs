@@ -8,6 +8,8 @@ pub mod http;
 pub mod prelude;
 pub mod transaction;
 
+#[doc(hidden)]
+pub use consensus_core::Capability;
 pub use consensus_core::{
     Argument, CommitToken, Cx, GroupId, Interface, InvalidCommitToken, Key, NodeId, Operation,
     Outcome, ReadLevel, StateError, StateMachine, WallTime, divergence::StateDigest, is_default,

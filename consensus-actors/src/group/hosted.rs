@@ -443,7 +443,8 @@ impl ClientEndpoint for Group {
     }
 
     fn framework_version(&self) -> u32 {
-        self.log.status.versions().framework
+        // Clients use it only to decide on batches, which would be barriers.
+        if self.log.status.interferes_by_key { 0 } else { self.log.status.versions().framework }
     }
 
     fn cluster_info(&self) -> ClusterInfo {
@@ -451,6 +452,9 @@ impl ClientEndpoint for Group {
         let addresses = self.identity.addresses();
         let contact = |member| Some((member, addresses.get(&member)?.clone()));
         let members = membership.members().filter_map(contact).collect();
+        // A client stays at the node that it has chosen.
+        let leader =
+            leader.map(|it| if self.protocol.is_leaderless() { self.identity.node } else { it });
         ClusterInfo { leader, members }
     }
 

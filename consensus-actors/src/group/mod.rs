@@ -13,6 +13,8 @@
 
 pub(crate) mod calls;
 pub(crate) mod delivery;
+#[cfg(feature = "epaxos")]
+pub(crate) mod epaxos;
 pub(crate) mod eventual;
 #[cfg(feature = "mutants")]
 pub(crate) mod faulty;

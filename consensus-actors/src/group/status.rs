@@ -52,6 +52,9 @@ pub(crate) struct GroupStatus {
     voter_time: Mutex<(Time, WallTime)>,
     transactions: Mutex<TransactionStatus>,
     byzantine: Mutex<Option<ByzantineStatus>>,
+    /// Under EPaxos: the instances of this node on the fast path, and all of them.
+    pub(crate) paths: Mutex<Option<[u64; 2]>>,
+    pub(crate) interferes_by_key: bool,
     comparison: Mutex<Option<(Index, Verdict)>>,
     /// The membership with which this node started the group, once it has.
     first_members: OnceLock<Membership>,
@@ -111,6 +114,8 @@ impl GroupStatus {
             voter_time,
             transactions,
             byzantine: Mutex::default(),
+            paths: Mutex::default(),
+            interferes_by_key: false,
             wake_at: Mutex::default(),
             feed: Feed::default(),
             is_region: false,

@@ -17,7 +17,10 @@ use tokio::sync::oneshot;
 
 use super::region::{RegionReplica, name_nodes};
 use crate::{
-    base::clock::{NodeClock, TickReceiver},
+    base::{
+        clock::{NodeClock, TickReceiver},
+        sync::lock,
+    },
     group::{
         replica::{Mail, Origin, ProtocolHandle, ReplicaHandle},
         role::{EffectSink, Hosted, HostedLog},
@@ -33,14 +36,7 @@ use crate::{
 
 impl<C: InputSink<Process: HostedLog>> ProtocolHandle for C {
     fn pass(&self, input: ProtocolInput) {
-        self.send([match input {
-            ProtocolInput::Submit(submissions) => Input::Submit(submissions),
-            ProtocolInput::SubmitSigned(request) => C::Process::signed_request(*request),
-            ProtocolInput::Read(reads) => C::Process::read(reads),
-            ProtocolInput::Admin(ticket, admin) => C::Process::admin(ticket, admin),
-            ProtocolInput::Resign(ticket) => C::Process::resign(ticket),
-            ProtocolInput::Behind(is_behind) => C::Process::behind(is_behind),
-        }]);
+        self.send([input.into_input(C::Process::signed_request)]);
     }
 
     fn has_inputs(&self) -> bool {
@@ -175,6 +171,10 @@ impl<P: Hosted> EffectSink<P> for GroupEffectSink {
     fn publish(&mut self, status: Status) {
         self.publisher.publish(status);
     }
+
+    fn publish_paths(&mut self, paths: [u64; 2]) {
+        *lock(&self.publisher.group_status.paths) = Some(paths);
+    }
 }
 
 /// Delivers messages from peers and ticks to a group.
@@ -198,7 +198,12 @@ impl<C: InputSink<Process: HostedLog>> GroupReceiver for GroupInput<C> {
                             .then_some(from),
                     };
                     let Some(from) = sender else { continue };
-                    let message = <C::Process as Process>::Message::decode_all(item.bytes)?;
+                    let message = <C::Process as Process>::Message::decode_all(item.bytes)
+                        .map_err(|_| {
+                            DecodeError::Invalid(
+                                "message of a group; do all nodes use the same `protocol`?",
+                            )
+                        })?;
                     inputs.push(Input::Receive { from, message });
                 }
                 // This node would sign the request as its own, or believe the response.

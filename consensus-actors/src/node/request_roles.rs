@@ -32,7 +32,7 @@ pub(crate) fn operations(
     };
     let mut found = Vec::new();
     for entry in entries {
-        match Envelope::decode_all(entry).ok()?.body {
+        match Envelope::of_entry(entry).ok()?.body {
             Body::Open => {}
             Body::InSession { command, .. } | Body::Keyed { command, .. } => {
                 let batch = Batch::in_command(&command);

@@ -14,14 +14,15 @@ use super::{directory::WaitingInput, host::NodeActor, regions::HostedRegion, see
 use crate::{
     base::error::{Code, Error, Result},
     config::{
+        choices::Interference,
         constants::directory_id,
         placement::Part,
         protocols::Protocol,
         sharding::{is_split_off, root_id},
         table::{
             DEADLINE, DIGEST_EVERY, ELECTION_TIMEOUT, HEARTBEAT, HEURISTIC_AFTER,
-            HEURISTIC_DECISION, IDEMPOTENCY_KEY_LIFETIME, IDEMPOTENCY_KEYS_MAX, OWN_THREAD,
-            PROTOCOL, SNAPSHOT_KEEP, SNAPSHOT_STANDBY, THREADS, VERSION_MAX,
+            HEURISTIC_DECISION, IDEMPOTENCY_KEY_LIFETIME, IDEMPOTENCY_KEYS_MAX, INTERFERENCE,
+            OWN_THREAD, PROTOCOL, SNAPSHOT_KEEP, SNAPSHOT_STANDBY, THREADS, VERSION_MAX,
         },
     },
     group::{
@@ -295,6 +296,10 @@ impl NodeActor {
                 usize::try_from(settings.get(&IDEMPOTENCY_KEYS_MAX)).unwrap_or(usize::MAX);
         }
         config.heuristic = settings.get(&HEURISTIC_DECISION).after(settings.get(&HEURISTIC_AFTER));
+        config.is_leaderless = settings.get(&PROTOCOL).is_leaderless();
+        config.interferes_by_key = config.is_leaderless
+            && new.kind.has_keys
+            && settings.get(&INTERFERENCE) == Interference::Key;
         config.faulty_max = signer.map(|signer| signer.verifier().keyring().faulty_max());
         if has_digest(new.kind) {
             config.digest_every = settings.get(&DIGEST_EVERY);
@@ -320,6 +325,7 @@ impl NodeActor {
         let thread = self.place(&name, group);
         let mut status = GroupStatus::new(self.time.clone());
         status.is_region = new.family.is_some();
+        status.interferes_by_key = config.interferes_by_key;
         let (settings, status) = (self.settings.group(&name), Arc::new(status));
         let ends_thread = new.arbiter.is_none() && is_split_off(&name);
         let own =
@@ -407,8 +413,7 @@ impl NodeActor {
             return self.groups.connect(group, receiver);
         };
         self.peer_table.update_membership(group, &Membership::default());
-        let has_witnesses =
-            self.settings.group(name).get(&PROTOCOL).check(Capability::Witnesses).is_ok();
+        let has_witnesses = self.settings.group(name).get(&PROTOCOL).has(Capability::Witnesses);
         let first = directory.wait(group, has_witnesses);
         let directory = Arc::downgrade(directory);
         let groups = Arc::clone(&self.groups);

@@ -7,8 +7,8 @@ use consensus_core::{Index, NodeId, divergence::Verdict, replica::Versions, snap
 use super::Shared;
 use crate::{
     answers::{
-        Clients, Comparison, DirectoryStatus, Evidence, GroupState, NodeStatus, ParticipantStatus,
-        PbftStatus, SnapshotFile, TlsStatus, TransactionCounts, numbers,
+        Clients, Comparison, DirectoryStatus, EPaxosStatus, Evidence, GroupState, NodeStatus,
+        ParticipantStatus, PbftStatus, SnapshotFile, TlsStatus, TransactionCounts, numbers,
     },
     base::sync::lock,
     config::Choice,
@@ -106,6 +106,8 @@ pub(super) fn describe_status(node: NodeId, name: &str, group: &Group) -> GroupS
         members: status.membership.members().map(NodeId::number).collect(),
         eventual,
         pbft: group.log.status.byzantine().as_ref().map(describe_byzantine),
+        epaxos: lock(&group.log.status.paths)
+            .map(|[fast, instances]| EPaxosStatus { instances, fast }),
     }
 }
 

@@ -5,10 +5,10 @@ use consensus_actors::{Code, Protocol, saga::Saga};
 use crate::sagas::order::{PlaceOrder, Shop};
 
 // Goal: a saga that is started on any node is carried out once, and its caller gets the output of
-// the last step, under both protocols.
+// the last step, under each protocol for crash faults.
 #[tokio::test]
 async fn a_saga_is_carried_out_once() {
-    for protocol in Protocol::ALL {
+    for protocol in [Protocol::Raft, Protocol::MultiPaxos, Protocol::Zab, Protocol::EPaxos] {
         let shop = Shop::configured(100, 100, |node| node.protocol(protocol)).await;
         for (place, sagas) in shop.sagas.iter().enumerate() {
             let order = PlaceOrder { goods: 2, money: place as i64, ..PlaceOrder::default() };

@@ -77,10 +77,10 @@ pub enum SubmitError {
     /// The replica lost leadership while the command was in flight: it may still be committed.
     #[error("leadership ended while the command was in flight")]
     LeadershipLost,
-    /// No single node of a group under PBFT may request this; nothing was appended.
+    /// No single node of a group under PBFT or EPaxos may request this; nothing was appended.
     #[error(
-        "under pbft, no node may change the members, choose the primary or skip an entry; see \
-         docs/protocols/pbft.md"
+        "under pbft and epaxos, no node may change the members, choose the leader or skip an \
+         entry; see docs/protocols/pbft.md or epaxos.md"
     )]
     Unsupported,
     /// The client may not make this request.

@@ -24,7 +24,9 @@ pub struct Cut {
 }
 
 /// The identity of a snapshot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
+)]
 pub struct SnapshotId {
     /// The last index that is included.
     pub index: Index,

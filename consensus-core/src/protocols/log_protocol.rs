@@ -44,6 +44,9 @@ pub trait LogProtocol: Process<Message: Encode + Decode, Record: Encode + Decode
     /// Whether the protocol tolerates replicas that lie. It then needs [`LogConfig::byzantine`].
     const BYZANTINE: bool = false;
 
+    /// The most voters of a group.
+    const VOTERS_MAX: usize = crate::contract::membership::change::MEMBERS_MAX;
+
     /// What hosts must refuse under this protocol, each with the message for the user.
     const LACKS: &'static [(Capability, &'static str)] = &[];
 
@@ -95,6 +98,11 @@ pub trait LogProtocol: Process<Message: Encode + Decode, Record: Encode + Decode
     /// Creates the input for read requests.
     fn read(reads: Vec<Read>) -> Input<Self>;
 
+    /// Creates the input for reads of a family, each with the hash of its key if it has one.
+    fn read_keys(reads: Vec<(Read, Option<u64>)>) -> Input<Self> {
+        Self::read(reads.into_iter().map(|(it, _)| it).collect())
+    }
+
     /// Creates the input for a request of an operator.
     fn admin(ticket: Ticket, admin: Admin) -> Input<Self>;
 
@@ -106,6 +114,12 @@ pub trait LogProtocol: Process<Message: Encode + Decode, Record: Encode + Decode
 
     /// Creates the input that the replica has too many entries to apply, or can take more again.
     fn behind(behind: bool) -> Input<Self>;
+
+    /// Creates the input that the replica has stopped applying entries, or continues.
+    fn stopped(stopped: bool) -> Input<Self> {
+        let _ = stopped;
+        Input::Tick
+    }
 
     /// Creates the input that a node is present, or is silent.
     fn presence(node: NodeId, present: bool) -> Input<Self>;
@@ -176,6 +190,10 @@ pub enum Capability {
     Witnesses,
     /// Families whose groups are placed on some of the nodes.
     Sharding,
+    /// Adding, removing and replacing members.
+    MemberChanges,
+    /// One node that orders all commands. Without it, commands of different keys have no order.
+    Leader,
 }
 
 impl Capability {

@@ -4,6 +4,8 @@ pub mod atomic_commit;
 pub mod decisions;
 #[doc(hidden)]
 pub mod directory;
+#[cfg(feature = "epaxos")]
+pub mod epaxos;
 pub mod eventual;
 pub(crate) mod leadership;
 pub(crate) mod log_protocol;

@@ -112,6 +112,9 @@ known_bugs! {
     /// Of Zab.
     #[doc(hidden)]
     Zab(super::zab::Mutant), script, if "zab";
+    /// Of EPaxos.
+    #[doc(hidden)]
+    EPaxos(super::epaxos::Mutant), script, if "epaxos";
 }
 
 impl Bug {

@@ -22,6 +22,11 @@ impl<C, R> Server<C, R> {
         if !leads || self.is_stopped() || !matches!(self.state, State::Present) {
             return None;
         }
+        if !self.is_on_duty(now) {
+            self.outbox.step_down();
+            self.timers.on_election(now.time);
+            return Some(now.time + self.config.heartbeat);
+        }
         if now.node.is_paused() {
             return Some(now.time);
         }

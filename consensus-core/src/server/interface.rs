@@ -13,10 +13,10 @@ use crate::{
         error::SubmitError,
         log::{Decided, Index},
         membership::{Membership, voters::NodeId},
-        process::{GroupId, Submission, Ticket},
+        process::{self, GroupId, Submission, Ticket},
         read::Read,
     },
-    protocols::pbft,
+    protocols::{log_protocol::LogProtocol, pbft},
     state::{
         divergence::{Report, Verdict},
         effects::Item,
@@ -56,6 +56,10 @@ pub struct Config {
     pub heuristic: Option<Heuristic>,
     /// How many replicas may lie; `None` if replicas trust each other.
     pub faulty_max: Option<usize>,
+    /// Whether each node proposes for its own callers.
+    pub is_leaderless: bool,
+    /// Whether this node then marks the commands of a family that commute with those of other keys.
+    pub interferes_by_key: bool,
     /// Whether the replica waits for [`Input::Restored`] before it applies an entry.
     pub is_restoring: bool,
     /// The reason, if an earlier process has found that the state has diverged.
@@ -84,6 +88,8 @@ impl Config {
             digest_every: Duration::ZERO,
             heuristic: None,
             faulty_max: None,
+            is_leaderless: false,
+            interferes_by_key: false,
             is_restoring: false,
             divergence: None,
             root: None,
@@ -120,6 +126,11 @@ pub trait NodeView {
     /// Returns whether the group is a region, and all nodes know regions.
     fn is_region(&self) -> bool {
         false
+    }
+
+    /// Returns whether the protocol's status names this node as the leader.
+    fn is_named_leader(&self) -> bool {
+        true
     }
 
     /// Returns whether a peer can be reached.
@@ -300,12 +311,35 @@ pub enum ProtocolInput {
     SubmitSigned(Box<pbft::Request>),
     /// Confirm reads.
     Read(Vec<Read>),
+    /// Confirm reads of a family without a leader, each with the hash of its key if it has one.
+    ReadKeys(Vec<(Read, Option<u64>)>),
     /// Carry out an operator's request.
     Admin(Ticket, Admin),
     /// Give up the leadership.
     Resign(Ticket),
     /// Too many entries wait to be applied (true), or few enough again (false).
     Behind(bool),
+    /// A replica without a leader has stopped applying entries (true), or continues (false).
+    Stopped(bool),
+}
+
+impl ProtocolInput {
+    /// Returns the input for a protocol. A signed request needs a host that knows the protocol.
+    pub fn into_input<P: LogProtocol>(
+        self,
+        signed: fn(pbft::Request) -> process::Input<P>,
+    ) -> process::Input<P> {
+        match self {
+            Self::Submit(submissions) => process::Input::Submit(submissions),
+            Self::SubmitSigned(request) => signed(*request),
+            Self::Read(reads) => P::read(reads),
+            Self::ReadKeys(reads) => P::read_keys(reads),
+            Self::Admin(ticket, admin) => P::admin(ticket, admin),
+            Self::Resign(ticket) => P::resign(ticket),
+            Self::Behind(is_behind) => P::behind(is_behind),
+            Self::Stopped(is_stopped) => P::stopped(is_stopped),
+        }
+    }
 }
 
 /// What has happened, for status, metrics, logs, traces and the simulator's checks.

@@ -15,6 +15,7 @@ mod digests;
 mod effects;
 mod forwarding;
 mod interface;
+mod leaderless;
 mod locks;
 mod outbox;
 mod reads;
@@ -71,7 +72,7 @@ use crate::{
         releases::{Duty, NotAdmitted, Release, Releases},
         replica::{
             AnyReplica, Commands, Envelope, GroupCommand, Mutant, Rejection, Reply, StopReason,
-            VoterClocks,
+            VoterClocks, marked,
         },
         transaction,
     },
@@ -105,6 +106,7 @@ pub struct Server<C, R> {
     region: regions::RegionWork,
     /// When a timer or a message is due next.
     wake_at: Option<Time>,
+    awaits_barrier: bool,
     unsent: Unsent<C>,
 }
 
@@ -157,6 +159,7 @@ impl<C, R> Server<C, R> {
             outbox: Outbox::default(),
             region: Default::default(),
             wake_at: None,
+            awaits_barrier: false,
             unsent: Unsent {
                 client: Vec::new(),
                 submissions: Vec::new(),
@@ -368,6 +371,7 @@ impl<C, R> Server<C, R> {
         let (stamp, deadline) = (self.stamp(now, out), now.time + limit);
         // Replicas would end a batch at a locked command.
         let batches = may_batch
+            && !self.config.interferes_by_key
             && self.rules().knows_batches()
             && self.trusts_peers()
             && !self.replica.has_locks();
@@ -502,7 +506,7 @@ impl<C, R> Server<C, R> {
     }
 
     /// Proposes an entry, refuses it, or lets it wait.
-    fn admit(&mut self, now: Now<'_>, entry: Submission, out: &mut Effects<C, R>) {
+    fn admit(&mut self, now: Now<'_>, mut entry: Submission, out: &mut Effects<C, R>) {
         let is_paused = now.node.is_paused() && !self.has_bug(Mutant::PauseIgnored);
         if self.is_lent() || self.admission.must_pause(is_paused, &entry.command) {
             return self.admission.pause(entry);
@@ -514,6 +518,9 @@ impl<C, R> Server<C, R> {
             Ok(commands) => commands,
             Err(failure) => return self.answer(now, entry.ticket, Err(failure), out),
         };
+        let commutes = self.config.interferes_by_key
+            && commands.as_deref().is_some_and(|it| self.replica.commutes(&entry.command, it));
+        entry.command = marked(entry.command, commutes);
         let admitted = match self.leads() {
             true => self.locks.admit(now.time, &self.replica, commands.as_deref(), entry),
             false => transaction::Admission::Propose(entry),
@@ -554,6 +561,13 @@ impl<C, R> Server<C, R> {
         if self.config.root.is_some() && self.is_too_early(now, entry) {
             return Err(Failure::Refused(SubmitError::NotLeader { leader: None }));
         }
+        // Between barriers, an index names another entry on each replica.
+        if self.config.is_leaderless
+            && self.replica.state_type().is_family
+            && let Some(GroupCommand::PassOver { .. }) = GroupCommand::in_entry(entry)
+        {
+            return Err(Failure::Refused(SubmitError::Unsupported));
+        }
         self.admission.check(&self.replica, entry).map_err(Failure::Refused)?;
         let membership = || now.node.possible_members();
         let admitted =
@@ -575,6 +589,15 @@ impl<C, R> Server<C, R> {
     }
 
     fn propose(&mut self, now: Now<'_>, entry: Submission, out: &mut Effects<C, R>) {
+        // Until a quorum is heard, the clocks that this node knows may all be wrong.
+        if self.config.is_leaderless && !self.leads() {
+            return self.refuse(
+                now,
+                [entry.ticket],
+                &SubmitError::NotLeader { leader: self.client.leader() },
+                out,
+            );
+        }
         // The protocol may lead already, with votes that came after the clocks were last read.
         if !self.leads() && self.trusts_peers() && !self.has_bug(Mutant::NewLeaderStampsAlone) {
             self.stamps.expire();
@@ -598,6 +621,7 @@ impl<C, R> Server<C, R> {
             self.review_releases(now, out);
         }
         self.check_caught_up(now, out);
+        self.limit_unsettled(now);
         if !self.region.held.is_empty() {
             self.resume_held(now, out);
         }
@@ -619,15 +643,16 @@ impl<C, R> Server<C, R> {
             // The commands of a refused batch are sent again.
             self.client.flush(now.time, stamp, &mut self.unsent.client);
         }
-        let Unsent { submissions, reads, admins, .. } = &mut self.unsent;
+        let Unsent { submissions, reads, .. } = &mut self.unsent;
         if !submissions.is_empty() {
             out.push(Effect::Protocol(ProtocolInput::Submit(mem::take(submissions))));
         }
         if !reads.is_empty() {
-            out.push(Effect::Protocol(ProtocolInput::Read(mem::take(reads))));
+            let reads = mem::take(reads);
+            out.push(Effect::Protocol(self.read_input(reads)));
         }
-        if !admins.is_empty() {
-            for (ticket, admin) in admins.drain(..) {
+        if !self.unsent.admins.is_empty() {
+            for (ticket, admin) in self.unsent.admins.drain(..) {
                 out.push(Effect::Protocol(ProtocolInput::Admin(ticket, admin)));
             }
         }
@@ -861,6 +886,9 @@ impl<C, R> Server<C, R> {
 
     /// Answers a query from the state, or lets it wait for a lock. It has waited since `since`.
     fn read(&mut self, now: Now<'_>, ticket: Ticket, since: Time, out: &mut Effects<C, R>) {
+        if self.waits_for_barrier(ticket) {
+            return;
+        }
         // If there is no query, the caller has given up.
         let reply = self.query(ticket).map_or(Err(Rejection::Malformed), |it| {
             if self.awaits_span() { Err(Rejection::Moved) } else { self.replica.query(it) }
@@ -940,6 +968,7 @@ impl<C, R> Server<C, R> {
             Some(Requester::CatchUp) => {
                 self.set_caught_up(matches!(refusal, None | Some(SubmitError::NoState { .. })), out)
             }
+            Some(Requester::Barrier) => self.awaits_barrier = false,
             Some(Requester::Transfer) | None => {}
         }
     }
@@ -1059,6 +1088,9 @@ impl<C, R> Server<C, R> {
                 [Event::Stopped(self.stop_reason()), Event::ReleasesChanged].map(Effect::Note),
             );
             out.push(Effect::SendRelease(None));
+            if self.config.is_leaderless {
+                out.push(Effect::Protocol(ProtocolInput::Stopped(self.is_stopped())));
+            }
         }
     }
 
@@ -1093,6 +1125,12 @@ impl<C, R> Server<C, R> {
     }
 
     fn on_digest_timer(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
+        if !self.replica.is_settled() {
+            if self.is_on_duty(now) {
+                self.request_barrier();
+            }
+            return;
+        }
         let applied = self.replica.applied();
         if !self.digests.is_idle(applied) {
             return;

@@ -24,6 +24,8 @@ pub(super) enum Requester<R> {
     CatchUp,
     /// The server, which transfers the leadership and needs no answer.
     Transfer,
+    /// The server, which needs a barrier.
+    Barrier,
 }
 
 pub(super) struct Tickets<R> {

@@ -5,7 +5,6 @@ use super::{
 };
 use crate::{
     base::{
-        codec::Decode,
         sorted::SortedMap,
         time::{Time, WallTime},
     },
@@ -77,10 +76,18 @@ impl<P: LogProtocol> World<'_, P> {
         if !self.script.has(Incident::ClockAhead) {
             return true;
         }
+        // A node that began with the first release may not have reported its clock yet.
+        let reported = wrong.and_then(|it| self.hosts.get(&it)?.peer_clocks.as_ref());
+        let is_unreported = |node: &NodeId| {
+            self.initial_edition(*node) == Edition::First
+                && reported.is_some_and(|it| it.get(node).is_none())
+        };
         let is_wrong = |node: &NodeId| {
             let says_wrong =
                 |host: &Host<P>| host.machine.clock.is_ahead() || host.edition == Edition::First;
-            wrong == Some(*node) || self.hosts.get(node).is_some_and(says_wrong)
+            wrong == Some(*node)
+                || is_unreported(node)
+                || self.hosts.get(node).is_some_and(says_wrong)
         };
         let keeps = |half: &Members| {
             let fewest = self
@@ -99,7 +106,7 @@ impl<P: LogProtocol> World<'_, P> {
     /// Checks the time of an entry that is applied for the first time. If it is too far ahead, keys
     /// and sessions expire early.
     pub(super) fn check_entry_time(&self, decided: &Decided) -> Result<(), Failure> {
-        let envelope = decided.command.clone().map(Envelope::decode_all);
+        let envelope = decided.command.clone().map(Envelope::of_entry);
         let (Some(Ok(Envelope { at, .. })), false) =
             (envelope, self.script.environment.sessions_expire)
         else {

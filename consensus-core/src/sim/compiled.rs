@@ -38,6 +38,8 @@ pub static STORE_SIMULATIONS: &[(Run, Shrink)] = &[
     of_log::<Pbft>(),
     #[cfg(feature = "zab")]
     of_log::<crate::protocols::zab::Zab>(),
+    #[cfg(feature = "epaxos")]
+    of_log::<crate::protocols::epaxos::EPaxos>(),
 ];
 
 /// The simulations of decisions, by protocol.

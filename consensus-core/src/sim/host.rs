@@ -155,6 +155,10 @@ pub(super) struct Host<P: LogProtocol> {
     /// What the node knows of the disks of other nodes, in runs where some are replaced by older
     /// copies.
     pub(super) peer_disks: Option<Box<PeerDisks>>,
+    /// The places in the checked log of the entries that were applied since the last barrier.
+    pub(super) unsettled: BTreeSet<usize>,
+    /// The keys of the queries that peers have sent.
+    pub(super) queried: BTreeMap<(NodeId, u64), u64>,
     /// Whether the replica was read from a snapshot.
     pub(super) is_restored: bool,
     /// The protocol's outputs, and the calls, on their way to the server.
@@ -229,6 +233,8 @@ impl<P: LogProtocol> Host<P> {
             release_reports: ReleaseReports::default(),
             peer_clocks: None,
             peer_disks: None,
+            unsettled: BTreeSet::new(),
+            queried: BTreeMap::new(),
             is_restored: false,
             outputs: Vec::new(),
             is_applying: false,
@@ -277,6 +283,7 @@ impl<P: LogProtocol> Host<P> {
         self.inputs.clear();
         self.process = None;
         self.held.clear();
+        self.unsettled.clear();
         self.outputs.clear();
         self.snapshot_jobs.clear();
         self.release_reports = ReleaseReports::default();

@@ -28,7 +28,8 @@ use crate::{
         keyed::with_key,
         replica::{
             AnyState, Batch, BatchReplies, Body as Stamped, Envelope, GroupCommand, Program,
-            Rejection, Reply, RequestId, SESSION_LIFETIME, SessionId, Versions, encode_reply,
+            Rejection, Reply, RequestId, SESSION_LIFETIME, SessionId, Versions, commuting_key,
+            encode_reply,
         },
         state_machine::{Cx, operation_name},
         transaction::{Position, Site},
@@ -78,6 +79,7 @@ pub(super) fn check_log(
         replay.check_queries(index)?;
     }
     let state = (replay.end()?, replay.effects.clone());
+    replay.settle();
     replay.fire_later_timers(Index(log.len() as u64 + 1))?;
     let executed = replay.executed;
     check_outcomes(operations, &executed, workload)?;
@@ -128,6 +130,8 @@ struct Replay<'a> {
     /// its client may still need.
     sessions: BTreeMap<SessionId, (WallTime, RequestId)>,
     queries: BTreeMap<Index, Vec<usize>>,
+    /// The entries since the last barrier.
+    unsettled: Vec<Envelope>,
 }
 
 // With `inline`, a function is compiled only for a program that simulates.
@@ -162,16 +166,25 @@ impl<'a> Replay<'a> {
             effects: EffectModel::default(),
             sessions: BTreeMap::new(),
             queries,
+            unsettled: Vec::new(),
         }
     }
 
     #[inline]
     fn apply_entry(&mut self, index: Index, entry: &Entry) -> CheckResult<()> {
+        let commutes = entry.command.as_deref().and_then(commuting_key).is_some();
+        if !commutes {
+            self.settle();
+        }
         let Some(command) = &entry.command else { return Ok(()) };
-        let Ok(envelope) = Envelope::decode_all(command.clone()) else { return Ok(()) };
-        self.now = self.now.max(envelope.at);
+        let Ok(envelope) = Envelope::of_entry(command.clone()) else { return Ok(()) };
+        if commutes {
+            self.unsettled.push(envelope.clone());
+        } else {
+            self.now = self.now.max(envelope.at);
+        }
         let identity = Identity::of(&envelope.body);
-        let is_alive = self.is_alive(index, &envelope.body);
+        let is_alive = self.is_alive(index, &envelope.body, commutes);
         let (Stamped::InSession { command, .. } | Stamped::Keyed { command, .. }, Some(identity)) =
             (envelope.body, identity)
         else {
@@ -254,9 +267,20 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
+    /// Takes the times and the acknowledgements of the entries before a barrier.
+    #[inline]
+    fn settle(&mut self) {
+        self.now = self.unsettled.iter().map(|it| it.at).fold(self.now, WallTime::max);
+        for envelope in self.unsettled.drain(..) {
+            if let Stamped::InSession { session, low, .. } = envelope.body {
+                self.sessions.entry(session).and_modify(|it| *it = (self.now, it.1.max(low)));
+            }
+        }
+    }
+
     /// Records the use of a session. Returns false if the session is unknown or has expired.
     #[inline]
-    fn is_alive(&mut self, index: Index, body: &Stamped) -> bool {
+    fn is_alive(&mut self, index: Index, body: &Stamped, commutes: bool) -> bool {
         let now = self.now;
         match body {
             Stamped::Open => {
@@ -266,7 +290,7 @@ impl<'a> Replay<'a> {
             Stamped::InSession { session, low, .. } => match self.sessions.get_mut(session) {
                 Some((heard, lowest)) if now.since(*heard) <= SESSION_LIFETIME => {
                     *heard = now;
-                    *lowest = (*lowest).max(*low);
+                    *lowest = if commutes { *lowest } else { (*lowest).max(*low) };
                     true
                 }
                 Some(_) | None => {
@@ -323,7 +347,8 @@ impl<'a> Replay<'a> {
             Ok(command) if calls.is_none() => return Ok(self.apply_to_group(index, command)),
             Ok(_) | Err(_) => None,
         };
-        let (group, now, Versions { framework, program }) = (self.group, self.now, self.versions);
+        let now = self.unsettled.last().map_or(self.now, |it| it.at.max(self.now));
+        let (group, Versions { framework, program }) = (self.group, self.versions);
         let counter = (framework >= EFFECTS_FROM).then_some(self.effects.counter);
         let position = Position { group, index, now, version: program, counter };
         let kept_fields = self.kept.as_deref();

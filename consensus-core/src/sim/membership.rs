@@ -172,10 +172,8 @@ impl<P: LogProtocol> World<'_, P> {
         node: NodeId,
         effects: usize,
     ) -> Option<CrashPoint> {
-        let membership = self.hosts.get(&node)?.process.as_ref()?.status().membership;
         let host = self.host(node);
-        let changed = std::mem::replace(&mut host.membership, membership.clone()) != membership;
-        if !changed || !host.leads() || !host.is_checked() || self.engine.mended {
+        if !host.leads() || !host.is_checked() || self.engine.mended {
             return None;
         }
         let host = self.host(node);
@@ -268,5 +266,13 @@ impl<P: LogProtocol> World<'_, P> {
         let last = self.hosts.keys().next_back().map_or(0, |node| node.number());
         let may = last < self.plan.nodes() + NEWCOMERS_MAX;
         NodeId::new(last + 1).filter(|_| may)
+    }
+}
+
+impl<P: LogProtocol> Host<P> {
+    /// Copies the membership of the process for the server. Returns whether it has changed.
+    pub(super) fn update_membership(&mut self) -> bool {
+        let Some(process) = &self.process else { return false };
+        std::mem::replace(&mut self.membership, process.status().membership) != self.membership
     }
 }

@@ -178,6 +178,7 @@ pub mod partition;
 mod byzantine;
 mod callers;
 mod clocks;
+mod commuting;
 #[cfg(all(feature = "mutants", not(test)))]
 #[doc(hidden)]
 pub mod compiled;
@@ -222,6 +223,7 @@ mod search;
 mod served;
 mod service;
 mod shrinking;
+mod sites;
 mod snapshot_disk;
 mod snapshots;
 mod store;
@@ -250,7 +252,8 @@ pub use saga::{
 pub use search::REMEMBERED_MAX;
 pub use served::{Reads, Served};
 pub use shrinking::{Shrunk, shrink};
-pub use store::{Change, Look, Store, StoreWorkload};
+pub use sites::Sites;
+pub use store::{Change, Look, Store, StoreFamily, StoreWorkload};
 pub use trace::{Line, What};
 pub use transaction::{
     TRANSACTION_FAULTS, Tally as TransactionTally, shrink_transactions, transactions,

@@ -67,7 +67,10 @@ impl Network {
             return None;
         }
         let (shortest, longest) = environment.transit;
-        let mut at = now + link.random.between(shortest, longest);
+        let delays = environment.delays.get(from.number() as usize - 1);
+        let delay =
+            delays.and_then(|it| it.get(to.number() as usize - 1)).copied().unwrap_or_default();
+        let mut at = now + delay + link.random.between(shortest, longest);
         if self.calm {
             link.last_arrival = link.last_arrival.max(at);
             return Some(link.last_arrival);

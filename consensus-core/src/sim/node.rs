@@ -80,7 +80,9 @@ impl<P: LogProtocol> World<'_, P> {
         let mut offset = host.machine.random.between(Duration::ZERO, Duration::from_millis(5));
         // Without faults, the timer of one node starts before all others, so that there is only one
         // candidate.
-        let calm = self.plan.faults() == Faults::NONE && node.number() > 1 && !P::BYZANTINE;
+        let calm = self.plan.faults() == Faults::NONE
+            && node.number() != self.script.environment.first_candidate
+            && !P::BYZANTINE;
         offset += self.script.environment.election_timeout * if calm { 3 } else { 0 };
         self.engine.schedule_in(offset, Event::Tick(node, generation));
         if self.host(node).adversary.is_some() {
@@ -215,8 +217,10 @@ impl<P: LogProtocol> World<'_, P> {
 
         let planned_crash =
             planned_crash.or_else(|| self.crash_leader_on_write(node, out.as_slice()));
-        let planned_crash =
-            planned_crash.or_else(|| self.split_on_reconfigure(node, out.as_slice().len()));
+        let is_reconfigured = self.host(node).update_membership();
+        let planned_crash = planned_crash.or_else(|| {
+            is_reconfigured.then(|| self.split_on_reconfigure(node, out.as_slice().len()))?
+        });
         if planned_crash == Some(CrashPoint::Before) {
             self.engine.counts.count(Fault::CrashBefore);
             return self.crash(node, CrashKind::Power);

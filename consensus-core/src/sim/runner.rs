@@ -83,6 +83,9 @@ pub(super) fn draw_script<P: LogProtocol>(
     plan: &Plan,
     workload: &dyn AnyWorkload,
 ) -> Result<Script, String> {
+    if plan.nodes() > P::VOTERS_MAX as u64 {
+        return Err(format!("the protocol has at most {} nodes", P::VOTERS_MAX));
+    }
     let state = workload.state_type();
     let mut random = Random::new(plan.seed(), WORKLOAD);
     let mut bodies = workload::bodies(workload, &mut random, plan.operations())?;
@@ -171,7 +174,7 @@ pub fn run<P: LogProtocol, S: StateMachine>(
 
 impl<P: LogProtocol> World<'_, P> {
     /// Checks the log against what callers were told. Returns the state and effects at its end.
-    fn check_log(&self) -> Result<(bytes::Bytes, EffectModel), Failure> {
+    pub(super) fn check_log(&self) -> Result<(bytes::Bytes, EffectModel), Failure> {
         let Script { rollout, program, versions, .. } = &self.script;
         let latest = rollout.map_or(*program, |rollout| rollout.program(Edition::Later));
 

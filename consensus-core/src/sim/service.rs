@@ -39,7 +39,7 @@ use crate::{
         read::ReadLevel,
     },
     protocols::{
-        log_protocol::LogProtocol,
+        log_protocol::{Capability, LogProtocol},
         sim_hooks::{fault::Fault, incident::Incident},
     },
     server,
@@ -48,7 +48,7 @@ use crate::{
         divergence::{Report, Verdict},
         replica::{
             Batch, BatchReplies, Body as Stamped, ClockReading, Envelope, EnvelopeRef,
-            GroupCommand, Rejection, Reply,
+            GroupCommand, Rejection, Reply, key_hash,
         },
     },
     storage::snapshot,
@@ -66,6 +66,7 @@ struct View<'a> {
     presence: &'a Presence,
     timeout: Duration,
     is_paused: bool,
+    is_named_leader: &'a dyn Fn() -> bool,
 }
 
 impl NodeView for View<'_> {
@@ -84,6 +85,10 @@ impl NodeView for View<'_> {
 
     fn is_present(&self, peer: NodeId) -> bool {
         self.presence.is_reached(peer, self.true_time, self.timeout)
+    }
+
+    fn is_named_leader(&self) -> bool {
+        (self.is_named_leader)()
     }
 
     fn is_paused(&self) -> bool {
@@ -106,6 +111,9 @@ impl<P: LogProtocol> World<'_, P> {
         if serving.keys_max.is_some() && self.script.byzantine.is_none() {
             config.key_lifetime *= 2;
         }
+        config.is_leaderless = Capability::Leader.check(P::LACKS).is_err();
+        config.interferes_by_key =
+            config.is_leaderless && self.workload.state_type().is_family && !serving.all_interfere;
         config.faulty_max = self.script.byzantine.as_ref().map(|it| it.faulty_max());
         let host = self.host(node);
         config.first_attempt = Attempt(1 | host.machine.generation << 32);
@@ -142,7 +150,7 @@ impl<P: LogProtocol> World<'_, P> {
         let (true_time, timeout) = (self.engine.now, self.script.environment.election_timeout);
         let is_paused = true_time < self.paused_until;
         let Host {
-            process: Some(_),
+            process: Some(process),
             server,
             machine,
             membership,
@@ -157,7 +165,17 @@ impl<P: LogProtocol> World<'_, P> {
         // The first release stamps commands with its own clock alone.
         let peer_clocks = peer_clocks.as_ref().filter(|_| *edition != Edition::First);
         let (clock, mut out) = (&machine.clock, Vec::new());
-        let view = View { true_time, clock, peer_clocks, membership, presence, timeout, is_paused };
+        let is_named_leader = &|| process.status().leader == Some(node);
+        let view = View {
+            true_time,
+            clock,
+            peer_clocks,
+            membership,
+            presence,
+            timeout,
+            is_paused,
+            is_named_leader,
+        };
         server.step(Now { time: clock.now(true_time), node: &view }, input, &mut out);
         for effect in out {
             if self.host(node).machine.is_up() {
@@ -232,6 +250,9 @@ impl<P: LogProtocol> World<'_, P> {
             let what = format!("{to} cannot read a request of {from}: {error}");
             self.engine.failure(Flaw::Invariant, what)
         })?;
+        if let Request::Query { query, .. } = &request {
+            self.host(to).queried.extend(key_hash(query).map(|it| ((from, attempt.0), it)));
+        }
         self.serve(to, Input::Request(from, Attempted { attempt, request }))
     }
 
@@ -275,14 +296,7 @@ impl<P: LogProtocol> World<'_, P> {
             return Ok(());
         }
         for input in mem::take(&mut self.host(node).inputs) {
-            let input = match input {
-                ProtocolInput::Submit(submissions) => process::Input::Submit(submissions),
-                ProtocolInput::Read(reads) => P::read(reads),
-                ProtocolInput::Admin(ticket, admin) => P::admin(ticket, admin),
-                ProtocolInput::Resign(ticket) => P::resign(ticket),
-                ProtocolInput::Behind(is_behind) => P::behind(is_behind),
-                ProtocolInput::SubmitSigned(_) => unreachable!("a run has no remote clients"),
-            };
+            let input = input.into_input(|_| unreachable!("a run has no remote clients"));
             self.step(node, input)?;
         }
         Ok(())
@@ -297,9 +311,17 @@ impl<P: LogProtocol> World<'_, P> {
         effect: ServerEffect,
         seen: Option<Index>,
     ) -> Result<(), Failure> {
-        let seen = seen.or_else(|| Some(self.host(node).server.replica().applied()));
         match effect {
-            Effect::Finish { caller, result, .. } => self.on_finish(node, caller, result, seen),
+            Effect::Finish { caller, result, .. } => {
+                let asked = if let Caller::Operation(it) = caller {
+                    self.engine.operations.get(it)
+                } else {
+                    None
+                };
+                let key = asked.and_then(|it| key_hash(it.body.bytes()));
+                let seen = seen.or_else(|| Some(self.seen_in_log(node, key)));
+                self.on_finish(node, caller, result, seen)
+            }
             Effect::Refuse(caller, Refusal::Busy(error)) => {
                 self.on_finish(node, caller, Err(error), None)
             }
@@ -316,6 +338,8 @@ impl<P: LogProtocol> World<'_, P> {
             }
             Effect::Respond(to, response) => {
                 let bytes = response.encoded().into();
+                let key = self.host(node).queried.remove(&(to, response.attempt.0));
+                let seen = seen.or_else(|| Some(self.seen_in_log(node, key)));
                 self.send_event(node, to, Event::Response { from: node, to, bytes, seen });
             }
             Effect::SendRelease(Some(peer)) => self.announce_to(node, peer),
@@ -467,7 +491,7 @@ impl<P: LogProtocol> World<'_, P> {
     }
 
     fn record_identities(&mut self, node: NodeId, call: CallId, entry: Bytes) {
-        let identity = Envelope::decode_all(entry).ok().and_then(|it| Identity::of(&it.body));
+        let identity = Envelope::of_entry(entry).ok().and_then(|it| Identity::of(&it.body));
         let (Some(identity), Some(host)) = (identity, self.hosts.get(&node)) else { return };
         for (place, caller) in host.server.callers(call).enumerate() {
             if let Caller::Operation(operation) = caller {
@@ -520,7 +544,7 @@ impl<P: LogProtocol> World<'_, P> {
         decided: &Decided,
         reply: Option<&Reply>,
     ) -> Result<(), Failure> {
-        let place = (decided.index.0 as usize).saturating_sub(1);
+        let place = self.place_in_log(node, decided);
         if place == self.decided.len() {
             self.check_raise(decided)?;
             self.check_entry_time(decided)?;
@@ -555,7 +579,7 @@ impl<P: LogProtocol> World<'_, P> {
         who: &str,
         replies: [Option<&Reply>; 2],
     ) -> Vec<String> {
-        let envelope = decided.command.clone().map(Envelope::decode_all);
+        let envelope = decided.command.clone().map(Envelope::of_entry);
         let Some(Ok(Envelope { body, .. })) = envelope else { return Vec::new() };
         let identity = Identity::of(&body);
         let (Stamped::InSession { command, .. } | Stamped::Keyed { command, .. }) = body else {
@@ -592,7 +616,7 @@ fn first_difference(
 
 fn describe_entry(decided: &Decided) -> String {
     let Some(command) = &decided.command else { return "an entry of the protocol".to_owned() };
-    let Ok(envelope) = Envelope::decode_all(command.clone()) else {
+    let Ok(envelope) = Envelope::of_entry(command.clone()) else {
         return format!("{} bytes", command.len());
     };
     match Identity::of(&envelope.body) {

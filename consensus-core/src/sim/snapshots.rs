@@ -110,6 +110,7 @@ impl<P: LogProtocol> World<'_, P> {
         let host = self.host(node);
         host.settings.add_known_bug(&mut replica);
         host.is_restored = true;
+        host.unsettled.clear();
         self.serve(node, server::Input::Restored(Ok(replica)))
     }
 

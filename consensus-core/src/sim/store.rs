@@ -14,6 +14,7 @@ use crate::{
     },
     protocols::sim_hooks::random::Random,
     state::{
+        keyed::{ForKey, Keyed, without_key},
         replica::Program,
         state_machine::{Cx, StateMachine},
     },
@@ -211,6 +212,51 @@ impl Workload<Store> for StoreWorkload {
             Ok(None) => "nothing".to_owned(),
             Err(_) => "unreadable".to_owned(),
         }
+    }
+}
+
+/// The same callers for a family, in which each key has a [`Store`] of its own.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct StoreFamily;
+
+impl StoreFamily {
+    /// Returns an operation without the key of its state. Any other one is returned as it is.
+    pub fn inner(body: &Body) -> Body {
+        match body {
+            Body::Command(it) => Body::Command(it.slice_ref(without_key(it))),
+            Body::Query(it) => Body::Query(it.slice_ref(without_key(it))),
+        }
+    }
+}
+
+impl Workload<Keyed<Store>> for StoreFamily {
+    fn ask(&self, random: &mut Random) -> Result<Operation<ForKey<Change>, ForKey<Look>>, String> {
+        use Change::{Append, Delete, Panic, Put, Stamp};
+        Ok(match StoreWorkload.ask(random)? {
+            Operation::Query(Look::Get { key }) => {
+                Operation::Query(ForKey(key.clone(), Look::Get { key }))
+            }
+            Operation::Command(change) => {
+                let (Put { key, .. }
+                | Append { key, .. }
+                | Delete { key }
+                | Panic { key, .. }
+                | Stamp { key }) = &change;
+                Operation::Command(ForKey(key.clone(), change))
+            }
+        })
+    }
+
+    fn former(&self) -> Option<Program> {
+        StoreWorkload.former()
+    }
+
+    fn describe(&self, body: &Body) -> String {
+        StoreWorkload.describe(&Self::inner(body))
+    }
+
+    fn describe_reply(&self, body: &Body, reply: &Bytes) -> String {
+        StoreWorkload.describe_reply(body, reply)
     }
 }
 

@@ -331,7 +331,8 @@ impl<'a, P: LogProtocol> World<'a, P> {
             let random = &mut self.host(node).machine.random;
             let latest = random.pick(&latest).copied().unwrap_or_default();
             let pause = random.between(Duration::ZERO, latest);
-            let report = PeerReport::default();
+            // Each frame has the sender's clocks. Without a leader, one message can make a node propose.
+            let report = PeerReport { journal: None, ..self.peer_report(from) };
             self.engine
                 .schedule_in(pause, Event::Message { from, to: node, number, report, bytes });
         }

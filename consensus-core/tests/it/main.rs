@@ -10,6 +10,7 @@ mod client;
 mod clocks;
 mod cluster;
 mod colocated_roles;
+mod commuting;
 mod decisions;
 #[cfg(feature = "mutants")]
 mod directory;

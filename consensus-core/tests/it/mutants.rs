@@ -95,7 +95,12 @@ fn test(bug: Bug) -> fn() {
         };
     }
     match bug {
-        Bug::Raft(_) | Bug::Paxos(_) | Bug::MultiPaxos(_) | Bug::FastPaxos(_) | Bug::Zab(_) => {
+        Bug::Raft(_)
+        | Bug::Paxos(_)
+        | Bug::MultiPaxos(_)
+        | Bug::FastPaxos(_)
+        | Bug::Zab(_)
+        | Bug::EPaxos(_) => {
             panic!("scripts pin the rules of protocols")
         }
         Bug::Eventual(_) => panic!("`tests/eventual` finds the bugs of eventual groups"),
@@ -210,6 +215,7 @@ fn test(bug: Bug) -> fn() {
         }
         Bug::Replica(mutant) => named!(
             mutant.test(),
+            commuting { order_of_keys_changes_nothing },
             replica {
                 time_never_goes_back,
                 sessions_do_not_depend_on_the_receiving_replica,

@@ -181,11 +181,5 @@ impl<P: LogProtocol> Roles<P> {
 }
 
 pub(crate) fn protocol_input<P: LogProtocol>(input: ProtocolInput) -> Input<P> {
-    match input {
-        ProtocolInput::Submit(entries) => Input::Submit(entries),
-        ProtocolInput::Read(reads) => P::read(reads),
-        ProtocolInput::Admin(ticket, admin) => P::admin(ticket, admin),
-        ProtocolInput::Behind(is_behind) => P::behind(is_behind),
-        ProtocolInput::SubmitSigned(_) | ProtocolInput::Resign(_) => unreachable!(),
-    }
+    input.into_input(|_| unreachable!())
 }

@@ -2,6 +2,7 @@
 //! invariants are checked after each step.
 
 use std::{
+    cell::OnceCell,
     collections::{BTreeMap, VecDeque},
     hash::{DefaultHasher, Hash, Hasher},
     rc::Rc,
@@ -46,6 +47,18 @@ pub(crate) struct Node<P> {
     pub(crate) applied: Vec<String>,
     /// The state that the last read has seen.
     pub(crate) seen: Option<String>,
+    fingerprint: OnceCell<u64>,
+}
+
+impl<P: Scripted> Node<P> {
+    pub(crate) fn fingerprint(&self) -> u64 {
+        *self.fingerprint.get_or_init(|| {
+            let mut out = DefaultHasher::new();
+            self.process.hash_state(&mut out);
+            (self.now, &self.applied, &self.held, self.is_slow).hash(&mut out);
+            out.finish()
+        })
+    }
 }
 
 #[derive(Clone)]
@@ -54,6 +67,8 @@ pub(crate) struct Cluster<P: Scripted> {
     pub(crate) links: BTreeMap<(u64, u64), VecDeque<Bytes>>,
     snapshots: BTreeMap<SnapshotId, Rc<(Saved, Vec<String>)>>,
     judge: P::Judge,
+    /// The number of all messages so far.
+    pub(crate) sent: usize,
     pub(crate) trace: Option<Vec<String>>,
 }
 
@@ -83,14 +98,24 @@ impl<P: Scripted> Cluster<P> {
                 snapshots: Vec::new(),
                 applied: Vec::new(),
                 seen: None,
+                fingerprint: OnceCell::new(),
             };
             nodes.insert(node.config.id.number(), Rc::new(node));
         }
-        Self { nodes, links: BTreeMap::new(), snapshots: BTreeMap::new(), judge, trace: None }
+        Self {
+            nodes,
+            links: BTreeMap::new(),
+            snapshots: BTreeMap::new(),
+            judge,
+            sent: 0,
+            trace: None,
+        }
     }
 
     pub(crate) fn node(&mut self, node: u64) -> &mut Node<P> {
-        Rc::make_mut(self.nodes.get_mut(&node).unwrap())
+        let node = Rc::make_mut(self.nodes.get_mut(&node).unwrap());
+        node.fingerprint.take();
+        node
     }
 
     pub(crate) fn note(&mut self, line: impl FnOnce() -> String) {
@@ -101,10 +126,7 @@ impl<P: Scripted> Cluster<P> {
 
     pub(crate) fn fingerprint(&self) -> u64 {
         let mut out = DefaultHasher::new();
-        for node in self.nodes.values() {
-            node.process.hash_state(&mut out);
-            (node.now, &node.applied, &node.held, node.is_slow).hash(&mut out);
-        }
+        self.nodes.values().for_each(|it| it.fingerprint().hash(&mut out));
         self.links.iter().filter(|(_, it)| !it.is_empty()).for_each(|it| it.hash(&mut out));
         out.finish()
     }
@@ -151,6 +173,7 @@ impl<P: Scripted> Cluster<P> {
     fn send(&mut self, from: u64, to: u64, bytes: Bytes) {
         check(self.judge.sent(id(from), id(to), &P::Message::decode_all(bytes.clone()).unwrap()));
         self.links.entry((from, to)).or_default().push_back(bytes);
+        self.sent += 1;
     }
 
     fn order(&mut self, node: u64, order: Order) -> Option<Report> {

@@ -1,6 +1,7 @@
 //! An exhaustive search: all orders in which the links deliver, with given steps at all points.
 //!
-//! Each step happens once. `a | b` is either of two steps, and in `a > b` the second comes later.
+//! Each step happens once, and `a > b` are two steps of one node in this order. A message that
+//! changes nothing is delivered at once, and not tried later.
 //! Where nothing is left to happen, time passes, and the nodes must end with the same commands.
 
 use std::collections::BTreeSet;
@@ -38,30 +39,47 @@ impl Search<'_> {
         if !self.seen.insert((cluster.fingerprint(), self.done)) {
             return;
         }
-        let mut is_end = true;
-        for (link, _) in cluster.links.iter().filter(|(_, it)| !it.is_empty()) {
+        let links = cluster.links.iter().filter(|(_, it)| !it.is_empty()).map(|(it, _)| *it);
+        // The other nodes cannot give a node with a message on each link another choice. So its
+        // next step can come first, and all ends are still reached.
+        let has_all = |node: &u64| {
+            links.clone().filter(|it| it.1 == *node).count() + 1 == cluster.nodes.len()
+        };
+        let only = cluster.nodes.keys().copied().find(has_all);
+        let mut successors = Vec::new();
+        for link in links.filter(|it| only.is_none_or(|node| node == it.1)) {
             let mut next = cluster.clone();
-            self.path.push(Err(*link));
-            next.deliver(*link, None);
-            self.visit(next);
-            self.path.pop();
-            is_end = false;
-        }
-        for place in 0..self.sequences.len() {
-            let Some(&choices) = self.sequences[place].get(self.done[place]) else { continue };
-            self.done[place] += 1;
-            for step in choices.split(" | ") {
-                let (mut next, words) = (cluster.clone(), Vec::from_iter(step.split(' ')));
-                self.path.push(Ok(step));
-                carry_out(&mut next, words[0], &words[1..], None);
+            self.path.push(Err(link));
+            next.deliver(link, None);
+            if next.nodes[&link.1].fingerprint() == cluster.nodes[&link.1].fingerprint()
+                && next.sent == cluster.sent
+            {
                 self.visit(next);
                 self.path.pop();
+                return;
             }
-            self.done[place] -= 1;
-            is_end = false;
+            successors.push((self.path.pop().unwrap(), next, self.done));
         }
-        if is_end {
+        for (place, sequence) in self.sequences.iter().enumerate() {
+            let Some(step) = sequence.get(self.done[place]) else { continue };
+            let words = Vec::from_iter(step.split(' '));
+            if only.is_none_or(|it| it.to_string() == words[if words[0] == "tick" { 2 } else { 1 }])
+            {
+                let (mut next, mut done) = (cluster.clone(), self.done);
+                self.path.push(Ok(step));
+                carry_out(&mut next, words[0], &words[1..], None);
+                done[place] += 1;
+                successors.push((self.path.pop().unwrap(), next, done));
+            }
+        }
+        if successors.is_empty() {
             self.finish(cluster);
+        }
+        for (step, next, done) in successors {
+            self.done = done;
+            self.path.push(step);
+            self.visit(next);
+            self.path.pop();
         }
     }
 

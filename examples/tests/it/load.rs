@@ -103,7 +103,8 @@ impl Client {
 
     fn add_until(mut self, stop: &AtomicBool, known: &AtomicI64) -> Vec<Add> {
         let mut adds: Vec<Add> = Vec::new();
-        while !stop.load(Ordering::SeqCst) {
+        // The test may have ended before this thread started.
+        while adds.is_empty() || !stop.load(Ordering::SeqCst) {
             let by = (adds.len() % 9) as i64 + 1;
             let add = self.add(by, &format!("client-{}-add-{}", self.number, adds.len()));
             known.fetch_max(add.total, Ordering::SeqCst);

@@ -63,6 +63,7 @@ fn needed_nodes(nodes: u32) -> Vec<(&'static str, u32)> {
     let eventual = [("eventual, one", 1), ("eventual, quorum", majority), ("eventual, all", nodes)];
     [("raft", majority), ("multi_paxos", majority), ("zab", majority)]
         .into_iter()
+        .chain((nodes <= 7).then_some(("epaxos", majority)))
         .chain(pbft)
         .chain(eventual)
         .collect()

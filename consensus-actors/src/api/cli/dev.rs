@@ -7,6 +7,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use consensus_core::Capability;
+
 use super::{Application, USAGE, options::Dev, report_error, say};
 use crate::{
     base::error::{Code, Error, Result},
@@ -34,6 +36,7 @@ struct Cluster {
     options: Dev,
     data: PathBuf,
     count: u16,
+    can_grow: bool,
     /// The directory with the keys, if the protocol needs them.
     keys: Option<PathBuf>,
     nodes: Vec<Node>,
@@ -62,14 +65,11 @@ pub(super) fn dev(application: Application, options: Dev) -> Result<ExitCode> {
         file: options.configured.config.clone(),
         flags: protocol.chain(sharding).collect(),
     };
-    let protocol = sources
-        .read()
-        .map_err(config::first_error)?
-        .protocols()
-        .into_iter()
-        .find(|it| it.is_byzantine());
+    let protocols = sources.read().map_err(config::first_error)?.protocols();
+    let protocol = protocols.iter().copied().find(|it| it.is_byzantine());
     let count = options.nodes.unwrap_or_else(|| protocol.map_or(3, |_| NODES_MIN as u16));
-    if let Some(protocol) = protocol {
+    let can_grow = protocols.iter().all(|it| it.has(Capability::MemberChanges));
+    for protocol in protocols {
         protocol
             .check_group(count.into(), None)
             .map_err(|reason| Error::new(Code::Config, reason))?;
@@ -80,7 +80,8 @@ pub(super) fn dev(application: Application, options: Dev) -> Result<ExitCode> {
         None => create_temporary_directory(application.name)?,
     };
     let keys = protocol.map(|_| data.join("keys"));
-    let mut cluster = Cluster { application, options, data, count, keys, nodes: Vec::new() };
+    let mut cluster =
+        Cluster { application, options, data, count, can_grow, keys, nodes: Vec::new() };
     let ran = actix_rt::System::new().block_on(cluster.run());
     cluster.end();
     if temporary {
@@ -197,7 +198,8 @@ impl Cluster {
             match &self.keys {
                 Some(keys) =>
                     format!("for `connect`: export {CLIENT_KEY}={}/client-dev.key", keys.display()),
-                None => self.commands_to_add_a_node(&addr),
+                None if self.can_grow => self.commands_to_add_a_node(&addr),
+                None => "The members of this cluster are fixed.".to_owned(),
             },
         ));
     }

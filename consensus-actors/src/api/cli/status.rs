@@ -11,7 +11,7 @@ use super::{
     say,
 };
 use crate::{
-    answers::{Clients, Evidence, GroupState, NodeStatus},
+    answers::{Clients, EPaxosStatus, Evidence, GroupState, NodeStatus},
     base::error::{Code, Error, Result},
 };
 
@@ -76,6 +76,12 @@ fn print_table(node: &NodeStatus) {
     }
     for group @ GroupState { name, .. } in &node.groups {
         print_eventual(group, node);
+        if let Some(EPaxosStatus { instances: all @ 1.., fast }) = group.epaxos {
+            say(format_args!(
+                "{name}: {} % of this node's {all} instances took the fast path",
+                fast * 100 / all
+            ));
+        }
         for Evidence { content, file } in group.pbft.iter().flat_map(|it| &it.evidence) {
             say(format_args!("\nfaulty replica in {name}: {}", content.summary));
             content.messages.iter().for_each(|message| say(format_args!("  {message}")));

@@ -81,8 +81,3 @@ pub fn faults_of(protocol: Protocol) -> Faults {
 pub fn bugs_of(protocol: Protocol) -> Vec<consensus_core::mutants::Bug> {
     crate::config::protocols::with_protocol!(protocol, P => <P as consensus_core::LogProtocol>::bugs())
 }
-
-/// Returns whether queries may ask a protocol for a lease.
-pub fn has_leases(protocol: Protocol) -> bool {
-    protocol.check(consensus_core::Capability::Leases).is_ok()
-}

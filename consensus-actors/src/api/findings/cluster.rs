@@ -24,8 +24,8 @@ pub(in crate::api) struct Cluster<'a> {
     nodes: Vec<&'a NodeStatus>,
     unfit_to_join: &'a SortedMap<u64, String>,
     placement: &'a crate::answers::RegionList,
-    /// Whether the members are fixed.
-    has_keys: bool,
+    /// If the members are fixed: the page that says why.
+    fixed_by: Option<&'static str>,
 }
 
 fn diagnosis(node: &NodeStatus) -> &Diagnosis {
@@ -121,8 +121,11 @@ fn check_effects(node: &NodeStatus, group: &GroupState, out: &mut Findings) {
 impl<'a> Cluster<'a> {
     pub(in crate::api) fn new(answer: &'a Diagnoses) -> Self {
         let called = &answer.nodes[0];
-        let has_keys = diagnosis(called).has_keys
-            || called.groups.iter().any(|group| group.protocol == "pbft");
+        let uses = |protocol| called.groups.iter().any(|group| group.protocol == protocol);
+        let fixed_by = match diagnosis(called).has_keys || uses("pbft") {
+            true => Some("docs/protocols/pbft.md"),
+            false => uses("epaxos").then_some("docs/protocols/epaxos.md"),
+        };
         // A removed node answers for a few more seconds.
         let peers = answer.nodes[1..]
             .iter()
@@ -131,7 +134,7 @@ impl<'a> Cluster<'a> {
             nodes: [called].into_iter().chain(peers).collect(),
             unfit_to_join: &answer.unfit_to_join,
             placement: &answer.placement,
-            has_keys,
+            fixed_by,
         }
     }
 
@@ -207,12 +210,17 @@ impl<'a> Cluster<'a> {
         called.standing != "member" || names.all(|it| self.has_leader(it) || is_pending(called, it))
     }
 
+    fn stop_joining(&self) -> String {
+        format!("stop it, and see {}#members", self.fixed_by.unwrap_or_default())
+    }
+
     /// Says how to get rid of a node.
     fn replace(&self, node: &u64) -> String {
-        if self.has_keys {
-            return "`backup save` on another node and `backup restore`, as in \
-                    docs/protocols/pbft.md#a-node-has-lost-its-disk"
-                .to_owned();
+        if let Some(page) = self.fixed_by {
+            return format!(
+                "`backup save` on another node and `backup restore`, as in \
+                 {page}#a-node-has-lost-its-disk"
+            );
         }
         if !self.can_change_members() {
             return "first give all groups a leader".to_owned();
@@ -230,9 +238,9 @@ impl<'a> Cluster<'a> {
                     "correct it, and restart the node",
                 );
             }
-            ("waiting", None) if self.has_keys => out.add(
-                format!("node {node} cannot join a cluster with keys"),
-                "stop it, and see docs/protocols/pbft.md#members",
+            ("waiting", None) if self.fixed_by.is_some() => out.add(
+                format!("node {node} cannot join a cluster with fixed members"),
+                self.stop_joining(),
             ),
             ("waiting", None) => out.add(
                 format!("node {node} is not a member yet"),
@@ -328,9 +336,9 @@ impl<'a> Cluster<'a> {
             && matches!(members(node).filter(votes).count(), 1 | 2)
             && self.can_change_members()
         {
-            let fix = match self.has_keys {
-                true => "see docs/protocols/pbft.md#members",
-                false => "start another node with --join, and run `add ID ADDRESS`",
+            let fix = match self.fixed_by {
+                Some(page) => format!("see {page}#members"),
+                None => "start another node with --join, and run `add ID ADDRESS`".to_owned(),
             };
             out.add("with fewer than three voters, one failure stops the cluster", fix);
         } else if node.standing == "member" && self.can_change_members() {
@@ -349,7 +357,7 @@ impl<'a> Cluster<'a> {
         for waiting in &diagnosis(node).members.waiting {
             let id = &waiting.id;
             let fix = match self.unfit_to_join.get(id) {
-                _ if self.has_keys => "stop it, and see docs/protocols/pbft.md#members".to_owned(),
+                _ if self.fixed_by.is_some() => self.stop_joining(),
                 Some(reason) => reason.to_owned(),
                 None if !self.can_change_members() => "first give all groups a leader".to_owned(),
                 None => format!("`add {id} {}`", waiting.address),
@@ -433,7 +441,9 @@ impl<'a> Cluster<'a> {
         match (group.stopped.as_deref(), group.comparison.as_ref().map(|it| &*it.result)) {
             (Some(reason), result) => {
                 let fix = match result {
-                    Some("diverged") if self.has_keys => "see docs/monitoring.md#divergence".into(),
+                    Some("diverged") if self.fixed_by.is_some() => {
+                        "see docs/monitoring.md#divergence".into()
+                    }
                     Some("diverged") if find_group(self.nodes[0], name).is_none() => {
                         format!("`regions move {name} {node} OTHER_NODE`")
                     }

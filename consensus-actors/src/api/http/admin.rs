@@ -1,7 +1,7 @@
 //! Operators' requests to a group.
 
 use actix_web::{HttpRequest, HttpResponse, web};
-use consensus_core::{Index, NodeId, client::Admin};
+use consensus_core::{Capability, Index, NodeId, client::Admin};
 use serde::Deserialize;
 
 use super::{Request, deadline, ok};
@@ -40,6 +40,12 @@ pub(super) async fn transfer(request: Request) -> Result<HttpResponse> {
         names.retain(can_lead);
     }
     let groups: Vec<_> = names.iter().map(|name| node.group(name)).collect::<Result<_>>()?;
+    for group in &groups {
+        group
+            .protocol
+            .check(Capability::Leader)
+            .map_err(|it| Error::new(Code::OrderRefused, it))?;
+    }
     // All transfers run at once, so that one deadline holds for the request.
     let transfers = groups.iter().map(|it| it.admin(Admin::Transfer { to }, deadline));
     let results = crate::base::runtime::join_all(transfers)

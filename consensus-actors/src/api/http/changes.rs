@@ -346,8 +346,9 @@ async fn check_change(
     }
     let mut groups = Vec::new();
     for (name, group) in affected_groups(node, change_request, only)? {
-        if change_request.change().makes_witness() {
-            group.protocol.check(Capability::Witnesses).map_err(|reason| {
+        let witnesses = change_request.change().makes_witness().then_some(Capability::Witnesses);
+        for capability in [Capability::MemberChanges].into_iter().chain(witnesses) {
+            group.protocol.check(capability).map_err(|reason| {
                 Error::new(Code::BadChange, format!("in group {name:?}: {reason}"))
             })?;
         }

@@ -159,6 +159,10 @@ fn read_group(node: &Shared, group: &Group, gauges: &Gauges<'_>) {
     gauges.set("term", "The term, ballot or view.", status.term as f64);
     gauges.set("committed_index", "The last committed index.", status.committed.0 as f64);
     gauges.set("applied_index", "The last applied index.", applied.0 as f64);
+    if let Some([fast, all]) = *lock(&group.log.status.paths) {
+        gauges.set("epaxos_instances", "The instances of this node since its start.", all as f64);
+        gauges.set("epaxos_fast_instances", "Those that took the fast path.", fast as f64);
+    }
     let bytes = group.log.status.snapshot_bytes();
     gauges.set("snapshot_bytes", "The size of the latest snapshot.", bytes as f64);
     gauges.set(

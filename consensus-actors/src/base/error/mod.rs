@@ -190,8 +190,8 @@ CallError::StorageFull => (
             }
             CallError::Refused(SubmitError::NoLeases) => {
                 let message = format!(
-                    "the members of {group:?} use no leases; set `lease` to true on all nodes, or \
-                     read linearizably"
+                    "the members of {group:?} use no leases; set `lease` to true on all nodes if \
+                     their protocol has leases, or read linearizably"
                 );
                 (Code::NoLeases, message)
             }

@@ -6,10 +6,10 @@ use std::sync::LazyLock;
 use clap::{ValueEnum, builder::PossibleValue};
 use consensus_actors::{__private::tools, Protocol, Result};
 use consensus_core::{
-    fast_paxos, paxos,
+    Capability, fast_paxos, paxos,
     sim::{
-        DECISION_FAULTS, Faults, Plan, Report, SAGA_FAULTS, Shrunk, Store, StoreWorkload,
-        TRANSACTION_FAULTS,
+        DECISION_FAULTS, Faults, Plan, Report, SAGA_FAULTS, Shrunk, Store, StoreFamily,
+        StoreWorkload, TRANSACTION_FAULTS,
     },
 };
 
@@ -41,6 +41,11 @@ static ALL: LazyLock<Vec<Simulated>> = LazyLock::new(|| {
     let logs = Protocol::SUPPORTED.iter().copied().filter(|it| *it != Protocol::Eventual);
     logs.map(Simulated::Log).chain(others).collect()
 });
+
+/// Without a leader, a family is ordered in another way than a single state. Odd seeds have one.
+fn uses_family(protocol: Protocol, plan: &Plan) -> bool {
+    !protocol.has(Capability::Leader) && plan.seed() % 2 == 1
+}
 
 impl ValueEnum for Simulated {
     fn value_variants<'a>() -> &'a [Self] {
@@ -87,7 +92,7 @@ impl Simulated {
 
     /// Returns whether runs have reads under a lease.
     pub(super) fn has_leases(self) -> bool {
-        matches!(self, Self::Log(protocol) if tools::has_leases(protocol))
+        matches!(self, Self::Log(protocol) if protocol.has(Capability::Leases))
     }
 
     /// Returns whether the protocol tolerates replicas that lie.
@@ -113,6 +118,9 @@ impl Simulated {
     /// A message for the user if no operation can be generated.
     pub(super) fn run(self, plan: &Plan) -> Result<Report, String> {
         match self {
+            Self::Log(protocol) if uses_family(protocol, plan) => {
+                tools::run(protocol, plan, &StoreFamily)
+            }
             Self::Log(protocol) => tools::run::<Store>(protocol, plan, &StoreWorkload),
             Self::Paxos => Ok(tools::decide::<paxos::Role>(plan)),
             Self::FastPaxos => Ok(tools::decide::<fast_paxos::Role>(plan)),
@@ -128,6 +136,9 @@ impl Simulated {
     /// As [`run`](Self::run).
     pub(super) fn shrink(self, plan: &Plan) -> Result<Option<Shrunk>, String> {
         match self {
+            Self::Log(protocol) if uses_family(protocol, plan) => {
+                tools::shrink(protocol, plan, &StoreFamily)
+            }
             Self::Log(protocol) => tools::shrink::<Store>(protocol, plan, &StoreWorkload),
             Self::Paxos => Ok(tools::shrink_decisions::<paxos::Role>(plan)),
             Self::FastPaxos => Ok(tools::shrink_decisions::<fast_paxos::Role>(plan)),

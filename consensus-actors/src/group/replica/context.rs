@@ -115,6 +115,10 @@ impl NodeView for ReplicaContext {
         self.failure_detector.is_present(peer)
     }
 
+    fn is_named_leader(&self) -> bool {
+        self.group_status.read().0.leader == Some(self.node)
+    }
+
     fn is_paused(&self) -> bool {
         self.write_pause.is_on()
     }

@@ -40,6 +40,11 @@ pub(crate) trait Hosted: Seated<Message: Encode + Decode, Record: Encode + Decod
     /// Starts the actor of `role`, which takes over `context`.
     fn start(role: Self::Role, context: Box<RoleContext<Self>>, first: bool);
 
+    /// Returns how many proposals took the fast path, and how many there were, if there is one.
+    fn paths(_: &Self::State) -> Option<[u64; 2]> {
+        None
+    }
+
     /// Removes the outputs for the replica that only this protocol has.
     fn take_notices(_: &mut Self::State) -> Vec<ProtocolOutput> {
         Vec::new()
@@ -75,6 +80,8 @@ pub(crate) trait EffectSink<P: Seated>: 'static {
     fn compact(&mut self, before: Token);
     /// Publishes the status for operators.
     fn publish(&mut self, status: Status);
+    /// Publishes [`Hosted::paths`].
+    fn publish_paths(&mut self, _: [u64; 2]) {}
 }
 
 /// The context of a role. Each role actor passes it on to the next.
@@ -146,6 +153,7 @@ impl<P: Hosted> RoleContext<P> {
     /// Publishes the status, and whether ticks are needed.
     fn publish(&mut self, status: Status) {
         self.sink.publish(status);
+        P::paths(&self.state).into_iter().for_each(|it| self.sink.publish_paths(it));
         self.slot.set_at_rest(P::is_idle(&self.state) && self.outputs.is_empty());
     }
 

@@ -232,8 +232,14 @@ impl Reader {
                 }
                 News::Behind => self.request = Some(self.query(Start::After(self.after))),
                 News::Progress => {
+                    // Another node may have answered, with an index that means nothing here.
+                    let may_have_missed = follower.status.interferes_by_key
+                        && matches!(self.topic, Topic::Answers(_));
                     // A node that is cut off must not look like one of a quiet group.
-                    if !follower.status.has_caught_up() || follower.status.byzantine().is_some() {
+                    if may_have_missed
+                        || !follower.status.has_caught_up()
+                        || follower.status.byzantine().is_some()
+                    {
                         self.request = Some(self.query(Start::After(self.after)));
                     }
                     return Poll::Ready(Ok(None));

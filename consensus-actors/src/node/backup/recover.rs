@@ -285,12 +285,10 @@ impl GroupCopy {
     /// Returns the time of the last command.
     pub(crate) fn time(&self) -> Option<WallTime> {
         let mut commands = self.log.entries.iter().rev().flatten();
-        commands.find_map(|it| Some(Envelope::decode_all(it.clone()).ok()?.at)).or(
-            match &self.base {
-                Base::Snapshot(_, manifest) => Some(manifest.at),
-                Base::Empty | Base::Seed(..) => None,
-            },
-        )
+        commands.find_map(|it| Some(Envelope::of_entry(it.clone()).ok()?.at)).or(match &self.base {
+            Base::Snapshot(_, manifest) => Some(manifest.at),
+            Base::Empty | Base::Seed(..) => None,
+        })
     }
 
     fn ownership(&self, group: GroupId) -> io::Result<Option<Ownership>> {

@@ -162,7 +162,12 @@ fn report_of_node(node: &Shared, regions: &Regions) -> Report {
     if !balances {
         return Report { keeps_leaders: true, ..report };
     }
-    for (name, group) in node.groups.unsharded().iter().filter(|(_, it)| !it.is_eventual()) {
+    for (name, group) in node
+        .groups
+        .unsharded()
+        .iter()
+        .filter(|(_, it)| !it.is_eventual() && !it.protocol.is_leaderless())
+    {
         let (id, status) = (GroupId::named(name), group.status().1);
         report.behind.extend((!is_current(group)).then_some(id));
         report.prioritized.extend((!settings.group(name).is_default(&PRIORITY)).then_some(id));

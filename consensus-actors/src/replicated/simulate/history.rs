@@ -15,7 +15,7 @@ use bytes::Bytes;
 use consensus_core::{
     ReadLevel, Time,
     msgpack::read_value,
-    sim::{Asked, Body, Change, Ended, Look, history::Moment, in_true_time},
+    sim::{Asked, Body, Change, Ended, Look, StoreFamily, history::Moment, in_true_time},
 };
 use serde::Serialize;
 
@@ -101,7 +101,7 @@ fn nanoseconds(time: Duration) -> u64 {
 
 /// Returns operation, key and value of a call, or `None` if the call does not concern texts.
 fn called(body: &Body) -> Option<(&'static str, String, Option<String>)> {
-    match body {
+    match &StoreFamily::inner(body) {
         Body::Query(bytes) => {
             let Look::Get { key } = read_value(bytes).ok()?;
             Some(("get", key, None))

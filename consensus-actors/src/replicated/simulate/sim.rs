@@ -319,9 +319,7 @@ impl<S: Replicated> Sim<S> {
         let mut moves = 0;
         if S::IS_KEYED
             && self.protocols.iter().any(|it| {
-                *it != Protocol::Eventual
-                    && !it.is_byzantine()
-                    && it.check(Capability::Sharding).is_ok()
+                *it != Protocol::Eventual && !it.is_byzantine() && it.has(Capability::Sharding)
             })
         {
             for seed in one.map_or(0..=self.seeds - 1, |it| it..=it) {

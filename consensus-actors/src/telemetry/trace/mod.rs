@@ -13,7 +13,6 @@ use bytes::Bytes;
 use consensus_core::{
     Decided, NodeId, Ticket,
     client::{Ask, CallError, CallId},
-    codec::Decode,
     msgpack::read_value,
     operation_name,
     replica::{Body, Envelope},
@@ -79,7 +78,7 @@ pub(crate) struct Spans {
 
 /// Returns a number for a command that is the same before and after the leader stamps it.
 fn command_id(entry: &Bytes) -> Option<u64> {
-    match Envelope::decode_all(entry.clone()).ok()?.body {
+    match Envelope::of_entry(entry.clone()).ok()?.body {
         Body::InSession { session, request, .. } => {
             Some(XxHash3_64::oneshot_with_seed(session.0, &request.0.to_le_bytes()))
         }

@@ -74,6 +74,7 @@ impl State {
         });
         // Only a leader's check keeps commands that read their index out of batches.
         is_in_range
+            && !replica::is_marked(entry)
             && (replica::Batch::in_entry(entry).is_none()
                 || self.config.has_bug(Mutant::EntryShared))
             && match GroupCommand::in_entry(entry) {

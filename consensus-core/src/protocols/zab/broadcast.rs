@@ -71,7 +71,7 @@ impl Broadcast {
         last: Zxid,
         out: &mut Effects<Zab>,
     ) {
-        if !state.has_bug(Mutant::LateFollowerLeftOut) {
+        if !(state.has_bug(Mutant::LateFollowerLeftOut) && last.epoch > 0) {
             self.connected.insert(from);
         }
         state.log.wake(now);

@@ -43,6 +43,8 @@ pub use looking::Looking;
 pub use message::{Message, Notification, Record, Standing, Vote, Zxid};
 #[cfg(feature = "mutants")]
 pub use mutant::Mutant;
+#[cfg(not(feature = "mutants"))]
+use mutant::Mutant;
 pub use state::{Config, State};
 
 use crate::{
@@ -128,7 +130,7 @@ impl Seated for Zab {
             return None;
         };
         let is_new = *epoch >= state.epoch() && state.followed != Some(*from);
-        (is_new && !state.has_bug(Mutant::EstablishedLeaderIgnored))
+        (is_new && !(state.has_bug(Mutant::EstablishedLeaderIgnored) && state.round > 1))
             .then(|| Following::new(state, now, *from).into())
     }
 

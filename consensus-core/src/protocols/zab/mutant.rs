@@ -3,9 +3,10 @@
 
 crate::base::bug_switch::mutants! {
     pinned by script, "the golden script or the test",
-        seldom CounterWraps | UpToDateNotSent;
+        seldom CounterWraps | UpToDateNotSent | LaterHistoryCounted | TruncationUnchecked
+            | SnapshotPreventsStart;
 
-    /// A node follows only the winner of its own election.
+    /// A node in a later round follows only the winner of its own election.
     EstablishedLeaderIgnored = "zab-established-leader-ignored", "late_follower.txt",
         "a node joins an established leader, whatever it has voted (ZOOKEEPER-1818)";
     /// Histories are compared by their last commands.
@@ -38,7 +39,7 @@ crate::base::bug_switch::mutants! {
     /// A proposal is appended although the one before it is missing.
     GapAccepted = "zab-gap-accepted", "lost_proposal.txt",
         "a history has no gaps (ZAB-P05)";
-    /// Only the quorum of discovery gets proposals.
+    /// A follower that returns after discovery gets no proposals.
     LateFollowerLeftOut = "zab-late-follower-left-out", "late_follower.txt",
         "each follower that has accepted the epoch gets all proposals (ZAB-P06)";
     /// A repeated proposal replaces the end of the history.

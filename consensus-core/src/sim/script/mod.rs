@@ -55,6 +55,8 @@ pub(super) struct Serving {
     pub(super) digest_every: Duration,
     /// Whether snapshots are written from the state itself, and not from a copy.
     pub(super) lends_state: bool,
+    /// Whether each command of a family is a barrier, under a protocol without a leader.
+    pub(super) all_interfere: bool,
 }
 
 /// The most calls that a node starts at once. A segment of the journal has room for their batch.
@@ -86,6 +88,10 @@ pub(super) struct Environment {
     pub(super) transit: (Duration, Duration),
     pub(super) sync: (Duration, Duration),
     pub(super) apply: (Duration, Duration),
+    /// What each link adds to the time for a message, by sender and receiver; empty for nothing.
+    pub(super) delays: Vec<Vec<Duration>>,
+    /// The node whose timer starts first in a run without faults.
+    pub(super) first_candidate: u64,
     /// How much faster or slower than true time the clock of each node runs, in millionths.
     pub(super) drift: Vec<i64>,
     /// How much each node is preferred as a leader.
@@ -234,6 +240,7 @@ impl Script {
             keys_max: has_key_limit.then_some(1 + keys / 2),
             digest_every: self.environment.election_timeout * if has_digests { 4 } else { 0 },
             lends_state,
+            all_interfere: false,
         };
         for burst in
             self.calls.chunks_mut(BURST_MAX).filter(|_| has_bursts && random.happens(500_000))
@@ -315,6 +322,8 @@ impl Environment {
             transit,
             sync,
             apply,
+            delays: Vec::new(),
+            first_candidate: 1,
             drift,
             priorities: draw_priorities(plan),
             sessions_expire: faults.has(Fault::ClockJump) && random.happens(300_000),

@@ -43,7 +43,7 @@ impl<const LAZY: bool> World<LAZY> {
         let Some(it) = self.groups.get(group) else { return Ok(()) };
         let site =
             Site { group, index: it.server.replica().applied(), now: it.server.replica().now() };
-        let Some((reply, envelope)) = reply.zip(Envelope::decode_all(entry.clone()).ok()) else {
+        let Some((reply, envelope)) = reply.zip(Envelope::of_entry(entry.clone()).ok()) else {
             let what = format!("group {group} cannot read entry {}", site.index);
             return Err(self.failure(Flaw::Divergence, what));
         };

@@ -17,6 +17,9 @@ use crate::{
 /// current one.
 pub const STAMP_AGE_MAX: Duration = Duration::from_secs(1);
 
+/// The bit in the first byte of an entry that commutes with the entries of other keys.
+pub(super) const COMMUTES: u8 = 0x10;
+
 /// A client's session: the index of the entry that opened it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(pub u64);
@@ -202,7 +205,7 @@ impl<'a> EnvelopeRef<'a> {
     pub(crate) fn read(envelope: &'a [u8]) -> Result<Self, DecodeError> {
         let (tag, rest) = envelope.split_first().ok_or(DecodeError::Truncated)?;
         let (at, rest) = number(rest)?;
-        let body = match tag {
+        let body = match tag & !COMMUTES {
             1 if rest.is_empty() => BodyRef::Open,
             1 => return Err(DecodeError::Trailing),
             2 => {
@@ -220,7 +223,7 @@ impl<'a> EnvelopeRef<'a> {
                 let (digest, command) = chunk(rest)?;
                 BodyRef::Keyed { key, digest: u128::from_le_bytes(digest), command }
             }
-            tag => return Err(DecodeError::UnknownTag { what: "envelope", tag: *tag }),
+            _ => return Err(DecodeError::UnknownTag { what: "envelope", tag: *tag }),
         };
         Ok(Self { at: WallTime(at), body })
     }
@@ -239,7 +242,21 @@ fn chunk<const LENGTH: usize>(input: &[u8]) -> Result<([u8; LENGTH], &[u8]), Dec
 impl Decode for Envelope {
     /// Reads an envelope that must fill `input` to its end.
     fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
-        let all = std::mem::take(input);
+        match input.first() {
+            Some(&tag) if tag & COMMUTES != 0 => {
+                Err(DecodeError::UnknownTag { what: "envelope", tag })
+            }
+            Some(_) | None => Self::of_entry(std::mem::take(input)),
+        }
+    }
+}
+
+impl Envelope {
+    /// Reads the envelope in an entry of a log, which may be [marked](super::marked).
+    ///
+    /// # Errors
+    /// The entry is no envelope.
+    pub fn of_entry(all: Bytes) -> Result<Self, DecodeError> {
         let EnvelopeRef { at, body } = EnvelopeRef::read(&all)?;
         let body = match body {
             BodyRef::Open => Body::Open,

@@ -24,7 +24,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Returns how full the table of idempotency keys is at `now`.
     pub fn key_usage(&self, now: WallTime) -> KeyUsage {
-        self.keys.usage(now.max(self.now), self.key_lifetime)
+        let usage = self.keys.usage(now.max(self.now), self.key_lifetime);
+        KeyUsage { kept: usage.kept + self.unsettled_keys(), ..usage }
     }
 
     /// Returns about how much memory idempotency keys and effects take. Copies share it.
@@ -100,7 +101,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 
     /// Returns the reply to a repeat; `None` if the key is new.
-    fn first_reply(&self, key: &[u8], digest: u128, command: &[u8]) -> Option<Reply> {
+    pub(super) fn first_reply(&self, key: &[u8], digest: u128, command: &[u8]) -> Option<Reply> {
         let reply = self.keys.find_reply(key, digest)?;
         if reply != Err(Rejection::KeyReused) || self.versions.framework < SCOPED_KEYS_FROM {
             return Some(reply);

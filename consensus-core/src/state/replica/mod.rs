@@ -18,6 +18,7 @@
 mod any_state;
 mod batch;
 mod commands;
+mod commuting;
 mod effect_commands;
 mod effect_queries;
 mod envelope;
@@ -46,6 +47,9 @@ pub use batch::{BATCH_COMMAND_BYTES_MAX, BATCH_COMMANDS_MAX, BATCHES_FROM, Batch
 use bytes::Bytes;
 pub(crate) use commands::Typed;
 pub use commands::{Commands, Decoded};
+#[doc(hidden)]
+pub use commuting::marked;
+pub(crate) use commuting::{commuting_key, is_marked, key_hash};
 pub use envelope::{Body, Envelope, RequestId, STAMP_AGE_MAX, SessionId};
 pub(crate) use envelope::{BodyRef, EnvelopeRef};
 pub use group_command::GroupCommand;
@@ -106,6 +110,7 @@ pub struct Replica<S: ?Sized> {
     now: WallTime,
     sessions: Sessions,
     keys: Keys,
+    unsettled: Option<Box<commuting::Unsettled>>,
     key_lifetime: Duration,
     program: Program,
     /// The versions that all replicas of the group use.
@@ -152,6 +157,7 @@ impl Replica<()> {
             now: WallTime::default(),
             sessions: Sessions::default(),
             keys: Keys::default(),
+            unsettled: None,
             key_lifetime: KEY_LIFETIME,
             program: state_type.program,
             versions: Versions::FIRST,
@@ -178,6 +184,7 @@ impl Replica<()> {
             now: self.now,
             sessions: self.sessions,
             keys: self.keys,
+            unsettled: self.unsettled,
             key_lifetime: self.key_lifetime,
             program: self.program,
             versions: self.versions,
@@ -219,6 +226,7 @@ impl AnyReplica {
             now: self.now,
             sessions: self.sessions.clone(),
             keys: self.keys.clone(),
+            unsettled: self.unsettled.clone(),
             key_lifetime: self.key_lifetime,
             program: self.program,
             versions: self.versions,
@@ -356,6 +364,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
             return None;
         }
         assert!(decided.index == self.applied.next(), "decided entries are applied in order");
+        let key = decided.command.as_deref().and_then(commuting_key);
+        if key.is_none() {
+            self.on_barrier();
+        }
         let Some(command) = &decided.command else {
             self.applied = decided.index;
             return None;
@@ -376,6 +388,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
             }
         };
         self.applied = decided.index;
+        if let Some(key) = key {
+            return Some(self.apply_commuting(key, envelope, read));
+        }
 
         // Time in the log never goes back, even if the clocks of the nodes that stamped the entries
         // differ.

@@ -12,7 +12,9 @@ crate::base::bug_switch::mutants! {
         | LockedTimerLost | TimersBeforeRenewals | DeleteKeepsTimers | CursorPassesEvents
         | DroppedEventsForgotten | CounterNotRaised | OldTokenAccepted | MessageAppliedAgain
         | DeliveriesForgotten | FailedDeliveryAcknowledged | SendersShareRevision
-        | DeliveryPassesLock | RefusedMessageLost | FollowerCallsSink;
+        | DeliveryPassesLock | RefusedMessageLost | FollowerCallsSink
+        | AcknowledgedBeforeBarrier | TimeBeforeBarrier | RequestSharedByKeys
+        | BarrierForgetsReplies;
 
     /// Time in the log follows the clock of the node that stamped the entry, even backwards.
     TimeGoesBack = "time-goes-back", "time_never_goes_back",
@@ -236,4 +238,24 @@ crate::base::bug_switch::mutants! {
     FollowerCallsSink = "follower-calls-sink",
         "only_the_leader_calls_sinks",
         "only the leader sends messages";
+    /// A request acknowledges those of other keys at once.
+    #[doc(hidden)]
+    AcknowledgedBeforeBarrier = "acknowledged-before-barrier",
+        "order_of_keys_changes_nothing",
+        "acknowledgements wait for a barrier";
+    /// The entry of one key moves the time that other keys see.
+    #[doc(hidden)]
+    TimeBeforeBarrier = "time-before-barrier",
+        "order_of_keys_changes_nothing",
+        "the time in the log moves at barriers";
+    /// A request number that one key has used is refused for another.
+    #[doc(hidden)]
+    RequestSharedByKeys = "request-shared-by-keys",
+        "order_of_keys_changes_nothing",
+        "between barriers, a request is known for its key only";
+    /// Replies are dropped at the barrier.
+    #[doc(hidden)]
+    BarrierForgetsReplies = "barrier-forgets-replies",
+        "order_of_keys_changes_nothing",
+        "a barrier stores the replies since the last one";
 }

@@ -247,7 +247,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns whether an entry has a new idempotency key although the group already keeps `limit`
     /// keys. Such an entry must be refused, since no key is removed within its lifetime.
     pub fn lacks_room_for_key(&self, entry: &[u8], limit: usize) -> bool {
-        let are_keys_many = self.keys.len() >= limit && self.versions.framework >= KEYS_STAY_FROM;
+        let room = limit.saturating_sub(self.unsettled_keys());
+        let are_keys_many = self.keys.len() >= room && self.versions.framework >= KEYS_STAY_FROM;
         if !are_keys_many && self.machine.own_keys(self.now) < limit {
             return false;
         }
@@ -255,7 +256,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let now = self.now.max(at);
         let Some(command) = body.command() else { return false };
         let is_full_for = |key: &[u8]| {
-            are_keys_many && self.keys.is_full_for(key, limit, earlier(now, self.key_lifetime))
+            are_keys_many
+                && self.keys.is_full_for(key, room, earlier(now, self.key_lifetime))
+                && self.unsettled.as_ref().is_none_or(|it| !it.keys.contains_key(key))
         };
         if let Some(batch) = Batch::in_command(command) {
             return batch.with_keys().any(|(key, command)| {

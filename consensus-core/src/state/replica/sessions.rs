@@ -183,8 +183,26 @@ impl Sessions {
         command: &[u8],
         reply: Reply,
     ) {
+        self.remember_digest(id, request, digest(command), reply);
+    }
+
+    pub(super) fn remember_digest(
+        &mut self,
+        id: SessionId,
+        request: RequestId,
+        digest: u64,
+        reply: Reply,
+    ) {
         if let Some(session) = self.table.get_mut(&id) {
-            session.remember(request, digest(command), reply);
+            session.remember(request, digest, reply);
+        }
+    }
+
+    /// Notes that a session was used, and has acknowledged the requests below `low`.
+    pub(super) fn renew(&mut self, id: SessionId, low: RequestId, now: WallTime) {
+        if let Some(session) = self.table.get_mut(&id) {
+            session.last_active = now;
+            session.acknowledge(low.max(session.low));
         }
     }
 
@@ -224,7 +242,7 @@ impl Sessions {
     }
 }
 
-fn digest(command: &[u8]) -> u64 {
+pub(super) fn digest(command: &[u8]) -> u64 {
     twox_hash::XxHash3_64::oneshot(command)
 }
 

@@ -139,7 +139,7 @@ pub(super) struct Dev {
     /// end.
     #[arg(long, value_name = "DIR")]
     pub(super) data: Option<PathBuf>,
-    /// The protocol of all groups: raft, multi_paxos, zab, pbft or eventual.
+    /// The protocol of all groups: raft, multi_paxos, zab, epaxos, pbft or eventual.
     ///
     /// Default: the protocol in the configuration, then the one that the application sets.
     #[arg(long, value_name = "NAME")]

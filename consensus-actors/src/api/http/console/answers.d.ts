@@ -21,7 +21,7 @@ export interface Activity { uptime_ms: number; calls: number; elections: number;
 
 export interface Replica {
   name: string; protocol: string; role: string; witness: boolean; leader: number | null; term: number; committed: number; applied: number; last: number;
-  snapshot: number; stopped: string | null; members: number[]; version: number;
+  snapshot: number; stopped: string | null; members: number[]; version: number; epaxos?: { instances: number; fast: number };
 }
 
 export interface Regions {

@@ -28,8 +28,9 @@ function replicas(actor, name) {
   const rows = [...new Set(all.flatMap((it) => it.members))].sort((a, b) => a - b).map((id) => {
     const [it, node] = [nodeOf(id)?.groups.find((group) => group.name === name), html("strong", {}, `node ${id}`)];
     if (!it) return [node, all.some((other) => other.leader === id) ? badge("leader, without details", "warn") : badge("no answer", "bad")];
-    const mayLead = it.leader !== id && !it.witness && it.role !== "learner" && !["pbft", "eventual"].includes(actor.protocol);
-    return [node, html("div", {}, badge(it.witness ? `${it.role}, witness` : it.role, it.leader === id ? "accent" : it.leader ? "" : "warn"), it.stopped && failure(it.stopped)),
+    const mayLead = it.leader !== id && !it.witness && it.role !== "learner" && !["pbft", "epaxos", "eventual"].includes(actor.protocol);
+    return [node, html("div", {}, badge(it.witness ? `${it.role}, witness` : it.role, it.leader === id ? "accent" : it.leader ? "" : "warn"),
+      it.epaxos?.instances ? badge(`${Math.floor(100 * it.epaxos.fast / it.epaxos.instances)} % fast path`) : null, it.stopped && failure(it.stopped)),
       count(it.term), count(it.committed), count(it.applied), it.snapshot ? count(it.snapshot) : "none", drawLog(it, first, last),
       mayLead && verb("Make leader", `Node ${id} becomes the leader of ${name}. Calls wait for a moment.`, () => post(["v1", "groups", name, "transfer"], { to: String(id) }))];
   });

@@ -454,7 +454,11 @@ pub(super) fn lost_disk_remedy(node: NodeId, has_keys: bool, successor: &str) ->
         return "it counts as faulty: see docs/protocols/pbft.md#a-node-has-lost-its-disk"
             .to_owned();
     }
-    format!("start {successor} and --join, and run `replace {} NEW ADDRESS`", node.number())
+    let exception = if cfg!(feature = "epaxos") { " (under epaxos, restore a backup)" } else { "" };
+    format!(
+        "start {successor} and --join, and run `replace {} NEW ADDRESS`{exception}",
+        node.number()
+    )
 }
 
 impl Inner {

@@ -1,0 +1,20 @@
+//! The role of EPaxos as an actor.
+
+use consensus_core::epaxos::{self, EPaxos, State};
+
+use crate::group::role::{Hosted, HostedLog, RoleActor, RoleContext};
+
+/// The actor that proposes, accepts, recovers and executes instances.
+pub(crate) type Replica = RoleActor<EPaxos, epaxos::Replica>;
+
+impl Hosted for EPaxos {
+    fn start(role: epaxos::Replica, context: Box<RoleContext<Self>>, first: bool) {
+        Replica::launch(role, context, first)
+    }
+
+    fn paths(state: &State) -> Option<[u64; 2]> {
+        Some(state.paths())
+    }
+}
+
+impl HostedLog for EPaxos {}

@@ -1,0 +1,197 @@
+//! How a replica fetches the commits that it has missed, or a snapshot if its peers dropped them.
+
+use bytes::Bytes;
+
+use super::{
+    instance::{Batch, Id, Rank, Vector},
+    message::{Body, Checkpoint},
+    state::{Out, State},
+};
+use crate::{
+    base::time::Time,
+    contract::{log::Index, process::Effect},
+    storage::snapshot::{Order, Saved, SnapshotId},
+};
+
+/// The most instances and bytes in the answer to one request. They leave room on the link.
+const FETCHED_MAX: (usize, usize) = (4_096, 4 << 20);
+
+/// After so many timeouts without a new part, another peer is asked for a snapshot.
+const DOWNLOAD_TIMEOUTS: u32 = 4;
+
+#[derive(Clone, Debug, Default, Hash)]
+pub(super) struct CatchUp {
+    /// What the peers had committed at the last two heartbeats. Later commits may be on their way.
+    goals: [Vector; 2],
+    /// The peer that was asked last, what was committed here then, and until when it may answer.
+    peer: Rank,
+    before: Vector,
+    until: Time,
+    download: Option<Download>,
+}
+
+#[derive(Clone, Debug, Hash)]
+struct Download {
+    checkpoint: Checkpoint,
+    id: SnapshotId,
+    parts: u32,
+    /// The first part that is not stored, since when, and the first that was not requested.
+    stored: u32,
+    since: Time,
+    requested: u32,
+}
+
+impl State {
+    pub(super) fn catch_up(&mut self, out: &mut Out) {
+        let latest =
+            self.heartbeats().fold(Vector::default(), |all, (_, it)| all.union(it.committed));
+        let own = &mut self.catch_up;
+        own.goals = [own.goals[1], latest];
+        own.download.take_if(|it| self.now >= it.since + self.config.timeout() * DOWNLOAD_TIMEOUTS);
+        if self.now < own.until || self.is_full || self.is_behind && !self.snapshots.is_lost {
+            return;
+        }
+        match &mut own.download {
+            Some(download) => {
+                download.requested = download.stored;
+                self.request_parts(out);
+            }
+            None => self.fetch(out),
+        }
+    }
+
+    /// Asks the next peer that has commits for this node, or else one that has a snapshot.
+    fn fetch(&mut self, out: &mut Out) {
+        let (own, goal, is_lost) =
+            (self.instances.committed.prefix, self.catch_up.goals[0], self.snapshots.is_lost);
+        let ahead = self
+            .heartbeats()
+            .filter(|(_, it)| is_lost || !own.covers_all(it.committed.intersection(goal)));
+        let choices = ahead.map(|(node, it)| {
+            (is_lost || !own.covers_all(it.floor), node <= self.catch_up.peer, node)
+        });
+        let Some((needs_snapshot, _, peer)) = choices.min() else { return };
+        self.catch_up = CatchUp {
+            peer,
+            before: own,
+            until: self.now + self.config.timeout(),
+            download: None,
+            ..self.catch_up
+        };
+        let request = match needs_snapshot {
+            true => Body::FindSnapshot(if is_lost { self.index } else { Index::ZERO }),
+            false => Body::Fetch(own, goal),
+        };
+        self.send(peer, request, out);
+    }
+
+    pub(super) fn on_fetch(&self, from: Rank, after: Vector, upto: Vector, out: &mut Out) {
+        // The instances of one owner alone could not be executed.
+        let share = |limit| limit / usize::from(self.config.count());
+        for end in after.ends() {
+            let mut bytes = 0;
+            for (id, slot) in self.instances.slots.range(end.later()).take(share(FETCHED_MAX.0)) {
+                if !upto.covers(*id) || bytes > share(FETCHED_MAX.1) {
+                    break;
+                }
+                bytes += slot.batch.as_ref().map_or(0, Batch::bytes);
+                self.send_commit(from, *id, out);
+            }
+        }
+        self.send(from, Body::FetchReply, out);
+    }
+
+    pub(super) fn on_fetch_reply(&mut self, out: &mut Out) {
+        if self.catch_up.download.is_none() {
+            self.catch_up.until = self.now;
+            if self.instances.committed.prefix != self.catch_up.before {
+                self.fetch(out);
+            }
+        }
+    }
+
+    fn can_use(&self, checkpoint: &Checkpoint) -> bool {
+        checkpoint.index > self.index || checkpoint.index == self.index && self.snapshots.is_lost
+    }
+
+    pub(super) fn on_find_snapshot_reply(
+        &mut self,
+        from: Rank,
+        checkpoint: Checkpoint,
+        id: SnapshotId,
+        parts: u32,
+        out: &mut Out,
+    ) {
+        if !self.can_use(&checkpoint) {
+            self.commit_nops(checkpoint.executed.prefix, out);
+        } else if self.catch_up.download.is_none() {
+            self.catch_up.peer = from;
+            self.catch_up.download =
+                Some(Download { checkpoint, id, parts, stored: 0, since: self.now, requested: 0 });
+            self.request_parts(out);
+        }
+    }
+
+    /// This node has executed all commands of a snapshot. So the instances that it lacks are Nops.
+    fn commit_nops(&mut self, covered: Vector, out: &mut Out) {
+        for Id { owner, counter } in self.executed.prefix.ends() {
+            for counter in (counter + 1..=covered.end(owner).counter).take(FETCHED_MAX.0) {
+                if !self.executed.contains(Id { owner, counter }) {
+                    self.on_commit(Id { owner, counter }, None, None, out);
+                }
+            }
+        }
+    }
+
+    fn request_parts(&mut self, out: &mut Out) {
+        let Some(it) = &mut self.catch_up.download else { return };
+        let end = it.parts.min(it.stored.saturating_add(self.config.log.snapshot_window));
+        let (id, first) = (it.id, std::mem::replace(&mut it.requested, end).max(it.stored));
+        self.catch_up.until = self.now + self.config.timeout();
+        (first..end).for_each(|part| self.send(self.catch_up.peer, Body::FetchPart(id, part), out));
+    }
+
+    pub(super) fn on_fetch_part_reply(
+        &self,
+        from: Rank,
+        snapshot: SnapshotId,
+        part: u32,
+        bytes: Bytes,
+        out: &mut Out,
+    ) {
+        if let Some(from) = self.config.node(from)
+            && self.catch_up.download.as_ref().is_some_and(|it| it.id == snapshot)
+        {
+            out.push(Effect::Snapshot(Order::Store { from, snapshot, part, bytes }));
+        }
+    }
+
+    pub(super) fn on_stored(
+        &mut self,
+        snapshot: SnapshotId,
+        next: u32,
+        whole: Option<Saved>,
+        out: &mut Out,
+    ) {
+        let Some(mut download) = self.catch_up.download.take_if(|it| it.id == snapshot) else {
+            return;
+        };
+        let Some(saved) = whole else {
+            let has_grown = next > std::mem::replace(&mut download.stored, next);
+            download.since = if has_grown { self.now } else { download.since };
+            self.catch_up.download = Some(download);
+            if has_grown {
+                self.request_parts(out);
+            }
+            return;
+        };
+        self.catch_up.until = self.now;
+        if self.can_use(&download.checkpoint) {
+            out.push(Effect::Snapshot(Order::Restore(snapshot)));
+            self.snapshots.is_lost = false;
+            self.adopt(download.checkpoint, saved, out);
+            self.execute_from_snapshot();
+            self.end_proposals_in_snapshot(out);
+        }
+    }
+}

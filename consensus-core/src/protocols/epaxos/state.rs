@@ -1,0 +1,387 @@
+//! The state of a replica, and the part that each input goes to.
+
+use std::{collections::VecDeque, error::Error, time::Duration};
+
+use super::{
+    Control, EPaxos, Message, Record, VOTERS_MAX,
+    catching_up::CatchUp,
+    coordinator::Attempts,
+    executor::Executor,
+    instance::{Footprint, Id, IdSet, Instances, Phase, Rank},
+    message::{Body, Fact},
+    mutant::Mutant,
+    peers::Peers,
+    proposals::Proposals,
+    reads::Reads,
+    snapshots::Snapshots,
+};
+use crate::{
+    base::{bug_switch::Bugs, time::Time},
+    contract::{
+        error::{RecoverError, SubmitError},
+        log::{Decided, Index},
+        membership::voters::NodeId,
+        process::{Address, Effect, Effects, Input, RoleId, Status, Token},
+    },
+    protocols::{
+        leadership::{Confirmed, check_timing},
+        log_protocol::LogConfig,
+    },
+};
+
+pub(super) type Out = Effects<EPaxos>;
+
+/// The configuration of a replica, from [`configure`](crate::LogProtocol::configure).
+#[derive(Clone, Debug)]
+pub struct Config {
+    pub(super) log: LogConfig,
+    voters: Vec<NodeId>,
+    /// The rank of this node; the number of voters if it is none.
+    pub(super) me: Rank,
+    pub(super) bugs: Bugs<Mutant>,
+}
+
+impl Config {
+    pub(super) fn new(log: &LogConfig) -> Result<Self, Box<dyn Error + Send + Sync>> {
+        check_timing(log.election_timeout, log.heartbeat)?;
+        let voters = Vec::from_iter(log.membership.voters().voters());
+        if voters.len() > VOTERS_MAX {
+            return Err(format!(
+                "epaxos has at most {VOTERS_MAX} nodes, not {}; use fewer, or raft",
+                voters.len()
+            )
+            .into());
+        }
+        if log.membership.members().count() > voters.len() {
+            return Err(
+                "epaxos has no learners; `promote` or `remove` them first, or use raft".into()
+            );
+        }
+        let me = voters.iter().take_while(|it| **it != log.id).count() as Rank;
+        Ok(Self { log: log.clone(), voters, me, bugs: Bugs::default() })
+    }
+
+    pub(super) fn count(&self) -> Rank {
+        self.voters.len() as Rank
+    }
+
+    pub(super) fn node(&self, rank: Rank) -> Option<NodeId> {
+        self.voters.get(usize::from(rank)).copied()
+    }
+
+    pub(super) fn rank(&self, node: NodeId) -> Option<Rank> {
+        self.voters.iter().position(|it| *it == node).map(|it| it as Rank)
+    }
+
+    pub(super) fn others(&self) -> impl Iterator<Item = Rank> + use<> {
+        let me = self.me;
+        (0..self.count()).filter(move |it| *it != me)
+    }
+
+    /// Returns a majority: the paper's n - f.
+    pub(super) fn quorum(&self) -> usize {
+        self.voters.len() / 2 + 1
+    }
+
+    /// Returns how many nodes the fast path can do without: the largest e up to f with
+    /// n >= 2e + f - 1.
+    pub(super) fn spared(&self) -> usize {
+        self.voters.len().saturating_sub(self.quorum()).min(self.quorum().div_ceil(2))
+    }
+
+    /// Returns the time after which a silent node counts as down.
+    pub(super) fn timeout(&self) -> Duration {
+        self.log.election_timeout
+    }
+}
+
+/// The state of a replica.
+#[derive(Clone, Debug)]
+pub struct State {
+    pub(super) config: Config,
+    /// The time of this step.
+    pub(super) now: Time,
+    pub(super) instances: Instances,
+    pub(super) attempts: Attempts,
+    pub(super) proposals: Proposals,
+    pub(super) peers: Peers,
+    pub(super) reads: Reads,
+    pub(super) confirmed: Option<Confirmed>,
+    pub(super) snapshots: Snapshots,
+    pub(super) catch_up: CatchUp,
+
+    pub(super) executor: Executor,
+    pub(super) executed: IdSet,
+    /// The index of the last executed command.
+    pub(super) index: Index,
+    /// The last executed barrier, and its index.
+    pub(super) barrier: (Option<Id>, Index),
+
+    /// The newest record, and the newest durable one.
+    pub(super) persisting: Token,
+    pub(super) durable: Token,
+    /// The instances that this node has decided, until their records are durable.
+    pub(super) deciding: VecDeque<(Token, Id)>,
+    pub(super) is_full: bool,
+    pub(super) is_behind: bool,
+    /// How many of its own instances this process has committed on the fast path, and in all.
+    pub(super) paths: [u64; 2],
+}
+
+impl State {
+    pub(super) fn restart(
+        config: Config,
+        now: Time,
+        records: &mut dyn Iterator<Item = (Token, Record)>,
+    ) -> Result<Self, RecoverError> {
+        let (mut instances, mut snapshots, mut last) =
+            (Instances::default(), Snapshots::default(), Token::default());
+        for (token, Record(fact)) in records {
+            last = token;
+            match *fact {
+                Fact::Vote(id, vote, batch) => instances.write(token, id, vote, batch),
+                Fact::Snapshot(base, floor) => {
+                    snapshots.set_base(base);
+                    instances.drop_all(floor);
+                }
+            }
+        }
+        if let Some(slot) =
+            instances.slots.values().find(|it| it.vote.dependencies.is_some() && it.batch.is_none())
+        {
+            return Err(RecoverError::Contradiction {
+                token: slot.token.0,
+                reason: "a vote lacks its commands",
+            });
+        }
+        let mut state = Self {
+            now,
+            instances,
+            attempts: Attempts::default(),
+            proposals: Proposals::default(),
+            peers: Peers::default(),
+            reads: Reads::new(config.log.reads_from),
+            confirmed: None,
+            snapshots,
+            catch_up: CatchUp::default(),
+            executor: Executor::default(),
+            executed: IdSet::default(),
+            index: Index::ZERO,
+            barrier: (None, Index::ZERO),
+            persisting: last,
+            durable: last,
+            deciding: VecDeque::new(),
+            is_full: false,
+            is_behind: false,
+            paths: [0; 2],
+            config,
+        };
+        state.execute_from_snapshot();
+        Ok(state)
+    }
+
+    /// Returns how many of its own instances this process has committed on the fast path, and in
+    /// all.
+    pub fn paths(&self) -> [u64; 2] {
+        self.paths
+    }
+
+    pub(super) fn status(&self, role: &'static str) -> Status {
+        Status {
+            role,
+            leader: self.peers.first_serving,
+            term: 1,
+            committed: self.index,
+            last: Index(self.index.0 + self.executor.len() as u64),
+            snapshot: self.snapshots.base.index,
+            first: self.snapshots.base.index.next(),
+            priority: self.config.log.priority,
+            disk_stalls: self.disk_stalls() && !self.is_full,
+            membership: self.config.log.membership.clone(),
+            ..Status::default()
+        }
+    }
+
+    pub(super) fn has_bug(&self, mutant: Mutant) -> bool {
+        self.config.bugs.has(mutant)
+    }
+
+    pub(super) fn step(&mut self, now: Time, input: Input<EPaxos>, out: &mut Out) {
+        self.now = now;
+        match input {
+            Input::Tick => self.on_tick(out),
+            Input::Receive { from, message: Message(body) } => {
+                if let Some(from) = self.config.rank(from)
+                    && body.is_plausible(self.config.count())
+                {
+                    self.on_message(from, *body, out);
+                }
+            }
+            Input::Submit(submissions) => self.on_submit(submissions, out),
+            Input::Persisted { upto } => {
+                self.durable = self.durable.max(upto);
+                while let Some((_, id)) = self.deciding.pop_front_if(|(token, _)| *token <= upto) {
+                    self.pass_to_executor(id);
+                }
+                self.release_records(out);
+            }
+            Input::Snapshot(report) => self.on_report(report, out),
+            Input::Control(control) => self.on_control(control, out),
+        }
+        self.resume_recoveries(out);
+        self.execute(out);
+        self.answer_reads(out);
+        self.use_barrier(out);
+        self.propose(out);
+    }
+
+    fn on_message(&mut self, from: Rank, body: Body, out: &mut Out) {
+        match body {
+            // The sender repeats it, or this node fetches the result.
+            Body::Request(..) | Body::Commit(..) if self.is_full || self.is_behind => {}
+            Body::Request(id, ballot, request) => self.on_request(from, id, ballot, &request, out),
+            Body::Reply(id, ballot, reply) => self.on_reply(from, id, ballot, reply, out),
+            Body::Commit(id, dependencies, batch) => self.on_commit(id, dependencies, batch, out),
+            Body::Waiting(id, votes) => self.on_waiting(id, votes),
+            Body::Heartbeat(heartbeat) => self.on_heartbeat(from, heartbeat, out),
+            Body::Read(number, footprints) => self.on_peer_read(from, number, &footprints, out),
+            Body::ReadReply(number, vectors) => self.on_read_reply(from, number, &vectors),
+            Body::Fetch(after, upto) => self.on_fetch(from, after, upto, out),
+            Body::FetchReply => self.on_fetch_reply(out),
+            Body::FindSnapshot(index) => self.on_find_snapshot(from, index, out),
+            Body::FindSnapshotReply(checkpoint, id, parts) => {
+                self.on_find_snapshot_reply(from, checkpoint, id, parts, out)
+            }
+            Body::FetchPart(snapshot, part) => self.on_fetch_part(from, snapshot, part, out),
+            Body::FetchPartReply(snapshot, part, bytes) => {
+                self.on_fetch_part_reply(from, snapshot, part, bytes, out)
+            }
+        }
+    }
+
+    fn on_control(&mut self, control: Control, out: &mut Out) {
+        match control {
+            Control::Read(reads) => return self.on_read(reads, out),
+            Control::Admin(ticket) => {
+                out.push(Effect::Answer { ticket, error: SubmitError::Unsupported })
+            }
+            Control::Resign(ticket) => {
+                self.peers.has_resigned = true;
+                out.push(Effect::Done { ticket });
+            }
+            Control::StorageFull(is_full) => self.is_full = is_full,
+            Control::Behind(is_behind) => self.is_behind = is_behind,
+            Control::Stopped(is_stopped) => self.peers.is_stopped = is_stopped,
+            Control::Presence(node, is_present) => self.on_presence(node, is_present, out),
+            Control::TakeSnapshot => self.request_snapshot(out),
+            Control::MakeRoom => self.make_room(out),
+            Control::Recover(owner, counter) => {
+                if let Some(owner) = self.config.rank(owner) {
+                    self.recover(Id { owner, counter }, out);
+                }
+            }
+        }
+        self.review_peers(out);
+    }
+
+    pub(super) fn persist(&mut self, fact: Fact, out: &mut Out) -> Token {
+        self.persisting = self.persisting.next();
+        out.push(Effect::Persist { token: self.persisting, record: Record(fact.into()) });
+        self.persisting
+    }
+
+    /// Sends a message. One about instances waits until all records are durable (EPX-P03).
+    pub(super) fn send(&self, to: Rank, body: Body, out: &mut Out) {
+        let Some(node) = self.config.node(to) else { return };
+        let waits = matches!(
+            body,
+            Body::Request(..) | Body::Reply(..) | Body::Commit(..) | Body::FetchReply
+        ) && self.persisting > self.durable
+            && !self.has_bug(Mutant::VoteNotDurable);
+        let (to, after) = (Address { node, seat: RoleId::ONLY }, waits.then_some(self.persisting));
+        out.push(Effect::Send { to, message: Message(body.into()), after });
+    }
+
+    pub(super) fn broadcast(&self, body: &Body, out: &mut Out) {
+        self.config.others().for_each(|to| self.send(to, body.clone(), out));
+    }
+
+    /// Lets execution continue from the snapshot.
+    pub(super) fn execute_from_snapshot(&mut self) {
+        let base = &self.snapshots.base;
+        (self.index, self.barrier, self.executed) =
+            (base.index, (base.barrier, base.index), base.executed.clone());
+        self.instances.highest = self.instances.highest.union(self.executed.highest());
+        let is_spared = self.has_bug(Mutant::ComponentUnsorted) && self.durable == Token::default();
+        self.executor = Executor::new(
+            self.executed.clone(),
+            if is_spared { Bugs::default() } else { self.config.bugs },
+        );
+        let mut committed = Vec::new();
+        for (id, slot) in &self.instances.slots {
+            slot.batch.iter().for_each(|it| self.executor.add(*id, it.footprint));
+            if slot.vote.phase == Phase::Committed && self.deciding.iter().all(|(_, it)| it != id) {
+                committed.push(*id);
+            }
+        }
+        committed.into_iter().for_each(|it| self.pass_to_executor(it));
+    }
+
+    pub(super) fn pass_to_executor(&mut self, id: Id) {
+        if self.executed.contains(id) {
+            return;
+        }
+        match self.instances.vote(id).dependencies {
+            Some(dependencies) => self.executor.commit(id, dependencies),
+            // Replicas learn of a Nop at different points, so it gets no index.
+            None => {
+                self.index.0 += u64::from(self.has_bug(Mutant::NopNumbered));
+                self.executor.remove(id);
+                self.executed.insert(id);
+                self.propose_again(id);
+            }
+        }
+    }
+
+    /// Numbers the commands whose dependencies are all committed, and has them applied.
+    pub(super) fn execute(&mut self, out: &mut Out) {
+        if self.snapshots.is_lost {
+            return;
+        }
+        for component in self.executor.take_components() {
+            let (mut decided, mut bytes) = (Vec::new(), 0);
+            for id in component {
+                let batch = self.instances.batch(id).expect("a vote has its commands").clone();
+                let mut tickets = self.take_tickets(id).into_iter();
+                let empty = batch.commands.is_empty().then_some(None);
+                for command in batch.commands.iter().cloned().map(Some).chain(empty) {
+                    self.index = self.index.next();
+                    decided.push(Decided { index: self.index, command, ticket: tickets.next() });
+                }
+                if batch.footprint == Footprint::All {
+                    self.barrier = (Some(id), self.index);
+                }
+                bytes += batch.bytes();
+                self.executed.insert(id);
+            }
+            out.push(Effect::Apply(decided));
+            self.schedule_snapshot(bytes);
+            self.use_barrier(out);
+        }
+    }
+
+    /// Tells whether all replicas pass through the present state.
+    pub(super) fn is_at_barrier(&self) -> bool {
+        self.barrier.1 == self.index
+    }
+
+    fn use_barrier(&mut self, out: &mut Out) {
+        if self.is_at_barrier() || self.has_bug(Mutant::ScanBetweenBarriers) {
+            let reads = self.reads.at_barrier.drain(..);
+            reads.for_each(|ticket| out.push(Effect::ReadReady { ticket, at: self.index }));
+        }
+        if self.is_at_barrier() || self.has_bug(Mutant::SnapshotBetweenBarriers) {
+            self.take_wanted_snapshot(out);
+        }
+    }
+}

@@ -1,0 +1,188 @@
+//! Entries that replicas may apply in different orders, under a protocol without a leader.
+//!
+//! The proposer marks an entry that uses only the state of its key. Each other entry is a barrier.
+//! All replicas apply the same entries between two barriers, and those of one key in the same order.
+//! So a marked entry changes nothing that is shared: its time, its acknowledgement, its reply and
+//! its idempotency key wait here until the next barrier.
+
+use std::{collections::BTreeMap, mem};
+
+use bytes::Bytes;
+
+use super::{
+    AnyState, BodyRef, Commands, EnvelopeRef, Mutant, Read, Rejection, Replica, Reply, RequestId,
+    SESSION_WINDOW, SessionId,
+    envelope::COMMUTES,
+    sessions::{RequestCheck, digest},
+    with_key_of,
+};
+use crate::base::time::WallTime;
+
+/// So many bytes of replies count as one more entry, so that a barrier comes earlier.
+const WEIGHT_BYTES: usize = 4 << 10;
+
+/// What the entries since the last barrier have left for the next one.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Unsettled {
+    now: WallTime,
+    acknowledged: BTreeMap<SessionId, RequestId>,
+    /// By request and key. A faulty client may use one number for two keys, which have no order.
+    replies: BTreeMap<(SessionId, RequestId, u64), (u64, Reply)>,
+    pub(super) keys: BTreeMap<Vec<u8>, (u128, Reply)>,
+    weight: usize,
+}
+
+/// Returns the hash of the key that a command or a query of a family is for.
+pub(crate) fn key_hash(request: &[u8]) -> Option<u64> {
+    with_key_of(request, twox_hash::XxHash3_64::oneshot)
+}
+
+/// Returns the hash of an entry's key, unless the entry is a barrier.
+#[inline]
+pub(crate) fn commuting_key(entry: &[u8]) -> Option<u64> {
+    if is_marked(entry) { key_hash(EnvelopeRef::read(entry).ok()?.body.command()?) } else { None }
+}
+
+#[inline]
+pub(crate) fn is_marked(entry: &[u8]) -> bool {
+    entry.first().is_some_and(|tag| tag & COMMUTES != 0)
+}
+
+/// Returns an entry with or without the mark that it commutes with the entries of other keys.
+#[inline]
+pub fn marked(entry: Bytes, commutes: bool) -> Bytes {
+    match entry.split_first().filter(|_| is_marked(&entry) != commutes) {
+        Some((tag, rest)) => [&[tag ^ COMMUTES], rest].concat().into(),
+        None => entry,
+    }
+}
+
+impl<S: AnyState + ?Sized> Replica<S> {
+    /// Returns whether the last entry was a barrier. Only then is the state that of other replicas
+    /// at this index, and can be saved.
+    pub fn is_settled(&self) -> bool {
+        self.unsettled.is_none()
+    }
+
+    /// Returns the number of entries since the last barrier. Long replies count as more.
+    #[inline]
+    pub(crate) fn unsettled_weight(&self) -> usize {
+        self.unsettled.as_ref().map_or(0, |it| it.weight)
+    }
+
+    /// Returns the number of idempotency keys that wait for a barrier.
+    #[inline]
+    pub(super) fn unsettled_keys(&self) -> usize {
+        self.unsettled.as_ref().map_or(0, |it| it.keys.len())
+    }
+
+    /// Returns whether a family's entry with these commands may be marked.
+    pub(crate) fn commutes(&self, entry: &Bytes, commands: &dyn Commands) -> bool {
+        // From then on, an idempotency key counts for one state.
+        self.versions.framework >= super::SCOPED_KEYS_FROM
+            && commands.batched().is_none()
+            && commands.may_share_entry()
+            && EnvelopeRef::command(entry).is_some_and(|it| !self.has_effects(&it))
+    }
+
+    #[inline(never)]
+    pub(super) fn apply_commuting(
+        &mut self,
+        state: u64,
+        envelope: EnvelopeRef<'_>,
+        read: Read,
+    ) -> Reply {
+        let mut own = self.unsettled.take().unwrap_or_default();
+        own.now = own.now.max(envelope.at);
+        if self.bugs.has(Mutant::TimeBeforeBarrier) {
+            self.now = self.now.max(own.now);
+        }
+        // The command and the transactions that it affects see the same time everywhere.
+        let seen = self.now.max(envelope.at);
+        let execute = |it: &mut Self, command| {
+            let real = mem::replace(&mut it.now, seen);
+            let reply = it.execute(read, command);
+            it.now = real;
+            reply
+        };
+        let reply = match envelope.body {
+            BodyRef::Open => Err(Rejection::Malformed),
+            BodyRef::InSession { session, request, low, command } => {
+                let acknowledged = own.acknowledged.entry(session).or_default();
+                *acknowledged = low.max(*acknowledged);
+                let early = if self.bugs.has(Mutant::AcknowledgedBeforeBarrier) {
+                    low
+                } else {
+                    RequestId(0)
+                };
+                let state = if self.bugs.has(Mutant::RequestSharedByKeys) { 0 } else { state };
+                match self.sessions.check(session, request, early, command, self.now) {
+                    // The session's window moves at barriers, so that of the request counts.
+                    RequestCheck::Fresh | RequestCheck::Refused(Rejection::SessionWindow)
+                        if request.0.saturating_sub(low.0) < SESSION_WINDOW =>
+                    {
+                        once(&mut own.replies, (session, request, state), digest(command), || {
+                            execute(self, command)
+                        })
+                        .unwrap_or(Err(Rejection::RequestReused))
+                    }
+                    RequestCheck::Fresh => Err(Rejection::SessionWindow),
+                    RequestCheck::Repeated(reply) => reply,
+                    RequestCheck::Refused(rejection) => Err(rejection),
+                }
+            }
+            BodyRef::Keyed { key, digest, command } => {
+                self.expire_keys();
+                let key = self.stored_key(key, command).into_owned();
+                self.first_reply(&key, digest, command)
+                    .or_else(|| once(&mut own.keys, key, digest, || execute(self, command)))
+                    .unwrap_or(Err(Rejection::KeyReused))
+            }
+        };
+        own.weight += 1 + reply.as_ref().map_or(0, Bytes::len) / WEIGHT_BYTES;
+        self.unsettled = Some(own);
+        reply
+    }
+
+    /// Stores what has waited for this barrier, in an order that all replicas share.
+    #[inline]
+    pub(super) fn on_barrier(&mut self) {
+        if let Some(unsettled) = self.unsettled.take()
+            && !self.bugs.has(Mutant::BarrierForgetsReplies)
+        {
+            self.store_unsettled(*unsettled);
+        }
+    }
+
+    #[inline(never)]
+    fn store_unsettled(&mut self, Unsettled { now, acknowledged, replies, keys, .. }: Unsettled) {
+        self.now = self.now.max(now);
+        for (session, low) in acknowledged {
+            self.sessions.renew(session, low, self.now);
+        }
+        for ((session, request, _), (digest, reply)) in replies {
+            self.sessions.remember_digest(session, request, digest, reply);
+        }
+        for (key, (digest, reply)) in keys {
+            self.keys.remember(&key, digest, reply, self.now);
+        }
+    }
+}
+
+/// Returns the stored reply, or executes the command. `None` if another command has this identity.
+fn once<K: Ord, D: PartialEq>(
+    replies: &mut BTreeMap<K, (D, Reply)>,
+    identity: K,
+    digest: D,
+    execute: impl FnOnce() -> Reply,
+) -> Option<Reply> {
+    if let Some((known, reply)) = replies.get(&identity) {
+        return (*known == digest).then(|| reply.clone());
+    }
+    let reply = execute();
+    // A locked command has changed nothing, and is sent again.
+    if reply != Err(Rejection::Locked) {
+        replies.insert(identity, (digest, reply.clone()));
+    }
+    Some(reply)
+}

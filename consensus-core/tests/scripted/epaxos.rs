@@ -1,0 +1,80 @@
+//! EPaxos. The command `k:a` is for the key `k`, and one without a key is a barrier. The verb
+//! `recover NODE OWNER.COUNTER` begins a recovery.
+
+use std::{hash::DefaultHasher, time::Duration};
+
+use bytes::Bytes;
+use consensus_core::{
+    Input, WallTime,
+    codec::Encode,
+    epaxos::{Control, EPaxos},
+    replica::{Body, Envelope, marked},
+    sim::{Sites, StoreFamily, StoreWorkload},
+};
+use test_each_file::test_each_path;
+
+use crate::{cluster::Scripted, random, script};
+
+impl Scripted for EPaxos {
+    fn hash_state(&self, out: &mut DefaultHasher) {
+        self.fingerprint(out);
+    }
+
+    fn entry(text: &str) -> Bytes {
+        let key = text.split_once(':').map(|(key, _)| key);
+        let command = rmp_serde::to_vec(&(key, format!(" {text}"))).unwrap().into();
+        let body = Body::Keyed { key: Bytes::new(), digest: 0, command };
+        marked(Envelope { at: WallTime(0), body }.encoded().into(), key.is_some())
+    }
+
+    fn input(verb: &str, words: &[&str]) -> Input<Self> {
+        assert_eq!(verb, "recover");
+        let (owner, counter) = words[0].split_once('.').unwrap();
+        Input::Control(Control::Recover(owner.parse().unwrap(), counter.parse().unwrap()))
+    }
+}
+
+test_each_path! { in "./consensus-core/tests/scripts/epaxos" as scripts => script::run::<EPaxos> }
+
+// Goal: each rule has a script that fails without it.
+#[test]
+fn scripts_find_bugs() {
+    script::find_bugs::<EPaxos>("epaxos");
+}
+
+// Goal: the invariants hold, and histories are linearizable, for a single state and for a family.
+#[test]
+fn clusters_survive_all_faults() {
+    random::simulate::<EPaxos, _>(&StoreWorkload);
+    random::simulate::<EPaxos, _>(&StoreFamily);
+}
+
+// Goal: no message of a peer ends the process.
+#[test]
+fn damaged_messages_cause_no_panic() {
+    random::damage_messages::<EPaxos>();
+}
+
+/// Returns the slowest of 500 puts a second at five sites, in ms. A round trip takes 100 ms.
+fn slowest(puts: usize, keys: usize, crash: Option<(Duration, usize)>) -> u128 {
+    let put = |it: usize| (Duration::from_millis(2 * it as u64), it % 5, (it % keys).to_string());
+    let delays = vec![vec![Duration::from_millis(50); 5]; 5];
+    let sites = Sites { delays, puts: (0..puts).map(put).collect(), crash, ..Sites::default() };
+    let times = sites.run::<EPaxos>().unwrap().into_iter().zip(&sites.puts);
+    let of_survivors = times.filter(|(_, put)| crash.is_none_or(|(_, site)| site != put.1));
+    of_survivors.map(|(it, _)| it.unwrap().as_millis()).max().unwrap()
+}
+
+// Goal: without conflicts a put takes one round trip, also while a busy node dies.
+#[test]
+fn other_keys_take_one_round_trip() {
+    let time = slowest(1_500, 1_500, Some((Duration::from_micros(500_500), 0)));
+    assert!((100..110).contains(&time), "{time}");
+}
+
+// Goal: a steady stream of conflicts delays no command without bound (EPX-P18).
+#[test]
+fn conflicts_starve_no_command() {
+    let time = slowest(5_000, 1, None);
+    assert!(time < 1_500, "{time}");
+}
