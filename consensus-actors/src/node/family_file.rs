@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, fs, io, path::Path, sync::Arc};
 
-use consensus_core::{NodeId, Outcome};
+use consensus_core::{GroupId, NodeId, Outcome};
 use tokio::sync::oneshot;
 
 use super::{Shared, start_group::other_protocol_error};
@@ -13,7 +13,8 @@ use crate::{
         error::{Code, Error, Result},
         sync::lock,
     },
-    config::{Layers, protocols::Protocol, table::GROUPS},
+    config::{Layers, protocols::Protocol, sharding::group_name, table::GROUPS},
+    net::transport::query_address,
     storage::{durable_file::replace_file, journal::Records},
 };
 
@@ -35,7 +36,7 @@ impl Shared {
         protocol: Protocol,
         is_sharded: bool,
     ) -> Result<usize> {
-        let (configured, is_default, data) = {
+        let (configured, is_default, data, mut join) = {
             let mut settings = lock(&self.settings);
             if let Some(groups) = groups {
                 let mut layers = Layers::default();
@@ -43,7 +44,12 @@ impl Shared {
                 settings.add(name, layers)?;
             }
             let family = settings.group(name);
-            (family.get(&GROUPS), family.is_default(&GROUPS), settings.data.clone())
+            (
+                family.get(&GROUPS),
+                family.is_default(&GROUPS),
+                settings.data.clone(),
+                settings.join.clone(),
+            )
         };
         let configured = if protocol == Protocol::Eventual { 0 } else { configured };
         if configured > GROUPS_MAX {
@@ -67,9 +73,13 @@ impl Shared {
                 || !is_sharded
                 || self.has_begun(name, *it as usize)
         });
+        // A member does not host all groups of a sharded family. `add` checks their number.
+        if is_sharded {
+            join.clear();
+        }
         let (founded, place) = match stored {
             Some(stored) => (stored, "here".to_owned()),
-            None => match self.find_family(name).await {
+            None => match self.find_family(name, join).await {
                 Some((peer, groups)) => (groups, format!("on {peer}")),
                 None => (configured, String::new()),
             },
@@ -92,26 +102,40 @@ impl Shared {
     }
 
     pub(super) fn has_begun(&self, family: &str, groups: usize) -> bool {
-        let mut ids = (0..groups).map(|it| {
-            consensus_core::GroupId::named(&crate::config::sharding::group_name(family, it, groups))
-        });
+        let mut ids = (0..groups).map(|it| GroupId::named(&group_name(family, it, groups)));
         self.directory.as_ref().is_none_or(|it| {
             it.regions.file().families.contains_key(family)
                 || ids.any(|id| it.known_first_members(id).is_some())
         })
     }
 
-    /// Returns a peer that hosts a family, and the number of its groups there.
-    async fn find_family(self: &Arc<Self>, name: &str) -> Option<(NodeId, u64)> {
+    /// Returns a peer that hosts a family, and the number of its groups there. A node that has no
+    /// peers yet asks at the addresses of `join`.
+    async fn find_family(self: &Arc<Self>, name: &str, join: Vec<String>) -> Option<(NodeId, u64)> {
         let (shared, name) = (Arc::clone(self), name.to_owned());
         let (answer, answered) = oneshot::channel();
         // The caller's thread may have no timers.
         self.arbiter.as_ref()?.spawn(async move {
             let has_peers = !shared.identity.peer_table.peers().is_empty();
-            let found = match shared.transactions.peers() {
+            let mut found = match shared.transactions.peers() {
                 Some(peers) => peers.find_family(&name, has_peers).await,
                 None => None,
             };
+            for address in join {
+                if found.is_none()
+                    && let Ok(info) =
+                        query_address(&shared.network, &shared.identity, &address).await
+                {
+                    let is_hosted = |count: &u64| {
+                        info.groups.contains(&GroupId::named(&group_name(
+                            &name,
+                            0,
+                            *count as usize,
+                        )))
+                    };
+                    found = (1..=GROUPS_MAX).find(is_hosted).map(|it| (info.node, it));
+                }
+            }
             answer.send(found).ok();
         });
         answered.await.ok().flatten()

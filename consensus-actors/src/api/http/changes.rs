@@ -523,7 +523,7 @@ async fn check_new_node(node: &Shared, id: NodeId, address: &str) -> Result {
     {
         return refused(format!(
             "{id} at {address} does not host {missing} of the groups of this node; start the same \
-             program there, then call again"
+             program there, with the same `groups`, then call again"
         ));
     }
     let ours = node.identity.peer_table.protocols();
