@@ -44,9 +44,21 @@ class Zab(Case):
             node = self.node(1, "bank", protocol=self.protocol, **setting)
             self.assertRegex(run(*node.command(), code=None), f"{self.protocol} .*use raft")
 
+    def test_joining(self):
+        first = start(self.cluster(program="bank", protocol=self.protocol, groups=2))[0]
+        new = self.node(4, "bank", protocol=self.protocol, join=first.peer)
+        new.start(listen=new.peer)
+        eventually(lambda: "n4 waits" in first.cli("members"))
+        first.cli("add", 4, new.peer, "--yes")
+        self.assertEqual(eventually(lambda: new.status("bank.2-of-2")["members"][3:]), [4])
+
 
 class EPaxos(Zab):
     protocol = "epaxos"
+
+    def test_joining(self):
+        new = self.node(4, "counter", protocol="epaxos", join="127.0.0.1:1")
+        self.assertIn("restore a backup", run(*new.command(), "--listen", new.peer, code=None))
 
     def test_a_family_applies_each_command_once(self):
         nodes = self.cluster(program="bank", protocol="epaxos", groups=1, snapshot_every=20, digest_every="1s")

@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use consensus_core::NodeId;
+use consensus_core::{Capability, NodeId};
 use rustls::pki_types::DnsName;
 
 use super::{
@@ -91,6 +91,11 @@ impl Settings {
                 "a node that joins a cluster needs an address for its peers; set --listen \
                  HOST:PORT",
             ));
+        }
+        if !join.is_empty() && !has_joined(&data) {
+            for protocol in layers.protocols() {
+                protocol.check(Capability::MemberChanges).map_err(config_error)?;
+            }
         }
         let http = find(&layers, &HTTP, selector);
         let http = http.map(|http| resolve(&http.value.0, &http.origin, "HTTP")).transpose()?;

@@ -224,12 +224,17 @@ pub struct StoredLog {
     pub is_witness: bool,
     /// Under Multi-Paxos: the latest vote for each index, with its ballot in a sortable form.
     pub(crate) votes: BTreeMap<u64, ([u64; 3], Option<Bytes>)>,
+    /// Under EPaxos: the replica, before it has executed the entries.
+    #[cfg(feature = "epaxos")]
+    pub(crate) replica: Option<Box<super::epaxos::EPaxos>>,
 }
 
 impl StoredLog {
-    /// Fills the gaps in the logs of one group from each other, where the protocol allows that. The
-    /// vote with the highest ballot counts, so the disks of a majority have all that was chosen.
+    /// Fills the gaps in the logs of one group from each other, where the protocol allows that.
+    /// Under Multi-Paxos the highest ballot counts, so a majority's disks have all that was chosen.
     pub fn combine(logs: &mut [&mut Self]) {
+        #[cfg(feature = "epaxos")]
+        super::epaxos::EPaxos::combine(logs);
         let mut votes = Vec::from_iter(logs.iter().flat_map(|it| it.votes.clone()));
         votes.sort_unstable_by_key(|(index, (ballot, _))| (*index, *ballot));
         if votes.is_empty() {

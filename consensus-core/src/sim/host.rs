@@ -157,7 +157,7 @@ pub(super) struct Host<P: LogProtocol> {
     pub(super) peer_disks: Option<Box<PeerDisks>>,
     /// The places in the checked log of the entries that were applied since the last barrier.
     pub(super) unsettled: BTreeSet<usize>,
-    /// The keys of the queries that peers have sent.
+    /// The keys of the requests that peers have sent.
     pub(super) queried: BTreeMap<(NodeId, u64), u64>,
     /// Whether the replica was read from a snapshot.
     pub(super) is_restored: bool,

@@ -250,9 +250,12 @@ impl<P: LogProtocol> World<'_, P> {
             let what = format!("{to} cannot read a request of {from}: {error}");
             self.engine.failure(Flaw::Invariant, what)
         })?;
-        if let Request::Query { query, .. } = &request {
-            self.host(to).queried.extend(key_hash(query).map(|it| ((from, attempt.0), it)));
-        }
+        let key = match &request {
+            Request::Query { query, .. } => key_hash(query),
+            Request::Propose(entry) => EnvelopeRef::command(entry).and_then(|it| key_hash(&it)),
+            Request::Admin(_) => None,
+        };
+        self.host(to).queried.extend(key.map(|it| ((from, attempt.0), it)));
         self.serve(to, Input::Request(from, Attempted { attempt, request }))
     }
 

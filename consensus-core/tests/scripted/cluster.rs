@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use consensus_core::{
-    Effect, Effects, Index, Input, LogConfig, LogProtocol, NodeId, Time, Token,
+    Effect, Effects, Index, Input, LogConfig, LogProtocol, NodeId, StoredLog, Time, Token,
     codec::{Decode, Encode},
     sim::{Broken, Judge},
     snapshot::{Cut, Order, Report, Saved, SnapshotId},
@@ -51,6 +51,14 @@ pub(crate) struct Node<P> {
 }
 
 impl<P: Scripted> Node<P> {
+    pub(crate) fn stored_log(&self) -> StoredLog {
+        let records = self
+            .records
+            .iter()
+            .map(|(token, it)| (*token, P::Record::decode_all(it.clone()).unwrap()));
+        P::stored_log(P::configure(&self.config).unwrap(), records.collect()).unwrap()
+    }
+
     pub(crate) fn fingerprint(&self) -> u64 {
         *self.fingerprint.get_or_init(|| {
             let mut out = DefaultHasher::new();

@@ -5,7 +5,7 @@ use std::{hash::DefaultHasher, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
-    Input, WallTime,
+    Input, StoredLog, WallTime,
     codec::Encode,
     epaxos::{Control, EPaxos},
     replica::{Body, Envelope, marked},
@@ -13,7 +13,10 @@ use consensus_core::{
 };
 use test_each_file::test_each_path;
 
-use crate::{cluster::Scripted, random, script};
+use crate::{
+    cluster::{Cluster, Scripted},
+    random, script,
+};
 
 impl Scripted for EPaxos {
     fn hash_state(&self, out: &mut DefaultHasher) {
@@ -53,6 +56,23 @@ fn clusters_survive_all_faults() {
 #[test]
 fn damaged_messages_cause_no_panic() {
     random::damage_messages::<EPaxos>();
+}
+
+// Goal: `recover` with all disks keeps each acknowledged command, although no disk has all.
+#[test]
+fn disks_share_their_commits() {
+    let mut cluster = Cluster::<EPaxos>::new((1..=3).map(|it| script::config(it, 3, None)));
+    cluster.run(&[1, 2, 3], 100, None);
+    for (owner, command) in [("1", "k:a"), ("2", "l:b")] {
+        script::carry_out(&mut cluster, "put", &[owner, command], None);
+        cluster.settle(&[1, 2], Some("Commit"));
+        cluster.links.clear();
+    }
+    let mut logs = [1, 2, 3].map(|it| cluster.node(it).stored_log());
+    let commands = |log: &StoredLog| log.entries.iter().flatten().count();
+    assert_eq!(logs.each_ref().map(commands), [1, 1, 0]);
+    StoredLog::combine(&mut logs.each_mut());
+    assert_eq!(logs.each_ref().map(commands), [2; 3]);
 }
 
 /// Returns the slowest of 500 puts a second at five sites, in ms. A round trip takes 100 ms.

@@ -40,7 +40,7 @@ const MAY_BE_LOST: &str = "
 What may be lost:
 * Commands and decisions that only the missing nodes had, even if they were acknowledged.
 * A part of a transaction, or its idempotency key, if the copies of two groups differ in age.
-Commands at the end of a log take effect, even if their callers got no answer.";
+Commands at the end of a log may take effect, even if their callers got no answer.";
 
 pub(super) fn recover(options: &Recover) -> Result<ExitCode> {
     let refuse =

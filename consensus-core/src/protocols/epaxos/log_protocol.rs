@@ -16,7 +16,7 @@ use crate::{
         error::RecoverError,
         log::Index,
         membership::voters::NodeId,
-        process::{Effect, Effects, Input, Status, Ticket, Token},
+        process::{Input, Status, Ticket, Token},
         read::Read,
         role::Step,
     },
@@ -141,22 +141,7 @@ impl LogProtocol for EPaxos {
         config: Config,
         records: Vec<(Token, Record)>,
     ) -> Result<StoredLog, RecoverError> {
-        let (mut state, mut out) =
-            (State::restart(config, Time::ZERO, &mut records.into_iter())?, Effects::default());
-        let mut log = StoredLog {
-            after: state.index,
-            snapshot_term: state.snapshots.base.term,
-            ..StoredLog::default()
-        };
-        state.execute(&mut out);
-        for effect in out.drain() {
-            if let Effect::Apply(entries) = effect {
-                log.entries.extend(entries.into_iter().map(|it| it.command));
-            }
-        }
-        // Only the state at a barrier can be saved.
-        log.entries.extend((!state.is_at_barrier()).then_some(None));
-        Ok(StoredLog { unusable: state.executor.len(), ..log })
+        Ok(State::restart(config, Time::ZERO, &mut records.into_iter())?.into_stored_log())
     }
 
     fn lease_until(&self) -> Option<Time> {

@@ -65,6 +65,8 @@ pub(super) struct Heartbeat {
     pub(super) committed: Vector,
     pub(super) floor: Vector,
     pub(super) highest: Vector,
+    /// A bit for each node that the sender does not hear.
+    pub(super) unheard: u8,
     /// Whether the sender can commit instances.
     pub(super) commits: bool,
     /// Whether it also takes calls.

@@ -40,6 +40,7 @@ mod reads;
 mod recovery;
 mod snapshots;
 mod state;
+mod stored_log;
 
 use std::hash::{Hash, Hasher};
 

@@ -152,20 +152,21 @@ impl State {
 
     /// Decides whether this node commits and serves, and where its calls go.
     pub(super) fn review_peers(&mut self, out: &mut Out) {
-        let me = self
-            .config
-            .node(self.config.me)
-            .filter(|_| self.heartbeats().count() + 1 >= self.config.quorum());
+        let hearing =
+            self.heartbeats().filter(|(_, it)| it.unheard & 1 << self.config.me == 0).count();
+        let me = self.config.node(self.config.me).filter(|_| hearing + 1 >= self.config.quorum());
         let commits = me.is_some() && !self.is_full && !self.is_behind && !self.disk_stalls();
         let serves = commits
             && !self.snapshots.is_lost
             && !self.peers.has_resigned
             && !self.peers.is_stopped;
         let before = self.peers.own;
-        self.peers.own = Heartbeat { commits, serves, ..before };
+        let unheard = self.config.others().filter(|it| !self.is_heard(*it)).map(|it| 1 << it).sum();
+        self.peers.own = Heartbeat { unheard, commits, serves, ..before };
         let first = (0..self.config.count()).find(|it| self.reports(*it, |it| it.serves));
         self.peers.own.first_serving = first;
-        if (commits, serves) != (before.commits, before.serves) {
+        let hears_more = before.unheard & !unheard != 0;
+        if hears_more || (commits, serves) != (before.commits, before.serves) {
             self.broadcast(&Body::Heartbeat(self.peers.own), out);
         }
         // If no node serves, this one still answers reads, and says why it refuses commands.
@@ -173,11 +174,11 @@ impl State {
             .and_then(|it| self.config.node(it))
             .or_else(|| me.filter(|_| !self.snapshots.is_lost));
         // Two nodes that serve hear a common one. So they agree although their own link is cut.
-        let unheard = self
+        let reported = self
             .heartbeats()
             .filter_map(|(_, it)| it.first_serving)
             .filter(|it| *it != self.config.me && !self.is_heard(*it));
-        let lower = unheard.min().filter(|it| Some(*it) < first);
+        let lower = reported.min().filter(|it| Some(*it) < first);
         self.peers.first_serving = lower.and_then(|it| self.config.node(it)).or(reachable);
         let route = if serves { me } else { reachable };
         if std::mem::replace(&mut self.peers.route, route) != route {

@@ -130,7 +130,7 @@ impl Seated for Zab {
             return None;
         };
         let is_new = *epoch >= state.epoch() && state.followed != Some(*from);
-        (is_new && !(state.has_bug(Mutant::EstablishedLeaderIgnored) && state.round > 1))
+        (is_new && !(state.has_bug(Mutant::EstablishedLeaderIgnored) && state.round > 2))
             .then(|| Following::new(state, now, *from).into())
     }
 
