@@ -71,7 +71,7 @@ pub(super) struct Heartbeat {
     pub(super) commits: bool,
     /// Whether it also takes calls.
     pub(super) serves: bool,
-    /// The lowest node that takes calls, of those that the sender hears.
+    /// The lowest node that takes calls, of those that the sender can call.
     pub(super) first_serving: Option<Rank>,
 }
 

@@ -62,9 +62,14 @@ impl State {
         (node == self.config.me).then_some(&self.peers.own).or_else(of_peer)
     }
 
-    fn reports(&self, node: Rank, is_so: fn(&Heartbeat) -> bool) -> bool {
+    fn reports(&self, node: Rank, is_so: impl Fn(&Heartbeat) -> bool) -> bool {
         (node == self.config.me || self.is_heard(node))
             && self.last_heartbeat(node).is_some_and(is_so)
+    }
+
+    /// Tells whether this node and another one hear each other.
+    fn is_linked(&self, node: Rank) -> bool {
+        self.reports(node, |it| it.unheard & 1 << self.config.me == 0)
     }
 
     /// Tells whether a node is up, and can commit instances.
@@ -152,8 +157,7 @@ impl State {
 
     /// Decides whether this node commits and serves, and where its calls go.
     pub(super) fn review_peers(&mut self, out: &mut Out) {
-        let hearing =
-            self.heartbeats().filter(|(_, it)| it.unheard & 1 << self.config.me == 0).count();
+        let hearing = self.config.others().filter(|it| self.is_linked(*it)).count();
         let me = self.config.node(self.config.me).filter(|_| hearing + 1 >= self.config.quorum());
         let commits = me.is_some() && !self.is_full && !self.is_behind && !self.disk_stalls();
         let serves = commits
@@ -163,7 +167,8 @@ impl State {
         let before = self.peers.own;
         let unheard = self.config.others().filter(|it| !self.is_heard(*it)).map(|it| 1 << it).sum();
         self.peers.own = Heartbeat { unheard, commits, serves, ..before };
-        let first = (0..self.config.count()).find(|it| self.reports(*it, |it| it.serves));
+        let first = (0..self.config.count())
+            .find(|it| self.is_linked(*it) && self.reports(*it, |it| it.serves));
         self.peers.own.first_serving = first;
         let hears_more = before.unheard & !unheard != 0;
         if hears_more || (commits, serves) != (before.commits, before.serves) {
@@ -177,7 +182,7 @@ impl State {
         let reported = self
             .heartbeats()
             .filter_map(|(_, it)| it.first_serving)
-            .filter(|it| *it != self.config.me && !self.is_heard(*it));
+            .filter(|it| !self.is_linked(*it));
         let lower = reported.min().filter(|it| Some(*it) < first);
         self.peers.first_serving = lower.and_then(|it| self.config.node(it)).or(reachable);
         let route = if serves { me } else { reachable };
