@@ -39,8 +39,10 @@ fix:
 	cargo clippy $(EVERYTHING) --all-targets --fix --allow-dirty --allow-staged
 	cargo fmt --all
 
+# `cargo test` builds an example that has tests only as a test. Those in `ops` also run `kv`.
 build-tests:
 	cargo test $(EVERYTHING) --no-run
+	cargo build $(EVERYTHING) --profile test --example kv
 
 test:
 	EXAMPLES_ARE_BUILT=1 cargo nextest run $(EVERYTHING) --status-level slow
