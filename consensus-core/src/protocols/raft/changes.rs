@@ -255,7 +255,9 @@ impl Leader {
         self.drop_removed_members(state, now, out);
         self.promote(state, now, out);
         let Changes { waiting, notify_removed_until, steps_down_at, .. } = &self.changes;
-        let waits = !waiting.is_empty() || state.membership().joining().next().is_some();
+        let is_promoting = !self.is_settled(state) && !state.has_bug(Mutant::PromotionUnfinished);
+        let waits =
+            is_promoting || !waiting.is_empty() || state.membership().joining().next().is_some();
         self.changes.at_rest = !waits && notify_removed_until.is_none() && steps_down_at.is_none();
     }
 

@@ -497,6 +497,9 @@ fn order(
     if state.membership() != mirror.membership() {
         return fail("the configuration is not the latest one in the log");
     }
+    if state.membership().is_joint() && leader.is_some_and(|it| it.changes.is_at_rest()) {
+        return fail("the leader does not complete the change of a joint configuration");
+    }
     if state.term() < mirror.term {
         return fail("the term decreased");
     }

@@ -223,6 +223,9 @@ crate::base::bug_switch::mutants! {
     /// The final configuration follows before the joint configuration is committed.
     JointLeftEarly = "joint-left-early", "member_joint_commit.txt",
         "a joint configuration is committed before the final one is proposed (dissertation 4.3)";
+    /// A leader that promotes a learner stays in the joint configuration, unless a request waits.
+    PromotionUnfinished = "promotion-unfinished", "member_promoted_by_successor.txt",
+        "a leader completes a change that was requested from an earlier leader (RAFT-P31)";
     /// A deposed leader reports commands as refused, although a later leader may commit them.
     LostLeadDeniesCommands = "lost-lead-denies-commands", "leader_deposed_committed.txt",
         "a deposed leader reports the outcome of its pending commands as unknown (5.3)";
