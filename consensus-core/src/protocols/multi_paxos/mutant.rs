@@ -11,6 +11,7 @@ crate::base::bug_switch::mutants! {
     pinned by script, "the golden script",
         seldom PartSkipped
             | ForgetsBeforeSnapshotRests
+            | ForgetNotRepeated
             | TransferOfEarlierLeader
             | VoidConfigurationRevived
             | ReadJoinsRunningRound;
@@ -106,6 +107,9 @@ crate::base::bug_switch::mutants! {
     /// The acceptor discards slots before the record of their snapshot is durable.
     ForgetsBeforeSnapshotRests = "slots-forgets-before-snapshot-rests", "forget_after_snapshot.txt",
         "slots are discarded once the record of their snapshot is durable (rule 11)";
+    /// After a restart, the acceptor is not told of the snapshot again.
+    ForgetNotRepeated = "slots-forget-not-repeated", "forget_after_restart.txt",
+        "a restart completes the discarding of the slots in a snapshot";
     /// A leader treats a slot as chosen with one acceptor less than a quorum.
     AcceptQuorumOffByOne = "slots-accept-quorum-off-by-one", "accepted_by_quorum.txt",
         "a slot is chosen once a phase 2 quorum has accepted it (Flexible Paxos, 3)";

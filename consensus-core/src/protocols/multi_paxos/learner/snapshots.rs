@@ -175,6 +175,12 @@ impl Learner {
         if index < self.snapshots.covered() {
             return;
         }
+        // A crash may have lost the acceptor's record. Membership changes wait for the acceptor.
+        let is_recovered =
+            self.snapshots.sendable.is_none() && index == self.snapshots.durable_index;
+        if is_recovered && !self.config.has_bug(Mutant::ForgetNotRepeated) {
+            self.forget(index, out);
+        }
         self.snapshots.sendable = Some(saved.clone());
         let replaces = index > self.chosen || self.snapshots.lost && index >= self.chosen;
         if index > self.snapshots.covered() {
