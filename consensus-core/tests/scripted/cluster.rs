@@ -43,6 +43,8 @@ pub(crate) struct Node<P> {
     pub(crate) is_slow: bool,
     held: Vec<(Token, u64, Bytes)>,
     snapshots: Vec<Saved>,
+    /// How often the node had its old snapshots deleted.
+    pub(crate) prunings: usize,
     /// The state machine: all commands that were applied.
     pub(crate) applied: Vec<String>,
     /// The state that the last read has seen.
@@ -104,6 +106,7 @@ impl<P: Scripted> Cluster<P> {
                 is_slow: false,
                 held: Vec::new(),
                 snapshots: Vec::new(),
+                prunings: 0,
                 applied: Vec::new(),
                 seen: None,
                 fingerprint: OnceCell::new(),
@@ -206,7 +209,8 @@ impl<P: Scripted> Cluster<P> {
                 self.note(|| format!("n{node} restores {snapshot}"));
                 self.node(node).applied = self.snapshots[&snapshot].1.clone();
             }
-            Order::Decline | Order::Prune { .. } => {}
+            Order::Prune { .. } => self.node(node).prunings += 1,
+            Order::Decline => {}
         }
         None
     }

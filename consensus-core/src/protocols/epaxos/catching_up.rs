@@ -125,6 +125,7 @@ impl State {
         if !self.can_use(&checkpoint) {
             self.commit_nops(checkpoint.executed.prefix, out);
         } else if self.catch_up.download.is_none() {
+            self.snapshots.latest_file = self.snapshots.latest_file.max(id.index);
             self.catch_up.peer = from;
             self.catch_up.download =
                 Some(Download { checkpoint, id, parts, stored: 0, since: self.now, requested: 0 });

@@ -31,6 +31,8 @@ pub(super) struct Snapshots {
     /// The instances in the snapshot before it. They are dropped even if a peer lacks them.
     previous: Vector,
     taking: Option<Checkpoint>,
+    /// The latest index of a snapshot that was found at the start, or requested from a peer.
+    pub(super) latest_file: Index,
     schedule: SnapshotSchedule,
     pub(super) is_wanted: bool,
     /// Whether the journal needs the space of all instances in the next snapshot.
@@ -125,7 +127,7 @@ impl State {
                 _ if (saved.id.index, saved.id.term) == (own.base.index, own.base.term) => {
                     own.saved = Some(saved)
                 }
-                Some(_) | None => {}
+                Some(_) | None => own.latest_file = own.latest_file.max(saved.id.index),
             },
             Report::Failed => own.taking = None,
             Report::Lost => (own.is_lost, own.saved) = (true, None),
@@ -190,7 +192,8 @@ impl State {
         out.push(Effect::Compact {
             before: self.instances.slots.values().map(|it| it.token).fold(record, Token::min),
         });
-        if let Some(saved) = &own.saved {
+        // The host keeps the latest files. It would delete a new snapshot that is before them.
+        if let Some(saved) = own.saved.as_ref().filter(|it| it.id.index >= own.latest_file) {
             let used = own.sending.values().map(|it| it.id).chain([saved.id]).collect();
             out.push(Effect::Snapshot(Order::Prune { used }));
         }
