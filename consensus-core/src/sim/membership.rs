@@ -65,8 +65,8 @@ impl<P: LogProtocol> World<'_, P> {
         self.engine.operations.probes_are_answered(|node| self.must_serve(node))
     }
 
-    /// Tells whether the run is complete: all replicas have the same state, and all operations have
-    /// ended.
+    /// Tells whether the run is complete: all replicas have the same state, and all operations and
+    /// membership changes have ended.
     pub(super) fn is_complete(&self) -> bool {
         let goal = Index(self.decided.len() as u64);
         let mut replicas = self.hosts.iter().filter(|(node, _)| self.must_have_state(**node));
@@ -75,8 +75,23 @@ impl<P: LogProtocol> World<'_, P> {
         is_same
             && self.engine.operations.all_ended()
             && self.serves_everywhere()
+            && !self.is_changing_members()
             && self.is_raised()
             && self.observed.is_settled
+    }
+
+    /// Tells whether the configuration is joint, or a healthy learner waits for its vote.
+    pub(super) fn is_changing_members(&self) -> bool {
+        let membership = self.judge.membership();
+        // Multi-Paxos needs snapshots for a change. A release that converts the state takes none
+        // while a lost member holds the version back. The operator must then return to the earlier
+        // release (docs/upgrades.md).
+        let can_save = |(node, host): (&NodeId, &Host<P>)| {
+            !self.must_have_state(*node) || host.server.replica().is_saveable()
+        };
+        membership.is_joint()
+            || membership.joining().any(|(node, _)| self.must_serve(node))
+                && self.hosts.iter().all(can_save)
     }
 
     /// Tells whether each half of a membership has a majority of reliable voters that store

@@ -223,6 +223,7 @@ impl<'a, P: LogProtocol> World<'a, P> {
             let stalled = self.engine.now.since(self.last_progress);
             if self.engine.now > deadlines.settled && stalled > stall_max {
                 return Err(self.liveness_failure(match self.observed.is_settled {
+                    _ if self.is_changing_members() => "a membership change does not end",
                     true => "the replicas do not converge",
                     false => "timers do not fire, or messages are not delivered",
                 }));
