@@ -43,8 +43,8 @@ pub(crate) struct Node<P> {
     pub(crate) is_slow: bool,
     held: Vec<(Token, u64, Bytes)>,
     snapshots: Vec<Saved>,
-    /// How often the node had its old snapshots deleted.
-    pub(crate) prunings: usize,
+    /// Whether the node has had its old snapshots deleted.
+    pub(crate) has_pruned: bool,
     /// The state machine: all commands that were applied.
     pub(crate) applied: Vec<String>,
     /// The state that the last read has seen.
@@ -106,7 +106,7 @@ impl<P: Scripted> Cluster<P> {
                 is_slow: false,
                 held: Vec::new(),
                 snapshots: Vec::new(),
-                prunings: 0,
+                has_pruned: false,
                 applied: Vec::new(),
                 seen: None,
                 fingerprint: OnceCell::new(),
@@ -209,7 +209,7 @@ impl<P: Scripted> Cluster<P> {
                 self.note(|| format!("n{node} restores {snapshot}"));
                 self.node(node).applied = self.snapshots[&snapshot].1.clone();
             }
-            Order::Prune { .. } => self.node(node).prunings += 1,
+            Order::Prune { .. } => self.node(node).has_pruned = true,
             Order::Decline => {}
         }
         None

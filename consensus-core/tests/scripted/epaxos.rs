@@ -58,23 +58,6 @@ fn damaged_messages_cause_no_panic() {
     random::damage_messages::<EPaxos>();
 }
 
-// Goal: a crash leaves a snapshot without its record. The host would keep that one and delete an
-// earlier one that is being taken, so nothing is deleted until the node has passed it.
-#[test]
-fn a_later_snapshot_without_a_record_delays_pruning() {
-    let mut cluster = Cluster::<EPaxos>::new((1..=3).map(|it| script::config(it, 3, None)));
-    let mut prunings_after = |steps: &str| {
-        for step in steps.split(", ") {
-            let words = Vec::from_iter(step.split(' '));
-            script::carry_out(&mut cluster, words[0], &words[1..], None);
-        }
-        cluster.node(1).prunings
-    };
-    prunings_after("run 100, put 2 a, run 200, slow 1, put 2 b, run 200, snapshot 1, drop");
-    assert_eq!(prunings_after("restart 1, tick 1 1, snapshot 1"), 0);
-    assert!(prunings_after("run 2000, snapshot 1") > 0);
-}
-
 // Goal: `recover` with all disks keeps each acknowledged command, although no disk has all.
 #[test]
 fn disks_share_their_commits() {

@@ -10,7 +10,7 @@
 //! | `put NODE TEXTS`, `read NODE`, `snapshot NODES` | requests of callers |
 //! | `transfer NODE TO`, `replace NODE OLD NEW`, `observer NODE NEW` | requests of operators |
 //! | `silent NODE PEERS` | reports that peers do not answer |
-//! | `expect NODES [applied=] [role=] [leader=] [seen=]` | fails unless all of it is true |
+//! | `expect NODES [applied=] [role=] [leader=] [seen=] [pruned=]` | fails unless all of it is true |
 //! | `search STEPS` | tries the steps at all points of all orders of messages |
 
 use std::{error::Error, panic::catch_unwind, path::Path};
@@ -100,6 +100,7 @@ fn expect<P: Scripted>(cluster: &Cluster<P>, words: &[&str], (what, expected): (
         let actual = match what {
             "applied" => Some(node.applied.join(" ")),
             "seen" => node.seen.clone(),
+            "pruned" => Some(node.has_pruned.to_string()),
             "role" => Some(node.process.status().role.to_owned()),
             "leader" => node.process.status().leader.map(|it| it.number().to_string()),
             _ => panic!("{what} cannot be expected"),

@@ -4,7 +4,7 @@
 crate::base::bug_switch::mutants! {
     pinned by script, "the golden script",
         seldom FastQuorumIsMajority | OpenInstanceIgnored | SilentOwnerAwaited | WaitingIgnored
-            | ScanBetweenBarriers | DroppedInstancesValid;
+            | ScanBetweenBarriers | DroppedInstancesValid | PrunedBeforeLaterFile;
 
     /// A vote is sent before it is durable.
     VoteNotDurable = "epaxos-vote-not-durable", "paths.txt",
@@ -69,6 +69,9 @@ crate::base::bug_switch::mutants! {
     /// A snapshot is taken at any point.
     SnapshotBetweenBarriers = "epaxos-snapshot-between-barriers", "barriers.txt",
         "a snapshot is taken at a barrier";
+    /// Old snapshots are deleted although the latest file has no record.
+    PrunedBeforeLaterFile = "epaxos-pruned-before-later-file", "snapshot_without_record.txt",
+        "no snapshot is deleted while a later one has no record";
     /// An instance is dropped as soon as it is in a snapshot.
     DroppedWithoutQuorum = "epaxos-dropped-without-quorum", "drop_needs_quorum.txt",
         "an instance is dropped only when a quorum has its commit";

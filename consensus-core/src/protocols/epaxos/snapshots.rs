@@ -7,6 +7,7 @@
 use super::{
     instance::{Rank, Vector},
     message::{Body, Checkpoint, Fact},
+    mutant::Mutant,
     state::{Out, State},
 };
 use crate::{
@@ -187,13 +188,16 @@ impl State {
 
     /// Has the records and snapshots deleted that no restart needs any more.
     pub(super) fn release_records(&mut self, out: &mut Out) {
+        let has_bug = self.has_bug(Mutant::PrunedBeforeLaterFile);
         let own = &mut self.snapshots;
         let Some(record) = own.record.take_if(|it| *it <= self.durable) else { return };
         out.push(Effect::Compact {
             before: self.instances.slots.values().map(|it| it.token).fold(record, Token::min),
         });
         // The host keeps the latest files. It would delete a new snapshot that is before them.
-        if let Some(saved) = own.saved.as_ref().filter(|it| it.id.index >= own.latest_file) {
+        if let Some(saved) =
+            own.saved.as_ref().filter(|it| it.id.index >= own.latest_file || has_bug)
+        {
             let used = own.sending.values().map(|it| it.id).chain([saved.id]).collect();
             out.push(Effect::Snapshot(Order::Prune { used }));
         }
