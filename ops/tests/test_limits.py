@@ -16,6 +16,17 @@ def memory(node, field):
     return int(re.search(rf"{field}:\s*(\d+)", Path(f"/proc/{node.process.pid}/status").read_text())[1]) << 10
 
 
+def idle_data_bytes(node):
+    """Returns the size of the node's data segment without the stacks of workers, which come and go."""
+
+    def probe():
+        before = memory(node, "VmData")
+        names = [it.read_text() for it in Path(f"/proc/{node.process.pid}/task").glob("*/comm")]
+        return not any(it.startswith("consensus-snap") for it in names) and min(before, memory(node, "VmData"))
+
+    return eventually(probe)
+
+
 class Disk(Case):
     def setUp(self):
         """Starts a node on a small file system, and lets its journal release files."""
@@ -60,12 +71,16 @@ class Memory(Case):
     def test_state_is_not_copied_without_room(self):
         nodes = start(self.cluster(program="large", digest_every="1s"))
         items = 60_000
-        for node in nodes:
-            # The state fits, and so do the stacks of the workers.
-            limit = memory(node, "VmData") + (280 << 20)
-            resource.prlimit(node.process.pid, resource.RLIMIT_DATA, (limit, limit))
+        # The state fits, and so do the stacks of the workers.
+        limits = {node: idle_data_bytes(node) + (280 << 20) for node in nodes}
+        # That leaves room for a copy of a third of the state. So the limit is lower until the state is whole.
+        for node, limit in limits.items():
+            resource.prlimit(node.process.pid, resource.RLIMIT_DATA, (limit - (60 << 20), limit))
         for first in range(0, items, 20_000):
             nodes[0].call("fill", "shelf", count=20_000, **{"from": first})
+        for node, limit in limits.items():
+            self.assertEqual(node.query("count", "shelf"), items)
+            resource.prlimit(node.process.pid, resource.RLIMIT_DATA, (limit, limit))
         leader = nodes[nodes[0].status("shelf")["leader"] - 1]
 
         with ThreadPoolExecutor() as pool:
