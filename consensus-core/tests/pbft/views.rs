@@ -257,3 +257,48 @@ fn primary_can_end_its_view() {
     leading.sent().into_iter().for_each(|(message, _)| backup.receive(1, message));
     assert_eq!(backup.view(), 1);
 }
+
+// Goal: the backups also follow a primary that names a much later view, but only to the next one.
+#[test]
+fn primary_cannot_choose_the_next_view() {
+    let mut backup = Replica::new(3);
+    backup.receive(1, Message::ViewChange(view_change(1, 9, Vec::new())));
+    assert_eq!(backup.view(), 1);
+}
+
+// Goal: a faulty replica cannot make a correct one leave its view alone.
+// Method: it tells replica 3 one thing or nothing, and later tells replica 2 another. Replica 2
+// suspects the primary and leaves, and its messages are lost. Then replica 3 reports its progress.
+#[test]
+fn others_follow_a_replica_that_has_left() {
+    for faulty in [1, 4] {
+        let statements = [1, 9].map(|view| {
+            let suspect = Message::Suspect(config(faulty).sign(Suspect(View(view))));
+            [suspect, Message::ViewChange(view_change(faulty, view, Vec::new()))]
+        });
+        let statements = statements.as_flattened();
+        for earlier in statements.iter().map(Some).chain([None]) {
+            for later in statements {
+                let (mut first, mut other) = (Replica::new(2), Replica::new(3));
+                earlier.into_iter().for_each(|it| other.receive(faulty, it.clone()));
+                first.receive(2, Message::Request(request(2, "a")));
+                first.wait(TIMEOUT);
+                first.receive(faulty, later.clone());
+                assert_eq!(first.view(), 1);
+
+                // An idle replica reports its progress in one of eight intervals.
+                for _ in 0..8 {
+                    if other.view() > 0 {
+                        break;
+                    }
+                    other.wait(TIMEOUT);
+                    for (message, _) in other.sent() {
+                        first.receive(3, message);
+                        first.sent().into_iter().for_each(|(it, _)| other.receive(2, it));
+                    }
+                }
+                assert_eq!(other.view(), 1, "{earlier:?}, then {later:?}");
+            }
+        }
+    }
+}

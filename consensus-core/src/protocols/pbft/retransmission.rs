@@ -120,7 +120,8 @@ impl State {
         }
     }
 
-    /// Sends how the present view begins: the message of its primary, or this replica's own.
+    /// Sends how the present view begins: the message of its primary, or else this replica's view
+    /// change and its reasons. A faulty replica may have sent its statement to no other replica.
     fn send_view(&self, to: NodeId, theirs: Progress, out: &mut Effects<Pbft>) {
         if let Some(new_view) = self.new_view.as_ref().filter(|_| self.has_begun()) {
             return self.send(to, Message::NewView(new_view.clone()), out);
@@ -128,8 +129,11 @@ impl State {
         for suspect in self.suspicion.wanting(theirs.view.next()) {
             self.send(to, Message::Suspect(suspect.clone()), out);
         }
-        if let Some(change) = self.view_changes.get(&self.config.id()) {
-            self.send(to, Message::ViewChange(change.clone()), out);
+        for change in self.view_changes.values() {
+            let is_reason = theirs.view < self.view.min(change.body.view);
+            if is_reason || change.signer == self.config.id() {
+                self.send(to, Message::ViewChange(change.clone()), out);
+            }
         }
     }
 

@@ -114,10 +114,12 @@ impl State {
     pub(super) fn on_suspect(&mut self, suspect: Signed<Suspect>) {
         let known = self.suspicion.suspects.get(&suspect.signer).map(|(known, _)| known);
         if suspect.body.0 > self.view
-            && known.is_none_or(|known| suspect.body.0 >= known.body.0)
             && (known == Some(&suspect) || self.config.is_signed(&suspect))
         {
-            self.suspicion.suspects.insert(suspect.signer, (suspect, self.now));
+            // A statement for an earlier view renews the known one. Otherwise an expired statement
+            // of a faulty replica would hide the one that has made another replica leave.
+            let latest = known.filter(|it| it.body.0 > suspect.body.0).cloned().unwrap_or(suspect);
+            self.suspicion.suspects.insert(latest.signer, (latest, self.now));
         }
     }
 

@@ -93,10 +93,7 @@ impl State {
             }
             return ViewChanging::start(self, view, out);
         }
-        // More than `f` faulty replicas can move the group to the last view, which has no next one.
-        let next = self.view.0.checked_add(1).map(View);
-        let resigned =
-            self.view_changes.get(&self.primary()).filter(|it| Some(it.body.view) == next);
+        let resigned = self.view_changes.get(&self.primary()).filter(|it| it.body.view > self.view);
         let Some(resigned) = resigned else { return Next::Stay };
         self.send_all(&Message::ViewChange(resigned.clone()), out);
         ViewChanging::start(self, self.view.next(), out)
