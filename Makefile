@@ -64,6 +64,7 @@ soak: build-tests
 	DIRECTORY_SEEDS=10000 cargo nextest run $(EVERYTHING) directory::
 	REGION_SEEDS=0..10000 cargo test $(EVERYTHING) --test regions
 	cargo test $(EVERYTHING) --test scripted long_search
+	NODE_SEEDS=0..5000 cargo test --release -p consensus-actors --lib whole_nodes
 	SEEDS=0..200 ops/tests/run test_operators
 
 # CI runs a sample of `soak`. The hash of the commit chooses which.

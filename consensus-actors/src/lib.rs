@@ -36,6 +36,11 @@
 //! linearizably. Both are methods of the generated client and messages of the generated module
 //! `counter`: `hits.add(1).await?` and `addr.send(counter::Add { by: 1 }).await??` do the same.
 #![forbid(unsafe_code)]
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "only the modules of a node are checked"
+)]
 
 // The macros refer to this crate by its name, also in the crate's own tests.
 #[cfg(test)]
@@ -45,6 +50,8 @@ extern crate self as consensus_actors;
 
 // Errors, clocks, tasks and parsers.
 mod base;
+// The network, disk, threads and random numbers of a node.
+mod surroundings;
 // Settings.
 mod config;
 // Metrics and traces.
@@ -58,12 +65,15 @@ mod answers;
 // What is known of a user's types.
 mod schema;
 // The actors of a group, and the registry of groups.
+#[cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 mod group;
 // What a replicated type gets: traits, clients, families, `#[simulate]`.
 mod replicated;
 // The coordinator of transactions, and their recovery.
+#[cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 mod transactions;
 // Starts and stops all of the above.
+#[cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 mod node;
 // Sagas, whose logs are a replicated state.
 pub mod saga;

@@ -1,6 +1,8 @@
 //! The tests of the public interface. They are one program, because each program links the whole
 //! framework.
 
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "this is no node")]
+
 mod check;
 mod client;
 mod decisions;
@@ -18,6 +20,7 @@ mod remote;
 mod sagas;
 mod sim;
 mod simulate;
+mod surroundings;
 mod transactions;
 mod ui;
 mod unstorable_values;

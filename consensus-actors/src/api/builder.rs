@@ -1,7 +1,9 @@
 //! Configuring a node in code.
 
 use std::{
+    panic::AssertUnwindSafe,
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
@@ -19,6 +21,7 @@ use crate::{
         },
     },
     node::{Node, launch},
+    surroundings::{Surroundings, disk::Disk, network::Network},
 };
 
 /// Configures a [`Node`]. Every value has a default, and the defaults give a single node on
@@ -26,10 +29,22 @@ use crate::{
 ///
 /// Values that are set here override those of [`NodeBuilder::environment`] and
 /// [`NodeBuilder::file`]. Without these two calls, only the values that are set in code count.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct NodeBuilder {
     layers: Layers,
     refused: Option<Error>,
+    // A builder that a panic has interrupted is dropped, so no broken state can be seen.
+    surroundings: AssertUnwindSafe<Surroundings>,
+}
+
+impl Clone for NodeBuilder {
+    fn clone(&self) -> Self {
+        Self {
+            layers: self.layers.clone(),
+            refused: self.refused.clone(),
+            surroundings: AssertUnwindSafe(self.surroundings.clone()),
+        }
+    }
 }
 
 impl Node {
@@ -45,7 +60,8 @@ impl Default for NodeBuilder {
         layers.set_default(&ID, 1);
         layers.set_default(&DATA, PathBuf::from("data"));
         layers.set_default(&CLUSTER, "default".to_owned());
-        Self { layers, refused: None }
+        let surroundings = AssertUnwindSafe(Surroundings::of_this_machine());
+        Self { layers, refused: None, surroundings }
     }
 }
 
@@ -151,6 +167,26 @@ impl NodeBuilder {
         self.set(&DATA, directory.into())
     }
 
+    /// Keeps the data directory on this disk. Default: the file system of this machine.
+    ///
+    /// Certificates, keys and the configuration file are still read from the file system of this
+    /// machine. [`Disk`] describes what the disk must guarantee.
+    #[must_use]
+    pub fn disk(mut self, disk: impl Disk) -> Self {
+        self.surroundings.disk = Arc::new(disk);
+        self
+    }
+
+    /// Uses this network for the peer port, and to connect to peers. Default: TCP.
+    ///
+    /// All nodes of the cluster and their clients must use the same network. [`Network`] describes
+    /// what it must guarantee.
+    #[must_use]
+    pub fn network(mut self, network: impl Network) -> Self {
+        self.surroundings.network = Arc::new(network);
+        self
+    }
+
     /// Sets the cluster's name. Nodes, data directories and connections are checked against it.
     #[must_use]
     pub fn cluster(self, name: impl Into<String>) -> Self {
@@ -246,13 +282,31 @@ impl NodeBuilder {
     /// [`Code::DirectoryInUse`](crate::Code::DirectoryInUse),
     /// [`Code::JournalCorrupt`](crate::Code::JournalCorrupt), [`Code::Disk`](crate::Code::Disk).
     pub fn start(self) -> Result<Node> {
-        launch::launch(self.validate()?, crate::api::http::serve)
+        let surroundings = self.surroundings.clone();
+        launch::launch(self.validate()?, surroundings, crate::api::http::serve)
+    }
+
+    /// Replaces everything outside of the node.
+    #[cfg(test)]
+    pub(crate) fn within(self, surroundings: Surroundings) -> Self {
+        Self { surroundings: AssertUnwindSafe(surroundings), ..self }
+    }
+
+    /// Sets a value that may be outside of the limits of its setting.
+    #[cfg(test)]
+    pub(crate) fn set_unchecked<T: Typed>(
+        mut self,
+        setting: &'static Setting<T>,
+        value: T,
+    ) -> Self {
+        self.layers.set_default(setting, value);
+        self
     }
 
     pub(crate) fn validate(self) -> Result<Settings> {
         match self.refused {
             Some(error) => Err(error),
-            None => Settings::new(self.layers),
+            None => Settings::within(self.layers, &self.surroundings),
         }
     }
 }

@@ -2,5 +2,5 @@
 
 pub(crate) mod builder;
 pub(crate) mod cli;
-mod findings;
+pub(crate) mod findings;
 pub(crate) mod http;

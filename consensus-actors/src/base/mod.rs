@@ -7,9 +7,9 @@ pub(crate) mod descriptors;
 pub(crate) mod duration;
 pub(crate) mod error;
 pub(crate) mod json;
+pub(crate) mod known_bugs;
 #[cfg(feature = "postgres")]
 pub(crate) mod postgres;
 pub(crate) mod runtime;
 pub(crate) mod suggest;
 pub(crate) mod sync;
-pub(crate) mod workers;

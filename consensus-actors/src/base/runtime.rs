@@ -64,13 +64,4 @@ pub(crate) async fn join_all<F: Future>(futures: impl Iterator<Item = F>) -> Vec
     all.into_iter().filter_map(|(_, result)| result).collect()
 }
 
-/// Runs a task with a user's code on a thread of its own, so that it cannot delay the node.
-pub(crate) fn on_own_thread(
-    name: &str,
-    task: Box<dyn FnOnce() -> LocalFuture<()> + Send>,
-) -> io::Result<()> {
-    let thread = std::thread::Builder::new().name(name.to_owned());
-    thread.spawn(move || actix_rt::System::new().block_on(async { task().await })).map(drop)
-}
-
 pub(crate) type LocalFuture<T> = Pin<Box<dyn Future<Output = T>>>;

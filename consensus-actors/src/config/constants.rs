@@ -9,7 +9,7 @@ pub const NODES_MIN: u64 = 4;
 pub(crate) const CLIENT_KEY: &str = "CONSENSUS_CLIENT_KEY";
 
 /// The largest body of a frame. If the body is longer, the connection is closed without reading it.
-pub(crate) const FRAME_BYTES_MAX: usize = 4 << 20;
+pub(crate) const FRAME_BYTES_MAX: usize = crate::surroundings::FRAME_BYTES_MAX;
 
 /// The name of the directory's group. No group of a program has a name with a slash.
 pub(crate) const DIRECTORY: &str = "/directory";

@@ -23,6 +23,7 @@ use super::{
 use crate::{
     base::error::{Code, Error, Result},
     config::choices::TlsMode,
+    surroundings::{DiskPath, Surroundings},
 };
 
 /// The settings of a node. They are always valid.
@@ -57,6 +58,11 @@ impl Settings {
     /// [`Code::Config`] with the rule that values break, [`Code::NotLoopback`], and
     /// [`Code::AddressInUse`] if the name of an address to listen on cannot be looked up.
     pub(crate) fn new(layers: Layers) -> Result<Self> {
+        Self::within(layers, &Surroundings::of_this_machine())
+    }
+
+    /// As [`Settings::new`], for a node whose data directory is on the disk of `surroundings`.
+    pub(crate) fn within(layers: Layers, surroundings: &Surroundings) -> Result<Self> {
         let number = require(&layers, &ID, Selector::default())?.value;
         let id = node_id(number)?;
         let selector = Selector { node: Some(number), group: None };
@@ -76,7 +82,11 @@ impl Settings {
         }
         // All nodes may use a file that lists the founders. A node that joined later is not in this
         // list.
-        if !peers.is_empty() && !is_founder && join.is_none() && !has_joined(&data) {
+        if !peers.is_empty()
+            && !is_founder
+            && join.is_none()
+            && !has_joined(&surroundings.path(&data))
+        {
             return Err(config_error(format!(
                 "node {number} is not listed in {}; add {number}=HOST:PORT, or set --id to one of: \
                  {}",
@@ -92,7 +102,7 @@ impl Settings {
                  HOST:PORT",
             ));
         }
-        if !join.is_empty() && !has_joined(&data) {
+        if !join.is_empty() && !has_joined(&surroundings.path(&data)) {
             for protocol in layers.protocols() {
                 protocol.check(Capability::MemberChanges).map_err(config_error)?;
             }
@@ -335,8 +345,8 @@ fn check_loopback(what: &str, address: Option<SocketAddr>) -> Result {
 }
 
 /// Returns whether a data directory is that of a node that has joined: it lists no founders.
-fn has_joined(data: &std::path::Path) -> bool {
-    let identity = std::fs::read(data.join("identity.json")).unwrap_or_default();
+fn has_joined(data: &DiskPath) -> bool {
+    let identity = data.join("identity.json").read().unwrap_or_default();
     serde_json::from_slice::<serde_json::Value>(&identity)
         .is_ok_and(|it| it["founders"].as_object().is_none_or(serde_json::Map::is_empty))
 }

@@ -2,9 +2,11 @@
 
 #[doc(hidden)]
 pub mod __private;
+pub mod disk;
 pub mod effects;
 pub mod eventual;
 pub mod http;
+pub mod network;
 pub mod prelude;
 pub mod transaction;
 

@@ -2,7 +2,6 @@
 
 use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
 
-use actix::ArbiterHandle;
 use bytes::Bytes;
 use consensus_core::{
     CommitToken, Index, Interface, NodeId, Operation, Outcome, ReadLevel, Status, WallTime,
@@ -50,6 +49,7 @@ use crate::{
         external_client::{ClientEndpoint, ExternalClient},
     },
     schema::Schemas,
+    surroundings::Thread,
 };
 
 /// The reply of a group as JSON, and the token of the state that it comes from.
@@ -69,6 +69,7 @@ pub(crate) type SnapshotResult = Pin<Box<dyn Future<Output = Result<Saved>> + Se
 
 /// What a node needs of a state machine that it hosts, as values. So the code that hosts groups is
 /// compiled once.
+#[cfg_attr(test, derive(Clone))]
 pub(crate) struct HostedType {
     pub(crate) state: &'static StateType,
     pub(crate) name: &'static str,
@@ -86,7 +87,7 @@ pub(crate) struct HostedType {
     pub(crate) encode_query: Encoder<Bytes>,
     /// Adds the types of the arguments, and those of the replies.
     pub(crate) add_schemas: fn(&mut Schemas, &mut Schemas),
-    pub(crate) launch: fn(BoxedHost, Option<&ArbiterHandle>) -> ReplicaHandle,
+    pub(crate) launch: fn(BoxedHost, Option<&Thread>) -> ReplicaHandle,
 }
 
 type Encoder<T> = fn(&Operation, &NamedCall<'_>) -> Result<T>;

@@ -21,7 +21,7 @@ use consensus_core::{
     server::{ProtocolInput, ProtocolOutput},
     sorted::{SortedMap, SortedSet},
 };
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{broadcast, oneshot};
 
 use super::replica::ProtocolHandle;
 use crate::{
@@ -60,7 +60,7 @@ pub(crate) struct RegionReplica {
     is_running: Mutex<bool>,
     view: Mutex<View>,
     /// Notifies of a new leader or membership.
-    changes: watch::Sender<()>,
+    changes: broadcast::Sender<()>,
 }
 
 #[derive(Default)]
@@ -91,7 +91,7 @@ impl RegionReplica {
     pub(crate) fn new(
         id: ReplicaId,
         protocol: Arc<dyn ProtocolHandle>,
-        changes: watch::Sender<()>,
+        changes: broadcast::Sender<()>,
     ) -> Self {
         Self { id, protocol, is_running: Mutex::new(true), view: Mutex::default(), changes }
     }
@@ -121,7 +121,7 @@ impl RegionReplica {
             (view.leader, view.members) = (status.leader, status.membership.clone());
             view.nodes = ReplicaId::nodes_of(&view.members);
             self.report_silent_members(&mut view);
-            self.changes.send_replace(());
+            self.changes.send(()).ok();
         }
         view.members.is_member(self.id.member()).then(|| Status {
             leader: status.leader.map(node_of),

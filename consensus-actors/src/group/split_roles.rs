@@ -3,11 +3,11 @@
 
 use std::{
     collections::VecDeque,
+    io,
     sync::{Arc, Mutex},
     vec::Drain,
 };
 
-use actix::Arbiter;
 use consensus_core::{
     Address, Index, Input, NodeId, Process, RecoverError, Status, Token,
     colocated_roles::{ColocatedRoles, Entry, Roles},
@@ -24,10 +24,11 @@ use crate::{
     group::{
         role::{EffectSink, HostedLog, Labels, RoleContext},
         role_slot::{InputSink, RoleSlot},
-        threads::start_on,
+        threads::{GroupThreads, start_on},
     },
     net::transport::Arena,
     storage::journal::{Durability, Records},
+    surroundings::Thread,
 };
 
 /// The slots of the parts. A part is a set of roles that share an actor.
@@ -35,6 +36,8 @@ pub(crate) struct SplitRoles<R: Roles> {
     node: NodeId,
     parts: &'static [Part],
     slots: Vec<Arc<RoleSlot<ColocatedRoles<R>>>>,
+    /// The thread of each part that has one of its own.
+    threads: Vec<Option<Thread>>,
 }
 
 /// A record of a role, as it is in the journal.
@@ -99,9 +102,14 @@ where
     ColocatedRoles<R>: HostedLog,
 {
     /// Creates the slots for parts that are not started yet.
-    pub(crate) fn new(node: NodeId, parts: &'static [Part]) -> Self {
+    pub(crate) fn new(
+        node: NodeId,
+        parts: &'static [Part],
+        threads: &GroupThreads,
+    ) -> io::Result<Self> {
         let slots = parts.iter().map(|_| Arc::new(RoleSlot::empty())).collect();
-        Self { node, parts, slots }
+        let threads = parts.iter().map(|part| threads.own_thread_if(part.own_thread));
+        Ok(Self { node, parts, slots, threads: threads.collect::<io::Result<_>>()? })
     }
 
     /// Starts the actor of each part, on its own thread if the placement says so.
@@ -135,7 +143,7 @@ where
             let slot = Arc::clone(&self.slots[part]);
             let start =
                 move || RoleContext::start(process, slot, clock, durable, Box::new(sink), labels);
-            start_on(recovered.parts[part].own_thread.then(|| Arbiter::new().handle()), start);
+            start_on(self.threads[part].clone(), start);
         }
     }
 }
@@ -307,7 +315,12 @@ mod tests {
     #[test]
     fn inputs_arrive_in_order_across_parts() {
         let from = NodeId::new(1).unwrap();
-        let split = SplitRoles::<Role>::new(from, Placement::Threads.parts());
+        let split = SplitRoles::<Role>::new(
+            from,
+            Placement::Threads.parts(),
+            &GroupThreads::new(Arc::new(crate::surroundings::SystemPlatform)),
+        )
+        .unwrap();
         let woken = Arc::default();
         for (part, slot) in split.parts.iter().zip(&split.slots) {
             slot.open();

@@ -1,45 +1,55 @@
 //! The threads over which a node spreads its groups.
 
-use std::sync::mpsc;
+use std::{io, sync::Arc};
 
-use actix::{Arbiter, ArbiterHandle};
+use crate::surroundings::{Platform, Thread};
+
+/// The name of all threads that run groups.
+const NAME: &str = "consensus-group";
 
 /// The threads besides the node's own. Each starts with its first group, and ends with the node.
-#[derive(Default)]
 pub(crate) struct GroupThreads {
-    arbiters: Vec<Arbiter>,
+    platform: Arc<dyn Platform>,
+    /// The threads that groups share.
+    shared: Vec<Thread>,
     groups: usize,
 }
 
 impl GroupThreads {
+    pub(crate) fn new(platform: Arc<dyn Platform>) -> Self {
+        Self { platform, shared: Vec::new(), groups: 0 }
+    }
+
     /// Returns the thread for the next group, in turn; `None` for the node's own thread.
-    pub(crate) fn assign(&mut self, threads: usize) -> Option<ArbiterHandle> {
+    pub(crate) fn assign(&mut self, threads: usize) -> io::Result<Option<Thread>> {
         let turn = self.groups % threads;
-        self.groups += 1;
-        if turn > self.arbiters.len() {
-            self.arbiters.push(Arbiter::new());
+        if turn > self.shared.len() {
+            self.shared.push(self.platform.start_thread(NAME)?);
         }
-        self.arbiters.get(turn.checked_sub(1)?).map(Arbiter::handle)
+        self.groups += 1;
+        Ok(turn.checked_sub(1).and_then(|place| self.shared.get(place)).cloned())
+    }
+
+    /// Starts a thread for one actor, if it is wanted.
+    pub(crate) fn own_thread_if(&self, is_wanted: bool) -> io::Result<Option<Thread>> {
+        is_wanted.then(|| self.platform.start_thread(NAME)).transpose()
     }
 }
 
 impl Drop for GroupThreads {
     fn drop(&mut self) {
-        for arbiter in self.arbiters.drain(..) {
-            arbiter.stop();
-            arbiter.join().ok();
+        for thread in self.shared.drain(..) {
+            thread.stop();
+            thread.join();
         }
     }
 }
 
 /// Starts roles on a thread, by default on this one. Returns when they have started, since inputs
 /// that reach a slot without an actor are lost.
-pub(crate) fn start_on(arbiter: Option<ArbiterHandle>, start: impl FnOnce() + Send + 'static) {
-    let Some(arbiter) = arbiter else { return start() };
-    let (started, has_started) = mpsc::sync_channel(1);
-    arbiter.spawn_fn(move || {
-        start();
-        started.send(()).ok();
-    });
-    has_started.recv().ok();
+pub(crate) fn start_on(thread: Option<Thread>, start: impl FnOnce() + Send + 'static) {
+    match thread {
+        Some(thread) => drop(thread.call(start)),
+        None => start(),
+    }
 }

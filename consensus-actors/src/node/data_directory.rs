@@ -7,9 +7,7 @@
 //! says so before the first record is written. So a node whose journal is gone does not start.
 
 use std::{
-    fs::{File, TryLockError},
     io,
-    path::{Path, PathBuf},
     sync::{Arc, Mutex},
 };
 
@@ -27,25 +25,28 @@ use crate::{
     config::Settings,
     net::transport::{Peer, Store},
     node::backup::seed::Seed,
-    storage::durable_file::{create_durably, replace_file},
+    storage::durable_file::{keep_reserve_for, replace_vital_json},
+    surroundings::{
+        DiskPath, Surroundings,
+        disk::{File, Lock},
+    },
 };
 
 const IDENTITY: &str = "identity.json";
 
 /// A data directory that this process holds.
-#[derive(Debug)]
 pub(super) struct DataDirectory {
     shared: IdentityStore,
     /// Where peers reached the node in its former life, if that was elsewhere.
     previous_address: Option<String>,
     /// Locked as long as the process lives.
-    _lock: File,
+    _lock: Box<dyn File>,
 }
 
 /// Writes `identity.json`. Clones share one copy of its content.
 #[derive(Clone, Debug)]
 pub(crate) struct IdentityStore {
-    path: PathBuf,
+    path: DiskPath,
     identity_file: Arc<Mutex<IdentityFile>>,
 }
 
@@ -55,25 +56,25 @@ impl DataDirectory {
     /// # Errors
     /// [`Code::DirectoryInUse`], [`Code::OtherCluster`], [`Code::OtherNode`], [`Code::Disk`], and
     /// [`Code::Config`] for other founders than it was made for.
-    pub(super) fn open(settings: &Settings, seed: Option<&Seed>) -> Result<Self> {
-        let path = &settings.data;
+    pub(super) fn open(
+        settings: &Settings,
+        surroundings: &Surroundings,
+        seed: Option<&Seed>,
+    ) -> Result<Self> {
+        let path = &surroundings.path(&settings.data);
         let failed = |error: io::Error| {
             let message = format!("cannot use the data directory {}: {error}", path.display());
             Error::new(Code::Disk, message)
         };
-        create_durably(path).map_err(failed)?;
-        let lock = File::create(path.join("lock")).map_err(failed)?;
-        match lock.try_lock() {
-            Ok(()) => {}
-            Err(TryLockError::WouldBlock) => {
-                let message = format!(
-                    "the data directory {} is in use by another process; stop it, or give this \
+        path.create_directory().map_err(failed)?;
+        let lock = path.join("lock").open_or_create().map_err(failed)?;
+        if !lock.try_lock(Lock::Exclusive).map_err(failed)? {
+            let message = format!(
+                "the data directory {} is in use by another process; stop it, or give this \
                      node a directory of its own with --data",
-                    path.display()
-                );
-                return Err(Error::new(Code::DirectoryInUse, message));
-            }
-            Err(TryLockError::Error(error)) => return Err(failed(error)),
+                path.display()
+            );
+            return Err(Error::new(Code::DirectoryInUse, message));
         }
 
         let found = IdentityFile::read(path)?;
@@ -81,7 +82,7 @@ impl DataDirectory {
         if let Some(identity_file) = &found {
             check_settings(path, identity_file, settings)?;
             // The journal directory is made before the file.
-            if !path.join("journal").is_dir() {
+            if !path.join("journal").is_directory() {
                 return Err(missing_journal::create_error(
                     identity_file,
                     settings,
@@ -89,12 +90,12 @@ impl DataDirectory {
                 ));
             }
         }
-        create_durably(&path.join("journal")).map_err(failed)?;
-        create_durably(&path.join("snapshots")).map_err(failed)?;
+        path.join("journal").create_directory().map_err(failed)?;
+        path.join("snapshots").create_directory().map_err(failed)?;
         let mut identity_file = match &found {
             Some(identity_file) => identity_file.clone(),
             None => {
-                let incarnation = draw_incarnation().map_err(failed)?;
+                let incarnation = surroundings.platform.random_id().map_err(failed)?;
                 refuse_orphaned_journal(path)?;
                 let mut identity_file =
                     IdentityFile::new(&settings.cluster, settings.id, incarnation);
@@ -117,8 +118,9 @@ impl DataDirectory {
             });
         }
         if found.as_ref() != Some(&identity_file) {
-            replace_file(path, IDENTITY, &identity_file).map_err(failed)?;
+            replace_vital_json(path, IDENTITY, &identity_file).map_err(failed)?;
         }
+        keep_reserve_for(path, IDENTITY);
         let shared = IdentityStore {
             path: path.clone(),
             identity_file: Arc::new(Mutex::new(identity_file)),
@@ -142,12 +144,12 @@ impl DataDirectory {
     }
 
     /// Returns where the journal lies.
-    pub(super) fn journal(&self) -> PathBuf {
+    pub(super) fn journal(&self) -> DiskPath {
         self.shared.path.join("journal")
     }
 
     /// Returns the path of the file with what is remembered of the peers' disks.
-    pub(super) fn peer_disk_file(&self) -> PathBuf {
+    pub(super) fn peer_disk_file(&self) -> DiskPath {
         self.shared.path.join("peers")
     }
 }
@@ -180,7 +182,7 @@ impl IdentityStore {
         let mut changed = identity_file.clone();
         change(&mut changed);
         if *identity_file != changed {
-            replace_file(&self.path, IDENTITY, &changed)?;
+            replace_vital_json(&self.path, IDENTITY, &changed)?;
             *identity_file = changed;
         }
         Ok(())
@@ -224,7 +226,7 @@ fn check_seed(seed: Option<&Seed>, found: Option<&IdentityFile>, settings: &Sett
 }
 
 /// Checks that a directory is that of the node that is to use it.
-fn check_settings(path: &Path, identity_file: &IdentityFile, settings: &Settings) -> Result {
+fn check_settings(path: &DiskPath, identity_file: &IdentityFile, settings: &Settings) -> Result {
     let (cluster, node, path) = (&settings.cluster, settings.id, path.display());
     if identity_file.cluster != *cluster {
         let message = format!(
@@ -283,7 +285,7 @@ fn check_settings(path: &Path, identity_file: &IdentityFile, settings: &Settings
 
 /// A journal without `identity.json` must not get a new identity: it holds the votes of another
 /// node.
-fn refuse_orphaned_journal(path: &Path) -> Result {
+fn refuse_orphaned_journal(path: &DiskPath) -> Result {
     if !missing_journal::is_empty(&path.join("journal"))? {
         let message = format!(
             "{} has a journal but no identity.json; restore that file, or give the node an empty \
@@ -293,10 +295,4 @@ fn refuse_orphaned_journal(path: &Path) -> Result {
         return Err(Error::new(Code::Disk, message));
     }
     Ok(())
-}
-
-fn draw_incarnation() -> io::Result<u128> {
-    let mut bytes = [0; 16];
-    getrandom::fill(&mut bytes).map_err(io::Error::other)?;
-    Ok(u128::from_le_bytes(bytes))
 }

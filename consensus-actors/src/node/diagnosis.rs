@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::{Question, Shared, members::describe_members, status::describe_node};
 use crate::{
-    answers::{Diagnosis, NodeStatus, Peer, Probe, numbers},
+    answers::{Diagnoses, Diagnosis, NodeStatus, Peer, Probe, RegionList, numbers},
     base::runtime,
     config::table::CLOCK_ERROR_MAX,
     group::hosted::Group,
@@ -56,6 +56,7 @@ pub(super) async fn of_node(node: &Shared) -> NodeStatus {
         id: peer.number(),
         clock_offset_ms: health.get(&peer).map(|it| it.clock_offset_ms),
         is_older: features.has(peer, Feature::Directory) == Some(false),
+        relay: detector.relay_to(peer).map(NodeId::number),
     });
     let peers = peers.collect();
     let mut status = describe_node(node);
@@ -110,5 +111,16 @@ fn probe(
             effects: effects.await,
         };
         (name, probed)
+    }
+}
+
+/// Returns all that `doctor` judges: the diagnoses of the nodes, and where the regions are.
+pub(crate) async fn with_placement(node: &Arc<Shared>) -> Diagnoses {
+    let (nodes, unfit_to_join) =
+        tokio::join!(of_cluster(node), super::member_changes::unfit_to_join(node));
+    Diagnoses {
+        nodes,
+        unfit_to_join,
+        placement: RegionList { regions: Vec::new(), ..node.describe_regions(None) },
     }
 }

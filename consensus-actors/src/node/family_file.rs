@@ -2,7 +2,7 @@
 //! because keys would be looked for in other groups. An eventual family has the number 0: its one
 //! group has the family's own name.
 
-use std::{collections::BTreeMap, fs, io, path::Path, sync::Arc};
+use std::{collections::BTreeMap, io, sync::Arc};
 
 use consensus_core::{GroupId, NodeId, Outcome};
 use tokio::sync::oneshot;
@@ -15,7 +15,8 @@ use crate::{
     },
     config::{Layers, protocols::Protocol, sharding::group_name, table::GROUPS},
     net::transport::query_address,
-    storage::{durable_file::replace_file, journal::Records},
+    storage::{durable_file::replace_json, journal::Records},
+    surroundings::DiskPath,
 };
 
 /// The maximum number of groups of a family. Each has a leader, a log, and timers.
@@ -47,7 +48,7 @@ impl Shared {
             (
                 family.get(&GROUPS),
                 family.is_default(&GROUPS),
-                settings.data.clone(),
+                self.surroundings.path(&settings.data),
                 settings.join.clone(),
             )
         };
@@ -115,7 +116,7 @@ impl Shared {
         let (shared, name) = (Arc::clone(self), name.to_owned());
         let (answer, answered) = oneshot::channel();
         // The caller's thread may have no timers.
-        self.arbiter.as_ref()?.spawn(async move {
+        self.thread.spawn(async move {
             let has_peers = !shared.identity.peer_table.peers().is_empty();
             let mut found = match shared.transactions.peers() {
                 Some(peers) => peers.find_family(&name, has_peers).await,
@@ -142,8 +143,8 @@ impl Shared {
     }
 }
 
-pub(crate) fn read_all(data: &Path) -> io::Result<BTreeMap<String, u64>> {
-    match fs::read(data.join(FILE)) {
+pub(crate) fn read_all(data: &DiskPath) -> io::Result<BTreeMap<String, u64>> {
+    match data.join(FILE).read() {
         Ok(bytes) => Ok(serde_json::from_slice(&bytes)?),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeMap::new()),
         Err(error) => Err(error),
@@ -151,12 +152,12 @@ pub(crate) fn read_all(data: &Path) -> io::Result<BTreeMap<String, u64>> {
 }
 
 /// Returns the number of groups with which this node has hosted a family before.
-fn read(data: &Path, name: &str) -> io::Result<Option<u64>> {
+fn read(data: &DiskPath, name: &str) -> io::Result<Option<u64>> {
     Ok(read_all(data)?.get(name).copied())
 }
 
-fn store(data: &Path, name: &str, groups: u64) -> io::Result<()> {
+fn store(data: &DiskPath, name: &str, groups: u64) -> io::Result<()> {
     let mut families = read_all(data)?;
     families.insert(name.to_owned(), groups);
-    replace_file(data, FILE, &families)
+    replace_json(data, FILE, &families)
 }

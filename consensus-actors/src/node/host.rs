@@ -1,8 +1,8 @@
 //! Hosts groups: starts their replicas and roles.
 
 use std::{
-    collections::BTreeMap, future::IntoFuture, io, marker::PhantomData, path::PathBuf, pin::Pin,
-    sync::Arc, time::Duration,
+    collections::BTreeMap, future::IntoFuture, marker::PhantomData, pin::Pin, sync::Arc,
+    time::Duration,
 };
 
 use actix::{Actor, Addr, ArbiterHandle, Context, Handler, Message};
@@ -18,7 +18,6 @@ use crate::{
         abort::AbortOnPanic,
         clock::{Clock, NodeClock},
         error::{Code, Error, Result},
-        workers::Workers,
     },
     config::{
         Layers, Setting, Settings, Typed,
@@ -42,11 +41,12 @@ use crate::{
     },
     net::{
         keys::Keys,
-        transport::{Dispatch, FailureDetector, Features, Links, Network, PeerTable, Reports},
+        transport::{Dialer, Dispatch, FailureDetector, Features, Links, PeerTable, Reports},
     },
     node::backup::seed::Seed,
     replicated::{Replicated, client::Client},
     storage::{journal::Records, snapshots::Archive},
+    surroundings::{DiskPath, Surroundings, Thread, Workers},
     telemetry::recorder::Metrics,
     transactions::{TransactionServices, atomic_commit::RoleRequests},
 };
@@ -65,8 +65,8 @@ pub(crate) struct HostingPlan {
     pub(crate) kind: &'static HostedType,
     /// The settings of the group that are set in code.
     layers: Result<Layers>,
-    /// The arbiter that the state runs on, if it is set in code.
-    arbiter: Option<ArbiterHandle>,
+    /// The thread that the state runs on, if it is set in code.
+    thread: Option<Thread>,
     pub(super) family: Option<Arc<ShardedFamily>>,
 }
 
@@ -74,7 +74,7 @@ impl<S: Replicated> Hosting<S> {
     pub(super) fn new(shared: super::SharedHandle, name: String) -> Self {
         let (kind, layers) = (HostedType::of::<S>(), Ok(Layers::default()));
         Self {
-            plan: HostingPlan { shared, name, kind, layers, arbiter: None, family: None },
+            plan: HostingPlan { shared, name, kind, layers, thread: None, family: None },
             state: PhantomData,
         }
     }
@@ -94,7 +94,7 @@ impl<S: Replicated> Hosting<S> {
     /// Runs the group's state on this arbiter. Other states may run there too, and so may actors
     /// that call the group often.
     pub fn on_arbiter(mut self, arbiter: ArbiterHandle) -> Self {
-        self.plan.arbiter = Some(arbiter);
+        self.plan.thread = Some(arbiter.into());
         self
     }
 
@@ -178,7 +178,7 @@ impl HostingPlan {
     pub(crate) fn host(self) -> Pin<Box<dyn Future<Output = Result<Arc<Group>>> + Send>> {
         Box::pin(async move {
             let layers = self.all_layers();
-            let Self { shared, name, kind, arbiter, family, .. } = self;
+            let Self { shared, name, kind, thread, family, .. } = self;
             if name.is_empty()
                 || !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
             {
@@ -190,7 +190,7 @@ impl HostingPlan {
             }
             let layers = layers?;
             let host = Host {
-                new: NewGroup { arbiter, family: family.clone(), ..NewGroup::new(&name, kind) },
+                new: NewGroup { thread, family: family.clone(), ..NewGroup::new(&name, kind) },
                 layers: layers.clone(),
             };
             let stopped = || Error::stopping(consensus_core::Outcome::NotApplied);
@@ -225,16 +225,14 @@ fn to_usize(bound: u64) -> usize {
     usize::try_from(bound).unwrap_or(usize::MAX)
 }
 
-/// Draws a random number, which must differ from all numbers drawn before.
-pub(crate) type Draw = Box<dyn FnMut() -> io::Result<u64> + Send>;
-
 /// The actor that starts the actors of groups and connects them.
 pub(crate) struct NodeActor {
     pub(super) settings: Settings,
     pub(super) founders: BTreeMap<NodeId, String>,
     pub(super) keys: Option<Keys>,
     pub(super) seed: Option<Arc<Seed>>,
-    pub(super) data: Option<PathBuf>,
+    pub(super) data: Option<DiskPath>,
+    pub(super) surroundings: Surroundings,
     pub(super) write_pause: Arc<WritePause>,
     pub(super) metrics: Metrics,
     pub(super) peer_table: PeerTable,
@@ -245,12 +243,11 @@ pub(crate) struct NodeActor {
     pub(super) standby_workers: Workers,
     pub(super) clock: Addr<Clock>,
     pub(super) time: NodeClock,
-    pub(super) draw: Draw,
     pub(super) links: Links,
     pub(super) dispatch: Dispatch,
     pub(super) failure_detector: FailureDetector,
     pub(super) features: Features,
-    pub(super) network: Arc<dyn Network>,
+    pub(super) network: Arc<Dialer>,
     pub(super) reports: Reports,
     pub(super) threads: GroupThreads,
     pub(super) groups: Arc<Groups>,
@@ -273,7 +270,7 @@ pub(super) struct Started {
     pub(super) protocol: Protocol,
     pub(super) log: Log,
     /// The thread for the roles of a region.
-    pub(super) thread: Option<ArbiterHandle>,
+    pub(super) thread: Option<Thread>,
     /// The data of an eventual group. The receiver is ready when it has what a restored cluster
     /// begins with.
     pub(super) eventual: Option<(Arc<Inbox>, oneshot::Receiver<()>)>,
@@ -413,8 +410,14 @@ impl NodeActor {
         config.proposals_max = to_usize(settings.get(&PROPOSALS_MAX));
         config.proposals_bytes_max = to_usize(settings.get(&PROPOSALS_BYTES_MAX).0);
         config.catch_up_slack = settings.get(&CATCH_UP_SLACK);
+        config.tail_bytes = self.surroundings.limits.tail_bytes;
         config.snapshot_entries = settings.get(&SNAPSHOT_EVERY);
         config.snapshot_bytes = to_usize(settings.get(&SNAPSHOT_BYTES).0);
+        #[cfg(test)]
+        {
+            let mutant = crate::base::known_bugs::KnownBug::of_core();
+            config.bug = mutant.map(consensus_core::mutants::Bug::Node);
+        }
         Ok(config)
     }
 
@@ -442,8 +445,8 @@ impl NodeActor {
         Ok(Some(config))
     }
 
-    pub(super) fn draw(&mut self) -> Result<u64> {
-        (self.draw)().map_err(|error| {
+    pub(super) fn draw(&self) -> Result<u64> {
+        self.surroundings.platform.random().map_err(|error| {
             Error::new(Code::Disk, format!("cannot draw a random number: {error}"))
         })
     }

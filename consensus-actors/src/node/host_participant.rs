@@ -6,7 +6,7 @@ use consensus_core::transaction::{Answer, Decision, TransactionCommand};
 use tokio::{sync::oneshot, time::sleep};
 
 use crate::{
-    base::{error::Result, runtime::guarded},
+    base::error::Result,
     node::Node,
     transactions::{
         atomic_commit::Resolve,
@@ -39,7 +39,7 @@ impl Node {
         let service = Service::new(&name, Arc::new(participant));
         let services = Arc::clone(&self.shared.transactions);
         services.add_service(&name, Arc::clone(&service.guarded))?;
-        self.arbiter().spawn(guarded(recover(services, name, Arc::clone(&service.guarded))));
+        self.shared.thread.spawn(recover(services, name, Arc::clone(&service.guarded)));
         Ok(service)
     }
 

@@ -1,6 +1,6 @@
 //! `identity.json`: which node of which cluster a data directory belongs to.
 
-use std::{collections::BTreeMap, fs, io, path::Path};
+use std::{collections::BTreeMap, io};
 
 use consensus_core::{GroupId, Membership, NodeId, is_default, sorted::SortedMap};
 use serde::{Deserialize, Serialize};
@@ -9,6 +9,7 @@ use crate::{
     base::error::{Code, Error, Result},
     config::Settings,
     net::transport::Peer,
+    surroundings::DiskPath,
 };
 
 /// The format that is written.
@@ -149,9 +150,9 @@ impl IdentityFile {
     ///
     /// # Errors
     /// [`Code::Disk`] when it cannot be read, is damaged, or is of another format.
-    pub(crate) fn read(directory: &Path) -> Result<Option<Self>> {
+    pub(crate) fn read(directory: &DiskPath) -> Result<Option<Self>> {
         let file = directory.join("identity.json");
-        let bytes = match fs::read(&file) {
+        let bytes = match file.read() {
             Ok(bytes) => bytes,
             // There is no file yet. Whether one can be made shows later.
             Err(error)
@@ -282,8 +283,10 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         for format in [FORMAT - 1, WITH_REGIONS + 1] {
             let text = format!(r#"{{"format": {format}, "cluster": "c", "node": 2}}"#);
-            fs::write(directory.path().join("identity.json"), text).expect("the file is written");
-            let refused = IdentityFile::read(directory.path()).expect_err("another format");
+            std::fs::write(directory.path().join("identity.json"), text)
+                .expect("the file is written");
+            let refused =
+                IdentityFile::read(&DiskPath::local(directory.path())).expect_err("another format");
             assert_eq!(refused.code(), Code::Disk);
             let text = refused.to_string();
             assert!(text.contains(&format!("is of format {format}")), "{text}");

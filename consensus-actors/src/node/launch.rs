@@ -7,6 +7,7 @@
 //! * one for the journal, since it blocks on the disk;
 //! * one that prepares the journal's next file, now and then;
 //! * one for the parts of snapshots, and a pool that encodes, writes and reads them;
+//! * one that stores what is known of the peers' disks;
 //! * one for each replica that is configured to have its own;
 //! * one for HTTP, and one for signals.
 //!
@@ -30,215 +31,378 @@
 //! encoding. Their records count as durable at once, since they are never written
 //! (`Records::Volatile`). Everything else is the same as in other nodes.
 //!
-//! No actor knows which thread it is on. `node::launch` creates the threads, and `assemble` starts
-//! a node's actors on the thread that calls it. The actors' connections to the outside are passed
-//! in `NodeDeps`. Each has one implementation outside of tests:
-//! * `Network` and `Incoming`: TCP (`transport/network.rs`);
-//! * `TimeSource`: the machine's wall clock (`clock.rs`); the monotonic clock is the runtime's;
-//! * `Draw`: the system's random numbers (`node/host.rs`);
-//! * under the journal, `NodeDisk`: files, and `OnFatalError`: ends the process (`journal.rs`).
-//!
-//! HTTP is started by the caller of `assemble`, and only there.
+//! No actor knows which thread it is on. This module asks the node's
+//! [surroundings](crate::surroundings) for the threads, and `assemble.rs` starts the actors. A
+//! simulated node starts in the same way.
 
 use std::{
-    collections::BTreeMap,
     io,
     net::{SocketAddr, TcpListener},
-    path::PathBuf,
     sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        Arc,
+        atomic::{AtomicU64, Ordering},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
-use actix::{Actor, Addr, Arbiter};
 use consensus_core::{
-    GroupId, NodeId,
+    GroupId, Outcome,
     identity::{Greeting, Process},
     journal::Recovered,
-    sorted::SortedMap,
 };
 use tokio::{sync::oneshot, task::JoinHandle};
 
 use super::{
-    AcceptorSets, Node, Shared,
+    Node, Shared,
+    assemble::{NodeDeps, assemble},
+    backup::{copies::SCRATCH, seed::Seed},
     data_directory::DataDirectory,
     directory::{self, LocalDirectory},
-    host::{Draw, NodeActor},
+    host::Shutdown,
     identity_file::IdentityFile,
     open_journal::open_journal,
     peer_disk_file::PeerDiskFile,
-    peer_questions::{self, QuestionInput},
+    regions,
     security::Security,
     shutdown,
 };
 use crate::{
     base::{
-        clock,
-        clock::{Clock, NodeClock, NodeTimeSource, TimeSource},
+        clock::NodeClock,
         descriptors,
         error::{Code, Error, Result},
+        runtime,
         sync::lock,
-        workers::Workers,
     },
     config::{
         Settings,
-        table::{ELECTION_TIMEOUT, HEARTBEAT, KEYS},
+        table::{ELECTION_TIMEOUT, KEYS},
     },
-    group::registry::Groups,
     net::{
         keys::Keys,
-        transport,
         transport::{
-            DiskCheck, Disks, FailureDetector, Features, Identity, Incoming, Links, Network,
-            PeerAuth, PeerTable, Reports, Requests, SeedId, check_previous_address, discover_peers,
-            external_client::{ClientAcceptor, ConnectionLimit},
+            DiskCheck, Disks, FailureDetector, Features, Identity, Links, PeerAuth, PeerTable,
+            Reports, SeedId, check_previous_address,
         },
     },
-    node::backup::{peers::BackupPeers, seed::Seed},
     storage::{
-        durable_file::create_durably,
         group_files::{read_names, snapshot_directory},
-        journal::{FileDisk, JournalActor, Records, end_process},
+        journal::{FileDisk, JournalActor},
         snapshots::{Archive, SnapshotDisk, SnapshotDisks},
     },
-    telemetry::recorder::Metrics,
-    transactions::{Coordinator, PeerRequests, TransactionServices, peer_requests_address},
+    surroundings::{DiskPath, Limits, Platform, Surroundings, Thread, network::Listener},
 };
 
-/// Returns how often roles and replicas check the time: a fifth of a heartbeat, within limits.
-pub(crate) fn tick_period(heartbeat: Duration) -> Duration {
-    (heartbeat / 5).clamp(Duration::from_millis(2), Duration::from_millis(20))
-}
+/// The names of the threads that every node has.
+pub(crate) const NODE_THREAD: &str = "consensus-node";
+const JOURNAL_THREAD: &str = "consensus-journal";
+const ARCHIVE_THREAD: &str = "consensus-archive";
+const PEERS_THREAD: &str = "consensus-peers";
 
 /// Starts the HTTP server of a node on a port, for so many connections.
 pub(crate) type ServeHttp =
     fn(TcpListener, usize, Arc<Shared>) -> io::Result<actix_web::dev::Server>;
 
 /// Starts a node and returns once it listens.
-pub(crate) fn launch(settings: Settings, serve_http: ServeHttp) -> Result<Node> {
-    launch_at(settings, serve_http, Arc::new(NodeTimeSource))
+pub(crate) fn launch(
+    settings: Settings,
+    surroundings: Surroundings,
+    serve_http: ServeHttp,
+) -> Result<Node> {
+    let keys = settings.find(&KEYS).map(|keys| Keys::of_node(&keys, settings.id)).transpose()?;
+    launch_with_keys(settings, surroundings, keys, serve_http)
 }
 
-/// Starts a node that reads the time from `time_source`.
-pub(crate) fn launch_at(
+/// Starts a node whose keys for PBFT, if it has any, were read already.
+pub(crate) fn launch_with_keys(
     settings: Settings,
+    surroundings: Surroundings,
+    keys: Option<Keys>,
     serve_http: ServeHttp,
-    time_source: Arc<dyn TimeSource>,
 ) -> Result<Node> {
-    let connections = descriptors::prepare();
-    // Ports are bound first, so that a port in use is reported before the disk is touched.
-    let saved = IdentityFile::read(&settings.data)?
-        .and_then(|identity_file| identity_file.listen?.parse().ok());
-    settings.check_exposure(settings.listen.or(saved))?;
+    let identity_file = IdentityFile::read(&surroundings.path(&settings.data))?;
+    let saved_address = identity_file.and_then(|file| file.listen?.parse().ok());
+    let peer_address = settings.listen.or(saved_address);
+    settings.check_exposure(peer_address)?;
     let security = Arc::new(Security::open(&settings)?);
-    let peer_port = settings.listen.or(saved).map(|address| bind(address, "peer")).transpose()?;
-    let http_port = settings.http.map(|address| bind(address, "HTTP")).transpose()?;
-    let http_address = http_port.as_ref().and_then(|port| port.local_addr().ok());
+    // Ports are bound first, so that a port in use is reported before the disk is touched.
+    let ports = Ports::bind(&surroundings, peer_address, settings.http, serve_http)?;
+    let opened = Opened::open(&settings, &surroundings, keys)?;
 
-    let keys = settings.find(&KEYS).map(|keys| Keys::of_node(&keys, settings.id)).transpose()?;
-    let seed = Seed::open(&settings.data)?.map(Arc::new);
-    let directory = DataDirectory::open(&settings, seed.as_deref())?;
-    std::fs::remove_dir_all(settings.data.join(super::backup::copies::SCRATCH)).ok();
-    let identity_file = directory.identity_file();
-    let (journal, recovered) = open_journal(&directory, &settings)?;
-    if let Some(cut) = &recovered.cut {
-        tracing::info!(
-            node = %settings.id, file = %cut.file,
-            "the journal ended with an incomplete write, which was removed; no answered command is \
-             lost"
-        );
-    }
-    let journal = JournalActor::new(journal, Box::new(end_process));
-    let time = NodeClock::start(time_source);
-    let snapshots = snapshot_disks(settings.data.clone());
-    let previous_address = directory.previous_address();
-    let peer_disk_file = PeerDiskFile::open(&directory.peer_disk_file())?;
-    let disks = disks(&journal.durable(), &peer_disk_file)?;
-    let reports = Reports::new(time.clone(), journal.durable(), disks);
-    let (store, earlier_groups) =
-        (directory.identity_store(), earlier_groups(&settings, &recovered));
-    let was_member = !identity_file.founders.is_empty() || !earlier_groups.is_empty();
-    let identity = build_identity(directory, &settings, reports, keys, was_member);
-    let directory = LocalDirectory::open(&identity, store, &settings, &recovered, seed.as_deref())?;
-
-    let (started, start) = std::sync::mpsc::channel();
-    let (stop, stopped) = oneshot::channel();
-    let (end, ended) = oneshot::channel();
-    let ports = Ports { peer: peer_port, http: http_port, connections };
-    let thread =
-        std::thread::Builder::new().name("consensus-node".to_owned()).spawn(move || {
-            let system = actix_rt::System::new();
-            let disk_thread = Arbiter::new();
-            let records = journal.launch(&disk_thread);
-            let archive_thread = Arbiter::new();
-            let workers: Workers = crate::base::workers::pool();
-            let archive = Archive::new(snapshots, Arc::clone(&workers)).launch(&archive_thread);
-            let deps = NodeDeps {
-                data: Some(settings.data.clone()),
-                tick: tick_period(settings.get(&HEARTBEAT)),
-                settings,
-                founders: identity_file.founders,
-                join: identity_file.join,
-                directory,
-                earlier_groups,
-                identity,
-                recovered,
-                records,
-                archive,
-                workers,
-                time,
-                network: transport::tls_stream::network(security.tls.as_ref()),
-                security,
-                seed,
-                links: Links::default(),
-                draw: Box::new(|| getrandom::u64().map_err(io::Error::other)),
-                http: http_address,
-            };
-            let written = system.block_on(run(
-                serve_http,
-                deps,
-                ports,
-                peer_disk_file,
-                previous_address,
-                started,
-                stopped,
-            ));
-            archive_thread.stop();
-            archive_thread.join().ok();
-            disk_thread.stop();
-            // If something is unwritten, the disk may have stalled, and waiting for its thread
-            // could take for ever.
-            if written {
-                disk_thread.join().ok();
-            }
-            end.send(()).ok();
-        })?;
-    let stopping = |_| Error::stopping(consensus_core::Outcome::NotApplied);
-    let shared = match start.recv().map_err(stopping).flatten() {
-        Ok(shared) => shared,
+    let threads = NodeThreads::start(&*surroundings.platform)?;
+    let node_thread = threads.node.clone();
+    let start = Start { settings, surroundings, security, ports, opened, threads };
+    let started = node_thread.call(move || start.run());
+    match started.unwrap_or_else(|| Err(Error::stopping(Outcome::NotApplied))) {
+        Ok(shared) => Ok(Node { shared: shared.into() }),
         Err(error) => {
             // The caller may start the node again in the same directory, so the thread must have
             // ended.
-            thread.join().ok();
-            return Err(error);
+            node_thread.stop();
+            node_thread.join();
+            Err(error)
         }
-    };
-    *lock(&shared.stop) = Some(stop);
-    *lock(&shared.thread) = Some(thread);
-    *lock(&shared.ended) = Some(ended);
-    Ok(Node { shared: shared.into() })
+    }
+}
+
+/// The ports that the node has bound.
+struct Ports {
+    peer: Option<Box<dyn Listener>>,
+    http: Option<TcpListener>,
+    /// The greatest number of HTTP connections.
+    connections: usize,
+    serve_http: ServeHttp,
+}
+
+impl Ports {
+    fn bind(
+        surroundings: &Surroundings,
+        peer: Option<SocketAddr>,
+        http: Option<SocketAddr>,
+        serve_http: ServeHttp,
+    ) -> Result<Self> {
+        let connections = descriptors::prepare();
+        let bind_peer = |address| {
+            surroundings
+                .network
+                .listen(address)
+                .map_err(|error| bind_error(address, "peer", &error))
+        };
+        let bind_http =
+            |address| bind_http(address).map_err(|error| bind_error(address, "HTTP", &error));
+        let peer = peer.map(bind_peer).transpose()?;
+        let http = http.map(bind_http).transpose()?;
+        Ok(Self { peer, http, connections, serve_http })
+    }
+}
+
+/// What the node has read from its data directory, which it has locked.
+struct Opened {
+    identity_file: IdentityFile,
+    identity: Identity,
+    /// Where peers reached the node in its former life, if that was elsewhere.
+    previous_address: Option<String>,
+    seed: Option<Arc<Seed>>,
+    directory: Option<Arc<LocalDirectory>>,
+    journal: JournalActor,
+    recovered: Recovered,
+    earlier_groups: Vec<GroupId>,
+    peer_disk_file: PeerDiskFile,
+    time: NodeClock,
+}
+
+impl Opened {
+    fn open(settings: &Settings, surroundings: &Surroundings, keys: Option<Keys>) -> Result<Self> {
+        let data = surroundings.path(&settings.data);
+        let seed = Seed::open(&data)?.map(Arc::new);
+        let data_directory = DataDirectory::open(settings, surroundings, seed.as_deref())?;
+        data.join(SCRATCH).remove().ok();
+        let identity_file = data_directory.identity_file();
+        let (journal, recovered) = open_journal(&data_directory, settings)?;
+        if let Some(cut) = &recovered.cut {
+            tracing::info!(
+                node = %settings.id, file = %cut.file,
+                "the journal ended with an incomplete write, which was removed; no answered \
+                 command is lost"
+            );
+        }
+        let platform = Arc::clone(&surroundings.platform);
+        let journal =
+            JournalActor::new(journal, Box::new(move |error| platform.end_process(error)));
+
+        let time = NodeClock::start(Arc::clone(&surroundings.clocks));
+        let previous_address = data_directory.previous_address();
+        let peer_disk_file = PeerDiskFile::open(&data_directory.peer_disk_file())?;
+        let disks = disks(&*surroundings.platform, &journal.durable(), &peer_disk_file)?;
+        let reports = Reports::new(time.clone(), journal.durable(), disks);
+        let store = data_directory.identity_store();
+        let earlier_groups = earlier_groups(&data, &recovered);
+        let was_member = !identity_file.founders.is_empty() || !earlier_groups.is_empty();
+        let identity = build_identity(
+            data_directory,
+            settings,
+            surroundings.limits,
+            reports,
+            keys,
+            was_member,
+        );
+        let directory = LocalDirectory::open(
+            &identity,
+            store,
+            settings,
+            surroundings,
+            &recovered,
+            seed.as_deref(),
+        )?;
+        Ok(Self {
+            identity_file,
+            identity,
+            previous_address,
+            seed,
+            directory,
+            journal,
+            recovered,
+            earlier_groups,
+            peer_disk_file,
+            time,
+        })
+    }
+}
+
+/// The threads that every node has. They end when this is dropped.
+struct NodeThreads {
+    node: Thread,
+    journal: Thread,
+    archive: Thread,
+    /// Writes what the node knows of its peers' disks.
+    peers: Thread,
+    /// Whether the journal had records that it could not write before the node's end.
+    is_disk_stalled: bool,
+}
+
+impl NodeThreads {
+    fn start(platform: &dyn Platform) -> io::Result<Self> {
+        Ok(Self {
+            node: platform.start_thread(NODE_THREAD)?,
+            journal: platform.start_thread(JOURNAL_THREAD)?,
+            archive: platform.start_thread(ARCHIVE_THREAD)?,
+            peers: platform.start_thread(PEERS_THREAD)?,
+            is_disk_stalled: false,
+        })
+    }
+}
+
+impl Drop for NodeThreads {
+    fn drop(&mut self) {
+        self.archive.stop();
+        self.archive.join();
+        for thread in [&self.journal, &self.peers] {
+            thread.stop();
+            // Waiting for a thread whose disk has stalled could take for ever.
+            if !self.is_disk_stalled {
+                thread.join();
+            }
+        }
+        self.node.stop();
+    }
+}
+
+/// A node whose actors are about to start.
+struct Start {
+    settings: Settings,
+    surroundings: Surroundings,
+    security: Arc<Security>,
+    ports: Ports,
+    opened: Opened,
+    threads: NodeThreads,
+}
+
+impl Start {
+    /// Starts the actors and tasks. It must be called on the node's thread.
+    fn run(self) -> Result<Arc<Shared>> {
+        let Self { settings, surroundings, security, ports, opened, threads } = self;
+        let data = surroundings.path(&settings.data);
+        let workers = surroundings.platform.new_pool();
+        let archive = Archive::new(snapshot_disks(data.clone()), Arc::clone(&workers));
+        let deps = NodeDeps {
+            settings,
+            surroundings,
+            thread: threads.node.clone(),
+            data: Some(data),
+            founders: opened.identity_file.founders,
+            join: opened.identity_file.join,
+            directory: opened.directory,
+            earlier_groups: opened.earlier_groups,
+            identity: opened.identity,
+            recovered: opened.recovered,
+            records: opened.journal.launch(&threads.journal),
+            archive: threads.archive.start_actor(archive),
+            workers,
+            time: opened.time,
+            security,
+            seed: opened.seed,
+            links: Links::default(),
+            http: ports.http.as_ref().and_then(|port| port.local_addr().ok()),
+        };
+        let (shared, mut tasks) = assemble(deps, ports.peer)?;
+        let serve = |port| (ports.serve_http)(port, ports.connections, Arc::clone(&shared));
+        let server = ports.http.map(serve).transpose()?;
+        tasks.extend(spawn_upkeep(&shared, opened.previous_address));
+        let disks = shared.identity.reports.disks().clone();
+        opened.peer_disk_file.store_changes_on(&threads.peers, disks);
+
+        let (stop, stopped) = oneshot::channel();
+        let (end, ended) = oneshot::channel();
+        *lock(&shared.stop) = Some(stop);
+        *lock(&shared.ended) = Some(ended);
+        tracing::info!(node = %shared.id, cluster = %shared.cluster, "started");
+        let running = Running { shared: Arc::clone(&shared), server, tasks, threads };
+        runtime::spawn(async move {
+            running.run_until(stopped).await;
+            end.send(()).ok();
+        });
+        Ok(shared)
+    }
+}
+
+/// Starts the tasks that only a node with a data directory has.
+fn spawn_upkeep(shared: &Arc<Shared>, previous_address: Option<String>) -> Vec<JoinHandle<()>> {
+    let mut tasks = vec![
+        runtime::spawn(Arc::clone(&shared.security).watch()),
+        runtime::spawn(shared.metrics.clone().run_upkeep()),
+    ];
+    if let Some(directory) = shared.directory.clone() {
+        tasks.extend(regions::spawn_tasks(shared, &directory));
+        tasks.push(runtime::spawn(directory::run(Arc::clone(shared), directory)));
+    }
+    shared.identity.reports.watch_journal(shared.records.clone());
+    if let Some(address) = previous_address {
+        let network = Arc::clone(&shared.network);
+        let check = check_previous_address(network, shared.identity.clone(), address);
+        tasks.push(runtime::spawn(check));
+    }
+    tasks
+}
+
+/// What must be ended when the node stops.
+struct Running {
+    shared: Arc<Shared>,
+    server: Option<actix_web::dev::Server>,
+    tasks: Vec<JoinHandle<()>>,
+    threads: NodeThreads,
+}
+
+impl Running {
+    /// Serves until `stopped` has the time that the shutdown may take, and then ends the node.
+    async fn run_until(self, stopped: oneshot::Receiver<Duration>) {
+        let Self { shared, server, tasks, mut threads } = self;
+        let serving = server.map(|server| (server.handle(), runtime::spawn(server)));
+        let grace = stopped.await.unwrap_or_default();
+        if !grace.is_zero() {
+            threads.is_disk_stalled = !shutdown::prepare(&shared, &shared.records, grace).await;
+        }
+        if let Some((handle, task)) = serving {
+            handle.stop(false).await;
+            task.await.ok();
+        }
+        tasks.iter().for_each(JoinHandle::abort);
+        shared.actor.send(Shutdown).await.ok();
+        drop(threads);
+    }
 }
 
 /// Returns the groups that this node has hosted, and of whose logs it has records.
-fn earlier_groups(settings: &Settings, recovered: &Recovered) -> Vec<GroupId> {
-    read_names(&settings.data).into_keys().filter(|id| recovered.records.contains_key(id)).collect()
+fn earlier_groups(data: &DiskPath, recovered: &Recovered) -> Vec<GroupId> {
+    read_names(data).into_keys().filter(|id| recovered.records.contains_key(id)).collect()
 }
 
 /// Returns what this process reports about its disk, and the stored records of the peers' disks.
-fn disks(journal: &AtomicU64, peer_disk_file: &PeerDiskFile) -> Result<Disks> {
-    let process = Process(getrandom::u64().map_err(io::Error::other)?);
+fn disks(
+    platform: &dyn Platform,
+    journal: &AtomicU64,
+    peer_disk_file: &PeerDiskFile,
+) -> Result<Disks> {
+    let process = Process(platform.random()?);
     let own = Greeting { process, began: journal.load(Ordering::Acquire) };
     Ok(Disks::new(own, peer_disk_file.records()))
 }
@@ -247,6 +411,7 @@ fn disks(journal: &AtomicU64, peer_disk_file: &PeerDiskFile) -> Result<Disks> {
 fn build_identity(
     directory: DataDirectory,
     settings: &Settings,
+    limits: Limits,
     reports: Reports,
     keys: Option<Keys>,
     was_member: bool,
@@ -268,6 +433,7 @@ fn build_identity(
         disk_check.exclude();
     }
     Identity {
+        limits,
         cluster: settings.cluster.as_str().into(),
         seed_id: SeedId::new(identity_file.seed, Arc::new(move |id| store.adopt_seed(id))),
         node: identity_file.node,
@@ -283,281 +449,25 @@ fn build_identity(
 }
 
 /// Returns a function that opens the snapshots of a group.
-fn snapshot_disks(data: PathBuf) -> SnapshotDisks {
+fn snapshot_disks(data: DiskPath) -> SnapshotDisks {
     Arc::new(move |group| {
         let path = snapshot_directory(&data, group);
-        create_durably(&path)?;
+        path.create_directory()?;
         Ok(Box::new(FileDisk::new(path)) as SnapshotDisk)
     })
 }
 
-/// The ports that the node has bound.
-struct Ports {
-    peer: Option<TcpListener>,
-    http: Option<TcpListener>,
-    /// The greatest number of HTTP connections.
-    connections: usize,
+fn bind_http(address: SocketAddr) -> io::Result<TcpListener> {
+    let listener = TcpListener::bind(address)?;
+    listener.set_nonblocking(true)?;
+    Ok(listener)
 }
 
-/// All that a node's actors need, including their access to time, network and random numbers.
-pub(crate) struct NodeDeps {
-    pub(crate) settings: Settings,
-    /// The first members, with their addresses. Empty for a node that joins.
-    pub(crate) founders: BTreeMap<NodeId, String>,
-    /// The nodes to ask for the cluster's nodes, until this one is a member.
-    pub(crate) join: Vec<String>,
-    /// `None` if the members cannot change.
-    pub(crate) directory: Option<Arc<LocalDirectory>>,
-    /// The groups of which the node has records.
-    pub(crate) earlier_groups: Vec<GroupId>,
-    pub(crate) identity: Identity,
-    pub(crate) recovered: Recovered,
-    pub(crate) records: Records,
-    pub(crate) archive: Addr<Archive>,
-    pub(crate) workers: Workers,
-    pub(crate) time: NodeClock,
-    pub(crate) tick: Duration,
-    pub(crate) network: Arc<dyn Network>,
-    pub(crate) security: Arc<Security>,
-    pub(crate) seed: Option<Arc<Seed>>,
-    /// The data directory, unless the node runs in memory.
-    pub(crate) data: Option<PathBuf>,
-    pub(crate) links: Links,
-    pub(crate) draw: Draw,
-    pub(crate) http: Option<SocketAddr>,
-}
-
-/// Starts a node's actors on this thread, and listens to its peers if there is a peer port. Returns
-/// the tasks that run beside the actors.
-pub(crate) fn assemble(
-    deps: NodeDeps,
-    incoming: Option<impl Incoming + 'static>,
-) -> Result<(Arc<Shared>, Vec<JoinHandle<()>>)> {
-    let NodeDeps { settings, founders, join, identity, recovered, records, .. } = deps;
-    let NodeDeps { archive, workers, time, tick, network, links, draw, http, .. } = deps;
-    let (id, cluster) = (settings.id, Arc::clone(&identity.cluster));
-    let dispatch = identity.failure_detector.dispatch();
-    let mut tasks = connect_to_peers(&links, &network, &identity, join);
-    let clock = Clock::launch(time.clone(), tick);
-    clock.do_send(clock::Register(Arc::new(identity.failure_detector.clone())));
-    let groups = Arc::new(Groups::new(
-        identity.failure_detector.clone(),
-        records.clone(),
-        archive.clone(),
-        settings.get(&HEARTBEAT).as_nanos() / tick.as_nanos(),
-    ));
-    clock.do_send(clock::Register(Arc::clone(&groups) as _));
-    let transactions = Arc::new(TransactionServices::new(&groups));
-    let (write_pause, metrics) = (Arc::default(), Metrics::new(http.is_some()));
-    records.record_syncs_in(metrics.fsync());
-    Coordinator::launch(&transactions, Arc::clone(&write_pause));
-    let mut actor = NodeActor {
-        settings: settings.clone(),
-        founders,
-        keys: identity.auth.as_ref().map(|auth| auth.keys.clone()),
-        peer_table: identity.peer_table.clone(),
-        recovered,
-        records: records.clone(),
-        archive,
-        // Only a node with files lends its state, and so lets one worker wait for another.
-        standby_workers: if deps.data.is_some() {
-            crate::base::workers::pool()
-        } else {
-            Arc::clone(&workers)
-        },
-        workers,
-        clock,
-        failure_detector: identity.failure_detector.clone(),
-        features: identity.features.clone(),
-        network: Arc::clone(&network),
-        time,
-        reports: identity.reports.clone(),
-        draw,
-        links,
-        dispatch: dispatch.clone(),
-        threads: Default::default(),
-        groups: Arc::clone(&groups),
-        acceptors: Arc::new(AcceptorSets::new(deps.seed.clone())),
-        directory: deps.directory.clone(),
-        earlier_groups: deps.earlier_groups,
-        transactions: Arc::clone(&transactions),
-        commit_roles: Vec::new(),
-        seed: deps.seed.clone(),
-        write_pause,
-        metrics: metrics.clone(),
-        data: deps.data,
+fn bind_error(address: SocketAddr, what: &str, error: &io::Error) -> Error {
+    let hint = match error.kind() {
+        io::ErrorKind::AddrInUse => "another process listens there; stop it or use another port",
+        _ => "choose an address of this machine",
     };
-    actor.start_first_acceptors()?;
-    actor.start_three_phase_commit()?;
-    actor.start_directory()?;
-    actor.prepare_regions();
-    let first_number = getrandom::u64().map_err(io::Error::other)? >> 1;
-    let backup_peers = serve_peer_requests(&actor, &identity, first_number);
-    let shared = Arc::new(Shared {
-        id,
-        cluster,
-        identity: identity.clone(),
-        security: deps.security,
-        seed: deps.seed,
-        backup_peers,
-        metrics,
-        request_gate: Arc::default(),
-        network,
-        http,
-        client_limit: ConnectionLimit::default(),
-        records,
-        settings: Mutex::new(settings),
-        groups,
-        sagas: Mutex::new(SortedMap::new()),
-        routes: Mutex::default(),
-        transactions,
-        all_hosted: AtomicBool::new(false),
-        started: Instant::now(),
-        acceptors: Arc::clone(&actor.acceptors),
-        directory: deps.directory,
-        questions: Requests::new(peer_questions::address(), actor.links.clone(), first_number),
-        actor: actor.start(),
-        arbiter: Arbiter::try_current(),
-        stop: Mutex::new(None),
-        thread: Mutex::new(None),
-        ended: Mutex::new(None),
-    });
-    dispatch.add(peer_questions::address(), Arc::new(QuestionInput::new(&shared)));
-    let acceptor = Arc::clone(&shared) as Arc<dyn ClientAcceptor>;
-    let listen = |incoming| {
-        crate::base::runtime::spawn(transport::listen(incoming, identity, dispatch, acceptor))
-    };
-    tasks.extend(incoming.map(listen));
-    Ok((shared, tasks))
-}
-
-/// Starts the links, and the tasks that keep them up to date.
-fn connect_to_peers(
-    links: &Links,
-    network: &Arc<dyn Network>,
-    identity: &Identity,
-    join: Vec<String>,
-) -> Vec<JoinHandle<()>> {
-    links.sync(network, identity);
-    let link_updates = links.clone().follow(Arc::clone(network), identity.clone());
-    let discovery = discover_peers(Arc::clone(network), identity.clone(), join);
-    let disk_check_wait = identity.disk_check.clone().wait(identity.peer_table.clone());
-    vec![
-        crate::base::runtime::spawn(link_updates),
-        crate::base::runtime::spawn(discovery),
-        crate::base::runtime::spawn(disk_check_wait),
-    ]
-}
-
-/// Starts to answer the peers' requests about transactions and backups.
-fn serve_peer_requests(
-    actor: &NodeActor,
-    identity: &Identity,
-    first_number: u64,
-) -> Arc<BackupPeers> {
-    let NodeActor { dispatch, transactions, write_pause, acceptors, .. } = actor;
-    let peer_requests = PeerRequests::launch(
-        identity.node,
-        actor.time.clone(),
-        transactions,
-        actor.links.clone(),
-        actor.features.clone(),
-        actor.failure_detector.clone(),
-        first_number,
-    );
-    dispatch.add(peer_requests_address(), peer_requests);
-    let backup_peers = Arc::new(BackupPeers::new(
-        identity.clone(),
-        actor.links.clone(),
-        Arc::clone(write_pause),
-        Arc::clone(acceptors),
-    ));
-    dispatch.add(BackupPeers::address(), Arc::new(Arc::downgrade(&backup_peers)));
-    backup_peers
-}
-
-/// Runs the node's thread until the node ends. Returns whether the journal has written everything
-/// that was queued.
-async fn run(
-    serve_http: ServeHttp,
-    deps: NodeDeps,
-    ports: Ports,
-    peer_disk_file: PeerDiskFile,
-    previous_address: Option<String>,
-    started: std::sync::mpsc::Sender<Result<Arc<Shared>>>,
-    stopped: oneshot::Receiver<Duration>,
-) -> bool {
-    let (records, connections) = (deps.records.clone(), ports.connections);
-    let incoming = match ports.peer.map(tokio::net::TcpListener::from_std).transpose() {
-        Ok(incoming) => incoming,
-        Err(error) => {
-            started.send(Err(error.into())).ok();
-            return true;
-        }
-    };
-    let (shared, mut tasks) = match assemble(deps, incoming) {
-        Ok(assembled) => assembled,
-        Err(error) => {
-            started.send(Err(error)).ok();
-            return true;
-        }
-    };
-    let server =
-        match ports.http.map(|port| serve_http(port, connections, Arc::clone(&shared))).transpose()
-        {
-            Ok(server) => server,
-            Err(error) => {
-                started.send(Err(error.into())).ok();
-                return true;
-            }
-        };
-    tasks.push(crate::base::runtime::spawn(Arc::clone(&shared.security).watch()));
-    tasks.push(crate::base::runtime::spawn(shared.metrics.clone().run_upkeep()));
-    if let Some(directory) = shared.directory.clone() {
-        tasks.extend(super::regions::spawn_tasks(&shared, &directory));
-        tasks.push(crate::base::runtime::spawn(directory::run(Arc::clone(&shared), directory)));
-    }
-    shared.identity.reports.watch_journal(records.clone());
-    let disks = shared.identity.reports.disks().clone();
-    tasks.push(crate::base::runtime::spawn(peer_disk_file.store_changes(disks)));
-    if let Some(previous_address) = previous_address {
-        let (network, identity) = (Arc::clone(&shared.network), shared.identity.clone());
-        tasks.push(crate::base::runtime::spawn(check_previous_address(
-            network,
-            identity,
-            previous_address,
-        )));
-    }
-    let serving = server.map(|server| (server.handle(), crate::base::runtime::spawn(server)));
-    tracing::info!(node = %shared.id, cluster = %shared.cluster, "started");
-    started.send(Ok(Arc::clone(&shared))).ok();
-    let grace = stopped.await.unwrap_or_default();
-    let written = grace.is_zero() || shutdown::prepare(&shared, &records, grace).await;
-
-    if let Some((handle, task)) = serving {
-        handle.stop(false).await;
-        task.await.ok();
-    }
-    tasks.iter().for_each(JoinHandle::abort);
-    shared.actor.send(super::host::Shutdown).await.ok();
-    written
-}
-
-fn bind(address: SocketAddr, what: &str) -> Result<TcpListener> {
-    let bound = TcpListener::bind(address).and_then(|listener| {
-        listener.set_nonblocking(true)?;
-        Ok(listener)
-    });
-    bound.map_err(|error| {
-        let hint = match error.kind() {
-            io::ErrorKind::AddrInUse => {
-                "another process listens there; stop it or use another port"
-            }
-            _ => "choose an address of this machine",
-        };
-        Error::new(
-            Code::AddressInUse,
-            format!("cannot listen on {what} address {address}: {error}; {hint}"),
-        )
-    })
+    let message = format!("cannot listen on {what} address {address}: {error}; {hint}");
+    Error::new(Code::AddressInUse, message)
 }

@@ -1,6 +1,7 @@
 //! A node: the actors of one process, their journal, their links, and their ports.
 
 mod acceptors;
+pub(crate) mod assemble;
 mod atomic_commit;
 mod authorization;
 pub(crate) mod backup;
@@ -19,6 +20,7 @@ mod save_backup;
 mod host;
 mod identity_file;
 pub(crate) mod launch;
+pub(crate) mod member_changes;
 pub(crate) mod members;
 mod membership_request;
 mod missing_journal;
@@ -31,6 +33,7 @@ mod peer_disk_file;
 mod peer_questions;
 mod readiness;
 pub(crate) mod regions;
+mod resume;
 pub(crate) mod security;
 mod seeding;
 mod shutdown;
@@ -47,7 +50,7 @@ use std::{
         Arc, Mutex,
         atomic::{AtomicBool, Ordering},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 pub(crate) use acceptors::{AcceptorSets, id_in_set};
@@ -62,8 +65,9 @@ pub(crate) use identity_file::IdentityFile;
 pub(crate) use membership_request::{Effect, MemberRole, MembershipRequest};
 pub(crate) use missing_journal::is_empty as is_empty_directory;
 use peer_questions::Question;
+pub(crate) use resume::resume;
 pub(crate) use shutdown::{RequestGate, RunningRequest};
-use tokio::sync::oneshot;
+use tokio::{sync::oneshot, time::Instant};
 
 pub(crate) use crate::group::hosted::Group;
 use crate::{
@@ -78,11 +82,12 @@ use crate::{
     },
     group::registry::Groups,
     net::transport::{
-        Identity, Network, REMOVED, Requests, Standing, external_client::ConnectionLimit,
+        Dialer, Identity, REMOVED, Requests, Standing, external_client::ConnectionLimit,
     },
     node::backup::{peers::BackupPeers, seed::Seed},
     replicated::Replicated,
     storage::journal::Records,
+    surroundings::{DiskPath, Surroundings, Thread},
     telemetry::recorder::{Metrics, install_metrics_recorder},
     transactions::TransactionServices,
 };
@@ -126,7 +131,7 @@ pub(crate) struct Shared {
     backup_peers: Arc<BackupPeers>,
     pub(crate) metrics: Metrics,
     pub(crate) request_gate: Arc<RequestGate>,
-    pub(crate) network: Arc<dyn Network>,
+    pub(crate) network: Arc<Dialer>,
     pub(crate) http: Option<SocketAddr>,
     /// The limit for connections of external clients.
     pub(crate) client_limit: ConnectionLimit,
@@ -148,10 +153,11 @@ pub(crate) struct Shared {
     /// `None` if the members cannot change.
     pub(crate) directory: Option<Arc<directory::LocalDirectory>>,
     questions: Requests,
-    pub(crate) arbiter: Option<ArbiterHandle>,
+    pub(crate) surroundings: Surroundings,
+    /// The thread of the node's actors.
+    pub(crate) thread: Thread,
     /// Ends the node, within the given time.
     stop: Mutex<Option<oneshot::Sender<Duration>>>,
-    thread: Mutex<Option<std::thread::JoinHandle<()>>>,
     ended: Mutex<Option<oneshot::Receiver<()>>>,
 }
 
@@ -177,7 +183,7 @@ impl Node {
     /// # }
     /// ```
     pub fn arbiter(&self) -> ArbiterHandle {
-        self.shared.arbiter.clone().expect("a node's actors have an arbiter")
+        self.shared.thread.arbiter().expect("a node's actors have an arbiter")
     }
 
     /// Hosts a replica of the group `name`: `node.host::<Counter>("hits").await?` returns its typed
@@ -215,8 +221,7 @@ impl Node {
     }
 
     async fn run_until_signal(self) -> Result {
-        self.shared.all_hosted.store(true, Ordering::Release);
-        self.shared.warn_of_unhosted();
+        self.shared.finish_hosting();
         if self.shared.http.is_some() {
             install_metrics_recorder();
         }
@@ -253,9 +258,9 @@ impl Node {
         if let Some(stop) = stop {
             stop.send(Duration::ZERO).ok();
         }
-        let thread = lock(&self.shared.thread).take();
-        if let Some(thread) = thread {
-            thread.join().ok();
+        // The nodes of a cluster in memory share a thread, which that cluster ends.
+        if !matches!(self.shared.records, Records::Volatile) {
+            self.shared.thread.join();
         }
         self.shared.identity.peer_table.close();
         // Routes and plans may own a handle of this node.
@@ -275,6 +280,17 @@ impl std::fmt::Debug for Node {
 const STARTING_PERIOD: Duration = Duration::from_secs(10);
 
 impl Shared {
+    /// Records that the program has hosted all its groups.
+    pub(crate) fn finish_hosting(&self) {
+        self.all_hosted.store(true, Ordering::Release);
+        self.warn_of_unhosted();
+    }
+
+    /// Returns the data directory.
+    fn data(&self) -> DiskPath {
+        self.surroundings.path(&lock(&self.settings).data)
+    }
+
     /// Returns whether more groups may be hosted soon.
     pub(crate) fn is_starting(&self) -> bool {
         !self.all_hosted.load(Ordering::Acquire) && self.started.elapsed() <= STARTING_PERIOD

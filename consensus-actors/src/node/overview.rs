@@ -95,7 +95,7 @@ impl Shared {
             },
             unready: self.unready_reason(None),
             hears: numbers(peers.clone().filter(|it| detector.is_present(*it))),
-            cut_from: numbers(peers.filter(|it| detector.is_cut(*it))),
+            cut_from: numbers(peers.filter(|it| detector.is_cut_by_dev(*it))),
             leads: groups.values().filter(|it| it.status().1.leader == Some(self.id)).count(),
             activity: Activity {
                 uptime_ms: self.started.elapsed().as_millis() as u64,

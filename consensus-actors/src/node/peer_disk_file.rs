@@ -5,15 +5,7 @@
 //! its own, which is overwritten in place. If the process is killed, the file has everything that
 //! the node received. If the machine loses power, only the last seconds are lost.
 
-use std::{
-    fs::{File, OpenOptions},
-    io::{self, Read},
-    os::unix::fs::FileExt,
-    path::Path,
-    sync::mpsc::{Receiver, TrySendError, sync_channel},
-    thread,
-    time::Duration,
-};
+use std::{io, time::Duration};
 
 use consensus_core::{
     NodeId,
@@ -22,7 +14,10 @@ use consensus_core::{
 };
 use tokio::time::{Instant, sleep};
 
-use crate::{net::transport::Disks, storage::journal::sync_directory};
+use crate::{
+    net::transport::Disks,
+    surroundings::{DiskPath, Thread, disk::File},
+};
 
 /// The size of a sector. A disk writes a sector completely or not at all.
 const SECTOR_BYTES: usize = 512;
@@ -34,9 +29,8 @@ const PAUSE: Duration = Duration::from_millis(20);
 const SYNC_EVERY: Duration = Duration::from_secs(5);
 
 /// The file and its content.
-#[derive(Debug)]
 pub(super) struct PeerDiskFile {
-    file: File,
+    file: Box<dyn File>,
     /// The record of each peer, and the number of its sector.
     written: SortedMap<NodeId, (u64, Record)>,
     sectors: u64,
@@ -48,15 +42,13 @@ impl PeerDiskFile {
     ///
     /// # Errors
     /// Any error of the file system.
-    pub(super) fn open(path: &Path) -> io::Result<Self> {
+    pub(super) fn open(path: &DiskPath) -> io::Result<Self> {
         let is_new = !path.exists();
-        let mut options = OpenOptions::new();
-        let mut file = options.read(true).write(true).create(true).truncate(false).open(path)?;
+        let file = path.open_or_create()?;
         if is_new {
-            sync_directory(path.parent().unwrap_or(path))?;
+            path.parent().sync_directory()?;
         }
-        let mut bytes = Vec::new();
-        file.read_to_end(&mut bytes)?;
+        let bytes = path.read()?;
         let sectors = (0..).zip(bytes.chunks(SECTOR_BYTES));
         // A damaged sector is ignored, since its content will be learnt again.
         let read = |(sector, bytes)| read(bytes).map(|(peer, record)| (peer, (sector, record)));
@@ -79,47 +71,35 @@ impl PeerDiskFile {
                 continue;
             }
             let sector = former.map_or(self.sectors, |(sector, _)| sector);
-            self.file.write_all_at(&encode(*peer, record), sector * SECTOR_BYTES as u64)?;
+            self.file.write_at(sector * SECTOR_BYTES as u64, &encode(*peer, record))?;
             self.sectors = self.sectors.max(sector + 1);
             self.written.insert(*peer, (sector, *record));
             is_urgent |= former.is_none_or(|(_, former)| former.process() != record.process());
         }
         if is_urgent {
-            self.file.sync_data()?;
+            self.file.sync()?;
             self.synced = Instant::now();
         }
         Ok(())
     }
 
-    /// Writes what this node learns about the peers' disks, until the task is dropped. The writes
-    /// are made on a thread of their own, so that a disk that stalls delays no message.
-    pub(super) async fn store_changes(self, disks: Disks) {
-        let (learned, records) = sync_channel(1);
-        let thread = thread::Builder::new().name("consensus-peers".to_owned());
-        if let Err(error) = thread.spawn(move || self.write_all(&records)) {
-            tracing::warn!(%error, "cannot start a thread to store {CONTENT}");
-            return;
-        }
-        loop {
-            disks.changed().await;
-            while let Err(TrySendError::Full(_)) = learned.try_send(disks.records()) {
+    /// Writes what this node learns about the peers' disks, until the thread ends. The thread must
+    /// do nothing else, so that a disk that stalls delays no message.
+    pub(super) fn store_changes_on(mut self, thread: &Thread, disks: Disks) {
+        thread.spawn(async move {
+            let mut has_failed = false;
+            loop {
+                disks.changed().await;
+                let written = self.write(&disks.records());
+                if let Err(error) = &written
+                    && !has_failed
+                {
+                    tracing::warn!(%error, "cannot store {CONTENT}");
+                }
+                has_failed = written.is_err();
                 sleep(PAUSE).await;
             }
-            sleep(PAUSE).await;
-        }
-    }
-
-    fn write_all(mut self, records: &Receiver<SortedMap<NodeId, Record>>) {
-        let mut has_failed = false;
-        while let Ok(records) = records.recv() {
-            let written = self.write(&records);
-            if let Err(error) = &written
-                && !has_failed
-            {
-                tracing::warn!(%error, "cannot store {CONTENT}");
-            }
-            has_failed = written.is_err();
-        }
+        });
     }
 }
 
@@ -149,7 +129,7 @@ mod tests {
     #[test]
     fn records_survive() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let path = directory.path().join("peers");
+        let path = DiskPath::local(directory.path()).join("peers");
         let node = |number| NodeId::new(number).expect("positive");
         let record = |process, batches| Record::kept(Some(Process(process)), batches);
         let mut file = PeerDiskFile::open(&path).expect("it is made");
@@ -160,7 +140,7 @@ mod tests {
         file.write(&records).expect("there is room");
         let file = PeerDiskFile::open(&path).expect("it is there");
         assert_eq!(file.records(), records);
-        file.file.write_all_at(&[0; 9], 0).expect("there is room");
+        file.file.write_at(0, &[0; 9]).expect("there is room");
         let mut file = PeerDiskFile::open(&path).expect("it is there");
         assert_eq!(file.records(), SortedMap::from([(node(3), record(8, 2))]));
         file.write(&records).expect("there is room");

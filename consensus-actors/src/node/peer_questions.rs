@@ -13,7 +13,6 @@ use tokio::{sync::Semaphore, time::timeout};
 use super::Shared;
 use crate::{
     base::runtime,
-    config::constants::FRAME_BYTES_MAX,
     net::transport::{Feature, GroupReceiver, Item, ReplyTo},
 };
 
@@ -34,6 +33,9 @@ pub(crate) enum Question {
     Transactions(Option<String>),
     /// Answered with a text of JSON, which has the replicas of this group or family.
     Overview(String),
+    /// Answered with the index and the newest state of the directory. Only for peers that report
+    /// such an index.
+    Directory,
 }
 
 /// Returns the id under which the questions are sent. No group has this name.
@@ -82,6 +84,11 @@ impl Shared {
             Question::Transactions(only) => {
                 reply_to.send(&self.transactions_for_peer(only.as_deref()).await)
             }
+            Question::Directory => {
+                if let Some((index, state)) = self.directory.as_ref().and_then(|own| own.newest()) {
+                    reply_to.send(&(index, &*state));
+                }
+            }
             Question::Diagnosis => send_json(reply_to, &super::diagnosis::of_node(&self).await),
             Question::Overview(group) => send_json(reply_to, &self.own_overview(&group)),
         }
@@ -89,10 +96,7 @@ impl Shared {
 }
 
 fn send_json(reply_to: ReplyTo, answer: &impl Serialize) {
-    let text = crate::answers::to_json(answer).to_string();
-    if text.len() < FRAME_BYTES_MAX * 3 / 4 {
-        reply_to.send(&text);
-    }
+    reply_to.send(&crate::answers::to_json(answer).to_string());
 }
 
 /// Receives the questions and answers of peers.

@@ -4,29 +4,28 @@
 //! changed, all groups were at these indexes between the two rounds. This check alone makes the cut
 //! correct. The pause of all nodes only lets it succeed under load.
 
-use std::{
-    collections::BTreeMap,
-    io::{self, Write},
-    sync::Arc,
-    time::{Duration, SystemTime},
-};
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
     GroupId, Index, Outcome, decisions::Name, directory::Directory, effects::EffectQuery,
-    ranges::Ownership, sorted::SortedMap,
+    ranges::Ownership, regions::RegionMap, sorted::SortedMap,
 };
-use tokio::time::{Instant, sleep, timeout};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep, timeout},
+};
 
 use super::{Shared, backup::copies::PendingState, read_families};
 use crate::{
     base::error::{Code, Error, Result},
-    group::{calls::call::Call, hosted::Group, replica::Memory, write_pause::INTERVAL_FACTOR},
+    group::{calls::call::Call, hosted::Group, write_pause::INTERVAL_FACTOR},
     node::backup::{
         format::{Header, Part, Writer},
         peers::BackupPeers,
         spans::Spans,
     },
+    surroundings::Platform,
 };
 
 /// A transaction that is in doubt for so long will not end within a pause.
@@ -92,9 +91,9 @@ impl Shared {
         let groups = self.groups_to_save(&directory);
         groups.iter().try_for_each(|(name, group)| self.check_group(name, group))?;
         pull_eventual_data(&groups).await?;
-        check_room_for_records(&groups).await?;
+        check_room_for_records(&groups, &*self.surroundings.platform).await?;
         let (states, Spans { sharded, splits, .. }) = self.find_cut(&directory, pause_max).await?;
-        let time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+        let time = self.surroundings.clocks.wall().0;
 
         // Decisions never change. They are read after the cut, so no state knows a missing one.
         let inventory = self.backup_peers.inventory().await;
@@ -117,7 +116,7 @@ impl Shared {
             time,
             groups: states.len(),
             index_max: states.iter().map(|(_, index, _)| index.0).max().unwrap_or_default(),
-            families: read_families(&self.settings().data)?,
+            families: read_families(&self.data())?,
             sharded,
             splits,
             key_epoch: self.identity.auth.as_ref().map(|auth| auth.keys.keyring.epoch()),
@@ -204,7 +203,8 @@ impl Shared {
             .iter()
             .filter(|it| it.0.is_placed())
             .map(|(group, _, own)| (group.name.clone(), own.clone().into()));
-        Some(Spans::new(&file.families, &file.splits, claims.collect()))
+        // The copies are from one moment, so the map knows no move that they lack.
+        Some(Spans::new(&file.families, &file.splits, claims.collect(), &RegionMap::default()))
             .filter(|it| it.gaps.is_empty())
     }
 
@@ -298,13 +298,13 @@ async fn pull_eventual_data(groups: &Groups) -> Result {
 }
 
 /// Refuses the backup if the records of the eventual groups cannot be copied.
-async fn check_room_for_records(groups: &Groups) -> Result {
+async fn check_room_for_records(groups: &Groups, platform: &dyn Platform) -> Result {
     let mut bytes = 0;
     for data in groups.values().filter_map(|group| group.eventual()) {
         let records = data.records().await.unwrap_or_default();
         bytes += records.iter().map(|(key, record)| key.len() + record.len()).sum::<usize>();
     }
-    let missing = ((bytes * RECORD_COPIES) as u64).saturating_sub(Memory::read().free());
+    let missing = ((bytes * RECORD_COPIES) as u64).saturating_sub(platform.memory().free());
     if missing > 0 {
         return Err(refusal(format!(
             "this node lacks {} MiB of memory to copy its eventual groups; raise its memory \
@@ -316,23 +316,60 @@ async fn check_room_for_records(groups: &Groups) -> Result {
 }
 
 impl Backup {
-    /// Encodes the backup. It blocks, and needs the stack of a snapshot's thread.
-    pub(crate) fn write(self, out: impl Write) -> io::Result<()> {
-        let mut out = Writer::new(out);
-        out.put(&Part::Header(self.header))?;
-        for (name, Index(index), save) in self.states {
-            let written = save().and_then(|(bytes, state)| {
-                out.put(&Part::Group { name: name.clone(), index, bytes })?;
-                out.put_state(state)
-            });
-            if let Err(error) = written {
-                out.put(&Part::Failed(format!("the node cannot save {name:?}: {error}")))?;
-                return out.finish().and(Err(error));
+    /// Returns whether the backup may lack decisions or groups.
+    #[cfg(test)]
+    pub(crate) fn has_warnings(&self) -> bool {
+        !self.header.warnings.is_empty()
+    }
+
+    /// Encodes the backup, and sends it in pieces. Each state is read when its turn comes.
+    pub(crate) async fn write(self, pieces: mpsc::Sender<Bytes>) -> io::Result<()> {
+        let mut out = Output { writer: Writer::new(Vec::new()), pieces };
+        out.put(&Part::Header(self.header)).await?;
+        for (name, index, state) in self.states {
+            if let Err(error) = out.put_state(&name, index, state).await {
+                out.put(&Part::Failed(format!("the node cannot save {name:?}: {error}"))).await?;
+                out.put(&Part::End).await?;
+                return Err(error);
             }
         }
-        self.decisions
-            .into_iter()
-            .try_for_each(|(name, value)| out.put(&Part::Decision(name, value)))?;
-        out.finish()
+        for (name, value) in self.decisions {
+            out.put(&Part::Decision(name, value)).await?;
+        }
+        out.put(&Part::End).await
+    }
+}
+
+/// Sends each part of a backup as one piece.
+struct Output {
+    writer: Writer<Vec<u8>>,
+    pieces: mpsc::Sender<Bytes>,
+}
+
+impl Output {
+    async fn put(&mut self, part: &Part) -> io::Result<()> {
+        self.writer.put(part)?;
+        let sent = self.pieces.send(self.writer.take_written()).await;
+        sent.map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+
+    async fn put_state(
+        &mut self,
+        name: &str,
+        index: Index,
+        mut state: PendingState,
+    ) -> io::Result<()> {
+        let (bytes, mut piece) = state.next_piece().await?;
+        self.put(&Part::Group { name: name.to_owned(), index: index.0, bytes }).await?;
+        let mut unread = bytes;
+        while !piece.is_empty() {
+            unread = unread.saturating_sub(piece.len() as u64);
+            self.put(&Part::State(piece)).await?;
+            if unread == 0 {
+                return Ok(());
+            }
+            (_, piece) = state.next_piece().await?;
+        }
+        Err(io::ErrorKind::UnexpectedEof.into())
     }
 }

@@ -3,8 +3,10 @@
 use std::{
     path::PathBuf,
     sync::{Arc, Mutex},
-    time::{Duration, Instant},
+    time::Duration,
 };
+
+use tokio::time::Instant;
 
 use crate::{
     base::{
@@ -83,6 +85,7 @@ impl Security {
             let (this, tls) = (Arc::clone(&self), tls.clone());
             let reload =
                 move || [tls.reload(), this.reload_access_list()].into_iter().find_map(Result::err);
+            #[expect(clippy::disallowed_methods, reason = "TLS is not simulated")]
             let Ok(error) = tokio::task::spawn_blocking(reload).await else { return };
             let previous = std::mem::replace(&mut *lock(&self.reload_error), error.clone());
             if let Some(error) = error.filter(|error| previous.as_ref() != Some(error)) {

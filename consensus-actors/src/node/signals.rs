@@ -68,6 +68,7 @@ pub(crate) fn watch_from_start() -> io::Result<Arc<OnceLock<Node>>> {
     IS_WATCHED.store(true, Ordering::Release);
     let node = Arc::new(OnceLock::new());
     let watch = watch(terminate, Arc::clone(&node));
+    #[expect(clippy::disallowed_types, reason = "signals are not simulated")]
     let thread = std::thread::Builder::new().name("consensus-signals".to_owned());
     thread.spawn(move || runtime.block_on(watch))?;
     Ok(node)

@@ -13,7 +13,7 @@ use super::Node;
 use crate::{
     base::{
         error::{Code, Error, Result},
-        runtime::{LocalFuture, on_own_thread, spawn_users},
+        runtime::{LocalFuture, spawn_users},
     },
     group::calls::{
         call::{Call, Changes, ReadConsistency},
@@ -103,7 +103,12 @@ impl Node {
             return Err(Error::new(Code::Config, message));
         }
         let singleton = Singleton { node: self.shared.id, sink, group, name: name.to_owned() };
-        Ok(on_own_thread("consensus-singleton", Box::new(|| Box::pin(singleton.run(task()))))?)
+        let run = || -> LocalFuture<()> { Box::pin(singleton.run(task())) };
+        Ok(self
+            .shared
+            .surroundings
+            .platform
+            .run_on_own_thread("consensus-singleton", Box::new(run))?)
     }
 }
 

@@ -13,7 +13,7 @@ use super::Node;
 use crate::{
     base::{
         error::{Error, Result},
-        runtime::{LocalFuture, on_own_thread, spawn_users},
+        runtime::{LocalFuture, spawn_users},
     },
     group::{calls::encoding::decode, delivery::item_id},
 };
@@ -78,6 +78,6 @@ impl Node {
                 }
             })
         };
-        Ok(on_own_thread("consensus-sink", Box::new(run))?)
+        Ok(self.shared.surroundings.platform.run_on_own_thread("consensus-sink", Box::new(run))?)
     }
 }

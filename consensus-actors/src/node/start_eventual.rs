@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use actix::{Actor, Arbiter, ArbiterHandle};
+use actix::Actor;
 use consensus_core::{
     GroupId, Index, LogConfig, LogProtocol,
     codec::Decode,
@@ -40,6 +40,7 @@ use crate::{
         registry::Running,
     },
     replicated::client::Client,
+    surroundings::Thread,
 };
 
 impl NodeActor {
@@ -63,7 +64,7 @@ impl NodeActor {
         &mut self,
         machine: Machine,
         mut config: LogConfig,
-        NewGroup { name, kind, arbiter, .. }: NewGroup,
+        NewGroup { name, kind, thread, .. }: NewGroup,
     ) -> Result<Started> {
         let id = config.group;
         let invalid =
@@ -71,8 +72,16 @@ impl NodeActor {
         self.begin_at_seed::<Raft>(&mut config, &NewGroup::new(&name, kind)).map_err(invalid)?;
         let seed_index = config.restored_index;
         Raft::configure(&config).map_err(|error| invalid(error.to_string()))?;
+        let own_thread = match thread {
+            Some(thread) => Some(thread),
+            None => self.threads.own_thread_if(self.settings.group(&name).get(&OWN_THREAD))?,
+        };
+        let thread = match own_thread {
+            Some(thread) => Some(thread),
+            None => self.threads.assign(self.settings.get(&THREADS) as usize)?,
+        };
         let recovered = self.recover_data(machine, &name, id)?;
-        let (inbox, log_slot) = self.start_data(recovered, &name, id, kind.has_keys, arbiter);
+        let (inbox, log_slot) = self.start_data(recovered, &name, id, kind.has_keys, thread);
         let new = NewGroup::new(&name, HostedType::of::<Metadata>());
         let log =
             self.start_on_one_slot::<Raft>(config, new).inspect_err(|_| self.groups.stop(&name))?;
@@ -99,7 +108,7 @@ impl NodeActor {
         name: &str,
         id: GroupId,
         has_keys: bool,
-        arbiter: Option<ArbiterHandle>,
+        thread: Option<Thread>,
     ) -> (Arc<Inbox>, Arc<OnceLock<Arc<dyn CallSink>>>) {
         let log = Arc::default();
         let (settings, data) = (self.settings.group(name), data_id(id));
@@ -116,10 +125,8 @@ impl NodeActor {
             log: Arc::clone(&log),
         };
         let (actor, shared) = EventualReplica::new(core, services);
-        let own_thread = || settings.get(&OWN_THREAD).then(|| Arbiter::new().handle());
-        let threads = self.settings.get(&THREADS) as usize;
-        let actor = match arbiter.or_else(own_thread).or_else(|| self.threads.assign(threads)) {
-            Some(arbiter) => EventualReplica::start_in_arbiter(&arbiter, move |_| actor),
+        let actor = match thread {
+            Some(thread) => thread.start_actor(actor),
             None => actor.start(),
         };
 

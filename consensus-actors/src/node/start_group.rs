@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use actix::{Arbiter, ArbiterHandle};
+use actix::Arbiter;
 use consensus_core::{
     Capability, GroupId, LogConfig, LogProtocol, Membership, RecoverError, Token, client::Attempt,
     codec::Decode, multi_paxos::MultiPaxos, pbft::Signer, regions::ReplicaId, replica::AnyReplica,
@@ -40,6 +40,7 @@ use crate::{
     },
     net::transport::{Arena, GroupReceiver},
     storage::{group_files, snapshots::Open},
+    surroundings::Thread,
     transactions::carry_out,
 };
 
@@ -47,8 +48,8 @@ use crate::{
 pub(super) struct NewGroup {
     pub(super) name: String,
     pub(super) kind: &'static HostedType,
-    /// The arbiter that the state runs on, if it is set in code.
-    pub(super) arbiter: Option<ArbiterHandle>,
+    /// The thread that the state runs on, if it is set in code.
+    pub(super) thread: Option<Thread>,
     pub(super) family: Option<Arc<ShardedFamily>>,
     /// Set if the group is a hosted region, which now gets this replica.
     pub(super) region: Option<(Arc<HostedRegion>, ReplicaId)>,
@@ -56,7 +57,7 @@ pub(super) struct NewGroup {
 
 impl NewGroup {
     pub(super) fn new(name: &str, kind: &'static HostedType) -> Self {
-        Self { name: name.to_owned(), kind, arbiter: None, family: None, region: None }
+        Self { name: name.to_owned(), kind, thread: None, family: None, region: None }
     }
 
     /// Returns the id of the records and snapshots.
@@ -219,7 +220,7 @@ impl NodeActor {
         let rebuilt = RecoveredParts::recover(&config, parts, &self.time, records);
         let rebuilt = rebuilt.map_err(|error| damaged_journal_error(&name, error))?;
         self.recovered.records.remove(&group);
-        let slots = Arc::new(SplitRoles::new(log_config.id, parts));
+        let slots = Arc::new(SplitRoles::new(log_config.id, parts, &self.threads)?);
         let cut = rebuilt.processes().find_map(LogProtocol::snapshot);
         let (records, clock) = (self.records.clone(), self.time.clone());
         self.connect(
@@ -253,6 +254,7 @@ impl NodeActor {
             return Ok(None);
         };
         seeding::first_state(
+            &self.surroundings,
             kind.state,
             seed,
             &group_files::snapshot_directory(data, new.storage()),
@@ -286,6 +288,12 @@ impl NodeActor {
             settings.get(&ELECTION_TIMEOUT),
         );
         config.first_attempt = first_attempt;
+        config.command_bytes_max = self.surroundings.limits.command_bytes;
+        config.framework_version = self.surroundings.limits.framework_version;
+        #[cfg(test)]
+        {
+            config.node_bug = crate::base::known_bugs::KnownBug::of_core();
+        }
         config.root = new.family.as_ref().map(|it| (root_id(&new.name), it.layout));
         config.deadline = settings.get(&DEADLINE);
         config.heartbeat = settings.get(&HEARTBEAT);
@@ -314,7 +322,7 @@ impl NodeActor {
         protocol: Arc<dyn ProtocolHandle>,
         cut: Option<&Cut>,
         signer: Option<Signer>,
-    ) -> Result<(Log, Option<ArbiterHandle>)> {
+    ) -> Result<(Log, Option<Thread>)> {
         let mut config = self.server_config(&new, signer.as_ref())?;
         config.is_restoring = cut.is_some();
         let state =
@@ -322,14 +330,16 @@ impl NodeActor {
         let (name, kind, group, deadline) =
             (Arc::<str>::from(new.name), new.kind, config.group, config.deadline);
 
-        let thread = self.place(&name, group);
+        let thread = self.place(&name, group)?;
         let mut status = GroupStatus::new(self.time.clone());
         status.is_region = new.family.is_some();
         status.interferes_by_key = config.interferes_by_key;
         let (settings, status) = (self.settings.group(&name), Arc::new(status));
-        let ends_thread = new.arbiter.is_none() && is_split_off(&name);
-        let own =
-            new.arbiter.or_else(|| settings.get(&OWN_THREAD).then(|| Arbiter::new().handle()));
+        let ends_thread = new.thread.is_none() && is_split_off(&name);
+        let own = match new.thread {
+            Some(thread) => Some(thread),
+            None => self.threads.own_thread_if(settings.get(&OWN_THREAD))?,
+        };
         let services = Arc::clone(&self.transactions);
         let context = ReplicaContext {
             node: self.settings.id,
@@ -359,19 +369,21 @@ impl NodeActor {
             is_apart: own.is_some(),
             thread_to_end: own.clone().filter(|_| ends_thread),
             data: self.data.clone(),
+            surroundings: self.surroundings.clone(),
             write_pause: Arc::clone(&self.write_pause),
             metrics: self.metrics.of_group(new.family.as_ref().map_or(&name, |it| &it.name)),
             family: new.family,
             storage: group,
             byzantine: signer.map(|signer| self.byzantine_context(signer, &status)),
         };
-        let arbiter = own.or_else(|| thread.clone());
-        let replica = (kind.launch)(ReplicaHost::boxed(context, config, state), arbiter.as_ref());
+        let state_thread = own.or_else(|| thread.clone());
+        let replica =
+            (kind.launch)(ReplicaHost::boxed(context, config, state), state_thread.as_ref());
         let info = HostedGroupInfo {
             id: group,
             name,
             has_keys: kind.has_keys,
-            arbiter: arbiter.or_else(Arbiter::try_current),
+            arbiter: state_thread.map_or_else(Arbiter::try_current, |thread| thread.arbiter()),
             status: Arc::clone(&status),
             deadline,
             services: Arc::clone(&self.transactions) as _,
@@ -380,14 +392,14 @@ impl NodeActor {
     }
 
     /// Records the protocol of a program's group, and returns its thread.
-    fn place(&mut self, name: &str, group: GroupId) -> Option<ArbiterHandle> {
+    fn place(&mut self, name: &str, group: GroupId) -> Result<Option<Thread>> {
         if group == directory_id() {
-            return None;
+            return Ok(None);
         }
         if !is_split_off(name) {
             self.peer_table.record_protocol(group, self.settings.group(name).get(&PROTOCOL).name());
         }
-        self.threads.assign(self.settings.get(&THREADS) as usize)
+        Ok(self.threads.assign(self.settings.get(&THREADS) as usize)?)
     }
 
     /// Starts the roles of a group, now or when its first members are known.

@@ -3,15 +3,16 @@
 
 use std::time::Duration;
 
-use actix::{Addr, ArbiterHandle};
+use actix::Addr;
 use consensus_core::saga::{Call, Op, Outcome};
-use tokio::{sync::watch, time::timeout};
+use tokio::{sync::broadcast, time::timeout};
 
 use super::{
     coordinator::{Coordinator, Replied},
     executor::Attempt,
     unknown::with_reason,
 };
+use crate::surroundings::Thread;
 
 /// Reports the outcome of an attempt to the coordinator when it is dropped, so that each attempt is
 /// reported. The outcome is unknown if the attempt was dropped with its actor or its arbiter.
@@ -34,9 +35,9 @@ impl Drop for Report {
 /// Starts an attempt. It is aborted when the executor is replaced.
 pub(super) fn launch(
     attempt: Attempt,
-    arbiter: Option<&ArbiterHandle>,
+    thread: &Thread,
     coordinator: Addr<Coordinator>,
-    mut executor: watch::Receiver<()>,
+    mut executor: broadcast::Receiver<()>,
 ) {
     let Attempt { registered, input, cx, call } = attempt;
     let step = registered.graph().step(call.key.step);
@@ -63,7 +64,7 @@ pub(super) fn launch(
                 }
             },
             // The sender is dropped when the executor is replaced.
-            _ = executor.changed() => work.abort(),
+            _ = executor.recv() => work.abort(),
         }
         if let Some(reason) = &report.reason {
             let graph = registered.graph();
@@ -79,8 +80,5 @@ pub(super) fn launch(
         }
         drop(report);
     };
-    match arbiter {
-        Some(arbiter) => drop(arbiter.spawn(crate::base::runtime::guarded(attempt))),
-        None => drop(crate::base::runtime::spawn(attempt)),
-    }
+    thread.spawn(attempt);
 }

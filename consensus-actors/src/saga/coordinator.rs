@@ -3,14 +3,12 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use actix::{
-    Actor, ActorContext, Addr, ArbiterHandle, AsyncContext, Context, Handler, Message, SpawnHandle,
-};
+use actix::{Actor, ActorContext, Addr, AsyncContext, Context, Handler, Message, SpawnHandle};
 use consensus_core::{
     CommitToken, GroupId, Index, NodeId, Time,
     saga::{AppendError, Call, CoordinatorId, Entry, Epoch, Outcome, Place, SagaId, Seq},
 };
-use tokio::sync::{broadcast, oneshot, watch};
+use tokio::sync::{broadcast, oneshot};
 
 use super::{
     attempt,
@@ -30,6 +28,7 @@ use crate::{
     },
     group::hosted::Group,
     replicated::client::Client,
+    surroundings::Thread,
 };
 
 /// The pause before a failed action is repeated.
@@ -48,7 +47,7 @@ pub(super) struct NodeContext {
     pub(super) definitions: Arc<Definitions>,
     pub(super) common: Arc<Common>,
     /// The arbiter on which steps run. Without one, steps run with the coordinator.
-    pub(super) steps: Option<ArbiterHandle>,
+    pub(super) steps: Thread,
     pub(super) clock: NodeClock,
 }
 
@@ -71,7 +70,7 @@ enum Role {
     Claiming,
     /// This node carries out the sagas. When the watch is dropped, the running attempts are
     /// aborted.
-    Executing(Box<ExecutorState>, watch::Sender<()>),
+    Executing(Box<ExecutorState>, broadcast::Sender<()>),
 }
 
 /// The leader may have changed.
@@ -128,7 +127,7 @@ messages! {
 
 impl Coordinator {
     /// Starts a coordinator, on the arbiter of its node if there is one.
-    pub(super) fn launch(context: NodeContext, arbiter: Option<&ArbiterHandle>) -> Addr<Self> {
+    pub(super) fn launch(context: NodeContext, thread: &Thread) -> Addr<Self> {
         let coordinator = Self {
             context,
             role: Role::Idle,
@@ -137,10 +136,7 @@ impl Coordinator {
             must_query: false,
             timer: None,
         };
-        match arbiter {
-            Some(arbiter) => Self::start_in_arbiter(arbiter, move |_| coordinator),
-            None => coordinator.start(),
-        }
+        thread.start_actor(coordinator)
     }
 
     fn leader(&self) -> Option<NodeId> {
@@ -215,7 +211,7 @@ impl Coordinator {
     /// Sends the requests and the write that the executor has ready, and sets the timer.
     fn send_ready_work(&mut self, ctx: &mut Context<Self>) {
         let Role::Executing(executor, lifetime) = &mut self.role else { return };
-        let steps = self.context.steps.as_ref();
+        let steps = &self.context.steps;
         for attempt in executor.take_attempts() {
             attempt::launch(attempt, steps, ctx.address(), lifetime.subscribe());
         }
@@ -364,7 +360,7 @@ impl Handler<Claimed> for Coordinator {
                 let NodeContext { definitions, common, .. } = &self.context;
                 let shared = (Arc::clone(definitions), Arc::clone(common));
                 let executor = ExecutorState::new(claim, shared, self.context.clock.now());
-                self.role = Role::Executing(Box::new(executor), watch::Sender::new(()));
+                self.role = Role::Executing(Box::new(executor), broadcast::Sender::new(1));
                 self.send_ready_work(ctx);
                 self.query_news(ctx);
             }

@@ -31,6 +31,7 @@ use crate::{
         encoding::{decode, encode},
     },
     replicated::client::Client,
+    surroundings::Platform,
 };
 
 /// The maximum length of an operator's reason.
@@ -45,6 +46,8 @@ pub struct Sagas {
     coordinator: Addr<Coordinator>,
     idle_epoch: Arc<IdleEpoch>,
     definitions: Arc<Definitions>,
+    /// Draws the ids of sagas.
+    platform: Arc<dyn Platform>,
 }
 
 /// A saga that was started.
@@ -65,8 +68,9 @@ impl Sagas {
         coordinator: Addr<Coordinator>,
         idle_epoch: Arc<IdleEpoch>,
         definitions: Arc<Definitions>,
+        platform: Arc<dyn Platform>,
     ) -> Self {
-        Self { name, salt, client, coordinator, idle_epoch, definitions }
+        Self { name, salt, client, coordinator, idle_epoch, definitions, platform }
     }
 
     /// Starts a saga. When this returns, the saga is durable: it will be carried out or undone,
@@ -78,9 +82,8 @@ impl Sagas {
     /// than [`PAYLOAD_BYTES_MAX`], [`Code::UnknownOperation`] if the type is not registered on this
     /// node.
     pub async fn start<S: SagaDefinition>(&self, input: S) -> Result<Run<S>> {
-        let mut id = [0; 16];
-        getrandom::fill(&mut id).map_err(Error::application)?;
-        self.begin(random_id(u128::from_le_bytes(id)), &input, None).await
+        let id = self.platform.random_id().map_err(Error::application)?;
+        self.begin(random_id(id), &input, None).await
     }
 
     /// Starts a saga once for a key that the caller chooses. Another call with the same key, on any

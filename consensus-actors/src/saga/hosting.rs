@@ -15,12 +15,13 @@ use super::{
 };
 use crate::{
     base::{
-        clock::{MachineTimeSource, NodeClock},
+        clock::NodeClock,
         error::{Code, Error, Result},
         sync::lock,
     },
     config::protocols::Protocol,
     node::{Hosting, Node, Shared},
+    surroundings::Thread,
 };
 
 /// Sagas about to be hosted: `.await` hosts them.
@@ -31,7 +32,7 @@ pub struct HostingSagas {
     hosting: Hosting<SagaStore>,
     definitions: Result<Definitions>,
     common: Common,
-    steps: Option<ArbiterHandle>,
+    steps: Option<Thread>,
 }
 
 impl Node {
@@ -73,7 +74,7 @@ impl HostingSagas {
     /// Runs steps on this arbiter instead of the node's. A step that blocks the node's arbiter
     /// would hold up the node.
     pub fn steps_on(mut self, arbiter: ArbiterHandle) -> Self {
-        self.steps = Some(arbiter);
+        self.steps = Some(arbiter.into());
         self
     }
 
@@ -113,7 +114,8 @@ impl IntoFuture for HostingSagas {
             let incarnation = node.shared.identity.incarnation;
             let id = CoordinatorId(salt ^ incarnation as u64 ^ (incarnation >> 64) as u64);
             let common = Arc::new(common);
-            let arbiter = node.shared.arbiter.clone();
+            let thread = &node.shared.thread;
+            let surroundings = &node.shared.surroundings;
             let context = NodeContext {
                 node: node.shared.id,
                 id,
@@ -122,15 +124,11 @@ impl IntoFuture for HostingSagas {
                 group,
                 definitions: Arc::clone(&definitions),
                 common: Arc::clone(&common),
-                steps: steps.or_else(|| arbiter.clone()),
-                clock: NodeClock::start(Arc::new(MachineTimeSource)),
+                steps: steps.unwrap_or_else(|| thread.clone()),
+                clock: NodeClock::start(Arc::clone(&surroundings.clocks)),
             };
-            let check = DefinitionCheck::new(&context);
-            match &arbiter {
-                Some(arbiter) => drop(arbiter.spawn(check.run())),
-                None => drop(crate::base::runtime::spawn_users(check.run())),
-            }
-            let coordinator = Coordinator::launch(context, arbiter.as_ref());
+            thread.spawn(DefinitionCheck::new(&context).run());
+            let coordinator = Coordinator::launch(context, thread);
             let sagas = Sagas::new(
                 Arc::clone(&name),
                 salt,
@@ -138,6 +136,7 @@ impl IntoFuture for HostingSagas {
                 coordinator,
                 Arc::clone(&common.idle_epoch),
                 definitions,
+                Arc::clone(&surroundings.platform),
             );
             // From here on, steps can run nested sagas. A step that tried it earlier has an unknown
             // outcome and is requested again.

@@ -1,167 +1,90 @@
-//! Directories and small files that survive a crash.
+//! Small files of a node that survive a crash.
 
-use std::{
-    fs::{self, File},
-    io::{self, Write},
-    os::unix::fs::OpenOptionsExt,
-    path::{Path, PathBuf},
-    sync::Mutex,
-};
+use std::{io, sync::Mutex};
 
-use rustix::fs::{AtFlags, CWD, linkat};
 use serde::Serialize;
 
+use super::journal::with_room;
 use crate::{
-    base::{
-        descriptors,
-        error::{Error, Result},
-        sync::lock,
-    },
-    storage::journal::{sync_directory, with_room},
+    base::{known_bugs::KnownBug, sync::lock},
+    surroundings::{DiskPath, disk::Open},
 };
 
-/// Makes a directory and those above it that are missing, each durable in the one above.
-pub(crate) fn create_durably(path: &Path) -> io::Result<()> {
-    if path.is_dir() {
-        return Ok(());
-    }
-    let parent = parent_of(path);
-    create_durably(parent)?;
-    match fs::create_dir(path) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
-        Ok(()) | Err(_) => sync_directory(parent),
-    }
-}
+/// The file that holds space for [`replace_vital_json`], and its least length.
+const RESERVE: &str = "reserve";
+const RESERVE_BYTES_MIN: u64 = 32 << 10;
+
+/// Keeps one thread from extending the reserve while another one turns it into its file.
+static RESERVE_IN_USE: Mutex<()> = Mutex::new(());
 
 /// Replaces a JSON file atomically: a crash leaves the old one or the new one.
-pub(crate) fn replace_file(
-    directory: &Path,
+pub(crate) fn replace_json(
+    directory: &DiskPath,
     name: &str,
     content: &impl Serialize,
 ) -> io::Result<()> {
+    replace_file(directory, name, &serde_json::to_vec_pretty(content)?)
+}
+
+/// Replaces a file atomically: a crash leaves the old one or the new one.
+pub(crate) fn replace_file(directory: &DiskPath, name: &str, content: &[u8]) -> io::Result<()> {
     let draft = directory.join(format!("{name}.new"));
     with_room(|| {
-        let mut written = descriptors::open(|| File::create(&draft))?;
-        written.write_all(&serde_json::to_vec_pretty(content)?)?;
-        written.sync_all()
+        let file = draft.open(Open::Create)?;
+        file.write_at(0, content)?;
+        file.sync()
     })?;
-    fs::rename(&draft, directory.join(name))?;
-    sync_directory(directory)
+    draft.rename_to(&directory.join(name))?;
+    directory.sync_directory()
 }
 
-/// Reads a file without the byte order mark and the white space that editors add.
-pub(crate) fn read_text(path: &Path, advice: &str) -> Result<String> {
-    let text = fs::read_to_string(path)
-        .map_err(|error| Error::of_file(path, format!("{error}; {advice}")))?;
-    Ok(text.trim_start_matches('\u{feff}').trim().to_owned())
-}
-
-fn parent_of(path: &Path) -> &Path {
-    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."))
-}
-
-/// The permissions of a file that only its owner reads, and of one that all read.
-pub(crate) const SECRET: u32 = 0o600;
-pub(crate) const PUBLIC: u32 = 0o644;
-
-/// Replaces a text file atomically.
-pub(crate) fn write_file(path: &Path, text: &str, mode: u32) -> Result {
-    let written = write_atomically(path, mode, |file| file.write_all(text.as_bytes()));
-    written.map_err(|error| {
-        Error::new(crate::base::error::Code::Disk, format!("{}: {error}", path.display()))
-    })
-}
-
-/// The most symbolic links that are followed in a row, as in Linux.
-const LINKS_MAX: usize = 40;
-
-/// Returns `path`, and each path to which its symbolic links lead. The last one need not exist.
-pub(crate) fn follow_links(path: &Path) -> impl Iterator<Item = PathBuf> {
-    let next = |link: &PathBuf| Some(parent_of(link).join(link.read_link().ok()?));
-    std::iter::successors(Some(path.to_owned()), next).take(LINKS_MAX + 1)
-}
-
-/// The temporary names of the files that [`write_atomically`] is writing.
-static DRAFTS: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
-
-/// Removes unfinished files, and ends the process.
-pub(crate) fn exit_without_drafts(code: i32) -> ! {
-    let drafts = lock(&DRAFTS);
-    drafts.iter().for_each(|draft| drop(fs::remove_file(draft)));
-    std::process::exit(code)
-}
-
-/// Replaces a regular file with what `write` writes. After an error, the old file is unchanged. A
-/// symbolic link stays, and its target is replaced.
-pub(crate) fn write_atomically<T>(
-    path: &Path,
-    mode: u32,
-    write: impl FnOnce(&mut File) -> io::Result<T>,
-) -> io::Result<T> {
-    let mut draft = Draft::create(path, mode)?;
-    let value = write(&mut draft.file)?;
-    draft.finish().map(|()| value)
-}
-
-/// An unfinished file. Where the file system allows it, it has no name, so that not even a killed
-/// process leaves it behind.
-struct Draft {
-    file: File,
-    /// The path of its descriptor, if it has no name.
-    descriptor: Option<PathBuf>,
-    name: PathBuf,
-    target: PathBuf,
-}
-
-impl Draft {
-    fn create(path: &Path, mode: u32) -> io::Result<Self> {
-        if path.try_exists()? && !path.is_file() {
-            return Err(io::Error::other("it is not a regular file; name another one"));
+/// Replaces a JSON file in the data directory, also while the disk is full. A node must record
+/// that it deletes a replica before it can free that replica's space.
+pub(crate) fn replace_vital_json(
+    data: &DiskPath,
+    name: &str,
+    content: &impl Serialize,
+) -> io::Result<()> {
+    let content = serde_json::to_vec_pretty(content)?;
+    let replaced = replace_file(data, name, &content).or_else(|error| {
+        let can_use_reserve = is_full(&error) && !KnownBug::NoReserve.is_back();
+        // The first error says what is wrong.
+        if can_use_reserve {
+            replace_by_reserve(data, name, &content).or(Err(error))
+        } else {
+            Err(error)
         }
-        create_durably(parent_of(path))?;
-        let target = follow_links(path).last().expect("it begins with the path");
-        let name = target.with_file_name(format!("{:016x}.part", getrandom::u64()?));
-        let mut options = File::options();
-        options.read(true).write(true).mode(mode);
-        let mut drafts = lock(&DRAFTS);
-        let (file, descriptor) = match open_unnamed(parent_of(&target), options.clone()) {
-            Some((file, descriptor)) => (file, Some(descriptor)),
-            None => (options.create_new(true).open(&name)?, None),
-        };
-        drafts.push(name.clone());
-        Ok(Self { file, descriptor, name, target })
-    }
-
-    fn finish(self) -> io::Result<()> {
-        self.file.sync_all()?;
-        if let Some(descriptor) = &self.descriptor {
-            linkat(CWD, descriptor, CWD, &self.name, AtFlags::SYMLINK_FOLLOW)?;
-            // The number of links has changed.
-            self.file.sync_all()?;
-        }
-        fs::rename(&self.name, &self.target)?;
-        sync_directory(parent_of(&self.target))
-    }
+    });
+    keep_reserve_for(data, name);
+    replaced
 }
 
-impl Drop for Draft {
-    fn drop(&mut self) {
-        fs::remove_file(&self.name).ok();
-        lock(&DRAFTS).retain(|name| *name != self.name);
-    }
+/// Overwrites the reserve in place. If it were deleted first, another writer could take its space.
+fn replace_by_reserve(data: &DiskPath, name: &str, content: &[u8]) -> io::Result<()> {
+    let _turn = lock(&RESERVE_IN_USE);
+    let reserve = data.join(RESERVE);
+    let file = reserve.open(Open::Write)?;
+    file.write_at(0, content)?;
+    file.set_length(content.len() as u64)?;
+    file.sync()?;
+    reserve.rename_to(&data.join(name))?;
+    data.sync_directory()
 }
 
-/// Opens a file without a name. Returns it with the path of its descriptor.
-#[cfg(target_os = "linux")]
-fn open_unnamed(directory: &Path, mut options: fs::OpenOptions) -> Option<(File, PathBuf)> {
-    use std::os::fd::AsRawFd;
-    let flags = rustix::fs::OFlags::TMPFILE.bits().cast_signed();
-    let file = options.custom_flags(flags).open(directory).ok()?;
-    let descriptor = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
-    descriptor.exists().then_some((file, descriptor))
+/// Lets the reserve grow to twice the length of the file `name`, as far as there is room.
+pub(crate) fn keep_reserve_for(data: &DiskPath, name: &str) {
+    const PIECE: [u8; 4 << 10] = [0; 4 << 10];
+    let _turn = lock(&RESERVE_IN_USE);
+    let length = data.join(name).open(Open::Read).and_then(|file| file.length());
+    let wanted = RESERVE_BYTES_MIN.max(2 * length.unwrap_or_default());
+    let grow = || -> io::Result<()> {
+        let reserve = data.join(RESERVE).open_or_create()?;
+        let missing = reserve.length()?..wanted;
+        missing.step_by(PIECE.len()).try_for_each(|offset| reserve.write_at(offset, &PIECE))
+    };
+    grow().ok();
 }
 
-#[cfg(not(target_os = "linux"))]
-fn open_unnamed(_: &Path, _: fs::OpenOptions) -> Option<(File, PathBuf)> {
-    None
+fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

@@ -1,44 +1,49 @@
 //! The files of groups in a data directory, besides the journal.
 
-use std::{
-    collections::BTreeMap,
-    fs::{self, File},
-    io::{self, Write},
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeMap, io};
 
 use consensus_core::GroupId;
+
+use super::durable_file::replace_file;
+use crate::surroundings::DiskPath;
 
 /// The names of the groups, one in each line. Only `recover` reads them, so they are not synced.
 const NAMES: &str = "groups.txt";
 
-pub(crate) fn snapshot_directory(data: &Path, group: GroupId) -> PathBuf {
+pub(crate) fn snapshot_directory(data: &DiskPath, group: GroupId) -> DiskPath {
     data.join("snapshots").join(format!("{:016x}", group.0))
 }
 
 /// Returns the file that keeps a diverged replica stopped after a restart.
-pub(crate) fn divergence_marker(data: &Path, group: GroupId) -> PathBuf {
-    data.join(format!("diverged-{:016x}.txt", group.0))
+pub(crate) fn divergence_marker(data: &DiskPath, group: GroupId) -> DiskPath {
+    data.join(divergence_marker_name(group))
 }
 
-pub(crate) fn read_names(data: &Path) -> BTreeMap<GroupId, String> {
-    let text = fs::read_to_string(data.join(NAMES)).unwrap_or_default();
+/// Writes that file.
+pub(crate) fn mark_diverged(data: &DiskPath, group: GroupId, reason: &str) -> io::Result<()> {
+    replace_file(data, &divergence_marker_name(group), reason.as_bytes())
+}
+
+fn divergence_marker_name(group: GroupId) -> String {
+    format!("diverged-{:016x}.txt", group.0)
+}
+
+pub(crate) fn read_names(data: &DiskPath) -> BTreeMap<GroupId, String> {
+    let text = data.join(NAMES).read_text().unwrap_or_default();
     text.lines().map(|name| (GroupId::named(name), name.to_owned())).collect()
 }
 
-pub(crate) fn add_name(data: &Path, name: &str) -> io::Result<()> {
+pub(crate) fn add_name(data: &DiskPath, name: &str) -> io::Result<()> {
     let path = data.join(NAMES);
-    if fs::read_to_string(&path).is_ok_and(|text| text.lines().any(|known| known == name)) {
+    if path.read_text().is_ok_and(|text| text.lines().any(|known| known == name)) {
         return Ok(());
     }
-    File::options().append(true).create(true).open(path)?.write_all(format!("{name}\n").as_bytes())
+    let file = path.open_or_create()?;
+    file.write_at(file.length()?, format!("{name}\n").as_bytes())
 }
 
 /// Returns the ids that have a directory for snapshots.
-pub(crate) fn with_snapshots(data: &Path) -> io::Result<Vec<GroupId>> {
-    let mut ids = Vec::new();
-    for entry in fs::read_dir(data.join("snapshots"))? {
-        ids.extend(u64::from_str_radix(&entry?.file_name().to_string_lossy(), 16).map(GroupId));
-    }
-    Ok(ids)
+pub(crate) fn with_snapshots(data: &DiskPath) -> io::Result<Vec<GroupId>> {
+    let names = data.join("snapshots").list()?;
+    Ok(names.iter().filter_map(|name| u64::from_str_radix(name, 16).ok()).map(GroupId).collect())
 }

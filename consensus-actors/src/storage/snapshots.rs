@@ -11,7 +11,7 @@ use std::{
     sync::Arc,
 };
 
-use actix::{Actor, Addr, Arbiter, Context, Handler, Message};
+use actix::{Actor, Context, Handler, Message};
 use consensus_core::{
     GroupId, NodeId,
     journal::{Disk, DiskError},
@@ -20,7 +20,7 @@ use consensus_core::{
     sorted::SortedMap,
 };
 
-use crate::base::{abort::AbortOnPanic, workers::Workers};
+use crate::{base::abort::AbortOnPanic, surroundings::Workers};
 
 /// The directory with a group's snapshots.
 pub(crate) type SnapshotDisk = Box<dyn Disk + Send>;
@@ -71,11 +71,6 @@ impl Archive {
     /// Creates the actor without any group.
     pub(crate) fn new(disks: SnapshotDisks, workers: Workers) -> Self {
         Self { disks, workers, groups: SortedMap::new() }
-    }
-
-    /// Starts the actor on the arbiter's thread.
-    pub(crate) fn launch(self, arbiter: &Arbiter) -> Addr<Self> {
-        Self::start_in_arbiter(&arbiter.handle(), move |_| self)
     }
 
     fn carry_out(&mut self, group: GroupId, order: Order) {

@@ -5,10 +5,8 @@ use std::{fs, path::Path, sync::Arc};
 use consensus_core::WallTime;
 
 use crate::{
-    base::clock::TimeSource,
-    config::protocols::Protocol,
-    exports::prelude::*,
-    node::{Node, launch},
+    base::clock::TimeSource, config::protocols::Protocol, exports::prelude::*, node::Node,
+    surroundings::Surroundings,
 };
 
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
@@ -60,9 +58,9 @@ async fn open(protocol: Protocol, packed: &str) {
     let directory = tempfile::tempdir().expect("a temporary directory");
     unpack(packed, directory.path());
     let builder = Node::builder().cluster("released").protocol(protocol).data(directory.path());
-    let settings = builder.validate().expect("the settings are valid");
-    let node = launch::launch_at(settings, crate::api::http::serve, Arc::new(HourOfWriting))
-        .expect("the node starts");
+    let surroundings =
+        Surroundings { clocks: Arc::new(HourOfWriting), ..Surroundings::of_this_machine() };
+    let node = builder.within(surroundings).start().expect("the node starts");
     let hits = node.host::<Counter>("hits").await.expect("it is hosted");
     assert_eq!(hits.get().await, Ok(120));
     let repeated = hits.client().command_once("order-17", counter::Add { by: 100 }).await;

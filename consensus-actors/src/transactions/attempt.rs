@@ -119,6 +119,7 @@ impl Attempt {
             }
             let is_answered = self.ended.is_none();
             let received = tokio::select! {
+                biased;
                 received = self.events.1.recv() => {
                     self.waiting -= 1;
                     received

@@ -110,9 +110,10 @@ impl Handler<Run> for Coordinator {
     fn handle(&mut self, run: Run, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("coordinator");
         let (coordinator, pause) = (ctx.address(), Arc::clone(&self.write_pause));
+        let services = Arc::clone(&self.services);
         let task = async move {
             let Run { plan, timeout, answer } = run;
-            answer.send(repeat(plan, timeout, coordinator, &pause).await).ok();
+            answer.send(repeat(&services, plan, timeout, coordinator, &pause).await).ok();
         };
         ctx.spawn(guarded(task).into_actor(self));
     }
@@ -169,6 +170,7 @@ impl Coordinator {
 
 /// Runs a transaction, and repeats it if another one was in the way, until the time is over.
 async fn repeat(
+    services: &TransactionServices,
     plan: Plan,
     timeout: Duration,
     coordinator: actix::Addr<Coordinator>,
@@ -183,7 +185,7 @@ async fn repeat(
         }
         let end = match plan.routed() {
             Err(error) if error.code() == Code::Moved => End::Moved(None, error),
-            routed => run_once(routed?, number, deadline, &coordinator).await?,
+            routed => run_once(services, routed?, number, deadline, &coordinator).await?,
         };
         match end {
             End::Answered(result) => return result,
@@ -211,12 +213,13 @@ async fn repeat(
 
 /// Runs an attempt, after `conflicts` others.
 async fn run_once(
+    services: &TransactionServices,
     plan: Arc<Plan>,
     conflicts: u32,
     deadline: Instant,
     coordinator: &actix::Addr<Coordinator>,
 ) -> Result<End> {
-    let (id, left) = (draw_id()?, deadline.saturating_duration_since(Instant::now()));
+    let (id, left) = (services.draw_id()?, deadline.saturating_duration_since(Instant::now()));
     let claimed = match claim(&plan, id, left).await {
         ControlFlow::Continue(claimed) => claimed,
         ControlFlow::Break(Err(error)) if error.code() == Code::Moved => {
@@ -240,13 +243,4 @@ async fn run_once(
     // It continues after the caller has its answer, until the participants have theirs.
     crate::base::runtime::spawn(attempt.run());
     end.await.map_err(|_| Error::stopping(Outcome::Unknown))
-}
-
-/// Returns a random id.
-pub(super) fn draw_id() -> Result<TransactionId> {
-    let mut bytes = [0; 16];
-    getrandom::fill(&mut bytes).map_err(|error| {
-        Error::new(Code::Disk, format!("cannot draw the id of a transaction: {error}"))
-    })?;
-    Ok(TransactionId(u128::from_le_bytes(bytes)))
 }

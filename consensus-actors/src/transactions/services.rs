@@ -17,7 +17,7 @@ use consensus_core::{
     codec::{Decode, Encode},
     replica::GroupCommand,
     sorted::SortedMap,
-    transaction::{Answer, TransactionCommand},
+    transaction::{Answer, TransactionCommand, TransactionId},
 };
 use tokio::sync::oneshot;
 
@@ -41,12 +41,13 @@ use crate::{
         },
         registry::Groups,
     },
+    surroundings::Platform,
     telemetry::trace::Parent,
 };
 
 /// The groups and services of a node that can take part in transactions.
-#[derive(Default)]
 pub(crate) struct TransactionServices {
+    platform: Arc<dyn Platform>,
     groups: Weak<Groups>,
     services: Mutex<SortedMap<String, Arc<dyn Participant>>>,
     /// How many branches of each service are in doubt; `None` if the service cannot tell.
@@ -74,8 +75,25 @@ impl HostedGroupInfo {
 }
 
 impl TransactionServices {
-    pub(crate) fn new(groups: &Arc<Groups>) -> Self {
-        Self { groups: Arc::downgrade(groups), ..Self::default() }
+    pub(crate) fn new(groups: &Arc<Groups>, platform: Arc<dyn Platform>) -> Self {
+        Self {
+            platform,
+            groups: Arc::downgrade(groups),
+            services: Mutex::default(),
+            in_doubt: Mutex::default(),
+            coordinator: OnceLock::new(),
+            peers: OnceLock::new(),
+            branch_hosts: Mutex::default(),
+            paxos_commit_home: Mutex::default(),
+            are_acceptors_lost: AtomicBool::new(false),
+        }
+    }
+
+    /// Returns a random id for a new transaction.
+    pub(super) fn draw_id(&self) -> Result<TransactionId> {
+        self.platform.random_id().map(TransactionId).map_err(|error| {
+            Error::new(Code::Disk, format!("cannot draw the id of a transaction: {error}"))
+        })
     }
 
     /// Adds a service.

@@ -54,7 +54,8 @@ impl Scene {
             let (value,) = purse.client().transaction().call(purse.put(1)).commit().await.unwrap();
             assert_eq!(value, 1);
         }
-        Self { cluster, alice, bob, services, id: super::coordinator::draw_id().unwrap() }
+        let id = services.draw_id().unwrap();
+        Self { cluster, alice, bob, services, id }
     }
 
     fn put(&self, purse: &PurseClient) -> Vec<Call> {

@@ -27,6 +27,11 @@ impl<M: Copy + PartialEq> Bugs<M> {
         Self { enabled: Some(mutant) }
     }
 
+    #[cfg(feature = "mutants")]
+    pub(crate) fn maybe(enabled: Option<M>) -> Self {
+        Self { enabled }
+    }
+
     /// Returns whether `mutant` was put back.
     #[cfg(feature = "mutants")]
     pub(crate) fn has(self, mutant: M) -> bool {

@@ -7,6 +7,7 @@ pub(crate) mod deferred_drop;
 pub(crate) mod hash;
 pub(crate) mod interface;
 pub mod msgpack;
+pub(crate) mod node_mutant;
 pub mod phi_accrual;
 #[doc(hidden)]
 pub mod sorted;

@@ -5,6 +5,8 @@
 
 use std::{fmt, str::FromStr};
 
+#[doc(hidden)]
+pub use crate::base::node_mutant::Mutant as NodeMutant;
 use crate::{
     client,
     protocols::{
@@ -115,6 +117,9 @@ known_bugs! {
     /// Of EPaxos.
     #[doc(hidden)]
     EPaxos(super::epaxos::Mutant), script, if "epaxos";
+    /// Of whole nodes.
+    #[doc(hidden)]
+    Node(NodeMutant), test;
 }
 
 impl Bug {

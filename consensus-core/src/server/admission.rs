@@ -14,9 +14,9 @@ use crate::{
 /// The maximum size of an encoded command or query, with the key of its state.
 pub const COMMAND_BYTES_MAX: usize = 1 << 20;
 
-/// The maximum size of a request: the largest command and its envelope. A larger entry might not
-/// fit into a frame, and would stop the group.
-const REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX + 1_024;
+/// What a request may have beyond the largest command. A larger entry might not fit into a frame,
+/// and would stop the group.
+const ENVELOPE_BYTES_MAX: usize = 1_024;
 
 /// What the request of a transaction may have beyond that: the lengths of its calls, and the names
 /// of its participants. It also has room for the sender of a message, and the spans of a delivery.
@@ -33,7 +33,7 @@ impl Admission {
         Self { keys_max, paused: Vec::new() }
     }
 
-    pub(super) fn is_too_large(request: &Request) -> bool {
+    pub(super) fn is_too_large(request: &Request, command_bytes_max: usize) -> bool {
         let is_transaction = || match request {
             Request::Propose(entry) => matches!(
                 GroupCommand::in_entry(entry),
@@ -42,7 +42,7 @@ impl Admission {
             Request::Query { query, .. } => GroupCommand::is_encoded_in(query),
             Request::Admin(_) => false,
         };
-        let excess = request.size().saturating_sub(REQUEST_BYTES_MAX);
+        let excess = request.size().saturating_sub(command_bytes_max + ENVELOPE_BYTES_MAX);
         excess > TRANSACTION_BYTES_MAX || excess > 0 && !is_transaction()
     }
 

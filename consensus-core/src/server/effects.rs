@@ -1,5 +1,7 @@
 //! When the leader fires timers and sends messages.
 
+use std::time::Duration;
+
 use super::{Effects, Now, Server, State};
 use crate::{
     base::time::{Time, WallTime},
@@ -37,12 +39,19 @@ impl<C, R> Server<C, R> {
                 now.node.membership().members().take_while(|it| *it != self.config.node).count();
             delay = rank as u64 * self.config.heartbeat.as_millis() as u64;
         }
+        // Under PBFT, the time in the log stands still until the clocks have reached it.
+        let unlogged = if self.trusts_peers() {
+            self.stamps.unlogged(self.replica.now())
+        } else {
+            Duration::ZERO
+        };
         let Self { client, config, replica, timers, outbox, .. } = self;
         let propose = &mut |command: EffectCommand| {
             client
                 .call(Ask::Command(command.to_request()), None, stamp, now.time + config.deadline)
                 .ok()
         };
+        timers.log_passed_time(now.time, stamp, unlogged, replica, propose);
         let times = [
             timers.drive(now.time, WallTime(stamp.0.saturating_sub(delay)), replica, propose),
             outbox.deliver(now, config.root.map_or(config.group, |it| it.0), replica, out),

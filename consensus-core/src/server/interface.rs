@@ -5,7 +5,11 @@ use std::{sync::Arc, time::Duration, vec::IntoIter};
 use bytes::Bytes;
 
 use crate::{
-    base::time::{Time, WallTime},
+    base::{
+        bug_switch::Bugs,
+        node_mutant::Mutant as NodeMutant,
+        time::{Time, WallTime},
+    },
     client::{
         Admin, Answered, Ask, Attempt, Attempted, CallError, CallId, Failure, Response, RetryTimes,
     },
@@ -66,6 +70,13 @@ pub struct Config {
     pub divergence: Option<String>,
     /// For a region: its root, and the layout of its family.
     pub root: Option<(GroupId, Layout)>,
+    /// The largest command that the leader takes. A simulation lowers it.
+    pub command_bytes_max: usize,
+    /// The latest version of the framework that this node reports. A simulation lowers it.
+    pub framework_version: u32,
+    /// The known bug of whole nodes that is put back.
+    #[cfg(feature = "mutants")]
+    pub node_bug: Option<NodeMutant>,
     /// For the simulator: the first release checks no entry, and raises no version.
     pub(crate) is_first_release: bool,
     #[cfg(feature = "mutants")]
@@ -93,10 +104,21 @@ impl Config {
             is_restoring: false,
             divergence: None,
             root: None,
+            command_bytes_max: super::COMMAND_BYTES_MAX,
+            framework_version: crate::state::replica::FRAMEWORK_VERSION,
             is_first_release: false,
             #[cfg(feature = "mutants")]
             client_bug: None,
+            #[cfg(feature = "mutants")]
+            node_bug: None,
         }
+    }
+
+    pub(super) fn node_bugs(&self) -> Bugs<NodeMutant> {
+        #[cfg(feature = "mutants")]
+        return Bugs::maybe(self.node_bug);
+        #[cfg(not(feature = "mutants"))]
+        Bugs::default()
     }
 }
 

@@ -133,7 +133,8 @@ struct Unsent<C> {
 
 impl<C, R> Server<C, R> {
     /// Creates a server that knows no leader yet.
-    pub fn new(config: Config, replica: Box<AnyReplica>, out: &mut Effects<C, R>) -> Self {
+    pub fn new(config: Config, mut replica: Box<AnyReplica>, out: &mut Effects<C, R>) -> Self {
+        replica.node_bugs = config.node_bugs();
         let client = Client::new(config.timeouts).reading_from(config.node);
         #[cfg(feature = "mutants")]
         let client = config.client_bug.into_iter().fold(client, Client::with_mutant);
@@ -487,7 +488,7 @@ impl<C, R> Server<C, R> {
 
     /// Takes a request for this node's protocol.
     fn accept(&mut self, now: Now<'_>, ticket: Ticket, request: Request, out: &mut Effects<C, R>) {
-        if Admission::is_too_large(&request) {
+        if Admission::is_too_large(&request, self.config.command_bytes_max) {
             return self.reply(now, ticket, Err(Rejection::Malformed), out);
         }
         if !self.has_replica() {
@@ -1037,6 +1038,7 @@ impl<C, R> Server<C, R> {
                 for entry in self.backlog.entries() {
                     replica.look_ahead(entry);
                 }
+                replica.node_bugs = self.config.node_bugs();
                 self.state = State::Present;
                 out.push(Effect::Free(mem::replace(&mut self.replica, replica)));
             }

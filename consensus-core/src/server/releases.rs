@@ -29,7 +29,8 @@ pub(super) struct MemberReleases {
 impl MemberReleases {
     pub(super) fn new(config: &Config, replica: &AnyReplica) -> Self {
         let own = Release::of_type(replica.state_type(), replica.program())
-            .with_key_lifetime(config.key_lifetime);
+            .with_key_lifetime(config.key_lifetime)
+            .with_framework(config.framework_version);
         let known =
             Releases::new(own, config.version_max).tolerating(config.faulty_max.unwrap_or(0));
         Self {

@@ -34,6 +34,12 @@ impl Stamps {
         self.latest
     }
 
+    /// Returns how much time has passed since `log` that only this process knows of. That is none
+    /// while the stamps follow the clocks.
+    pub(super) fn unlogged(&self, log: WallTime) -> Duration {
+        if self.clocks.is_ahead() { self.latest.since(log) } else { Duration::ZERO }
+    }
+
     /// Returns how long ago that time stamp was read.
     pub(super) fn age(&self, now: Time) -> Duration {
         now.since(self.read_at)

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use crate::{
-    base::time::{Time, WallTime},
+    base::{
+        node_mutant::Mutant as NodeMutant,
+        time::{Time, WallTime},
+    },
     client::CallId,
     state::{
         effects::{ENTRY_LIMIT, EffectCommand},
@@ -23,6 +26,12 @@ const RETRY: Duration = Duration::from_millis(250);
 /// The longest time between two looks at the clocks, which may jump.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 
+/// While the log is ahead of the clocks, a change of leader loses at most this share of the time
+/// until the next timer, within these limits.
+const UNLOGGED_SHARE: u32 = 32;
+const UNLOGGED_MIN: Duration = Duration::from_millis(250);
+const UNLOGGED_MAX: Duration = Duration::from_secs(30);
+
 #[derive(Default)]
 pub(super) struct Timers {
     /// The entry in flight. There is only one, so that callers get turns.
@@ -37,6 +46,32 @@ pub(super) struct Timers {
 impl Timers {
     pub(super) fn on_election(&mut self, now: Time) {
         self.is_new_leader_until = now + AFTER_ELECTION;
+    }
+
+    /// Writes the time `wall` into the log, if much of it is `unlogged`.
+    ///
+    /// While the log is ahead of the clocks, a new process counts on from the log's last entry. In
+    /// a quiet group, restarts would then keep a timer from ever becoming due. An entry that fires
+    /// nothing carries the time, and every release can apply it.
+    pub(super) fn log_passed_time(
+        &mut self,
+        now: Time,
+        wall: WallTime,
+        unlogged: Duration,
+        replica: &AnyReplica,
+        propose: &mut dyn FnMut(EffectCommand) -> Option<CallId>,
+    ) {
+        if unlogged < UNLOGGED_MIN || self.firing.is_some() || now < self.not_before {
+            return;
+        }
+        let Some(first) = replica.effects().timers().first() else { return };
+        let left = first.time().since(wall);
+        if !left.is_zero()
+            && unlogged >= (left / UNLOGGED_SHARE).min(UNLOGGED_MAX)
+            && !replica.node_bugs.has(NodeMutant::SlowTimeNotLogged)
+        {
+            self.firing = propose(EffectCommand::Fire { behind: None });
+        }
     }
 
     /// Proposes to fire the timers that are due at the time `wall`. Returns when to look again.

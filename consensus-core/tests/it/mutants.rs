@@ -105,6 +105,7 @@ fn test(bug: Bug) -> fn() {
         }
         Bug::Eventual(_) => panic!("`tests/eventual` finds the bugs of eventual groups"),
         Bug::Regions(_) | Bug::Ranges(_) => panic!("`regions` finds the bugs of regions"),
+        Bug::Node(_) => panic!("`consensus-actors` finds the bugs of whole nodes"),
         Bug::Directory(_) => panic!("`directory` finds the bugs of the directory"),
         Bug::Pbft(_) => panic!("`tests/pbft` finds the bugs of PBFT"),
         Bug::PaxosCommit(_) | Bug::ThreePhaseCommit(_) => {

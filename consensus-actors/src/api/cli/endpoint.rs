@@ -12,7 +12,7 @@ use ureq::{
 use crate::{
     base::error::{Error, Result},
     net::tls::{CA_FILE, CERTIFICATE_FILE, KEY_FILE, provider, read_certificates},
-    storage::durable_file::read_text,
+    storage::operator_files::read_text,
 };
 
 pub(super) struct Endpoint {

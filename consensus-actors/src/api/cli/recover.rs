@@ -3,7 +3,6 @@
 use std::{io, path::PathBuf, process::ExitCode, time::SystemTime};
 
 use clap::Args;
-use consensus_core::sorted::SortedMap;
 
 use super::{
     backup::{failure, print_next_steps},
@@ -13,8 +12,13 @@ use super::{
 };
 use crate::{
     base::error::{Code, Error, Result},
-    node::backup::{recover, recover::Survivor, seed::check_empty},
-    storage::group_files::read_names,
+    net::keys::Keys,
+    node::backup::{
+        recover,
+        recover::{Recovery, Survivor},
+        seed::check_empty,
+    },
+    surroundings::{DiskPath, Surroundings},
 };
 
 #[derive(Debug, Args)]
@@ -45,34 +49,28 @@ Commands at the end of a log may take effect, even if their callers got no answe
 pub(super) fn recover(options: &Recover) -> Result<ExitCode> {
     let refuse =
         |message: &str| Err(Error::new(Code::Backup, format!("{message}; nothing was written")));
+    let read_keys = |node| options.keys.as_ref().map(|keys| Keys::of_node(keys, node)).transpose();
     let open =
-        |path: &PathBuf| Survivor::open(path, options.keys.as_deref()).map_err(failure(path));
-    let mut survivors: Vec<Survivor> =
-        options.directories.iter().map(open).collect::<Result<_>>()?;
-    let first = &survivors[0].identity;
-    if survivors.iter().any(|it| !it.identity.is_of_cluster_of(first)) {
-        return refuse("these directories belong to different clusters");
-    }
-    let cluster = first.cluster.clone();
+        |path: &PathBuf| Survivor::open(&DiskPath::local(path), read_keys).map_err(failure(path));
+    let survivors = options.directories.iter().map(open).collect::<Result<_>>()?;
+    let recovery = match Recovery::plan(survivors) {
+        Ok(recovery) => recovery,
+        Err(error) => return refuse(&error.to_string()),
+    };
+    let cluster = recovery.survivors[0].identity.cluster.clone();
     say(format_args!("cluster {cluster}"));
-    recover::fill_gaps(&mut survivors);
-
-    let spans =
-        recover::spans(&survivors).map_err(|error| Error::new(Code::Backup, error.to_string()))?;
-    print_copies(&survivors, &spans);
-    spans.gaps.iter().for_each(|gap| say(format_args!("no used copy has {gap}")));
+    print_copies(&recovery);
+    recovery.spans.gaps.iter().for_each(|gap| say(format_args!("no used copy has {gap}")));
     say(MAY_BE_LOST);
     let Some(into) = &options.into else {
         say("\nTo found a new cluster from these copies, add --into DIR.");
         return Ok(ExitCode::SUCCESS);
     };
-    let is_lost = recover::choose(&survivors)
-        .iter()
-        .any(|(group, copy)| copy.is_none() && !spans.splits.deleted.contains(group));
-    if (is_lost || !spans.gaps.is_empty()) && !options.drop_unusable {
+    if !recovery.losses().is_empty() && !options.drop_unusable {
         return refuse("a group has no usable copy: restore a backup, or add --drop-unusable");
     }
-    check_empty(into).map_err(|error| Error::new(Code::Backup, error.to_string()))?;
+    let data = DiskPath::local(into);
+    check_empty(&data).map_err(|error| Error::new(Code::Backup, error.to_string()))?;
     let answer = options.confirm.clone().or_else(|| {
         warn("\nIf the other nodes are gone for good, type the cluster's name:");
         io::stdin().lines().next()?.ok()
@@ -80,13 +78,14 @@ pub(super) fn recover(options: &Recover) -> Result<ExitCode> {
     if answer.as_deref().map(str::trim) != Some(cluster.trim()) {
         return refuse("the cluster's name was not confirmed: type it, or add --confirm NAME");
     }
-    recover::recover(&survivors, spans, into).map_err(failure(into))?;
+    recovery.write_seed(&Surroundings::of_this_machine(), &data).map_err(failure(into))?;
     print_next_steps(into, &cluster);
     Ok(ExitCode::SUCCESS)
 }
 
-fn print_copies(survivors: &[Survivor], spans: &crate::node::backup::spans::Spans) {
-    let names: SortedMap<_, _> = survivors.iter().flat_map(|it| read_names(&it.path)).collect();
+fn print_copies(recovery: &Recovery) {
+    let Recovery { survivors, spans } = recovery;
+    let names = recovery.names();
     let mut rows = Vec::new();
     for (group, best) in recover::choose(survivors) {
         let name = names.get(&group).cloned().unwrap_or_else(|| format!("{group:?}"));

@@ -19,6 +19,7 @@ use crate::{
     },
     node,
     node::Node,
+    surroundings::Surroundings,
 };
 
 /// The user's `main`. It is boxed, so that a program compiles neither the runtime nor the verbs.
@@ -84,7 +85,8 @@ fn run_node(
 ) -> Result<ExitCode> {
     trace(&settings.get(&LOG));
     crate::telemetry::trace::with_exporter(&settings.cluster.clone(), || {
-        let node = node::launch::launch(settings, crate::api::http::serve)?;
+        let surroundings = Surroundings::of_this_machine();
+        let node = node::launch::launch(settings, surroundings, crate::api::http::serve)?;
         started.set(node.clone()).ok();
         if ends_with_stdin {
             end_with_stdin(node.clone());

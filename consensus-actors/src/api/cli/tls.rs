@@ -19,7 +19,7 @@ use crate::{
         },
         tls::authority::{Authority, DAYS_MAX},
     },
-    storage::durable_file::{PUBLIC, SECRET, write_file},
+    storage::operator_files::{PUBLIC, SECRET, write_file},
 };
 
 #[derive(Debug, Subcommand)]

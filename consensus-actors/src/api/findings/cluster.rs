@@ -20,7 +20,7 @@ const IN_DOUBT_MS_MAX: u64 = 10_000;
 const SAME_RELEASE: &str = "`serve` with the same release on all nodes";
 
 /// The diagnoses of the nodes that have answered, the called one first.
-pub(in crate::api) struct Cluster<'a> {
+pub(crate) struct Cluster<'a> {
     nodes: Vec<&'a NodeStatus>,
     unfit_to_join: &'a SortedMap<u64, String>,
     placement: &'a crate::answers::RegionList,
@@ -47,7 +47,7 @@ fn find_group<'a>(node: &'a NodeStatus, name: &str) -> Option<&'a GroupState> {
     node.groups.iter().find(|group| group.name == name)
 }
 
-pub(in crate::api) fn probe<'a>(node: &'a NodeStatus, name: &str) -> Option<&'a Probe> {
+pub(crate) fn probe<'a>(node: &'a NodeStatus, name: &str) -> Option<&'a Probe> {
     diagnosis(node).groups.get(name)
 }
 
@@ -119,7 +119,7 @@ fn check_effects(node: &NodeStatus, group: &GroupState, out: &mut Findings) {
 }
 
 impl<'a> Cluster<'a> {
-    pub(in crate::api) fn new(answer: &'a Diagnoses) -> Self {
+    pub(crate) fn new(answer: &'a Diagnoses) -> Self {
         let called = &answer.nodes[0];
         let uses = |protocol| called.groups.iter().any(|group| group.protocol == protocol);
         let fixed_by = match diagnosis(called).has_keys || uses("pbft") {
@@ -138,7 +138,7 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    pub(in crate::api) fn check(&self, out: &mut Findings) {
+    pub(crate) fn check(&self, out: &mut Findings) {
         for node in &self.nodes {
             self.check_node(node, out);
             // A node that is no member has no current view of the groups.
@@ -305,6 +305,17 @@ impl<'a> Cluster<'a> {
     }
 
     fn check_members(&self, node: &NodeStatus, out: &mut Findings) {
+        for peer in node.diagnosis.iter().flat_map(|diagnosis| &diagnosis.peers) {
+            if let Some(relay) = peer.relay {
+                out.add(
+                    format!(
+                        "node {} reaches node {} only through node {relay}",
+                        node.node, peer.id
+                    ),
+                    "check the network and the addresses between them",
+                );
+            }
+        }
         let is_called = node.node == self.nodes[0].node;
         for member in members(node) {
             let id = &member.id;

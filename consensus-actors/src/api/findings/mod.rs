@@ -1,24 +1,24 @@
 //! What is wrong with a cluster, and how to mend it: for `doctor` and for the console.
 
-pub(super) mod cluster;
+pub(crate) mod cluster;
 mod regions;
 
 use serde::Serialize;
 
 #[derive(Default, Serialize)]
-pub(super) struct Findings(pub(super) Vec<Finding>);
+pub(crate) struct Findings(pub(crate) Vec<Finding>);
 
 #[derive(PartialEq, Serialize)]
-pub(super) struct Finding {
-    pub(super) problem: String,
-    pub(super) fix: String,
+pub(crate) struct Finding {
+    pub(crate) problem: String,
+    pub(crate) fix: String,
     /// The group and the id, if it is about a saga.
     #[serde(skip_serializing_if = "Option::is_none")]
     saga: Option<[String; 2]>,
 }
 
 impl Findings {
-    pub(super) fn add(&mut self, problem: impl Into<String>, fix: impl Into<String>) {
+    pub(crate) fn add(&mut self, problem: impl Into<String>, fix: impl Into<String>) {
         // Parts of both come from other nodes, and must not control the terminal.
         let [problem, fix] =
             [problem.into(), fix.into()].map(|it| it.replace(char::is_control, " "));
@@ -27,7 +27,7 @@ impl Findings {
         }
     }
 
-    pub(super) fn add_stuck_saga(&mut self, group: &str, id: &str) {
+    pub(crate) fn add_stuck_saga(&mut self, group: &str, id: &str) {
         self.add(
             format!("saga {id} of {group} is stuck"),
             format!("`saga show {group} {id}`, then `saga retry`, `cancel` or `abandon`"),

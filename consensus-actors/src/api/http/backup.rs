@@ -2,7 +2,6 @@
 
 use std::{
     convert::Infallible,
-    io::{self, BufWriter, Write},
     pin::Pin,
     task::{Context, Poll},
 };
@@ -17,7 +16,7 @@ use tokio::sync::mpsc;
 
 use super::{Request, read_parameters};
 use crate::{
-    base::{duration::IntoDuration, error::Result, workers::run_on_new_thread},
+    base::{duration::IntoDuration, error::Result, runtime},
     group::write_pause::PAUSE_DEFAULT,
 };
 
@@ -36,27 +35,12 @@ pub(super) async fn backup(request: Request) -> Result<HttpResponse> {
     let pause_max = pause_max.map_or(Ok(PAUSE_DEFAULT), |text| text.into_duration())?;
     let backup = node.backup(pause_max).await?;
     let (sender, receiver) = mpsc::channel(PIECES_MAX);
-    run_on_new_thread(Box::new(move || {
-        if let Err(error) = backup.write(BufWriter::new(BodyWriter(sender))) {
+    runtime::spawn(async move {
+        if let Err(error) = backup.write(sender).await {
             tracing::error!(%error, "a backup has failed");
         }
-    }));
+    });
     Ok(HttpResponse::Ok().content_type("application/octet-stream").body(StreamedBody(receiver)))
-}
-
-struct BodyWriter(mpsc::Sender<Bytes>);
-
-impl Write for BodyWriter {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0
-            .blocking_send(Bytes::copy_from_slice(bytes))
-            .map_err(|_| io::ErrorKind::BrokenPipe)?;
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
 }
 
 struct StreamedBody(mpsc::Receiver<Bytes>);

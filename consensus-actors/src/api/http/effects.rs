@@ -19,6 +19,7 @@ use crate::{
     },
     config::sharding::root_id,
     group::{calls::call::Call, delivery::item_id},
+    node,
     node::Group,
 };
 
@@ -144,13 +145,6 @@ pub(super) async fn resume(request: Request) -> Result<HttpResponse> {
         }
         None => request.node.groups.all().values().cloned().collect(),
     };
-    let mut changed = 0;
-    for group in groups.iter().filter(|it| !it.is_eventual() && it.is_routed()) {
-        let token =
-            Call::<Option<u64>>::of_effect_query(group.sink(), &EffectQuery::Token(String::new()));
-        if token.await?.is_none() {
-            changed += Call::<u64>::of_effect_command(group.sink(), &EffectCommand::Resume).await?;
-        }
-    }
+    let changed = node::resume(&groups).await?;
     ok(&Affected { changed, unchanged: groups.len() as u64 - changed })
 }

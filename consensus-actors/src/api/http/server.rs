@@ -20,11 +20,7 @@ use super::{
     origin,
     user_routes::{AppData, Router},
 };
-use crate::{
-    config::table::HTTP_WORKERS,
-    net::{tls::Tls, transport::network::keep_alive},
-    node::Shared,
-};
+use crate::{config::table::HTTP_WORKERS, net::tls::Tls, node::Shared, surroundings::keep_alive};
 
 /// How long a TLS handshake may take.
 const HANDSHAKE_TIME_LIMIT: Duration = Duration::from_secs(3);

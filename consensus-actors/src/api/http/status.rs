@@ -1,15 +1,13 @@
 //! The state of the node and its groups.
 
-use std::sync::Arc;
-
 use actix_web::HttpResponse;
 
 use super::{Request, changes, ok};
 use crate::{
-    answers::{Argument, Diagnoses, Groups, Interface, Operation, Overview, RegionList},
+    answers::{Argument, Groups, Interface, Operation, Overview},
     api::findings::{Findings, cluster::Cluster},
     base::error::Result,
-    node::{Shared, diagnosis, members::describe_members, status::describe_node},
+    node::{diagnosis, members::describe_members, status::describe_node},
 };
 
 /// Answers as long as the process handles requests.
@@ -35,23 +33,13 @@ pub(super) async fn status(request: Request) -> Result<HttpResponse> {
     let Request { node, http, .. } = request;
     let arguments = super::url_arguments(&http).unwrap_or_default();
     if arguments.iter().any(|(name, value)| name == "diagnose" && value == "true") {
-        return ok(&diagnose(&node).await);
+        return ok(&diagnosis::with_placement(&node).await);
     }
     ok(&describe_node(&node))
 }
 
-async fn diagnose(node: &Arc<Shared>) -> Diagnoses {
-    let (nodes, unfit_to_join) =
-        tokio::join!(diagnosis::of_cluster(node), changes::unfit_to_join(node));
-    Diagnoses {
-        nodes,
-        unfit_to_join,
-        placement: RegionList { regions: Vec::new(), ..node.describe_regions(None) },
-    }
-}
-
 pub(super) async fn findings(request: Request) -> Result<HttpResponse> {
-    let (answer, mut found) = (diagnose(&request.node).await, Findings::default());
+    let (answer, mut found) = (diagnosis::with_placement(&request.node).await, Findings::default());
     Cluster::new(&answer).check(&mut found);
     for group in answer.nodes[0].groups.iter().filter(|it| it.sagas && it.leader.is_some()) {
         // If the group does not answer, another finding says so.

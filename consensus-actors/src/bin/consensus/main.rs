@@ -2,6 +2,8 @@
 //!
 //! `sim` and `check` are here and not in the library, so that applications do not compile them.
 
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "this is no node")]
+
 mod check;
 mod history;
 #[cfg_attr(not(feature = "mutants"), path = "no_mutants.rs")]

@@ -1,9 +1,6 @@
 //! The parts of its node and its protocol that a replica uses.
 
-use std::{
-    path::PathBuf,
-    sync::{Arc, Weak},
-};
+use std::sync::{Arc, Weak};
 
 use actix::Addr;
 use consensus_core::{
@@ -16,13 +13,14 @@ use consensus_core::{
 use tokio::sync::oneshot;
 
 use crate::{
-    base::{clock::NodeClock, workers::Workers},
+    base::clock::NodeClock,
     group::{
         hosted::HostedType, region::ShardedFamily, registry::Groups, status::GroupStatus,
         write_pause::WritePause,
     },
-    net::transport::{FailureDetector, Features, Links, Network, PeerTable, Reports},
+    net::transport::{Dialer, FailureDetector, Features, Links, PeerTable, Reports},
     storage::snapshots::Archive,
+    surroundings::{DiskPath, Surroundings, Thread, Workers},
     telemetry::recorder::GroupMetrics,
 };
 
@@ -56,7 +54,7 @@ pub(crate) struct ReplicaContext {
     pub(crate) groups: Weak<Groups>,
     pub(crate) features: Features,
     pub(crate) failure_detector: FailureDetector,
-    pub(crate) network: Arc<dyn Network>,
+    pub(crate) network: Arc<Dialer>,
     pub(crate) peer_table: PeerTable,
     pub(crate) kind: &'static HostedType,
     pub(crate) clock: NodeClock,
@@ -71,9 +69,10 @@ pub(crate) struct ReplicaContext {
     /// Whether the replica runs on another thread than the node's other actors.
     pub(crate) is_apart: bool,
     /// The thread of its own, if that ends with the replica.
-    pub(crate) thread_to_end: Option<actix::ArbiterHandle>,
+    pub(crate) thread_to_end: Option<Thread>,
     /// The data directory, unless the node runs in memory.
-    pub(crate) data: Option<PathBuf>,
+    pub(crate) data: Option<DiskPath>,
+    pub(crate) surroundings: Surroundings,
     pub(crate) write_pause: Arc<WritePause>,
 
     pub(crate) metrics: Option<GroupMetrics>,

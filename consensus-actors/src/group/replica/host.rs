@@ -41,8 +41,7 @@ use crate::{
     },
     net::transport::{Feature, Item, Kind, known_commands},
     storage::{
-        durable_file::{PUBLIC, write_file},
-        group_files::divergence_marker,
+        group_files::{self, divergence_marker},
         snapshots::Discard,
     },
     telemetry::trace::Spans,
@@ -63,6 +62,8 @@ pub(crate) struct ReplicaHost {
     pub(crate) server: Server,
     /// The epoch of the span in the status.
     epoch: u64,
+    /// The id of the hand-over in the status.
+    giving: Option<u64>,
     pub(super) snapshots: Snapshots,
     /// The actor's own address, once it has started. It does not keep the actor alive.
     me: Option<ReplicaHandle>,
@@ -109,6 +110,7 @@ impl ReplicaHost {
             snapshots: Snapshots::default(),
             me: None,
             epoch: 0,
+            giving: None,
             new_calls: Vec::new(),
             items: SortedMap::new(),
             is_working: false,
@@ -213,7 +215,9 @@ impl ReplicaHost {
 
     pub(super) fn on_stopped(&mut self) {
         self.context.group_status.feed.close();
-        self.context.thread_to_end.take().map(|it| it.stop());
+        if let Some(thread) = self.context.thread_to_end.take() {
+            thread.stop();
+        }
         for caller in self.server.drain_callers() {
             caller.send(Err(Error::stopping(Outcome::Unknown)));
         }
@@ -402,6 +406,15 @@ impl ReplicaHost {
         if let Some(own) = self.server.replica().ownership().filter(|it| it.epoch > self.epoch) {
             self.epoch = own.epoch;
             *crate::base::sync::lock(&status.owned) = own.span.clone().map(|it| (it, own.epoch));
+        }
+        let own = self.server.replica().ownership();
+        let giving = own.and_then(|own| Some((own.last, own.giving()?)));
+        let id = giving.map(|(id, _)| id);
+        // A lent state says nothing of its hand-over.
+        if id != self.giving && !self.server.is_lent() {
+            self.giving = id;
+            *crate::base::sync::lock(&status.giving) =
+                giving.map(|(id, given)| (id, given.clone()));
         }
     }
 
@@ -684,8 +697,7 @@ impl ReplicaHost {
 
     fn mark_diverged(&self, reason: &str) {
         if let Some(data) = &self.context.data
-            && let Err(error) =
-                write_file(&divergence_marker(data, self.context.storage), reason, PUBLIC)
+            && let Err(error) = group_files::mark_diverged(data, self.context.storage, reason)
         {
             tracing::error!(%error, "after a restart, the diverged replica would serve again");
         }
@@ -836,8 +848,7 @@ impl ReplicaHost {
 
 /// Returns the reason, if an earlier process has found that the state has diverged.
 fn read_divergence(context: &ReplicaContext) -> Option<String> {
-    let reason =
-        std::fs::read_to_string(divergence_marker(context.data.as_ref()?, context.storage)).ok()?;
+    let reason = divergence_marker(context.data.as_ref()?, context.storage).read_text().ok()?;
     context.group_status.set_comparison(Index::ZERO, Verdict::Diverged(Vec::new()));
     Some(reason)
 }

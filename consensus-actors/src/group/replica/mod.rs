@@ -8,7 +8,6 @@ mod change_notices;
 mod context;
 mod host;
 mod inbox;
-mod memory_limit;
 mod slice;
 mod snapshots;
 mod standby;
@@ -20,8 +19,8 @@ use std::{
 };
 
 use actix::{
-    Actor, ActorContext, ActorFutureExt, Addr, ArbiterHandle, AsyncContext, Context, Handler,
-    Message, WeakAddr, WrapFuture,
+    Actor, ActorContext, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, WeakAddr,
+    WrapFuture,
 };
 use consensus_core::{
     NodeId, StateMachine,
@@ -33,12 +32,12 @@ pub(crate) use self::{
     context::{ByzantineContext, ProtocolHandle, ReplicaContext},
     host::ReplicaHost,
     inbox::Inbox,
-    memory_limit::Memory,
     snapshots::StateCopy,
 };
 use super::region::RegionReplica;
 use crate::{
     group::calls::pending_call::PendingCall, net::transport::external_client::ExternalClient,
+    surroundings::Thread,
 };
 
 /// The actor that holds a group's state on this node.
@@ -176,11 +175,11 @@ impl ReplicaHandle {
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// Starts the actor on an arbiter, or else on this thread.
-    pub(crate) fn launch(host: BoxedHost, arbiter: Option<&ArbiterHandle>) -> ReplicaHandle {
+    /// Starts the actor on a thread, by default on this one.
+    pub(crate) fn launch(host: BoxedHost, thread: Option<&Thread>) -> ReplicaHandle {
         let replica = Self { host, state: PhantomData };
-        ReplicaHandle::new(match arbiter {
-            Some(arbiter) => Self::start_in_arbiter(arbiter, move |_| replica),
+        ReplicaHandle::new(match thread {
+            Some(thread) => thread.start_actor(replica),
             None => replica.start(),
         })
     }

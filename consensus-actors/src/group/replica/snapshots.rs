@@ -4,7 +4,7 @@
 use std::{
     borrow::Borrow,
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::mpsc,
+    sync::{Arc, mpsc},
 };
 
 use bytes::Bytes;
@@ -14,14 +14,15 @@ use consensus_core::{
     journal::Disk,
     replica::{AnyReplica, AnyState, Rejection, Reply},
     server::Input,
-    snapshot::{CHUNK_BYTES_MAX, Cut, Draft, Manifest, Saved, SnapshotError, SnapshotId},
+    snapshot::{Cut, Draft, Manifest, Saved, SnapshotError, SnapshotId},
 };
 use tokio::sync::oneshot;
 
-use super::{Job, Memory, ReplicaContext, ReplicaHandle, ReplicaHost, standby::Standby};
+use super::{Job, ReplicaContext, ReplicaHandle, ReplicaHost, standby::Standby};
 use crate::{
     base::error::{Code, Error, Result},
     storage::snapshots::{OnRestored, Restore, Save, SaveState, Skip},
+    surroundings::Platform,
 };
 
 /// A state with an encoding of up to this length is copied however little memory is free.
@@ -83,8 +84,12 @@ impl StateView {
     }
 
     /// Writes a snapshot. The view ends before the snapshot is read back.
-    fn save(self, draft: Draft<&mut dyn Disk>) -> Result<Manifest, SnapshotError> {
-        draft.save_within::<dyn AnyState>(self, || Memory::read().encoded_bytes_max())
+    fn save(
+        self,
+        draft: Draft<&mut dyn Disk>,
+        platform: &dyn Platform,
+    ) -> Result<Manifest, SnapshotError> {
+        draft.save_within::<dyn AnyState>(self, || platform.memory().encoded_bytes_max())
     }
 }
 
@@ -161,9 +166,12 @@ impl ReplicaHost {
         if self.snapshots.standby.is_none() {
             self.renew_standby();
         }
+        let platform = self.platform();
+        let chunk_bytes = self.context.surroundings.limits.chunk_bytes;
         self.view_state(Box::new(move |view| {
-            let save: SaveState =
-                Box::new(move |disk| view.save(Draft::begin(disk, group, cut, CHUNK_BYTES_MAX)?));
+            let save: SaveState = Box::new(move |disk| {
+                view.save(Draft::begin(disk, group, cut, chunk_bytes)?, &*platform)
+            });
             archive.do_send(Save { group: storage, save, done });
         }));
         let took = self.context.clock.now().since(began);
@@ -267,6 +275,8 @@ impl ReplicaHost {
         }
         let group = self.context.group;
         let cut = Cut { index, term: 1, membership: self.context.group_status.membership() };
+        let platform = self.platform();
+        let chunk_bytes = self.context.surroundings.limits.chunk_bytes;
         let receive = move |mut view: StateView| {
             let is_lent = view.give_back.is_some();
             let save: SaveState = Box::new(move |disk| {
@@ -275,7 +285,7 @@ impl ReplicaHost {
                     additions.into_iter().for_each(|command| copy.apply_outside_log(&command));
                     view = StateView::of_copy(copy);
                 }
-                view.save(Draft::begin(disk, group, cut, CHUNK_BYTES_MAX)?)
+                view.save(Draft::begin(disk, group, cut, chunk_bytes)?, &*platform)
             });
             answer.send(StateCopy { is_lent, save }).ok();
         };
@@ -297,20 +307,25 @@ impl ReplicaHost {
         std::mem::replace(&mut self.snapshots.standby, new).into_iter().for_each(Standby::discard);
     }
 
+    fn platform(&self) -> Arc<dyn Platform> {
+        Arc::clone(&self.context.surroundings.platform)
+    }
+
     fn has_room_for_copy(&self) -> bool {
         // A node in memory behaves the same on every machine.
         self.context.data.is_none()
-            || Memory::read().without(self.replica().key_bytes()).has_room_for_copy()
+            || self.platform().memory().without(self.replica().key_bytes()).has_room_for_copy()
     }
 
     /// Calls `receive`, on any thread, with the state as it is now.
     fn view_state(&mut self, receive: Box<dyn FnOnce(StateView) + Send>) {
         let is_limited = self.context.data.is_some();
+        let platform = self.platform();
         match (self.has_room_for_copy(), &mut self.snapshots.standby) {
             (true, None) => receive(StateView::of_copy(self.replica().copy())),
             (_, Some(standby)) => standby.with_copy(move |copy| {
                 // The standby copy may have grown while it caught up.
-                if !is_limited || Memory::read().without(copy.key_bytes()).has_room_for_copy() {
+                if !is_limited || platform.memory().without(copy.key_bytes()).has_room_for_copy() {
                     return receive(StateView::of_copy(copy.copy()));
                 }
                 let (sender, returned) = mpsc::channel();

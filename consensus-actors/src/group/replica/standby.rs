@@ -11,7 +11,7 @@ use std::{
 
 use consensus_core::{Decided, replica::AnyReplica};
 
-use crate::base::{sync::lock, workers::Workers};
+use crate::{base::sync::lock, surroundings::Workers};
 
 /// Entries are passed to the worker when there are this many, or this many bytes of them.
 const BATCH: (usize, usize) = (4_096, 4 << 20);

@@ -66,6 +66,25 @@ struct Tables {
     is_closed: bool,
     progress_at: Time,
     poll_at: Time,
+    check: Check,
+}
+
+/// Whether the replica was found to be current since the last notice of progress. It may apply
+/// nothing for many reasons, such as a full disk. A query of any one stream shows that for all.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Check {
+    /// The next stream that reports progress must send a query.
+    #[default]
+    Due,
+    Asked,
+    /// The answer has reached this place of a table. Another node may have given it, so the replica
+    /// must still get there.
+    Answered {
+        table: usize,
+        place: u64,
+    },
+    /// A whole period has passed without that. All streams send a query, and end if it fails.
+    Overdue,
 }
 
 /// The latest items of a topic.
@@ -120,6 +139,14 @@ impl Recent {
 }
 
 impl Tables {
+    /// Returns whether the replica has published a place. If it publishes nothing, the streams ask
+    /// the leader anyway.
+    fn has_reached(&self, table: usize, place: u64) -> bool {
+        let reached =
+            |(revision, index): (u64, Index)| if table == ANSWERS { index.0 } else { revision };
+        self.published.is_none_or(|published| reached(published) >= place)
+    }
+
     fn poll(&self) {
         if self.published.is_none() {
             self.for_each(&|_, recent| {
@@ -206,6 +233,11 @@ impl Feed {
         }
         if now >= tables.progress_at {
             tables.progress_at = now + PROGRESS_EVERY;
+            tables.check = match tables.check {
+                Check::Due => Check::Due,
+                Check::Answered { table, place } if tables.has_reached(table, place) => Check::Due,
+                Check::Asked | Check::Answered { .. } | Check::Overdue => Check::Overdue,
+            };
             tables.for_each(&|table, recent| {
                 if let Some((revision, _)) = tables.published.filter(|_| table != ANSWERS) {
                     recent.upto = revision;
@@ -214,6 +246,16 @@ impl Feed {
                 recent.wake();
             });
         }
+    }
+
+    /// Returns whether a stream that reports progress must check with a query that it is current.
+    pub(super) fn take_check(&self) -> bool {
+        let check = &mut lock(&self.tables).check;
+        let must_ask = matches!(check, Check::Due | Check::Overdue);
+        if *check == Check::Due {
+            *check = Check::Asked;
+        }
+        must_ask
     }
 
     /// Ends all streams, because the group stops on this node.
@@ -291,6 +333,14 @@ impl Follower {
         let polls = lock(&recent).polls;
         drop(tables);
         Ok(Self { status, table, name, recent, notices, polls, waiting: None })
+    }
+
+    /// Notes that a linearizable query of this stream was answered up to `place`.
+    pub(super) fn on_answer(&self, place: u64) {
+        let check = &mut lock(&self.status.feed.tables).check;
+        if matches!(check, Check::Asked | Check::Overdue) {
+            *check = Check::Answered { table: self.table, place };
+        }
     }
 
     /// Appends the items after a place to `items`.

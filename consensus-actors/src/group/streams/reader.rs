@@ -25,6 +25,7 @@ use super::{
 use crate::{
     base::{
         error::{Code, Error, Result},
+        known_bugs::KnownBug,
         runtime::join_all,
     },
     group::calls::{call::Call, node_request::NodeRequest, pending_call::CallSink, router::Part},
@@ -235,8 +236,10 @@ impl Reader {
                     // Another node may have answered, with an index that means nothing here.
                     let may_have_missed = follower.status.interferes_by_key
                         && matches!(self.topic, Topic::Answers(_));
-                    // A node that is cut off must not look like one of a quiet group.
+                    let checks_replica = follower.status.feed.take_check();
+                    // A node that is cut off or behind must not look like one of a quiet group.
                     if may_have_missed
+                        || (checks_replica && !KnownBug::StreamTrustsReplica.is_back())
                         || !follower.status.has_caught_up()
                         || follower.status.byzantine().is_some()
                     {
@@ -249,6 +252,9 @@ impl Reader {
     }
 
     fn add(&mut self, page: EventPage) {
+        if let Some(follower) = &self.follower {
+            follower.on_answer(page.upto);
+        }
         (self.items, self.upto) = (page.items.into(), page.upto);
         self.request = page.has_more.then(|| self.query(Start::After(page.upto)));
     }

@@ -9,7 +9,7 @@ use super::{Principal, Role};
 use crate::{
     base::error::{Error, Result},
     config::toml_string,
-    storage::durable_file::read_text,
+    storage::operator_files::read_text,
 };
 
 pub(crate) const ACCESS_FILE: &str = "access.toml";

@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     base::error::{Error, Result},
-    storage::durable_file::{create_durably, read_text, replace_file},
+    storage::{durable_file::replace_json, operator_files::read_text},
+    surroundings::DiskPath,
 };
 
 /// Evidence as `status` shows it and a file has it.
@@ -54,11 +55,12 @@ impl EvidenceFile {
     }
 
     /// Writes the file into a node's data directory.
-    pub(crate) fn write(&self, data: &Path) -> io::Result<PathBuf> {
+    pub(crate) fn write(&self, data: &DiskPath) -> io::Result<PathBuf> {
         let directory = data.join("evidence");
         let name = format!("{}-node-{}.json", self.group, self.replica);
-        create_durably(&directory)?;
-        replace_file(&directory, &name, self).map(|()| directory.join(name))
+        directory.create_directory()?;
+        replace_json(&directory, &name, self)?;
+        Ok(directory.path().join(name))
     }
 
     /// Checks the signatures, and that all other fields say what the signed messages say.

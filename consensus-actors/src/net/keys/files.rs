@@ -18,7 +18,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     base::error::{Error, Result},
-    storage::durable_file::{PUBLIC, create_durably, read_text, write_atomically},
+    storage::operator_files::{PUBLIC, read_text, write_atomically},
+    surroundings::DiskPath,
 };
 
 /// The file with the public keys.
@@ -168,7 +169,7 @@ fn write_keys(
     secrets: &[(PathBuf, String)],
     public: &PublicKeys,
 ) -> std::io::Result<()> {
-    create_durably(directory)?;
+    DiskPath::local(directory).create_directory()?;
     for (path, secret) in secrets {
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
         writeln!(file, "{secret}")?;

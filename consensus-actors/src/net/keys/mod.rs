@@ -61,9 +61,14 @@ impl Keys {
 
     /// Returns the keys of a node in a cluster within this process. They are not secret.
     pub(crate) fn in_process(node: NodeId, nodes: &[NodeId]) -> Self {
+        Self::of_epoch_in_process(node, nodes, 1)
+    }
+
+    /// Returns such keys for a later epoch, as a restored cluster needs them.
+    pub(crate) fn of_epoch_in_process(node: NodeId, nodes: &[NodeId], epoch: u64) -> Self {
         let key = |node: NodeId| SecretKey::from_bytes(&[node.number() as u8; 32]);
         let keyring =
-            Keyring::new(1, nodes.iter().map(|it| (*it, key(*it).public())).collect(), &[]);
+            Keyring::new(epoch, nodes.iter().map(|it| (*it, key(*it).public())).collect(), &[]);
         Self {
             keyring: Arc::new(keyring.expect("there are few nodes, with small ids")),
             secret: key(node),

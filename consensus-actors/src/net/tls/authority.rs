@@ -21,7 +21,7 @@ use twox_hash::XxHash3_64;
 use super::credentials::{CA_FILE, CERTIFICATE_FILE, KEY_FILE};
 use crate::{
     base::error::{Error, Result},
-    storage::durable_file::{PUBLIC, SECRET, read_text, write_file},
+    storage::operator_files::{PUBLIC, SECRET, read_text, write_file},
 };
 
 const FILE: &str = "authority.json";

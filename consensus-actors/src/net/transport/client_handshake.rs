@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     handshake::{self, PROTOCOL_VERSION},
-    network::Stream,
+    stream::Stream,
 };
 use crate::base::error::Code;
 

@@ -6,8 +6,8 @@ use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
 
 use super::{
+    Dialer,
     handshake::{self, Identity, NodeInfo},
-    network::Network,
     peer_rejection::{Cause, PeerRejection},
     peer_table::Standing,
 };
@@ -38,7 +38,7 @@ const UNREACHABLE_PAUSE: (Duration, Duration) =
 /// # Errors
 /// [`PeerRejection`] within the error if that node refuses to talk, and any error of the socket.
 pub(crate) async fn query_address(
-    network: &Arc<dyn Network>,
+    network: &Arc<Dialer>,
     identity: &Identity,
     address: &str,
 ) -> io::Result<NodeInfo> {
@@ -53,7 +53,7 @@ pub(crate) async fn query_address(
 /// restarted, until there is none. If there is one, one of the two processes runs on a copy of the
 /// data directory.
 pub(crate) async fn check_previous_address(
-    network: Arc<dyn Network>,
+    network: Arc<Dialer>,
     identity: Identity,
     previous_address: String,
 ) {
@@ -95,7 +95,7 @@ async fn wait_for_unreachable_peers(identity: &Identity, time_limit: &mut Durati
 /// and all nodes that it has learnt of. After that, it asks whenever an unknown node calls, and
 /// while peers are out of reach, since they may have moved.
 pub(crate) async fn discover_peers(
-    network: Arc<dyn Network>,
+    network: Arc<Dialer>,
     identity: Identity,
     addresses: Vec<String>,
 ) {

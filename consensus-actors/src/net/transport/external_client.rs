@@ -35,8 +35,8 @@ use super::{
     Item, Kind,
     client_handshake::{Greeting, Refusal},
     framed_connection::{Event, FramedConnection},
-    network::Stream,
     put_item,
+    stream::Stream,
 };
 use crate::net::tls::{PeerCertificate, Tls};
 

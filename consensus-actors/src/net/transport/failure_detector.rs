@@ -42,6 +42,10 @@ struct Inner {
 struct Contact {
     /// Whether there is a connection to the peer.
     has_link: bool,
+    /// The node that relays that connection.
+    relay: Option<NodeId>,
+    /// Whether some node relays the peer's connection to this one.
+    is_relayed_here: bool,
     /// When the last frame came from the peer. `None` if the connection that it came by has ended.
     last_frame: Option<Instant>,
     intervals: PhiAccrual,
@@ -83,18 +87,30 @@ impl FailureDetector {
         contacts.get(&peer).is_some_and(|contact| contact.has_link || contact.last_frame.is_some())
     }
 
-    /// Records whether there is a connection to a peer.
-    pub(super) fn record_link(&self, peer: NodeId, has_link: bool) {
-        self.update(peer, |contact| contact.has_link = has_link);
+    /// Records that there is a connection to a peer, and which node relays it.
+    pub(super) fn record_link(&self, peer: NodeId, relay: Option<NodeId>) {
+        self.update(peer, |contact| {
+            contact.has_link = true;
+            contact.relay = relay;
+        });
+    }
+
+    /// Records that there is no connection to a peer.
+    pub(super) fn record_lost_link(&self, peer: NodeId) {
+        self.update(peer, |contact| {
+            contact.has_link = false;
+            contact.relay = None;
+        });
     }
 
     /// Records that a frame came from a peer. Returns false if the frame is to be dropped.
-    pub(super) fn record_frame(&self, peer: NodeId) -> bool {
-        if self.is_cut(peer) {
+    pub(super) fn record_frame(&self, peer: NodeId, is_relayed: bool) -> bool {
+        if self.is_cut_by_dev(peer) && !is_relayed {
             return false;
         }
         let now = Instant::now();
         self.update(peer, |contact| {
+            contact.is_relayed_here = is_relayed;
             if let Some(last) = contact.last_frame.replace(now) {
                 contact.intervals.record(now - last);
             }
@@ -102,12 +118,24 @@ impl FailureDetector {
         true
     }
 
-    /// Sets the peers to and from which all frames are dropped.
+    /// Returns the node that relays the connection to a peer.
+    pub(crate) fn relay_to(&self, peer: NodeId) -> Option<NodeId> {
+        lock(&self.0.contacts).get(&peer)?.relay
+    }
+
+    /// Tells whether a peer is present, without a detour in either direction.
+    pub(super) fn is_direct(&self, peer: NodeId) -> bool {
+        let contacts = lock(&self.0.contacts);
+        let Some(contact) = contacts.get(&peer) else { return false };
+        contact.is_present && contact.relay.is_none() && !contact.is_relayed_here
+    }
+
+    /// Sets the peers whose direct connections drop all frames.
     pub(crate) fn set_cut(&self, peers: BTreeSet<NodeId>) {
         *lock(&self.0.cut) = peers;
     }
 
-    pub(crate) fn is_cut(&self, peer: NodeId) -> bool {
+    pub(crate) fn is_cut_by_dev(&self, peer: NodeId) -> bool {
         lock(&self.0.cut).contains(&peer)
     }
 
@@ -157,6 +185,8 @@ impl FailureDetector {
         // Groups assume that a peer is present until they are informed that it is silent.
         let new = || Contact {
             has_link: false,
+            relay: None,
+            is_relayed_here: false,
             last_frame: None,
             intervals: PhiAccrual::new(self.keep_alive_interval()),
             is_present: true,
@@ -197,7 +227,7 @@ mod tests {
     async fn outlasts_silence(detector: &FailureDetector, peer: NodeId, intervals: &[u64]) -> bool {
         for interval in intervals.iter().cycle().take(40) {
             tokio::time::advance(Duration::from_millis(*interval)).await;
-            detector.record_frame(peer);
+            detector.record_frame(peer, false);
             assert!(detector.is_present(peer));
         }
         tokio::time::advance(SILENCE_MAX).await;
@@ -211,9 +241,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn irregular_peers_get_more_time() {
         let (detector, peer) = (FailureDetector::new(SILENCE_MAX), NodeId::new(2).unwrap());
-        detector.record_frame(peer);
+        detector.record_frame(peer, false);
         assert!(detector.is_silent(peer));
-        detector.record_link(peer, true);
+        detector.record_link(peer, None);
         assert!(!outlasts_silence(&detector, peer, &[100, 1, 1]).await);
         assert!(detector.suspicion()[&peer] >= 8.0);
         assert!(outlasts_silence(&detector, peer, &[100, 400]).await);

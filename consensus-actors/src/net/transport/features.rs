@@ -31,10 +31,17 @@ pub(crate) enum Feature {
     /// The node knows regions: their reports, their items, and their part of the directory. It also
     /// answers the question for its overview.
     Regions,
+    /// The node accepts any item in fragments.
+    LongItems,
+    /// The node relays connections between two peers whose own link is cut.
+    Detours,
 }
 
+/// The version of the framework that brought [`Feature::LongItems`] and [`Feature::Detours`].
+pub(super) const NEWEST_FEATURES_FROM: u32 = 6;
+
 impl Feature {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 11] = [
         Self::Reports,
         Self::Releases,
         Self::Participants,
@@ -44,6 +51,8 @@ impl Feature {
         Self::Fragments,
         Self::Directory,
         Self::Regions,
+        Self::LongItems,
+        Self::Detours,
     ];
 
     pub(super) fn name(self) -> &'static str {
@@ -57,12 +66,19 @@ impl Feature {
             Self::Fragments => "fragments",
             Self::Directory => "directory",
             Self::Regions => "regions",
+            Self::LongItems => "long-items",
+            Self::Detours => "detours",
         }
     }
 
-    /// Returns the features of this build.
-    pub(super) fn own() -> Vec<String> {
-        Self::ALL.iter().map(|feature| feature.name().to_owned()).collect()
+    /// Returns the features of a node with this version of the framework. Only a simulated node has
+    /// an earlier version than its build.
+    pub(super) fn own(framework_version: u32) -> Vec<String> {
+        let is_new = |feature: &Self| matches!(feature, Self::LongItems | Self::Detours);
+        let known = Self::ALL
+            .into_iter()
+            .filter(|feature| framework_version >= NEWEST_FEATURES_FROM || !is_new(feature));
+        known.map(|feature| feature.name().to_owned()).collect()
     }
 }
 

@@ -1,13 +1,17 @@
-//! Splits a message that does not fit into a frame, and joins its fragments.
+//! Splits an item that does not fit into a frame, and joins its fragments.
 //!
-//! Only the record of an eventual group can be so large: merges grow it beyond the limit of
-//! commands. If a fragment is lost, the message is, and its protocol sends it again.
+//! Some items grow with the cluster or with the data: a node's report of its regions, the state of
+//! the directory, the record of an eventual group. If a fragment is lost, the whole item is, and its
+//! sender repeats it.
+//!
+//! The queue for a peer splits any item, and sends the fragments to [`address`]. A peer of an earlier
+//! release joins only the messages of eventual groups, so those groups also split their own.
 
 use std::sync::Mutex;
 
 use bytes::Bytes;
 use consensus_core::{
-    NodeId,
+    GroupId, NodeId,
     codec::{DecodeError, put_u64, take_u64},
     sorted::SortedMap,
 };
@@ -29,15 +33,34 @@ pub(crate) fn push_message(out: &mut Vec<Item>, item: Item, is_known: impl FnOnc
     if item.size() <= ITEMS_BYTES_MAX || item.size() > MESSAGE_BYTES_MAX || !is_known() {
         return out.push(item);
     }
-    let (length, checksum) = (item.bytes.len(), XxHash3_64::oneshot(&item.bytes));
-    for (number, part) in item.bytes.chunks(FRAGMENT_BYTES).enumerate() {
+    out.extend(split(item.group, &item.bytes, FRAGMENT_BYTES));
+}
+
+/// Returns the id under which the fragments of whole items are sent. No group has this name.
+pub(super) fn address() -> GroupId {
+    GroupId::named("/fragments")
+}
+
+/// Returns the fragments of an item, for frames with `room` bytes; `None` if it is too long even so.
+pub(super) fn split_item(item: &Item, room: usize) -> Option<Vec<Item>> {
+    (item.size() <= MESSAGE_BYTES_MAX).then(|| {
+        let mut encoded = Vec::with_capacity(item.size());
+        item.encode(&mut encoded);
+        split(address(), &encoded, room / 4)
+    })
+}
+
+fn split(group: GroupId, whole: &[u8], fragment_bytes: usize) -> Vec<Item> {
+    let checksum = XxHash3_64::oneshot(whole);
+    let fragment = |(number, part): (usize, &[u8])| {
         let mut bytes = Vec::new();
-        for field in [(number * FRAGMENT_BYTES) as u64, length as u64, checksum] {
+        for field in [(number * fragment_bytes) as u64, whole.len() as u64, checksum] {
             put_u64(&mut bytes, field);
         }
         bytes.extend_from_slice(part);
-        out.push(Item { group: item.group, kind: Kind::Fragment, bytes: bytes.into() });
-    }
+        Item { group, kind: Kind::Fragment, bytes: bytes.into() }
+    };
+    whole.chunks(fragment_bytes).enumerate().map(fragment).collect()
 }
 
 /// The beginning of the message that each peer is sending.
@@ -72,8 +95,6 @@ impl Fragments {
 
 #[cfg(test)]
 mod tests {
-    use consensus_core::GroupId;
-
     use super::*;
 
     // Goal: a message arrives whole, or not at all if one of its fragments is lost.

@@ -19,7 +19,7 @@ use tokio::{
 
 use super::{
     frame::{self, HEADER_BYTES, Header},
-    network::Stream,
+    stream::Stream,
 };
 
 /// How much of a frame is allocated before any of its body has arrived.

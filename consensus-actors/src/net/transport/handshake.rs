@@ -26,7 +26,8 @@
 //! A node that is not in the peer table is refused, too, but remembered for a while, so that
 //! `members` can list the nodes that wait to be added. The refusing node also asks its peers
 //! whether they know the caller. In this way a node that missed a membership change finds the
-//! current members. A node that is to join a cluster asks the addresses of `--join` which nodes
+//! current members. If all peers that know the caller are down, the caller itself can show that it
+//! was added: only members learn a node's incarnation, so a member greets with a hash of it. A node that is to join a cluster asks the addresses of `--join` which nodes
 //! there are. It need not be known there.
 
 use std::{
@@ -43,6 +44,7 @@ use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt},
     time::timeout,
 };
+use twox_hash::XxHash3_128;
 
 use super::{
     DiskCheck, client_handshake,
@@ -50,13 +52,14 @@ use super::{
     failure_detector::FailureDetector,
     features::{Feature, Features},
     frame,
-    network::Stream,
     peer_auth::PeerAuth,
     peer_rejection::{Cause, PeerRejection},
     peer_table::{Claim, PeerInfo, PeerTable, Standing, lost_disk_remedy},
     reports::Reports,
     seed_id::{SeedId, unqualified},
+    stream::Stream,
 };
+use crate::{base::known_bugs::KnownBug, surroundings::Limits};
 
 /// The version of the layout of frames, items and messages in this build.
 pub(super) const PROTOCOL_VERSION: u32 = 3;
@@ -92,6 +95,12 @@ struct Hello {
     /// The proof of the caller's id, if it has keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     proof: Option<Bytes>,
+    /// The caller's [`voucher`], if it is a member and knows the incarnation of the node it wants.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    voucher: Option<u128>,
+    /// The node that relays this connection.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    relay: Option<NodeId>,
 }
 
 /// The purpose of a call.
@@ -102,6 +111,8 @@ enum Wish {
     Link,
     /// To find out which node this is. Any node of the cluster may do so.
     Look,
+    /// To be connected to this node, as a member. Only for nodes with [`Feature::Detours`].
+    Relay(NodeId),
 }
 
 /// The answer to a greeting.
@@ -119,6 +130,8 @@ enum Welcome {
         proof: Option<Bytes>,
     },
     Shown(NodeInfo),
+    /// All further bytes go to the node that the caller wants to be connected to.
+    Relaying,
     Refused {
         reason: String,
         #[serde(default)]
@@ -165,6 +178,7 @@ impl NodeInfo {
 /// The identity of this node, and what it knows about its peers.
 #[derive(Clone)]
 pub(crate) struct Identity {
+    pub(crate) limits: Limits,
     pub(crate) cluster: Arc<str>,
     pub(crate) seed_id: SeedId,
     pub(crate) node: NodeId,
@@ -190,7 +204,11 @@ impl Identity {
     /// and whether it is in service.
     fn features(&self) -> Vec<String> {
         let in_service = self.disk_check.is_given().then(|| IN_SERVICE.to_owned());
-        Feature::own().into_iter().chain(self.reports.disks().own()).chain(in_service).collect()
+        Feature::own(self.limits.framework_version)
+            .into_iter()
+            .chain(self.reports.disks().own())
+            .chain(in_service)
+            .collect()
     }
 
     /// Checks that a peer is the only process of its node, and that its disk still has everything
@@ -230,7 +248,15 @@ impl Identity {
             wish,
             features: self.features(),
             proof: self.auth.as_ref().zip(to).map(|(auth, to)| auth.proof(to)),
+            voucher: to.and_then(|to| self.voucher_for(to)),
+            relay: None,
         }
+    }
+
+    fn voucher_for(&self, peer: NodeId) -> Option<u128> {
+        let incarnation = self.peer_table.peers().get(&peer)?.incarnation?;
+        let is_member = self.peer_table.standing() == Standing::Member;
+        is_member.then(|| voucher(incarnation, self.node, self.incarnation))
     }
 
     /// Returns the message that this node waits to be added to its cluster.
@@ -282,6 +308,13 @@ impl Identity {
     }
 }
 
+/// Returns what shows that a caller knows the incarnation of the node that it calls. Another
+/// process at that address does not learn the incarnation from it.
+fn voucher(called_incarnation: u128, caller: NodeId, caller_incarnation: u128) -> u128 {
+    let parts = [called_incarnation, caller.number().into(), caller_incarnation];
+    XxHash3_128::oneshot(parts.map(u128::to_le_bytes).as_flattened())
+}
+
 pub(super) fn encode(message: &impl Serialize) -> io::Result<Vec<u8>> {
     rmp_serde::to_vec_named(message).map_err(io::Error::other)
 }
@@ -307,14 +340,19 @@ pub(super) fn parse<M: for<'de> Deserialize<'de>>(body: &[u8]) -> io::Result<M> 
     read_value(body).map_err(|_| io::Error::new(io::ErrorKind::InvalidData, reason))
 }
 
-/// Greets `peer` as the caller.
+/// Greets `peer` as the caller. `relay` is the node in between, if there is one.
 ///
 /// # Errors
 /// [`PeerRejection`] within the error if one of the nodes refuses the other, and any error of the
 /// socket.
-pub(super) async fn call(stream: &mut Stream, identity: &Identity, peer: NodeId) -> io::Result<()> {
+pub(super) async fn call(
+    stream: &mut Stream,
+    identity: &Identity,
+    peer: NodeId,
+    relay: Option<NodeId>,
+) -> io::Result<()> {
     stream.check_node(peer).map_err(PeerRejection::into_io)?;
-    send(&mut stream.write, &identity.greeting(Some(peer), Wish::Link)).await?;
+    send(&mut stream.write, &Hello { relay, ..identity.greeting(Some(peer), Wish::Link) }).await?;
     match parse(&receive(&mut stream.read, HELLO_BYTES_MAX).await?)? {
         Welcome::Accepted { incarnation, mut peers, features, proof } => {
             if let Some(auth) = &identity.auth {
@@ -336,8 +374,27 @@ pub(super) async fn call(stream: &mut Stream, identity: &Identity, peer: NodeId)
                 identity.auth.as_ref().map_or(cause, |auth| auth.record_refusal(peer, cause));
             Err(PeerRejection::by_peer(cause, reason).into_io())
         }
-        Welcome::Shown(_) => Err(unexpected_answer()),
+        Welcome::Shown(_) | Welcome::Relaying => Err(unexpected_answer()),
     }
+}
+
+/// Asks `relay` to pass all further bytes on to `peer`. A node that cannot do so closes the
+/// connection.
+pub(super) async fn ask_to_relay(
+    stream: &mut Stream,
+    identity: &Identity,
+    relay: NodeId,
+    peer: NodeId,
+) -> io::Result<()> {
+    stream.check_node(relay).map_err(PeerRejection::into_io)?;
+    send(&mut stream.write, &identity.greeting(Some(relay), Wish::Relay(peer))).await?;
+    let answer = parse(&receive(&mut stream.read, HELLO_BYTES_MAX).await?)?;
+    if matches!(answer, Welcome::Relaying) { Ok(()) } else { Err(unexpected_answer()) }
+}
+
+/// Tells a [`Caller::Detour`] that it is connected.
+pub(super) async fn agree_to_relay(stream: &mut Stream) -> io::Result<()> {
+    send(&mut stream.write, &Welcome::Relaying).await
 }
 
 /// Asks a node for its id and for the nodes that it knows.
@@ -356,7 +413,7 @@ pub(super) async fn query_node(stream: &mut Stream, identity: &Identity) -> io::
             }
             Err(PeerRejection::by_peer(cause, reason).into_io())
         }
-        Welcome::Accepted { .. } => Err(unexpected_answer()),
+        Welcome::Accepted { .. } | Welcome::Relaying => Err(unexpected_answer()),
     }
 }
 
@@ -367,7 +424,9 @@ fn unexpected_answer() -> io::Error {
 /// The kinds of callers.
 pub(super) enum Caller {
     /// A peer, which has been accepted.
-    Peer(NodeId),
+    Peer { peer: NodeId, is_relayed: bool },
+    /// A member that wants to be connected to `target`, and has not been answered.
+    Detour { caller: NodeId, target: NodeId },
     /// A node that only wanted to look, and has been answered.
     Query,
     /// A client with this greeting, which has not been answered.
@@ -392,6 +451,7 @@ pub(super) async fn answer(stream: &mut Stream, identity: &Identity) -> io::Resu
     let (peer, wish, named) = (hello.from, hello.wish, hello.features.clone());
     let seed = identity.seed_id.get().filter(|_| *hello.cluster == *identity.cluster);
     let incarnation = Some(hello.incarnation);
+    let is_relayed = hello.relay.is_some();
     let checked = stream.check_node(peer).and_then(|()| check_hello(hello, identity));
     // Waiting nodes and members that lost data are listed elsewhere. A removed node may call once more.
     let is_unexpected = |refusal: &&PeerRejection| match refusal.cause {
@@ -419,8 +479,9 @@ pub(super) async fn answer(stream: &mut Stream, identity: &Identity) -> io::Resu
                 proof: identity.auth.as_ref().map(|auth| auth.proof(peer)),
             };
             send(&mut stream.write, &accepted).await?;
-            Ok(Caller::Peer(peer))
+            Ok(Caller::Peer { peer, is_relayed })
         }
+        Wish::Relay(target) => Ok(Caller::Detour { caller: peer, target }),
         Wish::Look => {
             send(&mut stream.write, &Welcome::Shown(identity.node_info())).await?;
             Ok(Caller::Query)
@@ -480,11 +541,28 @@ fn check_hello(hello: Hello, identity: &Identity) -> Result<(), PeerRejection> {
             if let Standing::OldDisk(reason) = identity.peer_table.standing() {
                 return reject(reason);
             }
+            add_if_vouched(&claim, hello.voucher, identity);
             identity.peer_table.check_member(&claim)?;
             identity.check_disk(claim.node, &hello.features)?;
             identity.peer_table.update_address(&claim);
             Ok(())
         }
         Wish::Look => identity.peer_table.check_applicant(&claim),
+        Wish::Relay(_) => identity.peer_table.check_member(&claim),
+    }
+}
+
+/// Adds an unknown caller to the peer table if it shows that it is a member. It was then added while
+/// this node was away.
+fn add_if_vouched(caller: &Claim, shown: Option<u128>, identity: &Identity) {
+    let expected = voucher(identity.incarnation, caller.node, caller.incarnation);
+    if let Some(address) = caller.address.clone()
+        && shown == Some(expected)
+        && identity.auth.is_none()
+        && !identity.peer_table.peers().contains_key(&caller.node)
+        && !KnownBug::NewMemberRefused.is_back()
+    {
+        let new = PeerInfo { node: caller.node, address, incarnation: None };
+        identity.peer_table.add_reported_peers(vec![new]);
     }
 }

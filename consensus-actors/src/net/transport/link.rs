@@ -12,11 +12,12 @@ use tokio::{
 };
 
 use super::{
+    Dialer,
+    detour::{Route, RouteSearch},
     disk_check::SENT_BEFORE_DISK_CHECK,
     features::Feature,
     frame, handshake,
     handshake::Identity,
-    network::{Network, Stream},
     outage::Outage,
     peer_rejection::{Cause, PeerRejection},
     peer_table::Standing,
@@ -68,7 +69,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The actor of the connection to one peer.
 pub(crate) struct Link {
-    network: Arc<dyn Network>,
+    network: Arc<Dialer>,
     identity: Identity,
     peer: NodeId,
     address: String,
@@ -77,6 +78,9 @@ pub(crate) struct Link {
     outage: Outage,
     queue: Arc<Queue>,
     connection: Connection,
+    /// The node that relays the connection, unless it is direct.
+    relay: Option<NodeId>,
+    route_search: RouteSearch,
     /// Whether anything was written since the last [`KeepAlive`].
     has_written: bool,
     backoff: Duration,
@@ -94,7 +98,7 @@ enum Connection {
 impl Link {
     /// Starts the link to `peer`, which listens on `address`. Items for the peer wait in `queue`.
     pub(crate) fn launch(
-        network: Arc<dyn Network>,
+        network: Arc<Dialer>,
         identity: Identity,
         (peer, address): (NodeId, String),
         queue: Arc<Queue>,
@@ -108,6 +112,8 @@ impl Link {
             outage: Outage::begin(),
             queue,
             connection: Connection::Down,
+            relay: None,
+            route_search: RouteSearch::new(),
             has_written: false,
             backoff: BACKOFF.0,
             generation: 0,
@@ -125,10 +131,11 @@ impl Link {
             0 => self.address.clone(),
             known => addresses.swap_remove(self.attempts % known),
         };
-        let dialing = timeout(CONNECT_TIMEOUT, self.network.dial(&address));
+        let network = Arc::clone(&self.network);
+        let dialed = address.clone();
         let connect = async move {
-            let mut stream = dialing.await??;
-            handshake::call(&mut stream, &identity, peer).await?;
+            let mut stream = timeout(CONNECT_TIMEOUT, network.dial(&dialed)).await??;
+            handshake::call(&mut stream, &identity, peer, None).await?;
             io::Result::Ok(stream)
         };
         let generation = self.generation;
@@ -137,7 +144,7 @@ impl Link {
                 return;
             }
             match connected {
-                Ok(stream) => link.on_connected(stream, &address, ctx),
+                Ok(stream) => link.on_connected(Route { stream, address, relay: None }, ctx),
                 Err(error) => {
                     link.attempts += 1;
                     link.on_unreachable(&address, &error);
@@ -163,23 +170,43 @@ impl Link {
         }
     }
 
-    fn on_connected(&mut self, stream: Stream, address: &str, ctx: &mut Context<Self>) {
+    /// Looks for a detour if the peer is out of reach, and for the direct route if it has one.
+    fn look_for_route(&mut self, ctx: &mut Context<Self>) {
+        let search = self.route_search.begin_if_due(&self.network, &self.identity, self.peer);
+        let Some(search) = search else { return };
+        ctx.spawn(search.into_actor(self).map(|found, link, ctx| {
+            link.route_search.on_ended();
+            if let Some(route) = found {
+                // The peer closes the former connection when it accepts the new one.
+                link.generation += 1;
+                link.on_connected(route, ctx);
+            }
+        }));
+    }
+
+    fn on_connected(&mut self, Route { stream, address, relay }: Route, ctx: &mut Context<Self>) {
         let _guard = AbortOnPanic("link");
-        let Identity { node, peer_table, .. } = &self.identity;
-        if self.outage.has_logged() {
+        let Identity { node, peer_table, features, .. } = &self.identity;
+        if let Some(relay) = relay {
+            tracing::warn!(
+                %node, peer = %self.peer, %relay,
+                "the peer can be reached only through another node; check the network between them"
+            );
+        } else if self.outage.has_logged() || self.relay.is_some() {
             tracing::info!(%node, peer = %self.peer, %address, "the peer can be reached again");
         } else {
             tracing::debug!(%node, peer = %self.peer, "connected");
         }
+        self.relay = relay;
         (self.backoff, self.attempts) = (BACKOFF.0, 0);
-        peer_table.record_connected(self.peer, address);
+        // A relay has used the address that it knows, so this one may be outdated.
+        peer_table.record_connected(self.peer, if relay.is_some() { "" } else { &address });
         self.identity.disk_check.record_answer(self.peer, None, peer_table);
-        self.identity.failure_detector.record_link(self.peer, true);
-        self.queue.open();
+        self.identity.failure_detector.record_link(self.peer, relay);
+        self.queue.open(features.has(self.peer, Feature::LongItems) == Some(true));
         let distrusted = tls_stream::distrusted(&stream);
-        let Stream { read, write, .. } = stream;
-        self.connection = Connection::Idle(write, Vec::new());
-        self.watch_for_end(read, distrusted, ctx);
+        self.connection = Connection::Idle(stream.write, Vec::new());
+        self.watch_for_end(stream.read, distrusted, ctx);
         // This first frame shows the peer that the node is running.
         self.write(ctx);
     }
@@ -238,7 +265,7 @@ impl Link {
         self.connection = Connection::Down;
         self.generation += 1;
         self.queue.close();
-        self.identity.failure_detector.record_link(peer, false);
+        self.identity.failure_detector.record_lost_link(peer);
         let is_final = refusal.is_some_and(|refusal| match refusal.cause {
             Cause::Wiped | Cause::Removed | Cause::OldDisk => true,
             Cause::Mistaken | Cause::Unknown | Cause::Copy => false,
@@ -280,7 +307,7 @@ impl Link {
             true => self.queue.fill(&mut frame),
             false => self.queue.fill_with(SENT_BEFORE_DISK_CHECK, &mut frame),
         }
-        if self.identity.failure_detector.is_cut(self.peer) {
+        if self.relay.is_none() && self.identity.failure_detector.is_cut_by_dev(self.peer) {
             self.connection = Connection::Idle(stream, frame);
             return self.write_waiting(ctx);
         }
@@ -362,6 +389,7 @@ impl Handler<KeepAlive> for Link {
             self.write(ctx);
             self.has_written = false;
         }
+        self.look_for_route(ctx);
     }
 }
 
@@ -384,7 +412,7 @@ impl Handler<Close> for Link {
     fn handle(&mut self, _: Close, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("link");
         self.queue.close();
-        self.identity.failure_detector.record_link(self.peer, false);
+        self.identity.failure_detector.record_lost_link(self.peer);
         ctx.stop();
     }
 }

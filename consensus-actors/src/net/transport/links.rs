@@ -10,10 +10,9 @@ use consensus_core::{GroupId, NodeId, sorted::SortedMap};
 use tokio::time::{Instant, sleep_until};
 
 use super::{
-    Dispatch, FailureDetector, Item,
+    Dialer, Dispatch, FailureDetector, Item,
     handshake::Identity,
     link::{ChangeAddress, Close, ItemsWaiting, Link},
-    network::Network,
     queue::Queue,
 };
 use crate::base::sync::lock;
@@ -82,7 +81,7 @@ impl Links {
     }
 
     /// Creates and closes links as the peer table changes, until the task is dropped.
-    pub(crate) async fn follow(self, network: Arc<dyn Network>, identity: Identity) {
+    pub(crate) async fn follow(self, network: Arc<Dialer>, identity: Identity) {
         loop {
             let next = self.sync(&network, &identity);
             let expiry = async {
@@ -100,7 +99,7 @@ impl Links {
     }
 
     /// Updates the links from the peer table. Returns when the next link is to be closed.
-    pub(crate) fn sync(&self, network: &Arc<dyn Network>, identity: &Identity) -> Option<Instant> {
+    pub(crate) fn sync(&self, network: &Arc<Dialer>, identity: &Identity) -> Option<Instant> {
         let (wanted, now) = (identity.peer_table.reachable(), Instant::now());
         let mut routes = lock(&self.0);
         for (peer, address) in &wanted {
@@ -115,7 +114,7 @@ impl Links {
                 }
                 None => {
                     let (network, identity) = (Arc::clone(network), identity.clone());
-                    let queue = Arc::<Queue>::default();
+                    let queue = Arc::new(Queue::new(identity.limits.frame_bytes));
                     let waiting = Arc::clone(&queue);
                     let link = Link::launch(network, identity, (*peer, address.clone()), waiting);
                     let address = address.clone();

@@ -20,21 +20,29 @@ use tokio::{
 };
 
 use super::{
-    Dispatch, client_handshake,
+    Dialer, Dispatch, client_handshake,
     client_handshake::{Ground, Host, Refusal},
+    detour,
     external_client::{CLIENTS_MAX, ClientAcceptor, ClientConnection},
+    fragments::Fragments,
     frame, handshake,
     handshake::{Caller, Identity},
-    network::{Incoming, Stream},
     peer_rejection::PeerRejection,
+    stream::Stream,
     tls_stream,
 };
-use crate::{base::sync::lock, config::constants::FRAME_BYTES_MAX};
+use crate::{
+    base::sync::lock, config::constants::FRAME_BYTES_MAX, surroundings::network::Listener,
+};
 
 /// The greatest number of connections from peers and from callers that have not greeted yet. A
 /// cluster needs one for each peer, and unknown callers must not use up the memory. A client gives
 /// its place back after its greeting.
 const CONNECTIONS_MAX: usize = 256;
+
+/// The greatest number of connections that a node relays for others. They have places of their own,
+/// so that they never keep out a peer or a client.
+const RELAYED_MAX: usize = 128;
 
 /// The latest connection from each peer.
 ///
@@ -77,19 +85,22 @@ impl LoggedRefusals {
 
 /// Accepts connections until the task is dropped.
 pub(crate) async fn listen(
-    mut incoming: impl Incoming,
+    mut incoming: Box<dyn Listener>,
     identity: Identity,
+    dialer: Arc<Dialer>,
     dispatch: Dispatch,
     acceptor: Arc<dyn ClientAcceptor>,
 ) {
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let port = Port {
         identity,
+        dialer,
         dispatch,
         latest: LatestConnections::default(),
         logged_refusals: LoggedRefusals::default(),
         acceptor,
         answers: Arc::default(),
+        relay_permits: Arc::new(Semaphore::new(RELAYED_MAX)),
     };
     loop {
         let (stream, address) = match poll_fn(|cx| incoming.poll_accept(cx)).await {
@@ -108,7 +119,7 @@ pub(crate) async fn listen(
         };
         let port = port.clone();
         crate::base::runtime::spawn(async move {
-            port.serve(stream, address, permit).await;
+            port.serve(stream.into(), address, permit).await;
         });
     }
 }
@@ -117,12 +128,14 @@ pub(crate) async fn listen(
 #[derive(Clone)]
 struct Port {
     identity: Identity,
+    dialer: Arc<Dialer>,
     dispatch: Dispatch,
     latest: LatestConnections,
     logged_refusals: LoggedRefusals,
     acceptor: Arc<dyn ClientAcceptor>,
     /// The bytes that wait to be written to all clients.
     answers: Arc<AtomicUsize>,
+    relay_permits: Arc<Semaphore>,
 }
 
 impl Port {
@@ -155,14 +168,35 @@ impl Port {
                 return;
             }
         };
-        let peer = match caller {
-            Caller::Peer(peer) => peer,
-            Caller::Query => return,
+        match caller {
+            Caller::Peer { peer, is_relayed } => {
+                self.serve_peer(stream, address, peer, is_relayed).await
+            }
+            Caller::Detour { caller, target } => {
+                drop(permit);
+                // The caller then asks another node.
+                let Ok(_permit) = self.relay_permits.try_acquire() else { return };
+                let ended =
+                    detour::relay(&self.dialer, &self.identity, stream, caller, target).await;
+                tracing::debug!(%node, %caller, %target, ?ended, "a relayed connection has ended");
+            }
+            Caller::Query => {}
             Caller::Client(greeting) => {
                 drop(permit);
-                return self.serve_client(stream, address, &greeting).await;
+                self.serve_client(stream, address, &greeting).await;
             }
-        };
+        }
+    }
+
+    /// Reads the frames of a peer until its connection ends.
+    async fn serve_peer(
+        &self,
+        mut stream: Stream,
+        address: SocketAddr,
+        peer: NodeId,
+        is_relayed: bool,
+    ) {
+        let node = self.identity.node;
         let replaced = self.latest.replace(peer);
         // The connection may be from a new process of the peer.
         self.identity.failure_detector.record_disconnect(peer);
@@ -174,7 +208,7 @@ impl Port {
                 return;
             }
             error = distrusted => Err(io::Error::new(io::ErrorKind::InvalidData, error)),
-            ended = self.read_frames(&mut stream.read, peer) => ended,
+            ended = self.read_frames(&mut stream.read, peer, is_relayed) => ended,
         };
         self.identity.failure_detector.record_disconnect(peer);
         match ended {
@@ -247,15 +281,17 @@ impl Port {
         &self,
         stream: &mut (impl AsyncRead + Unpin),
         peer: NodeId,
+        is_relayed: bool,
     ) -> io::Result<()> {
+        let begun = Fragments::default();
         while let Some(body) = frame::read(stream, FRAME_BYTES_MAX).await? {
             if self.identity.disk_check.is_excluded() {
                 return Err(io::Error::other("this node is excluded from its cluster"));
             }
-            if !self.identity.failure_detector.record_frame(peer) {
+            if !self.identity.failure_detector.record_frame(peer, is_relayed) {
                 continue;
             }
-            let delivered = self.dispatch.deliver(peer, body, &self.identity.reports);
+            let delivered = self.dispatch.deliver(peer, body, &self.identity.reports, &begun);
             delivered.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         }
         Ok(())

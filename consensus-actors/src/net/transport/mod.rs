@@ -15,6 +15,8 @@
 //! Their requests and the answers use this one connection ([`external_client`]). With an empty
 //! frame, a client asks where the leader is, and so whether the node is running.
 //!
+//! If the link between two nodes is cut, a third one relays their connections ([`detour`]).
+//!
 //! TLS wraps the stream before the handshake ([`tls_stream`]). Plain TCP is for loopback only.
 //!
 //! If a peer connects again, it has lost its former connection, and the node closes that one. A
@@ -22,6 +24,7 @@
 
 mod arena;
 pub(crate) mod client_handshake;
+mod detour;
 mod discovery;
 mod disk_check;
 mod disks;
@@ -35,7 +38,6 @@ mod handshake;
 mod link;
 mod links;
 mod listener;
-pub(crate) mod network;
 mod outage;
 mod peer_auth;
 mod peer_rejection;
@@ -45,7 +47,8 @@ mod queue;
 mod reports;
 mod requests;
 mod seed_id;
-pub(crate) mod tls_stream;
+pub(crate) mod stream;
+mod tls_stream;
 
 use std::{
     any::Any,
@@ -70,7 +73,6 @@ pub(crate) use handshake::{Identity, NodeInfo};
 pub(crate) use link::{ItemsWaiting, Link};
 pub(crate) use links::Links;
 pub(crate) use listener::listen;
-pub(crate) use network::{Incoming, Network, NoNetwork};
 pub(crate) use peer_auth::PeerAuth;
 pub(crate) use peer_rejection::PeerRejection;
 pub(crate) use peer_table::{Peer, PeerTable, REMOVED, Standing, Store};
@@ -80,6 +82,7 @@ pub(crate) use queue::Queue;
 pub(crate) use reports::{PeerHealth, Reports};
 pub(crate) use requests::{ReplyTo, Requests};
 pub(crate) use seed_id::SeedId;
+pub(crate) use tls_stream::Dialer;
 
 use crate::base::sync::lock;
 
@@ -103,7 +106,7 @@ pub(crate) enum Kind {
     Digest,
     /// The trace context of a command, for peers with [`Feature::Traces`].
     Trace,
-    /// A part of a large message, for peers with [`Feature::Fragments`].
+    /// A part of a large message, for peers with [`Feature::Fragments`] or [`Feature::LongItems`].
     Fragment,
     /// A message between the roles of a region, after the generations of its sender and receiver.
     ReplicaMessage,
@@ -252,12 +255,23 @@ impl Dispatch {
 
     /// Delivers the items of a frame. Items of a group that is not hosted here are dropped, as a
     /// network may drop them.
-    fn deliver(&self, from: NodeId, mut body: Bytes, reports: &Reports) -> Result<(), DecodeError> {
+    fn deliver(
+        &self,
+        from: NodeId,
+        mut body: Bytes,
+        reports: &Reports,
+        begun: &fragments::Fragments,
+    ) -> Result<(), DecodeError> {
         let mut items = Vec::new();
         while !body.is_empty() {
             let item = Item::decode(&mut body)?;
             match item.kind {
                 Kind::Report => reports.record(from, item.bytes)?,
+                Kind::Fragment if item.group == fragments::address() => {
+                    if let Some(mut joined) = begun.join(from, item)? {
+                        items.push(Item::decode(&mut joined.bytes)?);
+                    }
+                }
                 _ => items.push(item),
             }
         }

@@ -9,8 +9,8 @@ use consensus_core::Form;
 use tokio::time::timeout;
 
 use super::{
+    Dialer,
     client_handshake::{self, Greeting, Ground},
-    network::Network,
 };
 
 /// How long a node may take to answer.
@@ -28,7 +28,7 @@ pub(crate) type Known = BTreeMap<&'static str, Vec<&'static str>>;
 /// # Errors
 /// Any error of the socket, and [`io::ErrorKind::WouldBlock`] as long as the node cannot answer.
 pub(crate) async fn known_commands(
-    network: &Arc<dyn Network>,
+    network: &Arc<Dialer>,
     address: &str,
     name: &str,
     machine: &str,

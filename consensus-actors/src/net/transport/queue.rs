@@ -12,88 +12,136 @@
 //! frames come from it, at least empty ones. When this changes, each group is informed: a leader
 //! probes a peer that is silent, and contacts a peer that is back at once.
 
-use std::{collections::VecDeque, sync::Mutex};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Mutex,
+};
 
-use super::{Item, Kind};
-use crate::{base::sync::lock, config::constants::FRAME_BYTES_MAX};
+use twox_hash::XxHash3_64;
+
+use super::{Item, Kind, fragments::split_item};
+use crate::{
+    base::{known_bugs::KnownBug, sync::lock},
+    config::constants::FRAME_BYTES_MAX,
+};
 
 /// How many bytes may wait for a peer. Further items are dropped, as a network would drop them, and
 /// the protocols send them again.
 pub(super) const WAITING_BYTES_MAX: usize = 64 << 20;
 
-/// The greatest number of bytes of items in a frame. The rest is room for the node's own report.
-pub(super) const ITEMS_BYTES_MAX: usize = FRAME_BYTES_MAX - 64;
+/// The room in a frame for the node's own report.
+const REPORT_BYTES: usize = 64;
+
+/// The greatest number of bytes of items in a frame.
+pub(super) const ITEMS_BYTES_MAX: usize = FRAME_BYTES_MAX - REPORT_BYTES;
 
 /// The items for a peer, in order.
-#[derive(Default)]
-pub(crate) struct Queue(Mutex<Waiting>);
+pub(crate) struct Queue {
+    waiting: Mutex<Waiting>,
+    /// The greatest number of bytes of items in a frame.
+    room: usize,
+}
 
 #[derive(Default)]
 struct Waiting {
-    items: VecDeque<Item>,
+    /// The items, each with its hash if that is in `hashes`.
+    items: VecDeque<(Item, Option<u64>)>,
+    /// The hashes of the messages that were added behind a backlog, and still wait.
+    hashes: BTreeSet<u64>,
     bytes: usize,
     /// Whether there is a connection. Without one, items are dropped.
     is_open: bool,
+    /// Whether the peer takes an item that is longer than a frame, in fragments.
+    takes_long_items: bool,
     /// Whether the link was notified and has not handled that yet.
     is_link_notified: bool,
 }
 
+impl Waiting {
+    /// Adds an item. Behind more than `backlog` bytes, a message is dropped if an equal one waits.
+    ///
+    /// Protocols repeat what is not answered in time. On a slow link, the repeats would delay all
+    /// answers further, until the link carries nothing else.
+    fn add(&mut self, item: Item, backlog: usize) {
+        let size = item.size();
+        if self.bytes + size > WAITING_BYTES_MAX {
+            return tracing::debug!(size, "an item is dropped: no room");
+        }
+        let is_message = matches!(item.kind, Kind::Message | Kind::ReplicaMessage);
+        let is_checked = is_message && self.bytes > backlog && !KnownBug::RepeatsQueued.is_back();
+        let hash = is_checked.then(|| XxHash3_64::oneshot_with_seed(item.group.0, &item.bytes));
+        if hash.is_none_or(|hash| self.hashes.insert(hash)) {
+            self.bytes += size;
+            self.items.push_back((item, hash));
+        }
+    }
+
+    /// Writes an item that was taken from the queue into a frame.
+    fn send(&mut self, item: &Item, hash: Option<u64>, frame: &mut Vec<u8>) {
+        item.encode(frame);
+        self.bytes -= item.size();
+        if let Some(hash) = hash {
+            self.hashes.remove(&hash);
+        }
+    }
+}
+
 impl Queue {
+    /// Creates a queue that fills frames of up to `frame_bytes`.
+    pub(crate) fn new(frame_bytes: usize) -> Self {
+        Self { waiting: Mutex::default(), room: frame_bytes - REPORT_BYTES }
+    }
+
     /// Adds as many items as there is room for. Returns true if the link must be notified.
     pub(crate) fn push(&self, items: Vec<Item>) -> bool {
-        let mut waiting = lock(&self.0);
+        let mut waiting = lock(&self.waiting);
         if !waiting.is_open {
             return false;
         }
+        let backlog = self.room / 8;
         for item in items {
-            let size = item.size();
-            if size > ITEMS_BYTES_MAX {
-                tracing::error!(
-                    group = ?item.group, size, limit = ITEMS_BYTES_MAX,
+            if item.size() <= self.room {
+                waiting.add(item, backlog);
+                continue;
+            }
+            let may_split = waiting.takes_long_items && !KnownBug::LongItemsDropped.is_back();
+            match may_split.then(|| split_item(&item, self.room)).flatten() {
+                Some(fragments) => {
+                    fragments.into_iter().for_each(|fragment| waiting.add(fragment, backlog))
+                }
+                None => tracing::error!(
+                    group = ?item.group, size = item.size(),
                     "a message is too large to be sent, and is dropped; update all nodes, and if \
                      that does not help, please report it"
-                );
-                continue;
+                ),
             }
-            if waiting.bytes + size > WAITING_BYTES_MAX {
-                tracing::debug!(size, "an item is dropped: no room");
-                continue;
-            }
-            waiting.bytes += size;
-            waiting.items.push_back(item);
         }
         !std::mem::replace(&mut waiting.is_link_notified, true)
     }
 
     /// Moves as many waiting items to `frame` as fit.
     pub(super) fn fill(&self, frame: &mut Vec<u8>) {
-        let mut waiting = lock(&self.0);
+        let mut waiting = lock(&self.waiting);
         waiting.is_link_notified = false;
-        let mut room = ITEMS_BYTES_MAX;
-        while let Some(item) = waiting.items.front()
-            && item.size() <= room
-        {
-            let size = item.size();
-            room -= size;
-            item.encode(frame);
-            waiting.bytes -= size;
-            waiting.items.pop_front();
+        let mut room = self.room;
+        while let Some((item, hash)) = waiting.items.pop_front_if(|(item, _)| item.size() <= room) {
+            room -= item.size();
+            waiting.send(&item, hash, frame);
         }
     }
 
     /// Moves as many items of one kind to `frame` as fit. The others stay in the queue.
     pub(super) fn fill_with(&self, kind: Kind, frame: &mut Vec<u8>) {
-        let mut waiting = lock(&self.0);
+        let mut waiting = lock(&self.waiting);
         waiting.is_link_notified = false;
-        let mut room = ITEMS_BYTES_MAX;
-        for item in std::mem::take(&mut waiting.items) {
+        let mut room = self.room;
+        for (item, hash) in std::mem::take(&mut waiting.items) {
             let size = item.size();
             if item.kind == kind && size <= room {
                 room -= size;
-                item.encode(frame);
-                waiting.bytes -= size;
+                waiting.send(&item, hash, frame);
             } else {
-                waiting.items.push_back(item);
+                waiting.items.push_back((item, hash));
             }
         }
     }
@@ -101,25 +149,27 @@ impl Queue {
     /// Tells whether items wait, of one kind if `kind` is given. The next item notifies the link
     /// again.
     pub(super) fn has_waiting(&self, kind: Option<Kind>) -> bool {
-        let mut waiting = lock(&self.0);
+        let mut waiting = lock(&self.waiting);
         waiting.is_link_notified = false;
-        waiting.items.iter().any(|item| kind.is_none_or(|kind| item.kind == kind))
+        waiting.items.iter().any(|(item, _)| kind.is_none_or(|kind| item.kind == kind))
     }
 
     /// Tells whether the queue is empty.
     #[cfg(test)]
     fn is_empty(&self) -> bool {
-        lock(&self.0).items.is_empty()
+        lock(&self.waiting).items.is_empty()
     }
 
     /// Accepts items from now on, since there is a connection.
-    pub(super) fn open(&self) {
-        lock(&self.0).is_open = true;
+    pub(super) fn open(&self, takes_long_items: bool) {
+        let mut waiting = lock(&self.waiting);
+        waiting.is_open = true;
+        waiting.takes_long_items = takes_long_items;
     }
 
     /// Drops all items, which may be outdated when the peer is back, and accepts no more.
     pub(super) fn close(&self) {
-        *lock(&self.0) = Waiting::default();
+        *lock(&self.waiting) = Waiting::default();
     }
 }
 
@@ -138,8 +188,8 @@ mod tests {
     // once.
     #[test]
     fn groups_share_a_frame() {
-        let queue = Queue::default();
-        queue.open();
+        let queue = Queue::new(FRAME_BYTES_MAX);
+        queue.open(false);
         let notifications = (0..1_000).filter(|group| queue.push(vec![item(*group, 25)])).count();
         assert_eq!(notifications, 1);
         let mut frame = Vec::new();
@@ -153,8 +203,8 @@ mod tests {
     // afterwards.
     #[test]
     fn other_kinds_wait() {
-        let queue = Queue::default();
-        queue.open();
+        let queue = Queue::new(FRAME_BYTES_MAX);
+        queue.open(false);
         let early = Item { kind: Kind::Release, ..item(2, 5) };
         assert!(queue.push(vec![item(1, 25), early, item(3, 25)]));
         assert!(queue.has_waiting(Some(Kind::Release)));
@@ -168,15 +218,28 @@ mod tests {
         assert_eq!((frame.len(), queue.is_empty()), (3 * (13 + 25), true));
     }
 
+    // Goal: behind a backlog, a repeated message waits only once. It can be sent again afterwards.
+    #[test]
+    fn repeats_do_not_pile_up() {
+        let queue = Queue::new(FRAME_BYTES_MAX);
+        queue.open(false);
+        for _ in 0..2 {
+            queue.push(vec![item(1, 1 << 20), item(2, 25), item(3, 25), item(2, 25)]);
+            let mut frame = Vec::new();
+            queue.fill(&mut frame);
+            assert_eq!(frame.len(), 3 * 13 + (1 << 20) + 2 * 25);
+        }
+    }
+
     // Goal: the queue of a peer is limited, and items that do not fit are dropped. Without a
     // connection, no items are kept.
     #[test]
     fn waiting_bytes_are_bounded() {
-        let queue = Queue::default();
+        let queue = Queue::new(FRAME_BYTES_MAX);
         assert!(!queue.push(vec![item(1, 1)]));
-        queue.open();
-        for _ in 0..100 {
-            queue.push(vec![item(1, 1 << 20)]);
+        queue.open(false);
+        for group in 0..100 {
+            queue.push(vec![item(group, 1 << 20)]);
         }
         let (mut frames, mut bytes) = (0, 0);
         while !queue.is_empty() {

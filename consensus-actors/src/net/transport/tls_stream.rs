@@ -13,46 +13,61 @@ use tokio::{
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-use super::network::{Dialing, Network, Stream, Tcp};
+use super::stream::Stream;
 use crate::{
     config::choices::TlsMode,
     net::tls::{RELOAD_EVERY, Tls},
+    surroundings::network::{Connection, Network},
 };
 
 /// How long a caller may take for the handshake of TLS.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns the network of a process with these credentials.
-pub(crate) fn network(tls: Option<&Tls>) -> Arc<dyn Network> {
-    match tls.filter(|tls| tls.mode != TlsMode::Off) {
-        Some(tls) => Arc::new(tls.clone()),
-        None => Arc::new(Tcp),
-    }
+/// Connects to nodes over a network, with TLS if the process has credentials.
+pub(crate) struct Dialer {
+    network: Arc<dyn Network>,
+    tls: Option<Tls>,
 }
 
-impl Network for Tls {
-    fn dial(&self, address: &str) -> Dialing {
-        let (tls, address) = (self.clone(), address.to_owned());
-        Box::pin(async move {
-            let Stream { read, write, .. } = Tcp.dial(&address).await?;
-            // Clients have no task that watches the files. Nodes report the error in theirs.
-            tls.reload().ok();
-            let name = ServerName::try_from("node").expect("this is a DNS name");
-            match TlsConnector::from(Arc::new(tls.client_config()))
-                .connect(name, join(read, write))
-                .await
-            {
-                Ok(stream) => into_stream(stream.into(), &tls, Side::Server),
-                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                    Err(io::Error::other(format!("TLS: {error}; compare ca.crt on both sides")))
-                }
-                // A node without TLS closes the connection.
-                Err(_) if tls.mode == TlsMode::Optional => Tcp.dial(&address).await,
-                Err(error) => Err(io::Error::other(format!(
-                    "no answer to TLS ({error}); set `tls.dir` there"
-                ))),
+impl Dialer {
+    pub(crate) fn new(network: Arc<dyn Network>, tls: Option<&Tls>) -> Arc<Self> {
+        let tls = tls.filter(|tls| tls.mode != TlsMode::Off).cloned();
+        Arc::new(Self { network, tls })
+    }
+
+    /// Connects to the node that listens on `address`, which is `HOST:PORT`.
+    pub(crate) async fn dial(&self, address: &str) -> io::Result<Stream> {
+        self.secure(|| self.network.dial(address)).await
+    }
+
+    /// Connects for another node, which runs its own TLS over the connection.
+    pub(super) async fn dial_without_tls(&self, address: &str) -> io::Result<Connection> {
+        self.network.dial(address).await
+    }
+
+    /// Runs TLS over the connection that `connect` makes, if the process has credentials.
+    pub(super) async fn secure<F>(&self, connect: impl Fn() -> F) -> io::Result<Stream>
+    where
+        F: Future<Output = io::Result<Connection>>,
+    {
+        let connection = connect().await?;
+        let Some(tls) = &self.tls else { return Ok(connection.into()) };
+        // Clients have no task that watches the files. Nodes report the error in theirs.
+        tls.reload().ok();
+        let name = ServerName::try_from("node").expect("this is a DNS name");
+        let connector = TlsConnector::from(Arc::new(tls.client_config()));
+        let Connection { read, write } = connection;
+        match connector.connect(name, join(read, write)).await {
+            Ok(stream) => into_stream(stream.into(), tls, Side::Server),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                Err(io::Error::other(format!("TLS: {error}; compare ca.crt on both sides")))
             }
-        })
+            // A node without TLS closes the connection.
+            Err(_) if tls.mode == TlsMode::Optional => Ok(connect().await?.into()),
+            Err(error) => {
+                Err(io::Error::other(format!("no answer to TLS ({error}); set `tls.dir` there")))
+            }
+        }
     }
 }
 

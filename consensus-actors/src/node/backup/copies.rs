@@ -2,34 +2,29 @@
 //! node that writes the backup has read it.
 
 use std::{
-    fs,
     io::{self, Read},
-    path::PathBuf,
-    sync::{Arc, Mutex, mpsc},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use consensus_core::{Index, NodeId, snapshot, sorted::SortedMap, transaction::WaitsFor};
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, sleep},
+};
 
 use crate::{
-    base::{
-        runtime,
-        sync::lock,
-        workers::{run_on_new_thread, unblock},
-    },
+    base::{runtime, sync::lock},
     group::{eventual::seed_commands, replica::StateCopy},
     node::{Group, Shared, peer_questions::Question},
-    storage::journal::FileDisk,
+    storage::{journal::FileDisk, snapshots::SaveState},
+    surroundings::{DiskPath, Platform},
 };
 
 /// The directory in which states are encoded and read back before they are sent.
 pub(in crate::node) const SCRATCH: &str = "backup.tmp";
-
-/// The length of the pieces in which a copy is sent.
-const PIECE_BYTES: u64 = 1 << 20;
 
 /// How long a node waits for an answer, and keeps copies for which no request comes.
 const TIME_LIMIT: Duration = Duration::from_secs(600);
@@ -37,16 +32,12 @@ const TIME_LIMIT: Duration = Duration::from_secs(600);
 /// How often a node checks whether the other is still there.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
-/// Returns the length and the encoding of a state. It blocks until that is written.
-pub(in crate::node) type PendingState =
-    Box<dyn FnOnce() -> io::Result<(u64, Box<dyn Read + Send>)> + Send>;
-
 /// The copies that this node keeps for its peers, by the number of the attempt.
 #[derive(Default)]
 pub(crate) struct Pins(Mutex<SortedMap<u64, Pinned>>);
 
 /// The time of the last request, and the copies by name.
-type Pinned = (Instant, SortedMap<String, PendingState>);
+type Pinned = (Instant, SortedMap<String, LocalCopy>);
 
 /// A request about the copies of one attempt.
 #[derive(Clone, Serialize, Deserialize)]
@@ -58,39 +49,122 @@ pub(crate) enum CopyRequest {
     Drop,
 }
 
-/// The length of a state and a piece of it, or why there is none.
-type Piece = Result<(u64, Bytes), String>;
+/// The length of a whole state, and its next piece.
+type Piece = (u64, Bytes);
 
-/// A directory that is removed when this is dropped. It reads as empty, so it can follow a reader.
-struct Scratch(PathBuf);
+/// The answer to a [`CopyRequest`].
+type Answer = Result<Piece, String>;
+
+/// The copy of a state for a backup, on this node or on a peer.
+pub(in crate::node) enum PendingState {
+    Local(LocalCopy),
+    Remote { copies: Arc<RemoteCopies>, name: String },
+}
+
+impl PendingState {
+    /// Returns the length of the whole state, and its next piece.
+    pub(in crate::node) async fn next_piece(&mut self) -> io::Result<Piece> {
+        match self {
+            Self::Local(copy) => copy.next_piece().await,
+            Self::Remote { copies, name } => {
+                copies.ask(CopyRequest::Read(name.clone())).await.map_err(io::Error::other)
+            }
+        }
+    }
+}
+
+/// The copy of a state on this node. Workers encode it into a file, and read that in pieces.
+pub(in crate::node) struct LocalCopy {
+    platform: Arc<dyn Platform>,
+    piece_bytes: usize,
+    /// `None` after the last piece, and after an error.
+    stage: Option<Stage>,
+}
+
+enum Stage {
+    /// The state waits in memory.
+    Unwritten(SaveState, DiskPath),
+    /// A worker has the state.
+    Writing(oneshot::Receiver<io::Result<Encoded>>),
+    Written(Box<Encoded>),
+}
+
+/// An encoded state in a directory of its own.
+struct Encoded {
+    reader: snapshot::Reader<FileDisk>,
+    length: u64,
+    unread: u64,
+    _scratch: Scratch,
+}
+
+/// A directory that is removed when this is dropped.
+struct Scratch(DiskPath);
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        fs::remove_dir_all(&self.0).ok();
+        self.0.remove().ok();
     }
 }
 
-impl Read for Scratch {
-    fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
-        Ok(0)
-    }
-}
-
-/// A lent state is written at once, so that its group does not wait for the caller of the backup.
-/// A copy is written when its turn comes, so that the disk needs room for only one.
-fn prepare(StateCopy { is_lent, save }: StateCopy, directory: PathBuf) -> PendingState {
-    let write: PendingState = Box::new(move || {
-        let (scratch, mut disk) = (Scratch(directory.clone()), FileDisk::new(directory));
-        fs::create_dir_all(&scratch.0)?;
+impl Encoded {
+    fn write(save: SaveState, directory: DiskPath) -> io::Result<Self> {
+        let scratch = Scratch(directory.clone());
+        directory.create_directory()?;
+        let mut disk = FileDisk::new(directory);
         let manifest = save(&mut disk).map_err(io::Error::other)?;
-        Ok((manifest.length, Box::new(snapshot::Reader::new(disk, manifest).chain(scratch))))
-    });
-    if !is_lent {
-        return write;
+        let length = manifest.length;
+        let reader = snapshot::Reader::new(disk, manifest);
+        Ok(Self { reader, length, unread: length, _scratch: scratch })
     }
-    let (sender, written) = mpsc::channel();
-    run_on_new_thread(Box::new(move || drop(sender.send(write()))));
-    Box::new(move || written.recv().map_err(io::Error::other)?)
+
+    /// Returns the next piece, and the rest unless this piece is the last one.
+    fn read(mut self, piece_bytes: usize) -> io::Result<(Piece, Option<Self>)> {
+        let mut bytes = vec![0; self.unread.min(piece_bytes as u64) as usize];
+        self.reader.read_exact(&mut bytes)?;
+        self.unread -= bytes.len() as u64;
+        Ok(((self.length, bytes.into()), (self.unread > 0).then_some(self)))
+    }
+}
+
+impl LocalCopy {
+    /// A lent state is written at once, so that its group does not wait for the caller of the
+    /// backup. A copy is written when its turn comes, so that the disk needs room for only one.
+    fn new(node: &Shared, StateCopy { is_lent, save }: StateCopy) -> io::Result<Self> {
+        let platform = Arc::clone(&node.surroundings.platform);
+        let directory = node.data().join(SCRATCH).join(platform.random()?.to_string());
+        let stage = if is_lent {
+            let (sender, written) = oneshot::channel();
+            platform.run_blocking(Box::new(|| drop(sender.send(Encoded::write(save, directory)))));
+            Stage::Writing(written)
+        } else {
+            Stage::Unwritten(save, directory)
+        };
+        Ok(Self { platform, piece_bytes: node.surroundings.limits.chunk_bytes, stage: Some(stage) })
+    }
+
+    async fn next_piece(&mut self) -> io::Result<Piece> {
+        let encoded = match self.stage.take() {
+            Some(Stage::Unwritten(save, directory)) => {
+                self.platform.unblock(|| Encoded::write(save, directory)).await?
+            }
+            Some(Stage::Writing(written)) => written.await.map_err(io::Error::other)??,
+            Some(Stage::Written(encoded)) => *encoded,
+            None => return Err(io::Error::other("the copy has no more pieces")),
+        };
+        let piece_bytes = self.piece_bytes;
+        let (piece, rest) = self.platform.unblock(move || encoded.read(piece_bytes)).await?;
+        self.stage = rest.map(Box::new).map(Stage::Written);
+        Ok(piece)
+    }
+}
+
+impl Drop for LocalCopy {
+    fn drop(&mut self) {
+        // It takes long to free a large state, and a deeply nested one needs a worker's stack.
+        if let Some(stage) = self.stage.take() {
+            self.platform.run_blocking(Box::new(|| drop(stage)));
+        }
+    }
 }
 
 impl Shared {
@@ -107,7 +181,9 @@ impl Shared {
         }
         let copies = by_node.into_iter().map(|(peer, wanted)| async move {
             let states = match peer == self.id {
-                true => self.copy_here(&wanted).await?,
+                true => {
+                    self.copy_here(&wanted).await?.into_iter().map(PendingState::Local).collect()
+                }
                 false => RemoteCopies::make(Arc::clone(self), peer, &wanted).await?,
             };
             Some(wanted.into_iter().zip(states).map(|((name, index), state)| (name, index, state)))
@@ -118,7 +194,7 @@ impl Shared {
         Some(states)
     }
 
-    async fn copy_here(&self, wanted: &[(String, Index)]) -> Option<Vec<PendingState>> {
+    async fn copy_here(&self, wanted: &[(String, Index)]) -> Option<Vec<LocalCopy>> {
         let groups: Vec<_> =
             wanted.iter().map(|(name, _)| self.groups.find(name)).collect::<Option<_>>()?;
         for report in Vec::from_iter(groups.iter().map(|it| it.transactions())) {
@@ -132,14 +208,14 @@ impl Shared {
                 return None;
             }
         }
-        let (scratch, mut states) = (self.settings().data.join(SCRATCH), Vec::new());
+        let mut states = Vec::new();
         for (group, (_, index)) in groups.iter().zip(wanted) {
             let additions = match group.eventual() {
                 Some(data) => seed_commands(&data.records().await?),
                 None => Vec::new(),
             };
             let copy = group.log.replica().copy_at(*index, additions).await.ok()?;
-            states.push(prepare(copy, scratch.join(getrandom::u64().ok()?.to_string())));
+            states.push(LocalCopy::new(self, copy).ok()?);
         }
         Some(states)
     }
@@ -149,7 +225,7 @@ impl Shared {
         self: Arc<Self>,
         attempt: u64,
         request: CopyRequest,
-    ) -> Piece {
+    ) -> Answer {
         let pins = &self.backup_peers.pins.0;
         match request {
             CopyRequest::Make(peer, wanted) => {
@@ -171,24 +247,15 @@ impl Shared {
                 });
             }
             CopyRequest::Read(name) => {
-                let state = lock(pins).get_mut(&attempt).and_then(|it| it.1.remove(&name));
-                let state = state.ok_or("its leader no longer has the copy; try again")?;
-                let read = unblock(|| {
-                    let ((length, mut rest), mut piece) = (state()?, Vec::new());
-                    rest.by_ref().take(PIECE_BYTES).read_to_end(&mut piece)?;
-                    io::Result::Ok((
-                        length,
-                        (piece.len() as u64 == PIECE_BYTES).then_some(rest),
-                        piece,
-                    ))
-                });
-                let (length, rest, piece) = read.await.map_err(|it| it.to_string())?;
-                if let Some((used, states)) = lock(pins).get_mut(&attempt) {
+                let copy =
+                    lock(pins).get_mut(&attempt).and_then(|(_, copies)| copies.remove(&name));
+                let mut copy = copy.ok_or("its leader no longer has the copy; try again")?;
+                let piece = copy.next_piece().await.map_err(|error| error.to_string())?;
+                if let Some((used, copies)) = lock(pins).get_mut(&attempt) {
                     *used = Instant::now();
-                    states
-                        .extend(rest.map(|rest| (name, Box::new(move || Ok((length, rest))) as _)));
+                    copies.insert(name, copy);
                 }
-                return Ok((length, piece.into()));
+                return Ok(piece);
             }
             CopyRequest::Drop => self.drop_copies(attempt),
         }
@@ -196,12 +263,10 @@ impl Shared {
     }
 
     fn drop_copies(&self, attempt: u64) {
-        if let Some(copies) = lock(&self.backup_peers.pins.0).remove(&attempt) {
-            run_on_new_thread(Box::new(|| drop(copies)));
-        }
+        lock(&self.backup_peers.pins.0).remove(&attempt);
     }
 
-    async fn ask_for_copies(&self, peer: NodeId, attempt: u64, request: CopyRequest) -> Piece {
+    async fn ask_for_copies(&self, peer: NodeId, attempt: u64, request: CopyRequest) -> Answer {
         let (began, question) = (Instant::now(), Question::Copies(attempt, request));
         let lost = async {
             while began.elapsed() < TIME_LIMIT && self.identity.is_up(peer) {
@@ -209,6 +274,7 @@ impl Shared {
             }
         };
         let answer = tokio::select! {
+            biased;
             answer = self.questions.ask(peer, &question) => answer,
             () = lost => None,
         };
@@ -217,7 +283,7 @@ impl Shared {
 }
 
 /// The copies that a peer keeps until this is dropped.
-struct RemoteCopies {
+pub(in crate::node) struct RemoteCopies {
     node: Arc<Shared>,
     peer: NodeId,
     attempt: u64,
@@ -229,69 +295,27 @@ impl RemoteCopies {
         peer: NodeId,
         wanted: &[(String, Index)],
     ) -> Option<Vec<PendingState>> {
-        let copies = Arc::new(Self { node, peer, attempt: getrandom::u64().ok()? });
-        copies
-            .node
-            .ask_for_copies(
-                peer,
-                copies.attempt,
-                CopyRequest::Make(copies.node.id, wanted.to_vec()),
-            )
-            .await
-            .ok()?;
-        let open = |(name, _): &(String, Index)| -> PendingState {
-            let mut state = RemoteState {
-                copies: Arc::clone(&copies),
-                name: name.clone(),
-                piece: Bytes::new(),
-            };
-            Box::new(move || {
-                state.fetch().map(|length| (length, Box::new(state.take(length)) as _))
-            })
+        let attempt = node.surroundings.platform.random().ok()?;
+        let copies = Arc::new(Self { node, peer, attempt });
+        copies.ask(CopyRequest::Make(copies.node.id, wanted.to_vec())).await.ok()?;
+        let open = |(name, _): &(String, Index)| PendingState::Remote {
+            copies: Arc::clone(&copies),
+            name: name.clone(),
         };
         Some(wanted.iter().map(open).collect())
     }
 
-    /// Sends a request from any thread.
-    fn ask(&self, request: CopyRequest) -> mpsc::Receiver<Piece> {
-        let (node, peer, attempt, (sender, answer)) =
-            (Arc::clone(&self.node), self.peer, self.attempt, mpsc::channel());
-        if let Some(arbiter) = &self.node.arbiter {
-            arbiter.spawn(async move {
-                drop(sender.send(node.ask_for_copies(peer, attempt, request).await))
-            });
-        }
-        answer
+    async fn ask(&self, request: CopyRequest) -> Answer {
+        self.node.ask_for_copies(self.peer, self.attempt, request).await
     }
 }
 
 impl Drop for RemoteCopies {
     fn drop(&mut self) {
-        self.ask(CopyRequest::Drop);
-    }
-}
-
-struct RemoteState {
-    copies: Arc<RemoteCopies>,
-    name: String,
-    piece: Bytes,
-}
-
-impl RemoteState {
-    /// Waits for the next piece, and returns the length of the whole state.
-    fn fetch(&mut self) -> io::Result<u64> {
-        let answer = self.copies.ask(CopyRequest::Read(self.name.clone())).recv();
-        let (length, piece) = answer.map_err(io::Error::other)?.map_err(io::Error::other)?;
-        self.piece = piece;
-        Ok(length)
-    }
-}
-
-impl Read for RemoteState {
-    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        if self.piece.is_empty() {
-            self.fetch()?;
-        }
-        (&mut self.piece).reader().read(out)
+        let Self { peer, attempt, .. } = *self;
+        let node = Arc::clone(&self.node);
+        self.node.thread.spawn(async move {
+            node.ask_for_copies(peer, attempt, CopyRequest::Drop).await.ok();
+        });
     }
 }

@@ -117,6 +117,13 @@ impl<W: Write> Writer<W> {
     }
 }
 
+impl Writer<Vec<u8>> {
+    /// Returns the bytes that were written since the last call.
+    pub(crate) fn take_written(&mut self) -> Bytes {
+        std::mem::take(&mut self.out).into()
+    }
+}
+
 /// Reads verified parts. As a [`Read`], it returns the state that comes next.
 pub(crate) struct Reader<R> {
     input: R,

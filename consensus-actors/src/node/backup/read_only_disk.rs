@@ -1,18 +1,15 @@
 //! A directory that is only read. Opening a journal or a snapshot store removes what a crash has
 //! left unfinished; here these changes are dropped.
 
-use std::{
-    fs::{self, File},
-    os::unix::fs::FileExt,
-    path::PathBuf,
-};
-
 use bytes::Bytes;
 use consensus_core::journal::{Disk, DiskError, Operation};
 
-use crate::storage::journal::{disk_error, list_files};
+use crate::{
+    storage::journal::{disk_error, list_files},
+    surroundings::{DiskPath, disk::Open},
+};
 
-pub(super) struct ReadOnlyDisk(pub(super) PathBuf);
+pub(super) struct ReadOnlyDisk(pub(super) DiskPath);
 
 impl Disk for ReadOnlyDisk {
     fn list(&mut self) -> Result<Vec<String>, DiskError> {
@@ -20,13 +17,13 @@ impl Disk for ReadOnlyDisk {
     }
 
     fn read(&mut self, file: &str) -> Result<Bytes, DiskError> {
-        fs::read(self.0.join(file)).map(Bytes::from).map_err(disk_error(Operation::Read, file))
+        self.0.join(file).read().map(Bytes::from).map_err(disk_error(Operation::Read, file))
     }
 
     fn read_at(&mut self, file: &str, offset: u64, length: usize) -> Result<Bytes, DiskError> {
         let mut bytes = vec![0; length];
         let read =
-            File::open(self.0.join(file)).and_then(|it| it.read_exact_at(&mut bytes, offset));
+            self.0.join(file).open(Open::Read).and_then(|file| file.read_at(offset, &mut bytes));
         read.map(|()| bytes.into()).map_err(disk_error(Operation::Read, file))
     }
 

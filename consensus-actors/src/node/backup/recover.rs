@@ -2,14 +2,12 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs::{File, TryLockError},
     io,
-    path::{Path, PathBuf},
 };
 
 use bytes::Bytes;
 use consensus_core::{
-    Decided, GroupId, Index, LogConfig, LogProtocol, StoredLog, Token, WallTime,
+    Decided, GroupId, Index, LogConfig, LogProtocol, NodeId, StoredLog, Token, WallTime,
     codec::{Decode, Encode},
     colocated_roles::Entry,
     decisions::Named,
@@ -33,6 +31,7 @@ use super::{
     spans::{Claim, Spans},
 };
 use crate::{
+    base::{error::Result, known_bugs::KnownBug},
     config::{
         constants::directory_id,
         protocols::{Protocol, with_protocol},
@@ -41,15 +40,21 @@ use crate::{
     group::eventual::{data_id, seed_commands},
     net::keys::Keys,
     node::{
-        IdentityFile, decisions::DecisionRole, first_membership, id_in_set, read_families,
-        regions::RegionFile,
+        IdentityFile,
+        decisions::DecisionRole,
+        first_membership, id_in_set, read_families,
+        regions::{RegionFile, Splits},
     },
     storage::group_files,
+    surroundings::{
+        DiskPath, Surroundings,
+        disk::{File, Lock, Open},
+    },
 };
 
 /// The data directory of a node that is stopped.
 pub(crate) struct Survivor {
-    pub(crate) path: PathBuf,
+    pub(crate) path: DiskPath,
     pub(crate) identity: IdentityFile,
     pub(crate) groups: SortedMap<GroupId, io::Result<GroupCopy>>,
     journal: Recovered,
@@ -57,7 +62,7 @@ pub(crate) struct Survivor {
     seed: Option<Seed>,
     keys: Option<Keys>,
     /// Keeps the node from starting.
-    _lock: Option<File>,
+    _lock: Option<Box<dyn File>>,
 }
 
 /// What a disk has of a group.
@@ -72,17 +77,21 @@ pub(crate) struct GroupCopy {
 /// The state before a log's first entry.
 enum Base {
     Empty,
-    Snapshot(PathBuf, Manifest),
-    Seed(PathBuf, Option<Box<Ownership>>),
+    Snapshot(DiskPath, Manifest),
+    Seed(DiskPath, Option<Box<Ownership>>),
 }
 
 impl Survivor {
-    pub(crate) fn open(path: &Path, keys: Option<&Path>) -> io::Result<Self> {
+    /// Reads a data directory. `read_keys` returns the keys for PBFT of its node, if there are any.
+    pub(crate) fn open(
+        path: &DiskPath,
+        read_keys: impl FnOnce(NodeId) -> Result<Option<Keys>>,
+    ) -> io::Result<Self> {
         let identity = IdentityFile::read(path).map_err(io::Error::other)?;
         let identity = identity
             .ok_or_else(|| io::Error::other("it has no identity.json; name a data directory"))?;
-        let lock = File::open(path.join("lock")).ok();
-        if let Some(Err(TryLockError::WouldBlock)) = lock.as_ref().map(File::try_lock_shared) {
+        let lock = path.join("lock").open(Open::Read).ok();
+        if let Some(Ok(false)) = lock.as_ref().map(|file| file.try_lock(Lock::Shared)) {
             return Err(io::Error::other("its node is running; stop it first"));
         }
         let opened = Journal::open(
@@ -91,10 +100,7 @@ impl Survivor {
             journal::Config::default(),
         );
         let (_, journal) = opened.map_err(io::Error::other)?;
-        let keys = keys
-            .map(|keys| Keys::of_node(keys, identity.node))
-            .transpose()
-            .map_err(io::Error::other)?;
+        let keys = read_keys(identity.node).map_err(io::Error::other)?;
         let seed = Seed::open(path).map_err(io::Error::other)?;
         if journal.records.is_empty() {
             return Err(io::Error::other("its journal is empty; leave this directory out"));
@@ -117,7 +123,7 @@ impl Survivor {
         // The new cluster founds a directory of its own.
         groups.remove(&directory_id());
         let mut survivor = Self {
-            path: path.to_owned(),
+            path: path.clone(),
             identity,
             groups: SortedMap::new(),
             journal,
@@ -243,8 +249,49 @@ impl Survivor {
     }
 }
 
+/// The copies from which a new cluster would be founded.
+pub(crate) struct Recovery {
+    pub(crate) survivors: Vec<Survivor>,
+    pub(crate) spans: Spans,
+}
+
+impl Recovery {
+    /// Chooses the copies. There must be at least one survivor.
+    pub(crate) fn plan(mut survivors: Vec<Survivor>) -> io::Result<Self> {
+        let first = &survivors[0].identity;
+        if survivors.iter().any(|survivor| !survivor.identity.is_of_cluster_of(first)) {
+            return Err(io::Error::other("these directories belong to different clusters"));
+        }
+        fill_gaps(&mut survivors);
+        let spans = spans(&survivors)?;
+        Ok(Self { survivors, spans })
+    }
+
+    /// Returns the names of all groups that any disk knows of.
+    pub(crate) fn names(&self) -> SortedMap<GroupId, String> {
+        self.survivors.iter().flat_map(|survivor| group_files::read_names(&survivor.path)).collect()
+    }
+
+    /// Returns the groups and ranges that would begin empty, in words.
+    pub(crate) fn losses(&self) -> Vec<String> {
+        let names = self.names();
+        let mut losses = Vec::from_iter(self.spans.gaps.iter().map(ToString::to_string));
+        for (group, copy) in choose(&self.survivors) {
+            if copy.is_none() && !self.spans.splits.deleted.contains(&group) {
+                losses.push(names.get(&group).cloned().unwrap_or_else(|| format!("{group:?}")));
+            }
+        }
+        losses
+    }
+
+    /// Writes the seed of the new cluster into `data`.
+    pub(crate) fn write_seed(self, surroundings: &Surroundings, data: &DiskPath) -> io::Result<()> {
+        write_seed(&self.survivors, self.spans, surroundings, data)
+    }
+}
+
 /// Returns the regions that a data directory knows of.
-fn region_names(path: &Path, regions: &RegionFile) -> io::Result<Vec<String>> {
+fn region_names(path: &DiskPath, regions: &RegionFile) -> io::Result<Vec<String>> {
     let sharded =
         read_families(path)?.into_iter().filter(|(name, _)| regions.families.contains_key(name));
     let roots = sharded.flat_map(|(name, count)| {
@@ -254,7 +301,7 @@ fn region_names(path: &Path, regions: &RegionFile) -> io::Result<Vec<String>> {
 }
 
 /// Gives each key of a sharded family to the copy that has owned it last.
-pub(crate) fn spans(survivors: &[Survivor]) -> io::Result<Spans> {
+fn spans(survivors: &[Survivor]) -> io::Result<Spans> {
     let (chosen, mut known, mut claims) =
         (choose(survivors), RegionFile::default(), BTreeMap::new());
     for survivor in survivors {
@@ -271,7 +318,20 @@ pub(crate) fn spans(survivors: &[Survivor]) -> io::Result<Spans> {
             *claim = copy.ownership(GroupId::named(name))?.into();
         }
     }
-    Ok(Spans::new(&known.families, &known.splits, claims))
+    let directory = match KnownBug::RecoverIgnoresDirectory.is_back() {
+        true => Directory::default(),
+        false => newest_directory(survivors)?,
+    };
+    let map = directory.regions();
+    known.splits.add(&Splits { last_id: map.last_id, ..Splits::default() });
+    Ok(Spans::new(&known.families, &known.splits, claims, map))
+}
+
+/// Returns the state of the newest copy of the directory, or an empty one.
+fn newest_directory(survivors: &[Survivor]) -> io::Result<Directory> {
+    let copies = survivors.iter().filter_map(|survivor| survivor.read_group(directory_id()).ok());
+    let newest = copies.max_by_key(|copy| (copy.log.term, copy.log.last()));
+    Ok(newest.map(|copy| copy.directory()).transpose()?.unwrap_or_default())
 }
 
 fn decode<R: Decode>(records: &[(Token, Bytes)]) -> io::Result<Vec<(Token, R)>> {
@@ -351,7 +411,7 @@ impl GroupCopy {
 }
 
 /// Fills the gaps in the copies of each group from each other.
-pub(crate) fn fill_gaps(survivors: &mut [Survivor]) {
+fn fill_gaps(survivors: &mut [Survivor]) {
     for group in Vec::from_iter(choose(survivors).into_keys()) {
         let logs = survivors
             .iter_mut()
@@ -372,11 +432,11 @@ pub(crate) fn choose(survivors: &[Survivor]) -> SortedMap<GroupId, Option<&Group
     survivors.iter().flat_map(|it| it.groups.keys()).map(|group| (*group, best(group))).collect()
 }
 
-/// Writes the seed of the new cluster into `data`.
-pub(crate) fn recover(
+fn write_seed(
     survivors: &[Survivor],
     Spans { sharded, splits, .. }: Spans,
-    data: &Path,
+    surroundings: &Surroundings,
+    data: &DiskPath,
 ) -> io::Result<()> {
     let mut chosen = choose(survivors);
     chosen.retain(|group, _| !splits.deleted.contains(group));
@@ -393,16 +453,20 @@ pub(crate) fn recover(
 
         header.key_epoch = survivor.keys.as_ref().map(|keys| keys.keyring.epoch());
     }
-    Seed::create(data, &header, |seed| {
+    Seed::create(surroundings, data, &header, |seed| {
         seed.decisions = decisions(survivors)?;
         let id = seed.id;
         chosen.iter().try_for_each(|(group, copy)| match copy {
             Some(copy) => seed.add_group(*group, |out| copy.write(id, &additions[group], out)),
-            // A lost root must not take the keys of its regions.
-            None if seed.settlement(*group).is_some_and(|it| it.epoch > 0) => {
-                seed.add_group(*group, |_| Ok(()))
+            None if KnownBug::LostGroupBeginsAtZero.is_back()
+                && seed.settlement(*group).is_none_or(|settled| settled.epoch == 0) =>
+            {
+                Ok(())
             }
-            None => Ok(()),
+            // A lost group begins empty, but from the seed like all others. Otherwise its numbers
+            // would fall, and receivers would take its new messages for repeats. A lost root would
+            // also take the keys of its regions.
+            None => seed.add_group(*group, |_| Ok(())),
         })
     })
 }
@@ -420,9 +484,7 @@ fn eventual_data(survivors: &[Survivor], group: GroupId) -> io::Result<Vec<Bytes
 
 /// Returns each value that may be decided, as far as the disks show it.
 fn decisions(survivors: &[Survivor]) -> io::Result<BTreeMap<String, Bytes>> {
-    let copies = survivors.iter().filter_map(|it| it.read_group(directory_id()).ok());
-    let newest = copies.max_by_key(|copy| (copy.log.term, copy.log.last()));
-    let directory = newest.map(|copy| copy.directory()).transpose()?.unwrap_or_default();
+    let directory = newest_directory(survivors)?;
     let (acceptors, mut values) = (directory.acceptors(), BTreeMap::new());
     let last_set = survivors.iter().map(|it| it.identity.first_open_set).max().unwrap_or_default();
     for set in acceptors.number()..=last_set {

@@ -1,10 +1,6 @@
 //! Reads a backup: to check it, or to make a seed of it.
 
-use std::{
-    fs,
-    io::{self, Read},
-    path::Path,
-};
+use std::io::{self, Read};
 
 use consensus_core::GroupId;
 use serde::Serialize;
@@ -13,6 +9,7 @@ use super::{
     format::{Header, Part, Reader, damaged},
     seed::Seed,
 };
+use crate::surroundings::{DiskPath, Surroundings};
 
 /// What a backup contains, as far as it was read.
 #[derive(Default, Serialize)]
@@ -83,13 +80,14 @@ pub(crate) fn check(
 pub(crate) fn restore(
     mut parts: Reader<impl Read>,
     cluster: Option<String>,
-    data: &Path,
+    surroundings: &Surroundings,
+    data: &DiskPath,
 ) -> io::Result<Contents> {
     let mut contents = Contents::begin(&mut parts)?;
     let mut header = contents.header.clone();
     header.cluster = cluster.unwrap_or(header.cluster);
     let is_new = !data.exists();
-    let created = Seed::create(data, &header, |seed| {
+    let created = Seed::create(surroundings, data, &header, |seed| {
         while let Some(part) = parts.next_part()? {
             contents.count(&part)?;
             if let Part::Group { name, .. } = part {
@@ -102,8 +100,8 @@ pub(crate) fn restore(
         }
         contents.check_complete()
     });
-    if created.is_err() && is_new {
-        fs::remove_dir(data).ok();
+    if created.is_err() && is_new && data.list().is_ok_and(|names| names.is_empty()) {
+        data.remove().ok();
     }
     created.map(|()| contents)
 }

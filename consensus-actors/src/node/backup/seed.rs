@@ -5,10 +5,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs::{self, File},
-    io::{self, BufReader, BufWriter, Seek},
-    path::{Path, PathBuf},
-    time::SystemTime,
+    io::{self, BufReader, BufWriter, Read, Write},
 };
 
 use bytes::Bytes;
@@ -26,7 +23,8 @@ use super::format::{Header, Part, Reader, Writer, damaged};
 use crate::{
     base::error::{Code, Error, Result},
     node::regions::Splits,
-    storage::durable_file::{SECRET, create_durably, replace_file, write_atomically},
+    storage::durable_file::replace_json,
+    surroundings::{DiskPath, FileCursor, Surroundings, disk::Open},
 };
 
 const DIRECTORY: &str = "seed";
@@ -37,7 +35,7 @@ const FORMAT: u32 = 1;
 /// The format with a sharded family.
 const WITH_REGIONS: u32 = 2;
 
-pub(crate) type FileWriter<'a> = Writer<BufWriter<&'a mut File>>;
+pub(crate) type FileWriter<'a> = Writer<BufWriter<&'a mut dyn Write>>;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Seed {
@@ -57,47 +55,51 @@ pub(crate) struct Seed {
     #[serde(skip)]
     pub(crate) decisions: BTreeMap<String, Bytes>,
     #[serde(skip)]
-    directory: PathBuf,
+    directory: Option<DiskPath>,
 }
 
 impl Seed {
     /// Writes a seed into an empty data directory. After an error the directory is empty again.
     pub(crate) fn create(
-        data: &Path,
+        surroundings: &Surroundings,
+        data: &DiskPath,
         header: &Header,
         fill: impl FnOnce(&mut Self) -> io::Result<()>,
     ) -> io::Result<()> {
         check_empty(data)?;
         // No group has ever averaged an entry each microsecond. So this number is above those of
         // the old cluster, and of clusters that were restored from the same backup before.
-        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64;
+        let now = surroundings.clocks.wall().0 * 1_000;
         if now <= header.index_max {
             return Err(io::Error::other("this machine's clock is behind the data; correct it"));
         }
+        let directory = data.join(DIRECTORY);
         let mut seed = Self {
             format: if header.sharded.is_empty() { FORMAT } else { WITH_REGIONS },
             sharded: header.sharded.clone(),
             splits: header.splits.clone(),
             cluster: header.cluster.clone(),
-            id: getrandom::u64()?,
+            id: surroundings.platform.random()?,
             first_index: now,
             key_epoch: header.key_epoch,
             groups: BTreeSet::new(),
             decisions: BTreeMap::new(),
-            directory: data.join(DIRECTORY),
+            directory: Some(directory.clone()),
         };
-        create_durably(&seed.directory)?;
+        directory.create_directory()?;
         let written = fill(&mut seed).and_then(|()| {
-            write_parts(&seed.directory.join(DECISIONS), |out| {
+            write_parts(&directory.join(DECISIONS), |out| {
                 seed.decisions.iter().try_for_each(|(name, value)| {
                     out.put(&Part::Decision(name.clone(), value.clone()))
                 })
             })?;
-            replace_file(data, crate::node::FAMILIES_FILE, &header.families)?;
-            replace_file(&seed.directory, MANIFEST, &seed)?;
+            replace_json(data, crate::node::FAMILIES_FILE, &header.families)?;
+            // A seed that has a manifest is whole, also after a crash.
+            directory.sync_directory()?;
+            replace_json(&directory, MANIFEST, &seed)?;
             Self::open(data).map(drop).map_err(io::Error::other)
         });
-        written.inspect_err(|_| drop(fs::remove_dir_all(&seed.directory)))
+        written.inspect_err(|_| drop(directory.remove()))
     }
 
     pub(crate) fn add_group(
@@ -129,10 +131,10 @@ impl Seed {
     }
 
     /// Reads the seed of a data directory, if it has one.
-    pub(crate) fn open(data: &Path) -> Result<Option<Self>> {
+    pub(crate) fn open(data: &DiskPath) -> Result<Option<Self>> {
         let directory = data.join(DIRECTORY);
         let read = || -> io::Result<Self> {
-            let mut seed: Self = serde_json::from_slice(&fs::read(directory.join(MANIFEST))?)?;
+            let mut seed: Self = serde_json::from_slice(&directory.join(MANIFEST).read()?)?;
             if !(FORMAT..=WITH_REGIONS).contains(&seed.format) {
                 return Err(io::Error::other("a later release has written it"));
             }
@@ -140,7 +142,7 @@ impl Seed {
             while let Some(Part::Decision(name, value)) = decisions.next_part()? {
                 seed.decisions.insert(name, value);
             }
-            Ok(Self { directory: directory.clone(), ..seed })
+            Ok(Self { directory: Some(directory.clone()), ..seed })
         };
         directory.exists().then(read).transpose().map_err(|error| {
             Error::new(
@@ -155,8 +157,9 @@ impl Seed {
         &self.groups - &self.sharded.values().flatten().map(|(it, _)| GroupId::named(it)).collect()
     }
 
-    pub(crate) fn file_of(&self, group: GroupId) -> PathBuf {
-        self.directory.join(format!("{:016x}", group.0))
+    pub(crate) fn file_of(&self, group: GroupId) -> DiskPath {
+        let directory = self.directory.as_ref().expect("`create` and `open` set it");
+        directory.join(format!("{:016x}", group.0))
     }
 
     pub(crate) fn cut(&self, membership: Membership) -> Cut {
@@ -217,7 +220,7 @@ impl Seed {
     }
 }
 
-pub(crate) fn check_empty(data: &Path) -> io::Result<()> {
+pub(crate) fn check_empty(data: &DiskPath) -> io::Result<()> {
     if data.exists() && !crate::node::is_empty_directory(data)? {
         return Err(io::Error::other(format!(
             "{} is not empty; name a new directory",
@@ -227,22 +230,35 @@ pub(crate) fn check_empty(data: &Path) -> io::Result<()> {
     Ok(())
 }
 
-pub(crate) fn read_parts(path: &Path) -> io::Result<Reader<BufReader<File>>> {
-    Reader::new(BufReader::new(File::open(path)?))
+pub(super) fn read_parts(path: &DiskPath) -> io::Result<Reader<BufReader<FileCursor>>> {
+    Reader::new(BufReader::new(path.open_cursor(Open::Read)?))
 }
 
-/// Replaces a file, once all parts are durable and were read back.
-pub(crate) fn write_parts<T>(
-    path: &Path,
+/// Creates a file of parts, makes its content durable, and reads it back.
+fn write_parts(
+    path: &DiskPath,
+    write: impl FnOnce(&mut FileWriter<'_>) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut file = path.open_cursor(Open::CreatePrivate)?;
+    write_all_parts(&mut file, write)?;
+    file.sync()?;
+    check_parts(path.open_cursor(Open::Read)?)
+}
+
+/// Writes the parts that `write` puts, and then the end.
+pub(crate) fn write_all_parts<T>(
+    file: &mut dyn Write,
     write: impl FnOnce(&mut FileWriter<'_>) -> io::Result<T>,
 ) -> io::Result<T> {
-    write_atomically(path, SECRET, |file| {
-        let mut out = Writer::new(BufWriter::new(&mut *file));
-        let value = write(&mut out)?;
-        out.finish()?;
-        file.rewind()?;
-        let mut parts = Reader::new(BufReader::new(file))?;
-        while parts.next_part()?.is_some() {}
-        Ok(value)
-    })
+    let mut out = Writer::new(BufWriter::new(file));
+    let value = write(&mut out)?;
+    out.finish()?;
+    Ok(value)
+}
+
+/// Reads all parts of a file, and so verifies their checksums.
+pub(crate) fn check_parts(file: impl Read) -> io::Result<()> {
+    let mut parts = Reader::new(BufReader::new(file))?;
+    while parts.next_part()?.is_some() {}
+    Ok(())
 }

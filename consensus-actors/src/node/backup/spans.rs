@@ -1,11 +1,11 @@
 //! Which keys each copy of a region has in a new cluster.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fmt};
 
 use consensus_core::{
     GroupId,
-    ranges::{Layout, Ownership, Settlement, settle},
-    regions::root_of,
+    ranges::{Given, Layout, Ownership, Phase, Settlement, Span, settle},
+    regions::{RegionMap, root_of},
 };
 
 use crate::{config::sharding::family_of, node::regions::Splits};
@@ -32,16 +32,30 @@ impl From<Option<Ownership>> for Claim {
 pub(crate) struct Spans {
     pub(crate) sharded: Sharded,
     pub(crate) splits: Splits,
-    /// The spans that no copy has, in words.
-    pub(crate) gaps: Vec<String>,
+    pub(crate) gaps: Vec<Gap>,
+}
+
+/// Keys that no copy has.
+pub(crate) struct Gap {
+    /// The founding group that they belong to.
+    pub(crate) root: String,
+    pub(crate) span: Span,
+}
+
+impl fmt::Display for Gap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the range {} of {}", self.span, self.root)
+    }
 }
 
 impl Spans {
-    /// Settles the copies of regions. `known` is what the old cluster has stored.
+    /// Settles the copies of regions. `known` is what the old cluster has stored, and `map` is the
+    /// newest map of it that is left.
     pub(crate) fn new(
         layouts: &BTreeMap<String, Layout>,
         known: &Splits,
         copies: BTreeMap<String, Claim>,
+        map: &RegionMap,
     ) -> Self {
         let (mut roots, mut all) = (BTreeMap::<_, (Vec<_>, Vec<_>)>::new(), Self::default());
         let layout = |name: &str| {
@@ -62,9 +76,11 @@ impl Spans {
         deleted.extend(
             known.regions.keys().map(|it| GroupId::named(it)).chain(known.deleted.iter().copied()),
         );
-        for (root, (names, owned)) in roots {
+        for (root, (names, mut owned)) in roots {
+            // These records have no name, and get no settlement.
+            owned.extend(unseen_moves(root, layout(root), &names, &owned, map));
             let (settled, gaps) = settle(layout(root), &owned);
-            all.gaps.extend(gaps.iter().map(|it| format!("the range {it} of {root}")));
+            all.gaps.extend(gaps.into_iter().map(|span| Gap { root: root.to_owned(), span }));
             for (name, settlement) in names.into_iter().zip(settled) {
                 *last_id = settlement.epoch.max(*last_id);
                 deleted.remove(&GroupId::named(name));
@@ -79,4 +95,43 @@ impl Spans {
         }
         all
     }
+}
+
+/// Returns a record for each span that `map` gives to a region of `root`, and that the region's copy
+/// lacks. It says that the span was given away in that region's epoch. So an older copy of the span
+/// in another region counts as outdated, although all copies that have seen the move are lost.
+fn unseen_moves(
+    root: &str,
+    layout: Layout,
+    names: &[&String],
+    copies: &[Option<Ownership>],
+    map: &RegionMap,
+) -> Vec<Option<Ownership>> {
+    let mut records = Vec::new();
+    for region in map.regions.values().filter(|region| root_of(&region.name).0 == root) {
+        let epoch = region.keys.epoch;
+        let Some(span) = region.keys.span.as_ref().filter(|_| epoch > 0) else { continue };
+        let given_away = |span, epoch| {
+            let given = Some(Given { span, to: region.name.clone() });
+            Some(Ownership { span: None, epoch, last: epoch, given, ..Ownership::of_root(layout) })
+        };
+        let place = names.iter().position(|name| **name == region.name);
+        let copy = place.and_then(|place| copies[place].as_ref());
+        let mut copied = copy.and_then(|copy| copy.span.clone());
+        // A copy that has loaded a span has all of its data, if that hand-over was released. A
+        // region that was split off would not be in the map otherwise.
+        if let Some(Ownership { phase: Phase::Loaded(loaded), last, .. }) = copy
+            && (copied.is_none() || copies.iter().flatten().any(|source| source.epoch == *last))
+        {
+            records.push(given_away(loaded.clone(), *last));
+            copied = Some(loaded.joined_to(copied.as_ref()));
+        }
+        // A region's span always begins at the same position.
+        let lacking = match copied {
+            Some(copied) => copied.end.and_then(|end| span.from(&end)),
+            None => Some(span.clone()),
+        };
+        records.extend(lacking.map(|span| given_away(span, epoch)));
+    }
+    records
 }

@@ -28,6 +28,7 @@ use crate::{
     group::hosted::Log,
     net::transport::{Feature, GroupReceiver, Identity, Item, Kind},
     replicated::{Replicated, client::Client},
+    surroundings::Surroundings,
 };
 
 #[diagnostic::do_not_recommend]
@@ -51,6 +52,8 @@ pub(crate) struct LocalDirectory {
     pub(super) log: OnceLock<Log>,
     /// The state of the local replica, once that has caught up.
     state: Mutex<Option<Arc<Directory>>>,
+    /// The newest state that this node has, with its index. It may be the copy of a peer's.
+    newest: Mutex<Option<(u64, Arc<Directory>)>>,
     has_work: Notify,
 }
 
@@ -65,6 +68,7 @@ impl LocalDirectory {
         identity: &Identity,
         store: IdentityStore,
         settings: &Settings,
+        surroundings: &Surroundings,
         recovered: &Recovered,
         seed: Option<&Seed>,
     ) -> Result<Option<Arc<Self>>> {
@@ -79,7 +83,7 @@ impl LocalDirectory {
         origins.extend(file.first_members.into_iter().map(|(id, it)| (id, Origin::Members(it))));
         Ok(Some(Arc::new(Self {
             identity: identity.clone(),
-            regions: Regions::open(settings, seed)?,
+            regions: Regions::open(settings, surroundings, seed)?,
             store,
             founders: first_membership(&file.founders),
             is_new,
@@ -87,6 +91,7 @@ impl LocalDirectory {
             waiting: Mutex::default(),
             log: OnceLock::new(),
             state: Mutex::default(),
+            newest: Mutex::default(),
             has_work: Notify::new(),
         })))
     }
@@ -94,6 +99,31 @@ impl LocalDirectory {
     /// Returns the state, once this node's replica has caught up.
     pub(crate) fn state(&self) -> Option<Arc<Directory>> {
         lock(&self.state).clone()
+    }
+
+    /// Returns the newest state that this node has. If its own replica does not catch up, that is
+    /// a copy from a peer.
+    pub(crate) fn newest_state(&self) -> Option<Arc<Directory>> {
+        self.newest().map(|(_, state)| state)
+    }
+
+    /// Returns that state with its index.
+    pub(super) fn newest(&self) -> Option<(u64, Arc<Directory>)> {
+        lock(&self.newest).clone()
+    }
+
+    /// Keeps a committed state, unless a newer one is known.
+    pub(super) fn offer_state(&self, index: u64, state: Arc<Directory>) {
+        let mut newest = lock(&self.newest);
+        if newest.as_ref().is_none_or(|(known, _)| *known <= index) {
+            *newest = Some((index, state));
+        }
+        self.regions.wake();
+    }
+
+    /// Returns the length of the longest command that the directory takes.
+    pub(super) fn command_bytes(&self) -> usize {
+        self.identity.limits.command_bytes
     }
 
     /// Returns whether this node knows that the directory was founded.

@@ -174,10 +174,14 @@ async fn follow_state(directory: Arc<LocalDirectory>, log: Log) {
     while !status.has_caught_up() {
         sleep(BUSY_PAUSE).await;
     }
-    while let Ok(state) = log.replica().copy_state().await {
-        *lock(&directory.state) = Some(Arc::new(state));
+    loop {
+        // The copy has at least this index. If it has more, another round follows.
+        let index = status.read().1;
+        let Ok(state) = log.replica().copy_state().await else { return };
+        let state = Arc::new(state);
+        *lock(&directory.state) = Some(Arc::clone(&state));
+        directory.offer_state(index.0, state);
         directory.has_work.notify_one();
-        directory.regions.wake();
         tokio::select! {
             biased;
             _ = applied.recv() => {}
@@ -197,6 +201,7 @@ impl NodeActor {
         config.reads_from = self.draw()? >> 1;
         config.election_timeout = self.settings.get(&ELECTION_TIMEOUT);
         config.heartbeat = self.settings.get(&HEARTBEAT);
+        config.append_bytes_max = config.append_bytes_max.min(directory.command_bytes());
         config.rests = self.settings.get(&REST);
         let new = NewGroup::new(DIRECTORY, HostedType::of::<Directory>());
         let log = self.start_on_one_slot::<Raft>(config, new)?;

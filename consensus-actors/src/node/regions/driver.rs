@@ -30,13 +30,13 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
         merge_after: settings.get(&REGIONS_MERGE_AFTER),
         linger: settings.get(&REGIONS_LINGER),
     };
-    let (mut changes, mut driver) = (directory.regions.changes.subscribe(), Driver::new(limits));
+    let (mut changes, mut driver) = (directory.regions.changes.subscribe(), new_driver(limits));
     let mut has_sent = false;
     loop {
         directory.regions.pause(&mut changes, IDLE_PAUSE).await;
         node.backup_peers.pause.wait_for_end().await;
         if directory.status().is_none_or(|it| it.leader != Some(node.id)) {
-            driver = Driver::new(limits);
+            driver = new_driver(limits);
             continue;
         }
         let state = if has_sent {
@@ -54,6 +54,13 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
         // After a failure, a later round plans the same.
         directory.change_regions(commands).await.ok();
     }
+}
+
+fn new_driver(limits: Limits) -> Driver {
+    let driver = Driver::new(limits);
+    #[cfg(test)]
+    let driver = driver.with_mutant(crate::base::known_bugs::KnownBug::of_core());
+    driver
 }
 
 /// Starts a transfer, or returns the command for the directory.

@@ -2,14 +2,13 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs, io,
-    path::Path,
+    io,
 };
 
 use consensus_core::{
     GroupId,
     ranges::Layout,
-    regions::{LocalReplicas, RegionMap},
+    regions::{LocalReplicas, RegionMap, root_of},
 };
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +16,11 @@ use crate::{
     base::error::{Code, Error, Result},
     config::sharding::is_split_off,
     node::{IdentityFile, Seed},
-    storage::{durable_file::replace_file, group_files},
+    storage::{
+        durable_file::{keep_reserve_for, replace_vital_json},
+        group_files,
+    },
+    surroundings::DiskPath,
 };
 
 const FILE: &str = "regions.json";
@@ -50,6 +53,14 @@ impl Splits {
         Self { regions: regions.collect(), deleted: map.deleted.clone(), last_id: map.last_id }
     }
 
+    /// Adds a region of which only the name is known, unless it is a root or was deleted.
+    pub(super) fn add_name(&mut self, name: &str) {
+        if is_split_off(name) && !self.deleted.contains(&GroupId::named(name)) {
+            self.regions.entry(name.to_owned()).or_default();
+            self.last_id = self.last_id.max(root_of(name).1);
+        }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.last_id == 0
     }
@@ -63,10 +74,10 @@ impl Splits {
 }
 
 impl RegionFile {
-    pub(crate) fn read(data: &Path, seed: Option<&Seed>) -> Result<Self> {
+    pub(crate) fn read(data: &DiskPath, seed: Option<&Seed>) -> Result<Self> {
         let path = data.join(FILE);
         let is_required = IdentityFile::read(data)?.is_some_and(|it| it.has_regions());
-        let read = match fs::read(&path) {
+        let read = match path.read() {
             Err(error) if error.kind() == io::ErrorKind::NotFound && !is_required => {
                 Ok(Self::default())
             }
@@ -92,8 +103,13 @@ impl RegionFile {
         Ok(file)
     }
 
-    pub(super) fn write(&self, data: &Path) -> io::Result<()> {
-        replace_file(data, FILE, self)
+    pub(super) fn write(&self, data: &DiskPath) -> io::Result<()> {
+        replace_vital_json(data, FILE, self)
+    }
+
+    /// Sets space aside, so that the file can be written while the disk is full.
+    pub(super) fn keep_reserve(data: &DiskPath) {
+        keep_reserve_for(data, FILE);
     }
 
     pub(super) fn is_deleted(&self, storage: GroupId) -> bool {
@@ -101,14 +117,14 @@ impl RegionFile {
     }
 
     /// Removes the files of deleted replicas. A later call removes what is left.
-    pub(super) fn remove_deleted(&self, data: &Path) {
+    pub(super) fn remove_deleted(&self, data: &DiskPath) {
         for storage in group_files::with_snapshots(data)
             .into_iter()
             .flatten()
             .filter(|it| self.is_deleted(*it))
         {
-            fs::remove_file(group_files::divergence_marker(data, storage)).ok();
-            fs::remove_dir_all(group_files::snapshot_directory(data, storage)).ok();
+            group_files::divergence_marker(data, storage).remove().ok();
+            group_files::snapshot_directory(data, storage).remove().ok();
         }
     }
 }

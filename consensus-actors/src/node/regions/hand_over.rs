@@ -7,13 +7,13 @@ use consensus_core::{
     client::Ask,
     directory::Directory,
     ranges::{Action, HandOver, Next, Plan, Progress, Step},
-    regions::Command,
+    regions::{Command, root_of},
 };
 use tokio::time::sleep;
 
 use super::{BUSY_PAUSE, HostedRegion};
 use crate::{
-    base::{runtime, sync::lock},
+    base::{known_bugs::KnownBug, runtime, sync::lock},
     config::table::REGIONS_FREEZE_MAX,
     group::calls::call::Call,
     node::{Shared, directory::LocalDirectory},
@@ -28,22 +28,39 @@ const PAGE_PAUSE: Duration = Duration::from_millis(2);
 /// The pause before the source frees the data, in which the new owner serves the calls that waited.
 const DROP_PAUSE: Duration = Duration::from_millis(25);
 
-fn planned<'a>(region: &HostedRegion, node: &Shared, state: &'a Directory) -> Option<&'a Plan> {
+/// Returns the hand-over that the map has for a region as its source.
+fn planned<'a>(region: &HostedRegion, state: &'a Directory) -> Option<&'a Plan> {
     let plan = state.regions().regions.get(&region.id)?.hand_over.as_ref()?;
-    (plan.source == region.id
-        && region.group.status().1.leader == Some(node.id)
-        && !region.group.log.status.is_stopped())
-    .then_some(plan)
+    (plan.source == region.id).then_some(plan)
 }
 
-/// Starts the process, if the map has a plan for it.
+/// Returns the hand-over that the region's own log has begun and not ended. Its keys may be frozen,
+/// so it must be ended even while the directory cannot be read.
+pub(super) fn unfinished(region: &HostedRegion) -> Option<Plan> {
+    let (id, given) = lock(&region.group.log.status.giving).clone()?;
+    // A split names the new region after its id.
+    let is_merge = root_of(&given.to).1 != id;
+    let plan = Plan { id, source: region.id, target: given.to, span: given.span, is_merge };
+    (!KnownBug::HandOverNeedsDirectory.is_back()).then_some(plan)
+}
+
+/// Returns the latest hand-over of a region, if this node must run it.
+fn due_plan(region: &HostedRegion, node: &Shared, state: &Directory) -> Option<Plan> {
+    if region.group.status().1.leader != Some(node.id) || region.group.log.status.is_stopped() {
+        return None;
+    }
+    let plans = unfinished(region).into_iter().chain(planned(region, state).cloned());
+    plans.max_by_key(|plan| plan.id)
+}
+
+/// Starts the process, if one is due.
 pub(super) fn start(
     region: &Arc<HostedRegion>,
     node: &Arc<Shared>,
     directory: &Arc<LocalDirectory>,
     state: &Directory,
 ) {
-    let Some(plan) = planned(region, node, state).cloned() else { return };
+    let Some(plan) = due_plan(region, node, state) else { return };
     if std::mem::replace(&mut lock(&region.state).is_handing_over, true) {
         return;
     }
@@ -67,7 +84,7 @@ pub(super) fn start(
 }
 
 fn is_due(region: &HostedRegion, node: &Shared, directory: &LocalDirectory, plan: &Plan) -> bool {
-    directory.state().is_some_and(|state| planned(region, node, &state) == Some(plan))
+    due_plan(region, node, &directory.newest_state().unwrap_or_default()).as_ref() == Some(plan)
 }
 
 /// Returns the result, unless this node loses the leadership.
@@ -78,7 +95,8 @@ async fn run(
     plan: &Plan,
 ) -> Option<Result<(), String>> {
     let mut process =
-        HandOver::new(plan.clone(), region.family.layout, node.settings().get(&REGIONS_FREEZE_MAX));
+        HandOver::new(plan.clone(), region.family.layout, node.settings().get(&REGIONS_FREEZE_MAX))
+            .with_page_bytes(node.surroundings.limits.page_bytes);
     let mut reply = Progress::Done;
     while is_due(region, node, directory, plan) {
         if process.may_pause() {

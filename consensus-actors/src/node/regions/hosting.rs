@@ -2,7 +2,6 @@
 
 use std::sync::{Arc, Mutex};
 
-use actix::ArbiterHandle;
 use consensus_core::{
     Capability, GroupId, Membership, Status,
     codec::Encode,
@@ -13,7 +12,7 @@ use consensus_core::{
     replica::AnyReplica,
 };
 
-use super::{HostedRegion, routing};
+use super::{HostedRegion, Splits, routing};
 use crate::{
     base::{
         error::{Code, Error, Result},
@@ -40,6 +39,7 @@ use crate::{
         start_group::NewGroup,
     },
     storage::snapshots::Close,
+    surroundings::Thread,
 };
 
 /// How many entries and bytes of the log stay in memory after a snapshot. A node has many regions,
@@ -136,7 +136,8 @@ impl Shared {
         let (all, state) = (plan.settings()?, plan.kind.state);
         let settings = all.group(name);
         let release = Release::of_type(state, state.program)
-            .with_key_lifetime(settings.get(&IDEMPOTENCY_KEY_LIFETIME));
+            .with_key_lifetime(settings.get(&IDEMPOTENCY_KEY_LIFETIME))
+            .with_framework(self.surroundings.limits.framework_version);
         let report = HostedFamily {
             layout: format!(
                 "--sharding {} --groups {groups} --protocol {}",
@@ -156,7 +157,7 @@ impl Shared {
     pub(in crate::node) async fn add_region(
         &self,
         group: &Arc<Group>,
-        thread: Option<ArbiterHandle>,
+        thread: Option<Thread>,
     ) -> Result {
         let Some((directory, family)) = self.directory.as_ref().zip(group.family.clone()) else {
             return Ok(());
@@ -180,13 +181,14 @@ impl Shared {
         self.on_actor(move |actor| actor.update_replica(&region)).await
     }
 
-    /// Hosts the regions that were split off in a family, as `regions.json` lists them.
+    /// Hosts the regions that were split off in a family, as `splits` lists them.
     pub(super) async fn host_new_regions(
         &self,
         directory: &LocalDirectory,
         family: &Arc<ShardedFamily>,
+        splits: &Splits,
     ) -> Result {
-        for name in directory.regions.file().splits.regions.keys() {
+        for name in splits.regions.keys() {
             let is_new = family_of(name) == Some(&family.name)
                 && self.groups.name(GroupId::named(name)).is_none();
             let plan = lock(&directory.regions.plans)
@@ -219,7 +221,7 @@ impl Shared {
         self.identity.peer_table.record_protocol(sharding_id(&family.name), &family.report.layout);
         if let Some(directory) = &self.directory {
             lock(&directory.regions.plans).insert(family.name.clone(), plan);
-            self.host_new_regions(directory, &family).await?;
+            self.host_new_regions(directory, &family, &directory.regions.file().splits).await?;
             lock(&directory.regions.families).push(family);
             directory.regions.wake();
         }

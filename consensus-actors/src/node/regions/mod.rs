@@ -1,12 +1,14 @@
 //! This node's part of the [regions](consensus_core::regions).
 //!
-//! Four tasks do the work, so that none waits for another. Each runs a round when something has
+//! Five tasks do the work, so that none waits for another. Each runs a round when something has
 //! changed, and from time to time.
 
 mod driver;
 mod file;
 mod hand_over;
 mod hosting;
+mod map_changes;
+mod map_copy;
 mod operations;
 mod replicas;
 mod routing;
@@ -15,12 +17,10 @@ mod splitting;
 mod summary;
 
 use std::{
-    path::PathBuf,
     sync::{Arc, Mutex, OnceLock, atomic::AtomicBool},
     time::Duration,
 };
 
-use actix::ArbiterHandle;
 use consensus_core::{
     GroupId, Index,
     regions::{Led, Size},
@@ -31,7 +31,7 @@ pub(crate) use file::{RegionFile, Splits};
 pub(crate) use hosting::sharding_id;
 pub(crate) use summary::unknown_region;
 use tokio::{
-    sync::watch,
+    sync::broadcast::{self, error::TryRecvError},
     task::JoinHandle,
     time::{Instant, sleep, timeout},
 };
@@ -40,11 +40,9 @@ use super::{Group, Seed, Shared, directory::LocalDirectory};
 use crate::{
     base::{error::Result, runtime, sync::lock},
     config::{Settings, table::REGIONS_CAPACITY},
-    group::{
-        region::{RegionReplica, ShardedFamily},
-        replica::Memory,
-    },
+    group::region::{RegionReplica, ShardedFamily},
     net::transport::Links,
+    surroundings::{DiskPath, Surroundings, Thread},
 };
 
 /// The pause between two rounds while something is awaited that wakes no task, and otherwise.
@@ -60,7 +58,7 @@ pub(super) type PlanGroup = Box<dyn Fn(String) -> super::HostingPlan + Send>;
 
 /// What a node knows of regions, besides the directory.
 pub(crate) struct Regions {
-    data: PathBuf,
+    data: DiskPath,
     capacity: u64,
     /// What is durable.
     file: Mutex<Arc<RegionFile>>,
@@ -73,7 +71,7 @@ pub(crate) struct Regions {
     /// Whether all replicas have caught up once since the start.
     was_ready: AtomicBool,
     spans_changed: tokio::sync::Notify,
-    changes: watch::Sender<()>,
+    changes: broadcast::Sender<()>,
 }
 
 /// A region whose calls this node takes.
@@ -82,8 +80,8 @@ pub(super) struct HostedRegion {
     pub(super) group: Arc<Group>,
     family: Arc<ShardedFamily>,
     /// The thread for its roles.
-    pub(super) thread: Option<ArbiterHandle>,
-    changes: watch::Sender<()>,
+    pub(super) thread: Option<Thread>,
+    changes: broadcast::Sender<()>,
     state: Mutex<RegionState>,
 }
 
@@ -112,13 +110,18 @@ struct Measured {
 }
 
 impl Regions {
-    pub(super) fn open(settings: &Settings, seed: Option<&Seed>) -> Result<Self> {
+    pub(super) fn open(
+        settings: &Settings,
+        surroundings: &Surroundings,
+        seed: Option<&Seed>,
+    ) -> Result<Self> {
+        let data = surroundings.path(&settings.data);
         Ok(Self {
-            data: settings.data.clone(),
             capacity: settings
                 .find(&REGIONS_CAPACITY)
-                .map_or_else(|| Memory::read().free() / 2, |it| it.0),
-            file: Mutex::new(Arc::new(RegionFile::read(&settings.data, seed)?)),
+                .map_or_else(|| surroundings.platform.memory().free() / 2, |it| it.0),
+            file: Mutex::new(Arc::new(RegionFile::read(&data, seed)?)),
+            data,
             families: Mutex::default(),
             hosted: Mutex::default(),
             plans: Mutex::default(),
@@ -126,13 +129,13 @@ impl Regions {
             links: OnceLock::new(),
             was_ready: AtomicBool::new(false),
             spans_changed: Default::default(),
-            changes: watch::Sender::new(()),
+            changes: broadcast::Sender::new(1),
         })
     }
 
     /// Lets all tasks run a round.
     pub(super) fn wake(&self) {
-        self.changes.send_replace(());
+        self.changes.send(()).ok();
     }
 
     pub(super) fn has_families(&self) -> bool {
@@ -152,12 +155,13 @@ impl Regions {
     }
 
     /// Waits for the next round of a task.
-    async fn pause(&self, changes: &mut watch::Receiver<()>, limit: Duration) {
+    async fn pause(&self, changes: &mut broadcast::Receiver<()>, limit: Duration) {
         let began = Instant::now();
-        timeout(limit, changes.changed()).await.ok();
+        timeout(limit, changes.recv()).await.ok();
         let regions = lock(&self.hosted).len() as u32;
         sleep((PAUSE_MIN + PAUSE_FOR_REGION * regions).saturating_sub(began.elapsed())).await;
-        changes.mark_unchanged();
+        // The round that begins now covers all changes so far.
+        while matches!(changes.try_recv(), Ok(()) | Err(TryRecvError::Lagged(_))) {}
     }
 }
 
@@ -171,12 +175,13 @@ impl Shared {
 pub(super) fn spawn_tasks(
     node: &Arc<Shared>,
     directory: &Arc<LocalDirectory>,
-) -> [JoinHandle<()>; 4] {
+) -> [JoinHandle<()>; 5] {
     let (node, directory) = (|| Arc::clone(node), || Arc::clone(directory));
     [
         runtime::spawn(routing::run(node(), directory())),
         runtime::spawn(replicas::run(node(), directory())),
         runtime::spawn(driver::run(node(), directory())),
         runtime::spawn(sizes::run(node(), directory())),
+        runtime::spawn(map_copy::run(node(), directory())),
     ]
 }

@@ -7,7 +7,7 @@ use consensus_core::{
 };
 
 use crate::{
-    answers::Change,
+    answers::{Change, RegionList, RegionNode, RegionRow},
     base::error::{Code, Error, Result},
     node::{Shared, directory::LocalDirectory},
 };
@@ -18,6 +18,42 @@ pub(super) fn refusal(message: String) -> Error {
 
 fn progress(done: bool, effect: String) -> Change {
     Change { done, effect, groups: None }
+}
+
+/// Refuses to drain a node whose replicas cannot fit on the others. `wanted` is the number of
+/// replicas that a region should have.
+fn check_room(list: &RegionList, drained: u64, wanted: usize) -> Result {
+    let takers =
+        Vec::from_iter(list.nodes.iter().filter(|node| node.id != drained && !node.draining));
+    // A node that is down or stops reports no capacity. It may have room when it is back.
+    if takers.iter().any(|node| node.capacity == 0) {
+        return Ok(());
+    }
+    let room = |node: &RegionNode| node.capacity.saturating_sub(node.bytes);
+    let advice = "`add` a node first, or raise `regions.capacity`";
+    let mut needed = 0;
+    for region in &list.regions {
+        let candidates = takers.iter().filter(|node| !region.nodes.contains(&node.id));
+        let must_move = region.nodes.contains(&drained) && region.nodes.len() <= wanted;
+        // Without any candidate, the region ends up with fewer replicas.
+        let Some(most_room) = candidates.map(|node| room(node)).max().filter(|_| must_move) else {
+            continue;
+        };
+        if region.bytes > most_room {
+            let RegionRow { name, bytes, .. } = region;
+            return Err(refusal(format!(
+                "no other node has room for {name}, which has {bytes} bytes; {advice}"
+            )));
+        }
+        needed += region.bytes;
+    }
+    let free = takers.iter().map(|node| room(node)).fold(0, u64::saturating_add);
+    if needed > free {
+        return Err(refusal(format!(
+            "the replicas have {needed} bytes, and the other nodes have room for {free}; {advice}"
+        )));
+    }
+    Ok(())
 }
 
 impl Shared {
@@ -101,7 +137,12 @@ impl Shared {
                 "regions need {wanted} nodes, and without {node} there are {others}; `add` a node first"
             )));
         }
-        if !is_preview && !state.regions().draining.contains(&node) {
+        let is_new = !state.regions().draining.contains(&node);
+        // A node that is down can be removed in any case.
+        if is_new && self.identity.is_up(node) {
+            check_room(&self.describe_regions(None), node.number(), wanted)?;
+        }
+        if is_new && !is_preview {
             directory.change_regions(vec![Command::Drain(node, true)]).await?;
             state = directory.current_state().await?;
         }

@@ -2,27 +2,28 @@
 //! takes the steps of the regions that it leads.
 
 use std::{
-    fs,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
 use consensus_core::{
     client::Admin,
-    directory::{self, Directory, Origin},
-    regions::{Command, NodeRecord, RegionKeys, Reports, Step},
+    directory::{Directory, Origin},
+    regions::{Reports, Step},
 };
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use super::{BUSY_PAUSE, HostedRegion, IDLE_PAUSE, RegionFile, Splits};
+use super::{
+    BUSY_PAUSE, HostedRegion, IDLE_PAUSE, RegionFile, Splits, hand_over, map_changes::registrations,
+};
 use crate::{
     base::{
         error::{Code, Error, Result},
+        known_bugs::KnownBug,
         runtime,
         sync::lock,
-        workers::unblock,
     },
-    config::{sharding::is_split_off, table::ZONE},
+    config::sharding::is_split_off,
     net::transport::Feature,
     node::{Shared, directory::LocalDirectory},
 };
@@ -32,7 +33,13 @@ const REST: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
     let (mut changes, mut last_error) = (directory.regions.changes.subscribe(), None);
+    let mut cleaned_at = Instant::now();
     loop {
+        // A snapshot that was being written may have outlasted the deletion of its replica.
+        if cleaned_at.elapsed() >= REST && directory.regions.has_families() {
+            remove_deleted_replicas(&node, &directory).await;
+            cleaned_at = Instant::now();
+        }
         let error = run_round(&node, &directory).await.err();
         if let Some(error) = error.as_ref().filter(|it| last_error != Some(it.code())) {
             tracing::warn!(node = %node.id, %error, "this node cannot follow the map of regions");
@@ -50,13 +57,18 @@ async fn run_round(node: &Arc<Shared>, directory: &Arc<LocalDirectory>) -> Resul
         return Ok(());
     }
     let (all, reports) = (directory.regions.all(), directory.regions.reports(node));
-    let state = directory.state().filter(|it| it.is_complete()).unwrap_or_default();
+    let state = directory.newest_state().filter(|state| state.is_complete()).unwrap_or_default();
     all.iter().for_each(|region| take_step(region, node, directory, &state, &reports));
-    learn_origins(node, directory, &state, &all)?;
-    let has_changed = update_file(node, directory, &state, &reports).await?;
-    let mut result = Ok(());
+    let splits = known_splits(directory, &state, &reports, &all);
+    // Calls must reach all regions even if nothing can be stored, so the round goes on after an error.
+    let stored = match learn_origins(node, directory, &state, &all) {
+        Ok(()) => update_file(node, directory, &state, &reports, &splits).await,
+        Err(error) => Err(error),
+    };
+    let has_changed = matches!(stored, Ok(true));
+    let mut result = stored.map(drop);
     for family in node.sharded_families() {
-        result = result.and(node.host_new_regions(directory, &family).await);
+        result = result.and(node.host_new_regions(directory, &family, &splits).await);
     }
     let file = directory.regions.file();
     for region in &all {
@@ -70,12 +82,34 @@ async fn run_round(node: &Arc<Shared>, directory: &Arc<LocalDirectory>) -> Resul
             lock(&directory.regions.hosted).remove(&region.id);
             node.groups.stop(&region.group.name);
         }
-        super::hand_over::start(region, node, directory, &state);
+        hand_over::start(region, node, directory, &state);
     }
     if has_changed {
-        remove_files(node, directory, &state).await;
+        remove_deleted_replicas(node, directory).await;
+        remove_unused_seeds(node, &state).await;
     }
-    result.and(directory.change_regions(registrations(node, &state, &all)).await)
+    result.and(directory.change_regions(registrations(node, directory, &state, &all)).await)
+}
+
+/// Returns all splits that this node knows of. While the directory has no majority, a region may be
+/// known only from its leader's report, or from the log of the region that hands keys over to it.
+fn known_splits(
+    directory: &LocalDirectory,
+    state: &Directory,
+    reports: &Reports,
+    hosted: &[Arc<HostedRegion>],
+) -> Splits {
+    let mut splits = directory.regions.file().splits.clone();
+    splits.add(&Splits::of_map(state.regions()));
+    if !KnownBug::RegionsOnlyFromOwnDirectory.is_back() {
+        let led = reports.values().flat_map(|report| report.led.values());
+        led.filter_map(|led| led.owned.as_ref())
+            .for_each(|(_, owner)| splits.add_name(&owner.name));
+    }
+    for plan in hosted.iter().filter_map(|region| hand_over::unfinished(region)) {
+        splits.add_name(&plan.target);
+    }
+    splits
 }
 
 /// Finds the regions of which this node needs a replica from before their family was sharded.
@@ -109,10 +143,11 @@ async fn update_file(
     directory: &Arc<LocalDirectory>,
     state: &Directory,
     reports: &Reports,
+    splits: &Splits,
 ) -> Result<bool> {
     let (regions, map, members) = (&directory.regions, state.regions(), state.members());
     let (mut file, families) = (RegionFile::clone(&regions.file()), node.sharded_families());
-    file.splits.add(&Splits::of_map(map));
+    file.splits.clone_from(splits);
     let mut has_changed =
         file.replicas.follow(node.id, map) || file.splits != regions.file().splits;
     for family in families.iter().filter(|it| !it.is_placed() && !members.is_empty()) {
@@ -134,7 +169,7 @@ async fn update_file(
         }
         Ok(Arc::new(file))
     };
-    let file = unblock(write).await.map_err(disk_error)?;
+    let file = node.surroundings.platform.unblock(write).await.map_err(disk_error)?;
     for family in
         families.iter().filter(|it| !it.is_placed() && file.families.contains_key(&it.name))
     {
@@ -147,59 +182,26 @@ async fn update_file(
     Ok(true)
 }
 
-/// Removes the files of deleted replicas, and the seeds of regions that this node has not founded.
-async fn remove_files(node: &Shared, directory: &LocalDirectory, state: &Directory) {
-    let others = state.regions().regions.iter().filter(|(_, it)| it.replica_on(node.id).is_none());
-    let seeds = Vec::from_iter(
-        others
-            .map(|it| it.0)
-            .chain(&state.regions().deleted)
-            .filter_map(|group| Some(node.seed.as_ref()?.file_of(*group))),
-    );
-    let (file, data) = (directory.regions.file(), directory.regions.data.clone());
-    unblock(move || {
+/// Removes the files of deleted replicas. Their space refills the reserve, if that was used.
+async fn remove_deleted_replicas(node: &Shared, directory: &LocalDirectory) {
+    let file = directory.regions.file();
+    let data = directory.regions.data.clone();
+    let remove = move || {
         file.remove_deleted(&data);
-        seeds.iter().for_each(|seed| drop(fs::remove_file(seed)));
-    })
-    .await;
+        RegionFile::keep_reserve(&data);
+    };
+    node.surroundings.platform.unblock(remove).await;
 }
 
-fn registrations(node: &Shared, state: &Directory, all: &[Arc<HostedRegion>]) -> Vec<Command> {
-    let (map, mut families) = (state.regions(), node.sharded_families());
-    families.retain(|it| it.is_placed());
-    if families.is_empty() || !state.members().is_member(node.id) {
-        return Vec::new();
-    }
-    let zone = node.settings().find(&ZONE).unwrap_or_else(|| node.id.to_string());
-    let mut record = NodeRecord { zone, ..map.nodes.get(&node.id).cloned().unwrap_or_default() };
-    let has_seed = |name| node.seed.as_ref().is_some_and(|it| it.sharded.contains_key(name));
-    record.families.extend(families.iter().map(|it| (it.name.clone(), has_seed(&it.name))));
-    if map.nodes.get(&node.id) != Some(&record) {
-        return vec![Command::Register(node.id, record)];
-    }
-    if let Some(Splits { last_id, deleted, .. }) =
-        node.seed.as_ref().map(|it| &it.splits).filter(|it| it.last_id > map.last_id)
-    {
-        return vec![Command::Inherit(*last_id, deleted.iter().copied().collect())];
-    }
-    let keys = |it: &HostedRegion| {
-        node.seed
-            .as_ref()
-            .and_then(|seed| seed.keys_of(&it.group.name))
-            .unwrap_or_else(RegionKeys::all)
-    };
-    let new = families.iter().filter(|it| map.may_add_family(node.id, &it.name, state.members()));
-    new.map(|family| Command::AddFamily {
-        by: node.id,
-        family: family.name.clone(),
-        regions: all
-            .iter()
-            .filter(|it| it.family.name == family.name)
-            .map(|it| (it.group.name.clone(), keys(it)))
-            .collect(),
-        replicas: family.report.replicas,
-    })
-    .collect()
+/// Removes the seeds of the regions that this node has not founded.
+async fn remove_unused_seeds(node: &Shared, state: &Directory) {
+    let Some(seed) = &node.seed else { return };
+    let map = state.regions();
+    let others = map.regions.iter().filter(|(_, region)| region.replica_on(node.id).is_none());
+    let unused = others.map(|(group, _)| group).chain(&map.deleted);
+    let files = Vec::from_iter(unused.map(|group| seed.file_of(*group)));
+    let remove = move || files.iter().for_each(|file| drop(file.remove()));
+    node.surroundings.platform.unblock(remove).await;
 }
 
 /// Starts the next step of a region's move, if this node leads it.
@@ -246,14 +248,4 @@ fn take_step(
         (own.is_stepping, own.obstacle) = (false, obstacle);
         directory.regions.wake();
     });
-}
-
-impl LocalDirectory {
-    pub(super) async fn change_regions(&self, commands: Vec<Command>) -> Result {
-        if commands.is_empty() {
-            Ok(())
-        } else {
-            self.send(&directory::Command::Regions(commands)).await
-        }
-    }
 }

@@ -120,6 +120,7 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
     loop {
         let all = regions.all();
         let mut report = report_of_node(&node, regions);
+        report.directory_index = directory.newest().map_or(0, |(index, _)| index);
         let awaited = all.iter().filter(|it| it.add_to_report(&mut report)).count();
         let due = if report == sent { REPEAT_AFTER } else { SIZES_AFTER };
         if report.led.iter().any(|(id, it)| {
@@ -136,7 +137,7 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
         releases.pass_on(&node, &all, &reports);
         let leaders = leaders(&reports);
         all.iter().for_each(|it| it.route(&reports, leaders.get(&it.id).copied()));
-        let state = directory.state().unwrap_or_default();
+        let state = directory.newest_state().unwrap_or_default();
         all.iter().for_each(|it| it.learn_span(state.regions()));
         regions.pause(&mut changes, if awaited > 0 { BUSY_PAUSE } else { IDLE_PAUSE }).await;
     }

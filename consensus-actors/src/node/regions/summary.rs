@@ -56,7 +56,7 @@ impl Shared {
     pub(crate) fn describe_regions(&self, only: Option<&str>) -> RegionList {
         let Some(directory) = &self.directory else { return RegionList::default() };
         let (state, reports) =
-            (directory.state().unwrap_or_default(), directory.regions.reports(self));
+            (directory.newest_state().unwrap_or_default(), directory.regions.reports(self));
         let (map, leaders) = (state.regions(), leaders(&reports));
         let settings = self.settings();
         let limits = (settings.get(&REGIONS_SPLIT_BYTES).0, settings.get(&REGIONS_SPLIT_CALLS));

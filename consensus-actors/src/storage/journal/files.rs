@@ -1,11 +1,6 @@
 //! The file system as the journal and snapshots see it.
 
-use std::{
-    fs::{self, File, OpenOptions},
-    io,
-    os::unix::fs::FileExt,
-    path::{Path, PathBuf},
-};
+use std::io;
 
 use bytes::Bytes;
 use consensus_core::{
@@ -14,11 +9,17 @@ use consensus_core::{
 };
 
 use super::{
+    local_files::LocalFiles,
     released::{self, free_space_if_full, with_room},
-    sequential::SequentialWriter,
-    spare::{self, Spare},
+    spare,
 };
-use crate::base::descriptors;
+use crate::surroundings::{
+    DiskPath,
+    disk::{File, Open},
+};
+
+/// How many zeros are written at once when a file is created.
+const ZEROS_BYTES: u64 = 1 << 20;
 
 /// Called after the first rename on a disk, when a file has its final name and before anything else
 /// is written.
@@ -26,32 +27,33 @@ pub(crate) type OnFirstRename = Box<dyn FnMut() -> io::Result<()> + Send>;
 
 /// A directory of files.
 pub(crate) struct FileDisk {
-    directory: PathBuf,
-    open: SortedMap<String, File>,
-    /// The file that [`Disk::write_last`] wrote last. `None` after any other change of that file.
-    tail: Option<(String, SequentialWriter)>,
-    /// Prepares the next file, if all files have the same length.
-    spare: Option<Spare>,
+    directory: DiskPath,
+    open: SortedMap<String, Box<dyn File>>,
+    /// Set for a journal in the file system of this machine.
+    local: Option<LocalFiles>,
     on_first_rename: Option<OnFirstRename>,
 }
 
 impl FileDisk {
     /// Makes the disk that keeps its files in `directory`, which must exist.
-    pub(crate) fn new(directory: PathBuf) -> Self {
-        Self { directory, open: SortedMap::new(), tail: None, spare: None, on_first_rename: None }
+    pub(crate) fn new(directory: DiskPath) -> Self {
+        Self { directory, open: SortedMap::new(), local: None, on_first_rename: None }
     }
 
-    /// Prepares the next file of `length` while the current one is written.
+    /// Prepares the next file of `length` while the current one is written, if the directory is in
+    /// the file system of this machine.
     pub(crate) fn with_spare(mut self, length: u64) -> Self {
-        self.spare = Some(Spare::new(&self.directory, length));
+        if self.directory.is_local() {
+            self.local = Some(LocalFiles::new(self.directory.path(), length));
+        }
         self
     }
 
     /// Prepares the first file before it is needed. If that fails, [`Disk::create`] tries again and
     /// reports the error.
     pub(crate) fn prepare_first_file(&mut self) {
-        if let Some(spare) = &mut self.spare {
-            spare.prepare_now();
+        if let Some(local) = &mut self.local {
+            local.prepare_first_file();
         }
     }
 
@@ -62,16 +64,18 @@ impl FileDisk {
         self
     }
 
-    fn file(&mut self, name: &str) -> io::Result<&File> {
+    fn file(&mut self, name: &str) -> io::Result<&dyn File> {
         if !self.open.contains_key(name) {
-            self.open.insert(name.to_owned(), open_existing(&self.directory.join(name))?);
+            self.open.insert(name.to_owned(), self.directory.join(name).open(Open::Write)?);
         }
-        self.open.get(name).ok_or_else(|| io::ErrorKind::NotFound.into())
+        self.open.get(name).map(Box::as_ref).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
-    /// Drops the writer of a file that is changed in another way, because it keeps a block of it.
+    /// Must be called before a file is changed by anything but [`Disk::write_last`].
     fn drop_tail(&mut self, name: &str) {
-        self.tail.take_if(|(of, _)| of == name);
+        if let Some(local) = &mut self.local {
+            local.drop_tail(name);
+        }
     }
 
     fn close(&mut self, name: &str) {
@@ -79,96 +83,29 @@ impl FileDisk {
         self.open.remove(name);
     }
 
-    /// Creates a file of zeros. The zeros are written, not only reserved, so that a later fdatasync
-    /// has no metadata to write. [`Spare`] has an exception for large batches.
+    /// Creates a file of zeros. The zeros are written, not only reserved, so that a later sync has
+    /// no metadata to write, and no later write finds the disk full.
     fn create_zeroed(&mut self, name: &str, length: u64) -> io::Result<()> {
-        let path = self.directory.join(name);
-        let spare = self.spare.as_mut().and_then(|spare| spare.take(length));
-        let file = match spare {
-            Some((file, spare_path)) => {
-                fs::rename(spare_path, &path)?;
-                file
+        if let Some(local) = &mut self.local {
+            local.create(name, length)?;
+        } else {
+            let file = self.directory.join(name).open(Open::Create)?;
+            let zeros = vec![0; length.min(ZEROS_BYTES) as usize];
+            for offset in (0..length).step_by(ZEROS_BYTES as usize) {
+                let count = (length - offset).min(ZEROS_BYTES) as usize;
+                file.write_at(offset, &zeros[..count])?;
             }
-            // Snapshots begin as empty files, which need no writer.
-            None if length == 0 => {
-                let file = create_sparse(&path, length)?;
-                file.sync_all()?;
-                file
-            }
-            None => create_filled(&path, length)?,
-        };
-        self.open.insert(name.to_owned(), file);
-        sync_directory(&self.directory)
+            file.sync()?;
+            self.open.insert(name.to_owned(), file);
+        }
+        self.directory.sync_directory()
     }
 }
 
-/// Creates a file of `length` that has no space on the disk yet. An existing file is replaced.
-pub(super) fn create_sparse(path: &Path, length: u64) -> io::Result<File> {
-    let file = descriptors::open(|| {
-        OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path)
-    })?;
-    file.set_len(length)?;
-    Ok(file)
-}
-
-/// Opens an existing file to read and write it.
-pub(super) fn open_existing(path: &Path) -> io::Result<File> {
-    descriptors::open(|| OpenOptions::new().read(true).write(true).open(path))
-}
-
-/// Creates a durable file of `length` zeros, as fast as the disk allows.
-pub(super) fn create_filled(path: &Path, length: u64) -> io::Result<File> {
-    let file = create_sparse(path, length)?;
-    let writer = SequentialWriter::open(&file, path, 0);
-    write_zeros(&file, writer, length, 1 << 20, |_| Ok(()))?;
-    Ok(file)
-}
-
-/// Fills a file of `length` with zeros and makes it durable. After each piece of `piece` bytes
-/// it calls `pause` with the number of bytes written.
-pub(super) fn write_zeros(
-    file: &File,
-    mut writer: SequentialWriter,
-    length: u64,
-    piece: usize,
-    mut pause: impl FnMut(u64) -> io::Result<()>,
-) -> io::Result<()> {
-    let zeros = vec![0; piece.min(usize::try_from(length).unwrap_or(piece))];
-    let mut done = 0;
-    while done < length {
-        let piece = usize::try_from(length - done).unwrap_or(usize::MAX).min(zeros.len());
-        writer.write(file, zeros.get(..piece).unwrap_or_default())?;
-        done += piece as u64;
-        pause(done)?;
-    }
-    file.sync_all()
-}
-
-/// Allocates the `length` bytes of a file without writing them. They read as zeros, whatever the
-/// file had before. Some file systems cannot do this.
-#[cfg(target_os = "linux")]
-pub(super) fn reserve(file: &File, length: u64) -> io::Result<()> {
-    rustix::fs::fallocate(file, rustix::fs::FallocateFlags::ZERO_RANGE, 0, length)?;
-    file.sync_all()
-}
-
-#[cfg(not(target_os = "linux"))]
-pub(super) fn reserve(_: &File, _: u64) -> io::Result<()> {
-    Err(io::ErrorKind::Unsupported.into())
-}
-
-/// Makes the entries of a directory durable.
-pub(crate) fn sync_directory(directory: &Path) -> io::Result<()> {
-    descriptors::open(|| File::open(directory))?.sync_all()
-}
-
-pub(crate) fn list_files(directory: &Path) -> io::Result<Vec<String>> {
-    let mut names = Vec::new();
-    for entry in descriptors::open(|| fs::read_dir(directory))? {
-        let name = entry?.file_name().into_string().ok();
-        names
-            .extend(name.filter(|name| name != spare::NAME && !name.starts_with(released::PREFIX)));
-    }
+/// Returns the files in a directory, without those that the journal only keeps for later use.
+pub(crate) fn list_files(directory: &DiskPath) -> io::Result<Vec<String>> {
+    let mut names = directory.list()?;
+    names.retain(|name| name != spare::NAME && !name.starts_with(released::PREFIX));
     Ok(names)
 }
 
@@ -183,21 +120,21 @@ pub(crate) fn disk_error(operation: Operation, file: &str) -> impl FnOnce(io::Er
 impl Disk for FileDisk {
     fn list(&mut self) -> Result<Vec<String>, DiskError> {
         // Listed files must still exist after the next crash.
-        sync_directory(&self.directory)
+        self.directory
+            .sync_directory()
             .and_then(|()| list_files(&self.directory))
             .map_err(disk_error(Operation::List, "."))
     }
 
     fn read(&mut self, name: &str) -> Result<Bytes, DiskError> {
-        let path = self.directory.join(name);
-        let read = descriptors::open(|| fs::read(&path));
+        let read = self.directory.join(name).read();
         read.map(Bytes::from).map_err(disk_error(Operation::Read, name))
     }
 
     fn read_at(&mut self, name: &str, offset: u64, length: usize) -> Result<Bytes, DiskError> {
         let read = |disk: &mut Self| {
             let mut bytes = vec![0; length];
-            disk.file(name)?.read_exact_at(&mut bytes, offset)?;
+            disk.file(name)?.read_at(offset, &mut bytes)?;
             Ok(Bytes::from(bytes))
         };
         read(self).map_err(disk_error(Operation::Read, name))
@@ -208,57 +145,44 @@ impl Disk for FileDisk {
         with_room(|| self.create_zeroed(name, length)).map_err(|error| {
             // An incomplete file would use the space that the next attempt needs.
             self.close(name);
-            fs::remove_file(self.directory.join(name)).ok();
+            self.directory.join(name).remove().ok();
             disk_error(Operation::Create, name)(error)
         })
     }
 
     fn write(&mut self, name: &str, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         self.drop_tail(name);
-        let written = self.file(name).and_then(|file| file.write_all_at(bytes, offset));
+        let written = self.file(name).and_then(|file| file.write_at(offset, bytes));
         written.map_err(disk_error(Operation::Write, name))
     }
 
     fn write_last(&mut self, name: &str, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
-        let write = |disk: &mut Self| {
-            let tail = disk.tail.take().filter(|(of, it)| of == name && it.end() == offset);
-            let (name, mut writer) = match tail {
-                Some(tail) => tail,
-                None => {
-                    let path = disk.directory.join(name);
-                    (name.to_owned(), SequentialWriter::open(disk.file(name)?, &path, offset))
-                }
-            };
-            writer.write(disk.file(&name)?, bytes)?;
-            disk.tail = Some((name, writer));
-            if let Some(spare) = &mut disk.spare {
-                spare.notify_written(offset, bytes.len() as u64);
-            }
-            Ok(())
-        };
-        write(self).map_err(disk_error(Operation::Write, name))
+        // The handle for the sync is opened first, so that it learns of an error of this write.
+        self.file(name).map_err(disk_error(Operation::Write, name))?;
+        let Some(local) = &mut self.local else { return self.write(name, offset, bytes) };
+        local.write_last(name, offset, bytes).map_err(disk_error(Operation::Write, name))
     }
 
     fn append(&mut self, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
         self.drop_tail(name);
         let append = |disk: &mut Self| {
             let file = disk.file(name)?;
-            let end = file.metadata()?.len();
-            with_room(|| file.write_all_at(bytes, end))
+            let end = file.length()?;
+            with_room(|| file.write_at(end, bytes))
         };
         append(self).map_err(disk_error(Operation::Write, name))
     }
 
     fn sync(&mut self, name: &str) -> Result<(), DiskError> {
-        self.file(name).and_then(File::sync_data).map_err(disk_error(Operation::Sync, name))
+        self.file(name).and_then(File::sync).map_err(disk_error(Operation::Sync, name))
     }
 
     fn rename(&mut self, from: &str, to: &str) -> Result<(), DiskError> {
         self.close(from);
         self.close(to);
         let mut rename = || {
-            fs::rename(self.directory.join(from), self.directory.join(to))?;
-            sync_directory(&self.directory)?;
+            self.directory.join(from).rename_to(&self.directory.join(to))?;
+            self.directory.sync_directory()?;
             if let Some(on_first_rename) = &mut self.on_first_rename {
                 on_first_rename()?;
             }
@@ -270,11 +194,10 @@ impl Disk for FileDisk {
 
     fn remove(&mut self, name: &str) -> Result<(), DiskError> {
         self.close(name);
-        let path = self.directory.join(name);
-        let is_kept = self.spare.as_mut().is_some_and(|spare| spare.released.keep(&path));
-        let removed = if is_kept { Ok(()) } else { fs::remove_file(path) };
+        let is_kept = self.local.as_mut().is_some_and(|local| local.keep_for_reuse(name));
+        let removed = if is_kept { Ok(()) } else { self.directory.join(name).remove() };
         removed
-            .and_then(|()| sync_directory(&self.directory))
+            .and_then(|()| self.directory.sync_directory())
             .map_err(disk_error(Operation::Remove, name))
     }
 }

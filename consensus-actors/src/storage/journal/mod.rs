@@ -22,6 +22,7 @@
 //! failure of a write or a sync ends the process.
 
 mod files;
+mod local_files;
 mod records;
 mod released;
 mod sequential;
@@ -29,7 +30,6 @@ mod spare;
 mod writer;
 
 use std::{
-    io::Write,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -37,18 +37,18 @@ use std::{
     time::Duration,
 };
 
-use actix::{Actor, ActorContext, Arbiter, AsyncContext, Context, Handler, Message};
+use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message};
 use consensus_core::{
     GroupId, Token,
     journal::{Disk, Journal, JournalError},
     sorted::{SortedMap, SortedSet},
 };
-pub(crate) use files::{FileDisk, disk_error, list_files, sync_directory};
+pub(crate) use files::{FileDisk, disk_error, list_files};
 pub(crate) use records::Records;
 pub(crate) use released::with_room;
 use writer::SharedJournal;
 
-use crate::{base::abort::AbortOnPanic, config::constants::directory_id};
+use crate::{base::abort::AbortOnPanic, config::constants::directory_id, surroundings::Thread};
 
 /// Receives notifications about a group's records in the journal.
 pub(crate) trait Durability: Send + Sync {
@@ -172,10 +172,10 @@ impl JournalActor {
         self.shared.durable()
     }
 
-    /// Starts the actor on the arbiter's thread. Returns the handle that sends records to it.
-    pub(crate) fn launch(self, arbiter: &Arbiter) -> Records {
+    /// Starts the actor on a thread. Returns the handle that sends records to it.
+    pub(crate) fn launch(self, thread: &Thread) -> Records {
         let shared = Arc::clone(&self.shared);
-        let journal = Self::start_in_arbiter(&arbiter.handle(), move |_| self);
+        let journal = thread.start_actor(self);
         Records::Durable { journal, shared }
     }
 
@@ -262,19 +262,6 @@ impl JournalActor {
         }
         self.groups.values().for_each(|group| group.storage_full(full));
     }
-}
-
-/// Ends the process, because after a failed write or sync the content of the disk is unknown.
-pub(crate) fn end_process(error: &JournalError) {
-    const MESSAGE: &str = "a write to the journal failed, so this process ends; check the disk, \
-                           then start the node again: no answered command is lost";
-    if tracing::event_enabled!(tracing::Level::ERROR) {
-        tracing::error!(%error, "{MESSAGE}");
-    } else {
-        // A program without a log must not end without a reason.
-        writeln!(std::io::stderr(), "{MESSAGE} ({error})").ok();
-    }
-    std::process::exit(74)
 }
 
 impl Actor for JournalActor {

@@ -1,8 +1,6 @@
 //! The handle through which a group's records reach the disk.
 
 use std::sync::Arc;
-#[cfg(test)]
-use std::sync::atomic::AtomicU64;
 
 use actix::Addr;
 use consensus_core::{GroupId, Token, codec::Encode};
@@ -83,15 +81,6 @@ impl Records {
         match self {
             Self::Durable { shared, .. } => shared.is_full(),
             Self::Volatile => false,
-        }
-    }
-
-    /// Returns the counter of the journal's durable batches.
-    #[cfg(test)]
-    pub(crate) fn durable(&self) -> Arc<AtomicU64> {
-        match self {
-            Self::Durable { shared, .. } => shared.durable(),
-            Self::Volatile => Arc::default(),
         }
     }
 

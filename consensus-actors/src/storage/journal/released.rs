@@ -115,7 +115,7 @@ mod tests {
     use consensus_core::journal::Disk;
 
     use super::*;
-    use crate::storage::journal::FileDisk;
+    use crate::{storage::journal::FileDisk, surroundings::DiskPath};
 
     const LENGTH: u64 = 1 << 20;
 
@@ -124,7 +124,7 @@ mod tests {
         for name in names {
             fs::write(directory.join(name), vec![7; LENGTH as usize]).unwrap();
         }
-        FileDisk::new(directory.to_owned()).with_spare(LENGTH)
+        FileDisk::new(DiskPath::local(directory)).with_spare(LENGTH)
     }
 
     fn file_count(directory: &Path) -> usize {

@@ -17,7 +17,7 @@ use std::{
 };
 
 use super::{
-    files::{create_filled, create_sparse, open_existing, reserve, write_zeros},
+    local_files::{create_filled, create_sparse, open_existing, reserve, write_zeros},
     released::{ReleasedFiles, free_space_if_full},
     sequential::SequentialWriter,
 };
@@ -138,18 +138,18 @@ impl Spare {
         self.preparation = thread.spawn(make).ok().map(Preparation::Running);
     }
 
-    /// Waits for the spare file. Returns it with its current path, from which the caller renames
+    /// Waits for the spare file. Returns its current path, from which the caller renames
     /// it. Returns `None` if no file of this length is being prepared. The released files are then
     /// deleted, because the caller needs space for a new file.
-    pub(super) fn take(&mut self, length: u64) -> Option<(File, PathBuf)> {
+    pub(super) fn take(&mut self, length: u64) -> Option<PathBuf> {
         (self.writes, self.bytes) = (0, 0);
         self.end_pauses();
         let file = self.preparation.take().and_then(Preparation::wait);
-        let Some(file) = file.filter(|_| length == self.length) else {
+        if file.is_none() || length != self.length {
             self.released.delete_all();
             return None;
-        };
-        Some((file, self.path.clone()))
+        }
+        Some(self.path.clone())
     }
 
     /// Lets the preparation continue without pauses, as if the current file were full.
@@ -177,7 +177,7 @@ mod tests {
     use consensus_core::journal::Disk;
 
     use super::*;
-    use crate::storage::journal::FileDisk;
+    use crate::{storage::journal::FileDisk, surroundings::DiskPath};
 
     // Goal: no zeros are due at once when the preparation begins, and all of them in good time.
     #[test]
@@ -192,7 +192,7 @@ mod tests {
     fn first_file_is_prepared_in_advance() {
         const LENGTH: u64 = 3 << 20;
         let directory = tempfile::tempdir().unwrap();
-        let mut disk = FileDisk::new(directory.path().to_owned()).with_spare(LENGTH);
+        let mut disk = FileDisk::new(DiskPath::local(directory.path())).with_spare(LENGTH);
         disk.prepare_first_file();
         assert!(disk.list().unwrap().is_empty());
         // The open file keeps its inode, so that no new file can get the same one.
@@ -210,7 +210,7 @@ mod tests {
         const LENGTH: u64 = 3 << 20;
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join(NAME), "half a file").unwrap();
-        let mut disk = FileDisk::new(directory.path().to_owned()).with_spare(LENGTH);
+        let mut disk = FileDisk::new(DiskPath::local(directory.path())).with_spare(LENGTH);
         disk.create("first", LENGTH).unwrap();
         disk.write_last("first", 0, b"a batch").unwrap();
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);

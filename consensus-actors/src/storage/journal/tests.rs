@@ -187,7 +187,8 @@ fn journal_uses_many_files() {
     const SEGMENT_BYTES: usize = 8 << 10;
     let (directory, group) = (tempfile::tempdir().expect("there is room"), GroupId::named("hits"));
     let open = || {
-        let disk = FileDisk::new(directory.path().to_owned()).with_spare(SEGMENT_BYTES as u64);
+        let disk = FileDisk::new(crate::surroundings::DiskPath::local(directory.path()))
+            .with_spare(SEGMENT_BYTES as u64);
         let config = Config::builder().segment_bytes(SEGMENT_BYTES).build().expect("it is valid");
         Journal::open(disk, JournalId(7), config).expect("nothing is wrong")
     };

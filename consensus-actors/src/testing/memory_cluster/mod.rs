@@ -9,7 +9,6 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    thread::JoinHandle,
     time::Duration,
 };
 
@@ -20,7 +19,6 @@ use consensus_core::{
     journal::Recovered,
     sorted::SortedMap,
 };
-use tokio::sync::oneshot;
 
 use crate::{
     api::builder::NodeBuilder,
@@ -28,21 +26,21 @@ use crate::{
         clock::{NodeClock, NodeTimeSource, TimeSource},
         duration::IntoDuration,
         error::{Code, Error, Result},
-        workers::Workers,
     },
     net::{
         keys::Keys,
         transport::{
-            DiskCheck, Disks, FailureDetector, Features, Identity, Links, NoNetwork, Peer,
-            PeerAuth, PeerTable, Reports, Store,
+            DiskCheck, Disks, FailureDetector, Features, Identity, Links, Peer, PeerAuth,
+            PeerTable, Reports, Store,
         },
     },
     node::{
         Node, Shared,
-        launch::{NodeDeps, assemble, tick_period},
+        assemble::{NodeDeps, assemble},
     },
     replicated::Replicated,
     storage::{journal::Records, snapshots::Archive},
+    surroundings::{Limits, Surroundings, Thread, network::NoNetwork},
 };
 
 /// A cluster whose nodes run on one thread of this process and keep all data in memory.
@@ -70,12 +68,16 @@ use crate::{
 /// # })
 /// # }
 /// ```
-#[derive(Debug)]
 pub struct MemoryCluster {
     nodes: Vec<Node>,
     clocks: Arc<Clocks>,
-    stop: Option<oneshot::Sender<()>>,
-    thread: Option<JoinHandle<()>>,
+    thread: Thread,
+}
+
+impl std::fmt::Debug for MemoryCluster {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("MemoryCluster").field("nodes", &self.nodes).finish_non_exhaustive()
+    }
 }
 
 /// The clocks of the machine, and the milliseconds that are added to the wall clock.
@@ -119,20 +121,19 @@ impl MemoryCluster {
         let settings: Vec<_> = ids
             .map(|id| configure(NodeBuilder::default().cluster("memory")).id(id).validate())
             .collect::<Result<_>>()?;
-        let (started, start) = std::sync::mpsc::channel();
-        let (stop, stopped) = oneshot::channel::<()>();
         let clocks = Arc::new(Clocks::default());
-        let of_nodes = Arc::clone(&clocks);
-        let thread =
-            std::thread::Builder::new().name("consensus-memory".to_owned()).spawn(move || {
-                actix_rt::System::new().block_on(async move {
-                    started.send(run(settings, &of_nodes)).ok();
-                    stopped.await.ok();
-                });
-            })?;
-        let shared = start.recv().map_err(|_| Error::stopping(consensus_core::Outcome::NotApplied));
-        let nodes = shared?.into_iter().map(|shared| Node { shared: shared.into() }).collect();
-        Ok(Self { nodes, clocks, stop: Some(stop), thread: Some(thread) })
+        let surroundings = Surroundings {
+            network: Arc::new(NoNetwork),
+            clocks: Arc::clone(&clocks) as _,
+            ..Surroundings::of_this_machine()
+        };
+        let thread = surroundings.platform.start_thread("consensus-memory")?;
+        let mut cluster = Self { nodes: Vec::new(), clocks, thread: thread.clone() };
+        let started = cluster.thread.call(move || run(settings, &surroundings, &thread));
+        let started =
+            started.ok_or_else(|| Error::stopping(consensus_core::Outcome::NotApplied))?;
+        cluster.nodes = started.into_iter().map(|shared| Node { shared: shared.into() }).collect();
+        Ok(cluster)
     }
 
     /// Moves the wall clocks of all nodes forward: `cluster.advance("1h")`. Timers that are due then
@@ -169,17 +170,17 @@ impl MemoryCluster {
 
 impl Drop for MemoryCluster {
     fn drop(&mut self) {
-        if let Some(stop) = self.stop.take() {
-            stop.send(()).ok();
-        }
-        if let Some(thread) = self.thread.take() {
-            thread.join().ok();
-        }
+        self.thread.stop();
+        self.thread.join();
     }
 }
 
 /// Starts the nodes' actors on this thread, each with links to the others.
-fn run(settings: Vec<crate::config::Settings>, clocks: &Arc<Clocks>) -> Vec<Arc<Shared>> {
+fn run(
+    settings: Vec<crate::config::Settings>,
+    surroundings: &Surroundings,
+    thread: &Thread,
+) -> Vec<Arc<Shared>> {
     let ids: Vec<_> = settings.iter().map(|settings| settings.id).collect();
     let failure_detectors: SortedMap<_, _> =
         ids.iter().map(|id| (*id, FailureDetector::new(Duration::MAX))).collect();
@@ -190,11 +191,12 @@ fn run(settings: Vec<crate::config::Settings>, clocks: &Arc<Clocks>) -> Vec<Arc<
             let failure_detector = failure_detectors.get(&node).cloned();
             let failure_detector = failure_detector.expect("each node has one");
             let links = Links::in_process(node, &failure_detectors);
-            let time = NodeClock::start(Arc::clone(clocks) as _);
+            let time = NodeClock::start(Arc::clone(&surroundings.clocks));
             // These nodes have no disks, and send no greetings.
             let disks = Disks::new(Greeting { process: Process(0), began: 0 }, SortedMap::new());
             let identity = Identity {
                 seed_id: Default::default(),
+                limits: Limits::REAL,
                 cluster: settings.cluster.as_str().into(),
                 node,
                 incarnation: u128::from(node.number()),
@@ -206,31 +208,30 @@ fn run(settings: Vec<crate::config::Settings>, clocks: &Arc<Clocks>) -> Vec<Arc<
                 disk_check: DiskCheck::new(Duration::ZERO),
                 auth: Some(PeerAuth::new(Keys::in_process(node, &ids), &settings.cluster, node)),
             };
-            assemble(
-                node_deps(settings, identity, time, links, &ids),
-                None::<tokio::net::TcpListener>,
-            )
-            .expect("with nothing recovered nothing is damaged")
-            .0
+            let deps = node_deps(settings, surroundings, thread, identity, time, links, &ids);
+            assemble(deps, None).expect("with nothing recovered nothing is damaged").0
         })
         .collect()
 }
 
 fn node_deps(
     settings: crate::config::Settings,
+    surroundings: &Surroundings,
+    thread: &Thread,
     identity: Identity,
     time: NodeClock,
     links: Links,
     ids: &[NodeId],
 ) -> NodeDeps {
-    let workers: Workers = crate::base::workers::pool();
+    let workers = surroundings.platform.new_pool();
     NodeDeps {
         security: Arc::default(),
         seed: None,
         directory: None,
         earlier_groups: Vec::new(),
         data: None,
-        tick: tick_period(settings.get(&crate::config::table::HEARTBEAT)),
+        surroundings: surroundings.clone(),
+        thread: thread.clone(),
         founders: ids.iter().map(|id| (*id, String::new())).collect(),
         join: Vec::new(),
         settings,
@@ -240,9 +241,7 @@ fn node_deps(
         archive: Archive::new(shared_disk::snapshot_disks(), Arc::clone(&workers)).start(),
         workers,
         time,
-        network: Arc::new(NoNetwork),
         links,
-        draw: Box::new(|| getrandom::u64().map_err(io::Error::other)),
         http: None,
     }
 }

@@ -8,7 +8,6 @@ use super::{
     name_list::Queries,
     paused,
     random::Random,
-    run_state::Thread,
     single_cases::{add_name, start_cluster, stop_all},
     world::World,
 };
@@ -32,7 +31,7 @@ fn paused_leader_does_not_read_from_an_old_lease() {
         // The other nodes are paused, so the leader answers without contact to them.
         for node in &others {
             let other = world.running_node(*node).expect("the node is running");
-            other.run_state.pause_thread(Thread::Actors, Duration::from_secs(2));
+            other.run_state.pause_actors(Duration::from_secs(2));
         }
         let query = Queries::Standing { asked: 2 };
         let asked = old.client.answer(&query).lease().deadline("1s").await;
@@ -41,7 +40,7 @@ fn paused_leader_does_not_read_from_an_old_lease() {
 
         let leader = world.leader().expect("they have a majority");
         let old = world.running_node(leader).expect("the node is running");
-        old.run_state.pause_thread(Thread::Actors, Duration::from_secs(60));
+        old.run_state.pause_actors(Duration::from_secs(60));
         let client = old.client.clone();
         let asked = spawn_local(async move {
             sleep(Duration::from_secs(50)).await;

@@ -21,12 +21,13 @@ use crate::{
         sync::lock,
     },
     net::transport::{
-        DiskCheck, Dispatch, FailureDetector, Features, GroupReceiver, Identity, Item,
+        Dialer, DiskCheck, Dispatch, FailureDetector, Features, GroupReceiver, Identity, Item,
         ItemsWaiting, Kind, Link, Peer, PeerTable, Queue, Reports,
         client_handshake::{Greeting, Ground, Refusal},
         external_client::{ClientAcceptor, ClientEndpoint, ConnectionLimit},
         listen,
     },
+    surroundings::Limits,
     testing::memory_cluster::NoStore,
 };
 
@@ -40,6 +41,7 @@ fn identity(node: u64, peer: u64) -> Identity {
     Identity {
         auth: None,
         seed_id: Default::default(),
+        limits: Limits::REAL,
         cluster: "paused".into(),
         node,
         incarnation: 1,
@@ -103,14 +105,21 @@ fn link_keeps_the_order() {
         let (dispatch, numbers) = (Dispatch::default(), Arc::new(ReceivedNumbers::default()));
         dispatch.add(GroupId(1), Arc::clone(&numbers) as Arc<dyn GroupReceiver>);
         let listening = spawn_local(listen(
-            network.listen(to),
+            Box::new(network.listen(to)),
             identity(2, 1),
+            Dialer::new(network.of(to), None),
             dispatch,
             Arc::<NoClients>::default(),
         ));
         let peer = NodeId::new(2).expect("positive");
-        let (to, queue) = ((peer, address(2).to_string()), Arc::<Queue>::default());
-        let link = Link::launch(network.of(from), identity(1, 2), to, Arc::clone(&queue));
+        let (to, queue) =
+            ((peer, address(2).to_string()), Arc::new(Queue::new(Limits::REAL.frame_bytes)));
+        let link = Link::launch(
+            Dialer::new(network.of(from), None),
+            identity(1, 2),
+            to,
+            Arc::clone(&queue),
+        );
         for number in 1..=2 * EACH {
             let bytes = Bytes::copy_from_slice(&number.to_le_bytes());
             if queue.push(vec![Item { group: GroupId(1), kind: Kind::Message, bytes }]) {

@@ -1,14 +1,14 @@
 //! Tests of the whole actor layer: clusters in one thread under tokio's paused clock. The same seed
 //! gives the same run.
 //!
-//! Everything is as in production, except for the disk, the network, the calendar and random
-//! numbers, which are injected ([`NodeDeps`](crate::node::launch::NodeDeps)), and except for the
-//! threads. A node's actors and its journal have a thread each in production. Here they are two
-//! sets of tasks, which one task polls. So a node can be paused, or crash, between any two of its
-//! steps. From the moment of a crash, its disk and its network reject it.
+//! The nodes start as in production, with simulated [`Surroundings`](crate::surroundings::Surroundings).
+//! Each thread of a node is a set of tasks here, and one thread polls all of them. So a node can be
+//! paused, or crash, between any two of its steps. From the moment of a crash, its disk and its
+//! network reject it.
 //!
-//! `paused/` runs a hundred clusters under Raft and thirty under Multi-Paxos, for ten virtual
-//! minutes each. All nodes of a cluster share one thread. These parts are injected:
+//! `search/` is the random search over everything that a node does. This file has long runs of a
+//! single group: a hundred clusters under Raft and thirty under Multi-Paxos, for ten virtual minutes
+//! each. Both use these parts:
 //! * a network in memory that knows frames: it loses, delays and holds them, and cuts connections
 //!   in the middle of a frame;
 //! * a disk that loses what was not synced, fills up, fails and is slow;
@@ -17,7 +17,7 @@
 //! The chronicle, which is the replicated state, lists all applied commands. The histories of the
 //! callers are checked against it. A seed determines a run to the last byte (`same_seed_same_run`).
 //! If a seed fails, the test prints how to run it alone:
-//! `PAUSED_SEED=17 cargo test -p consensus-actors paused`. At the end, without faults, every node
+//! `PAUSED_SEED=17 cargo test -p consensus-actors hundred_seeds`. At the end, without faults, every node
 //! must answer calls, the cluster must answer calls without any minority, and all replicas must
 //! have the same state. The test also fails if something happened too rarely over all seeds.
 //!
@@ -38,15 +38,19 @@ mod handover;
 mod history;
 mod leases;
 mod link_order;
+mod machines;
 mod name_list;
 mod network;
 mod pipe;
+mod platform;
 mod random;
 mod remote;
 mod run_state;
 mod saga_cluster;
 mod sagas;
+mod search;
 mod single_cases;
+mod skewed_clock;
 mod tally;
 mod world;
 
@@ -62,13 +66,14 @@ use std::{
 };
 
 use tokio::{
-    task::{LocalSet, spawn_local},
+    task::spawn_local,
     time::{Instant, sleep},
 };
 
 pub(crate) use self::world::Inspect;
 use self::{
     history::Ask,
+    platform::paused,
     random::{Random, Trace},
     tally::Tally,
     world::World,
@@ -109,16 +114,6 @@ fn print_failed_seed() {
             before(panic);
         }));
     });
-}
-
-/// Runs `test` on a paused clock, in this thread.
-fn paused<T>(test: impl Future<Output = T>) -> T {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_time()
-        .start_paused(true)
-        .build()
-        .expect("a runtime without input and output");
-    LocalSet::new().block_on(&runtime, test)
 }
 
 /// Runs the cluster of `seed` with random faults, and checks the results.

@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     base::sync::lock,
-    net::transport::network::{Dialing, Incoming, Network, Stream},
+    surroundings::network::{Connection, Dialing, Listener, Network},
 };
 
 /// One run of a node, from its start to its end. Two runs of a node never share a connection.
@@ -63,6 +63,8 @@ struct Inner {
     tally: Tally,
     odds: Odds,
     partitioned: BTreeMap<(u64, u64), PartitionMode>,
+    /// The bytes a second that the links of a node carry, if they are slow.
+    rates: BTreeMap<u64, u64>,
     /// The directions in which the next frame is cut in its middle.
     cut_next_frame: BTreeSet<(u64, u64)>,
     ports: BTreeMap<u64, Port>,
@@ -72,13 +74,13 @@ struct Inner {
 
 struct Port {
     node_run: NodeRun,
-    waiting: VecDeque<(Stream, SocketAddr)>,
+    waiting: VecDeque<(Connection, SocketAddr)>,
     waker: Option<Waker>,
 }
 
 /// The result of a connection attempt.
 enum Attempt {
-    Connected(Stream),
+    Connected(Connection),
     Refused,
     Unanswered,
 }
@@ -98,6 +100,7 @@ impl TestNetwork {
             tally: Tally::default(),
             odds: Odds::default(),
             partitioned: BTreeMap::new(),
+            rates: BTreeMap::new(),
             cut_next_frame: BTreeSet::new(),
             ports: BTreeMap::new(),
             pipes: BTreeMap::new(),
@@ -119,7 +122,7 @@ impl TestNetwork {
 
     /// Returns the network as `node_run` uses it to connect to others.
     pub(super) fn of(&self, node_run: NodeRun) -> Arc<dyn Network> {
-        Arc::new(Dialer { network: self.clone(), node_run })
+        Arc::new(NetworkOfRun { network: self.clone(), node_run })
     }
 
     /// Ends all connections of `node_run`. If `silently`, its peers do not notice this before the
@@ -140,9 +143,35 @@ impl TestNetwork {
         lock(&self.0).odds = odds;
     }
 
+    /// Limits each connection of a node to so many bytes a second, or removes the limit.
+    pub(super) fn set_rate(&self, node: u64, rate: Option<u64>) {
+        let mut inner = lock(&self.0);
+        inner.rates.remove(&node);
+        inner.rates.extend(rate.map(|rate| (node, rate)));
+    }
+
+    pub(super) fn rate(&self, node: u64) -> Option<u64> {
+        lock(&self.0).rates.get(&node).copied()
+    }
+
+    /// Returns whether frames pass between two nodes in both directions.
+    pub(super) fn connects(&self, one: u64, other: u64) -> bool {
+        let partitioned = &lock(&self.0).partitioned;
+        !partitioned.contains_key(&(one, other)) && !partitioned.contains_key(&(other, one))
+    }
+
     /// Separates nodes, in the direction of each pair.
     pub(super) fn partition(&self, pairs: &[(u64, u64)], mode: PartitionMode) {
         lock(&self.0).partitioned.extend(pairs.iter().map(|pair| (*pair, mode)));
+    }
+
+    /// Separates nodes in both directions if they are separated in one. TCP needs its
+    /// acknowledgements, so no connection survives such a cut for long.
+    pub(super) fn cut_both_ways(&self) {
+        let partitioned = &mut lock(&self.0).partitioned;
+        for ((from, to), mode) in partitioned.clone() {
+            partitioned.entry((to, from)).or_insert(mode);
+        }
     }
 
     /// Ends the separation of all nodes.
@@ -193,11 +222,7 @@ impl TestNetwork {
         inner.pipes.insert(there, Pipe::new(from, peer, Direction::FromCaller));
         inner.pipes.insert(back, Pipe::new(peer, from, Direction::ToCaller));
         let half = |pipe| Half { network: self.clone(), pipe, timer: None };
-        let stream = |read, write| Stream {
-            read: Box::new(ReadHalf(half(read))),
-            write: Box::new(WriteHalf(half(write))),
-            secured: None,
-        };
+        let stream = |read, write| Connection::new(ReadHalf(half(read)), WriteHalf(half(write)));
         if let Some(port) = inner.ports.get_mut(&node) {
             port.waiting.push_back((stream(there, back), address(from.node)));
             port.waker.take().into_iter().for_each(Waker::wake);
@@ -211,9 +236,11 @@ impl Inner {
     fn dispatch(&mut self, pipe: u64) {
         let now = Instant::now();
         let moment = (now - self.began).as_millis() as u64;
-        let Self { random, trace, tally, odds, partitioned, cut_next_frame, pipes, .. } = self;
+        let Self { random, trace, tally, odds, partitioned, cut_next_frame, pipes, rates, .. } =
+            self;
         let Some(pipe) = pipes.get_mut(&pipe) else { return };
         let (from, to) = pipe.nodes();
+        let rate = [from, to].iter().filter_map(|node| rates.get(node)).min();
         while let Some(frame) = pipe.next_written() {
             // The header has the checksum of the rest.
             trace.note(&[from, to, moment], &frame[..HEADER_BYTES]);
@@ -228,7 +255,8 @@ impl Inner {
                         latency += random.between(1, odds.delay_max);
                         tally.add("frame delayed", 1);
                     }
-                    pipe.send(frame, Some(now + Duration::from_millis(latency)));
+                    let sent = rate.map_or(now, |rate| pipe.transmit(frame.len(), *rate, now));
+                    pipe.send(frame, Some(sent + Duration::from_millis(latency)));
                     if cut_next_frame.remove(&(from, to)) {
                         pipe.cut_within_frame(random);
                         tally.add("frame torn", 1);
@@ -240,12 +268,16 @@ impl Inner {
 }
 
 /// The network as one run of a node uses it to connect to others.
-struct Dialer {
+struct NetworkOfRun {
     network: TestNetwork,
     node_run: NodeRun,
 }
 
-impl Network for Dialer {
+impl Network for NetworkOfRun {
+    fn listen(&self, _: SocketAddr) -> io::Result<Box<dyn Listener>> {
+        Ok(Box::new(self.network.listen(self.node_run)))
+    }
+
     fn dial(&self, address: &str) -> Dialing {
         let (network, node_run, address) = (self.network.clone(), self.node_run, address.parse());
         Box::pin(async move {
@@ -265,8 +297,8 @@ pub(super) struct TestListener {
     node_run: NodeRun,
 }
 
-impl Incoming for TestListener {
-    fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<(Stream, SocketAddr)>> {
+impl Listener for TestListener {
+    fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<(Connection, SocketAddr)>> {
         let mut inner = lock(&self.network.0);
         match inner.ports.get_mut(&self.node_run.node) {
             Some(port) if port.node_run == self.node_run => match port.waiting.pop_front() {

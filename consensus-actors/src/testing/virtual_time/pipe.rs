@@ -4,6 +4,7 @@ use std::{
     collections::VecDeque,
     io,
     task::{Poll, Waker},
+    time::Duration,
 };
 
 use tokio::{io::ReadBuf, time::Instant};
@@ -29,6 +30,8 @@ pub(super) struct Pipe {
     /// How much of the first frame was read.
     read: usize,
     bytes: usize,
+    /// When a slow link has sent all frames so far.
+    busy_until: Instant,
     state: State,
     reader: Option<Waker>,
     writer: Option<Waker>,
@@ -72,6 +75,7 @@ impl Pipe {
             frames: VecDeque::new(),
             read: 0,
             bytes: 0,
+            busy_until: Instant::now(),
             state: State::Open,
             reader: None,
             writer: None,
@@ -122,6 +126,13 @@ impl Pipe {
         }
         let rest = self.written.split_off(length);
         Some(std::mem::replace(&mut self.written, rest))
+    }
+
+    /// Returns when a link with `rate` bytes a second has sent a frame after all earlier ones.
+    pub(super) fn transmit(&mut self, bytes: usize, rate: u64, now: Instant) -> Instant {
+        let duration = Duration::from_micros(bytes as u64 * 1_000_000 / rate);
+        self.busy_until = self.busy_until.max(now) + duration;
+        self.busy_until
     }
 
     /// Sends a frame, which arrives after those before it.

@@ -36,6 +36,13 @@ impl Random {
         of[self.between(0, of.len() as u64 - 1) as usize]
     }
 
+    /// Puts items into a random order.
+    pub(super) fn shuffle<T>(&mut self, items: &mut [T]) {
+        for last in (1..items.len()).rev() {
+            items.swap(last, self.between(0, last as u64) as usize);
+        }
+    }
+
     /// Starts an independent sequence.
     pub(super) fn fork(&mut self) -> Self {
         Self(self.next())

@@ -24,7 +24,7 @@ use super::{
 use crate::{
     config::constants::FRAME_BYTES_MAX,
     net::transport::{
-        Kind, client_handshake,
+        Dialer, Kind, client_handshake,
         framed_connection::{Event, FramedConnection},
         put_item,
     },
@@ -32,7 +32,7 @@ use crate::{
 
 /// Connects to a node as a client that does nothing by itself.
 async fn connect_raw(world: &World, node: u64) -> FramedConnection {
-    let network = world.network.of(client(1));
+    let network = Dialer::new(world.network.of(client(1)), None);
     let mut stream = network.dial(&address(node).to_string()).await.expect("the node is there");
     let greeting = greeting(GROUP);
     let admitted = client_handshake::call(&mut stream, &greeting).await.expect("it answers");

@@ -1,57 +1,62 @@
-//! One run of a node that shares its thread with all other nodes. Its tasks are in sets of their
-//! own, so that all of them can be paused or dropped at once, at any moment.
+//! One run of a node, from the start of its process to the end. All its threads can be paused or
+//! ended at once, at any moment.
 
 use std::{
-    future::poll_fn,
-    pin::Pin,
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, Ordering},
     },
-    task::{Poll, Waker},
+    task::Waker,
     time::Duration,
 };
 
-use tokio::{
-    task::LocalSet,
-    time::{Instant, sleep_until},
-};
+use tokio::time::Instant;
 
 use super::network::{NodeRun, TestNetwork};
 use crate::base::sync::lock;
-
-/// The threads that a node has in production.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Thread {
-    Actors,
-    Journal,
-}
 
 /// Whether a run of a node continues.
 pub(super) struct RunState {
     pub(super) node_run: NodeRun,
     network: TestNetwork,
     ended: AtomicBool,
-    /// Whether the journal's thread is the one that is running.
-    is_journal_running: AtomicBool,
-    /// For each thread, the end of its current pause, and the total length of its pauses by then.
-    pauses: Mutex<[(Instant, Duration); 2]>,
-    waker: Mutex<Option<Waker>>,
+    /// The first one runs the node's actors.
+    threads: Mutex<Vec<Arc<ThreadState>>>,
+}
+
+/// Whether a simulated thread may run.
+pub(super) struct ThreadState(Mutex<Schedule>);
+
+struct Schedule {
+    has_ended: bool,
+    paused_until: Instant,
+    /// The total length of the pauses until then.
+    paused_for: Duration,
+    waker: Option<Waker>,
 }
 
 impl RunState {
     pub(super) fn new(node_run: NodeRun, network: TestNetwork) -> Arc<Self> {
-        let pauses = Mutex::new([(Instant::now(), Duration::ZERO); 2]);
-        let (ended, is_journal_running) = (AtomicBool::new(false), AtomicBool::new(false));
-        let waker = Mutex::new(None);
-        Arc::new(Self { node_run, network, ended, is_journal_running, pauses, waker })
+        let ended = AtomicBool::new(false);
+        Arc::new(Self { node_run, network, ended, threads: Mutex::default() })
+    }
+
+    pub(super) fn add_thread(&self) -> Arc<ThreadState> {
+        let thread = Arc::new(ThreadState(Mutex::new(Schedule {
+            has_ended: self.has_ended(),
+            paused_until: Instant::now(),
+            paused_for: Duration::ZERO,
+            waker: None,
+        })));
+        lock(&self.threads).push(Arc::clone(&thread));
+        thread
     }
 
     /// Ends the run. From this moment on, it reaches neither its peers nor its disk.
     pub(super) fn end_run(&self, silently: bool) {
         if !self.ended.swap(true, Ordering::Relaxed) {
             self.network.disconnect(self.node_run, silently);
-            self.wake();
+            lock(&self.threads).iter().for_each(|thread| thread.end());
         }
     }
 
@@ -59,60 +64,50 @@ impl RunState {
         self.ended.load(Ordering::Relaxed)
     }
 
-    /// Pauses the thread that is running.
-    pub(super) fn pause_current_thread(&self, pause: Duration) {
-        let journal = self.is_journal_running.load(Ordering::Relaxed);
-        self.pause_thread(if journal { Thread::Journal } else { Thread::Actors }, pause);
+    /// Pauses all threads.
+    pub(super) fn pause(&self, pause: Duration) {
+        lock(&self.threads).iter().for_each(|thread| thread.pause(pause));
     }
 
-    /// Pauses a thread.
-    pub(super) fn pause_thread(&self, thread: Thread, pause: Duration) {
-        let (mut pauses, now) = (lock(&self.pauses), Instant::now());
-        let (until, total) = &mut pauses[thread as usize];
-        let later = (*until).max(now + pause);
-        *total += later - (*until).max(now);
-        *until = later;
-        drop(pauses);
-        self.wake();
+    /// Pauses the thread of the actors.
+    pub(super) fn pause_actors(&self, pause: Duration) {
+        lock(&self.threads)[0].pause(pause);
     }
 
     /// Returns how long the actors have been paused so far.
     pub(super) fn paused_time(&self) -> Duration {
-        let (until, total) = lock(&self.pauses)[Thread::Actors as usize];
-        total - until.saturating_duration_since(Instant::now())
+        let threads = lock(&self.threads);
+        let schedule = lock(&threads[0].0);
+        schedule.paused_for - schedule.paused_until.saturating_duration_since(Instant::now())
+    }
+}
+
+impl ThreadState {
+    pub(super) fn set_waker(&self, waker: &Waker) {
+        lock(&self.0).waker.get_or_insert_with(|| waker.clone());
     }
 
-    fn wake(&self) {
-        lock(&self.waker).take().into_iter().for_each(Waker::wake);
+    pub(super) fn pause(&self, pause: Duration) {
+        let mut schedule = lock(&self.0);
+        let now = Instant::now();
+        let present_end = schedule.paused_until.max(now);
+        let later_end = present_end.max(now + pause);
+        schedule.paused_for += later_end - present_end;
+        schedule.paused_until = later_end;
+        schedule.waker.iter().for_each(Waker::wake_by_ref);
     }
 
-    /// Polls the tasks of the run until it ends, and then drops them.
-    pub(super) async fn run(self: Arc<Self>, mut actors: LocalSet, mut journal: LocalSet) {
-        let mut timer = Box::pin(sleep_until(Instant::now()));
-        poll_fn(|cx| {
-            *lock(&self.waker) = Some(cx.waker().clone());
-            if self.has_ended() {
-                return Poll::Ready(());
-            }
-            let (now, pauses) = (Instant::now(), *lock(&self.pauses));
-            let sets = [(&mut actors, false), (&mut journal, true)];
-            for ((set, is_journal_running), (until, _)) in sets.into_iter().zip(pauses) {
-                self.is_journal_running.store(is_journal_running, Ordering::Relaxed);
-                if until <= now && !self.has_ended() {
-                    // The clock's task never ends, nor does the set.
-                    let _ = Pin::new(set).poll(cx).is_ready();
-                }
-            }
-            if let Some(next) =
-                pauses.into_iter().map(|(until, _)| until).filter(|until| *until > now).min()
-            {
-                timer.as_mut().reset(next);
-                if timer.as_mut().poll(cx).is_ready() {
-                    cx.waker().wake_by_ref();
-                }
-            }
-            if self.has_ended() { Poll::Ready(()) } else { Poll::Pending }
-        })
-        .await;
+    pub(super) fn paused_until(&self) -> Instant {
+        lock(&self.0).paused_until
+    }
+
+    pub(super) fn end(&self) {
+        let mut schedule = lock(&self.0);
+        schedule.has_ended = true;
+        schedule.waker.take().into_iter().for_each(Waker::wake);
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        lock(&self.0).has_ended
     }
 }

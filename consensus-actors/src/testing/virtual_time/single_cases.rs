@@ -38,7 +38,6 @@ use crate::{
         clock::{NodeClock, TimeSource},
         error::{Code, Result},
         sync::lock,
-        workers::Workers,
     },
     config::constants::COMMAND_BYTES_MAX,
     group::{
@@ -47,9 +46,10 @@ use crate::{
         },
         status::GroupStatus,
     },
-    net::transport::{Disks, FailureDetector, Features, Links, NoNetwork, PeerTable, Reports},
+    net::transport::{Dialer, Disks, FailureDetector, Features, Links, PeerTable, Reports},
     replicated::client::Client,
     storage::snapshots::{Archive, SnapshotDisk, SnapshotDisks},
+    surroundings::{Surroundings, Workers, network::NoNetwork},
     testing::memory_cluster::NoStore,
 };
 
@@ -123,7 +123,7 @@ fn oversized_request_of_a_peer_is_refused() {
         for state in world.states().await {
             assert_eq!(state.names(), [2]);
         }
-        assert!(world.stopped_nodes().is_empty());
+        assert!(world.ids().into_iter().all(|node| world.running_node(node).is_some()));
         stop_all(&world);
     });
 }
@@ -300,7 +300,8 @@ fn start_replica(node: NodeId, protocol: &Arc<Tickets>) -> Addr<Replica<NameList
         links: Links::default(),
         features: Features::default(),
         failure_detector: FailureDetector::new(Duration::MAX),
-        network: Arc::new(NoNetwork),
+        network: Dialer::new(Arc::new(NoNetwork), None),
+        surroundings: Surroundings::of_this_machine(),
         peer_table: PeerTable::new(node, true, SortedMap::new(), Box::new(NoStore)),
         kind,
         clock: clock.clone(),

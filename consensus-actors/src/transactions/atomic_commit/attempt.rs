@@ -23,7 +23,6 @@ use crate::{
     transactions::{
         attempt::Answered,
         branch::{PlannedCall, Prepare},
-        coordinator::draw_id,
         participant::{BranchInfo, Participant},
         peer_requests::PeerRequests,
         requests::vote_of_service,
@@ -74,8 +73,14 @@ pub(crate) async fn commit(
     let mut is_ordered = false;
     while Instant::now() < deadline {
         let (home, host) = await_acceptors(&services, protocol, deadline).await?;
-        let attempt =
-            Attempt { services: &services, host, id: draw_id()?, protocol, home, deadline };
+        let attempt = Attempt {
+            services: &services,
+            host,
+            id: services.draw_id()?,
+            protocol,
+            home,
+            deadline,
+        };
         if let Some(replies) = attempt.run(&branches, is_ordered).await? {
             return Ok(replies);
         }

@@ -28,6 +28,17 @@ pub(super) struct CatchUp {
     before: Vector,
     until: Time,
     download: Option<Download>,
+    lag: Lag,
+}
+
+/// Measures how long this node takes to get what its peers have committed.
+#[derive(Clone, Copy, Debug, Default, Hash)]
+struct Lag {
+    /// What the peers had committed at `since`.
+    goal: Vector,
+    since: Time,
+    /// Set when a goal takes longer than a timeout, until one is reached sooner.
+    is_long: bool,
 }
 
 #[derive(Clone, Debug, Hash)]
@@ -45,6 +56,7 @@ impl State {
     pub(super) fn catch_up(&mut self, out: &mut Out) {
         let latest =
             self.heartbeats().fold(Vector::default(), |all, (_, it)| all.union(it.committed));
+        self.measure_lag(latest);
         let own = &mut self.catch_up;
         own.goals = [own.goals[1], latest];
         own.download.take_if(|it| self.now >= it.since + self.config.timeout() * DOWNLOAD_TIMEOUTS);
@@ -58,6 +70,24 @@ impl State {
             }
             None => self.fetch(out),
         }
+    }
+
+    fn measure_lag(&mut self, latest: Vector) {
+        let lag = &mut self.catch_up.lag;
+        let own = self.instances.committed.prefix;
+        let is_late = self.now >= lag.since + self.config.timeout();
+        // A commit that only a silent peer has cannot be fetched.
+        if own.covers_all(lag.goal.intersection(latest)) {
+            let is_long = lag.is_long && is_late && !own.covers_all(latest);
+            *lag = Lag { goal: latest, since: self.now, is_long };
+        } else {
+            lag.is_long |= is_late;
+        }
+    }
+
+    /// Tells whether this node is so far behind that its commands would wait for their turn.
+    pub(super) fn is_catching_up(&self) -> bool {
+        self.catch_up.download.is_some() || self.catch_up.lag.is_long
     }
 
     /// Asks the next peer that has commits for this node, or else one that has a snapshot.

@@ -7,7 +7,7 @@ use super::{
     state::{Out, State},
 };
 use crate::{
-    base::{sorted::SortedMap, time::Time},
+    base::{node_mutant::Mutant as NodeMutant, sorted::SortedMap, time::Time},
     contract::{
         membership::voters::NodeId,
         process::{Effect, Token},
@@ -160,7 +160,10 @@ impl State {
         let hearing = self.config.others().filter(|it| self.is_linked(*it)).count();
         let me = self.config.node(self.config.me).filter(|_| hearing + 1 >= self.config.quorum());
         let commits = me.is_some() && !self.is_full && !self.is_behind && !self.disk_stalls();
+        let lags = self.is_catching_up()
+            && !self.config.log.node_bugs().has(NodeMutant::LaggingNodeServes);
         let serves = commits
+            && !lags
             && !self.snapshots.is_lost
             && !self.peers.has_resigned
             && !self.peers.is_stopped;

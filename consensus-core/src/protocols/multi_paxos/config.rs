@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{ACCEPTOR, LEARNER, PROPOSER, mutant::Mutant};
 use crate::{
-    base::bug_switch::Bugs,
+    base::{bug_switch::Bugs, node_mutant::Mutant as NodeMutant},
     contract::{
         membership::{Membership, voters::NodeId},
         process::{Address, GroupId, RoleId},
@@ -56,6 +56,7 @@ pub struct Config {
     tail_entries: u64,
     tail_bytes: usize,
     bugs: Bugs<Mutant>,
+    pub(super) node_bugs: Bugs<NodeMutant>,
 }
 
 impl Config {
@@ -92,6 +93,7 @@ impl Config {
                 tail_entries: 5_000,
                 tail_bytes: 16 << 20,
                 bugs: Bugs::default(),
+                node_bugs: Bugs::default(),
             },
         }
     }

@@ -82,7 +82,9 @@ impl LogProtocol for ColocatedRoles<Role> {
             Some(crate::protocols::mutants::Bug::MultiPaxos(mutant)) => builder.mutant(mutant),
             Some(_) | None => builder,
         };
-        Ok(builder.build()?)
+        let mut built = builder.build()?;
+        built.node_bugs = config.node_bugs();
+        Ok(built)
     }
 
     fn read(reads: Vec<Read>) -> Input<Self> {

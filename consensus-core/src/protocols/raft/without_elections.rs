@@ -3,7 +3,9 @@
 //! That protocol must give the guarantee of an election: a quorum has durably accepted this leader
 //! alone for its term, and no member of that quorum had a later log.
 
-use super::{Follower, Leader, Message, Raft, State, Term, replicating::replicate};
+use super::{
+    Follower, Leader, Message, Raft, State, Term, progress::Progress, replicating::replicate,
+};
 use crate::{
     base::time::Time,
     contract::{
@@ -54,6 +56,12 @@ impl State {
 }
 
 impl Leader {
+    /// Tells whether a follower is being sent a snapshot that goes beyond `index`.
+    pub(crate) fn sends_snapshot_beyond(&self, follower: NodeId, index: Index) -> bool {
+        let snapshot = self.progress.get(&follower).and_then(Progress::snapshot_in_transfer);
+        snapshot.is_some_and(|snapshot| snapshot.index > index)
+    }
+
     /// Continues the replication to a follower after `index`.
     pub(crate) fn resume_after(
         &mut self,

@@ -159,7 +159,22 @@ pub enum Command {
     Drain(NodeId, bool),
     /// Stops or continues the driver.
     Pause(bool),
+    /// Adds further first regions of a family, if they do not all fit into [`Self::AddFamily`]. It
+    /// needs [`ADD_REGIONS_FROM`].
+    AddRegions {
+        /// The node that asks.
+        by: NodeId,
+        /// The name of the family.
+        family: String,
+        /// Its groups. Those that the map has, or has had, are ignored.
+        regions: Vec<(String, RegionKeys)>,
+        /// The number of replicas of a new group.
+        replicas: usize,
+    },
 }
+
+/// The version of the framework from which on the directory knows [`Command::AddRegions`].
+pub const ADD_REGIONS_FROM: u32 = 6;
 
 impl RegionKeys {
     /// Returns the keys of a root that was never split.
@@ -215,9 +230,25 @@ impl RegionMap {
 
     /// Returns whether [`Command::AddFamily`] of a node would have an effect.
     pub fn may_add_family(&self, by: NodeId, family: &str, members: &Membership) -> bool {
-        let own = self.registration(by, family);
-        members.members().all(|it| (Some(false)..=own).contains(&self.registration(it, family)))
-            && !self.has_family(family)
+        self.knows_first_regions(by, family, members) && !self.has_family(family)
+    }
+
+    /// Returns whether [`Command::AddRegions`] of a node would add the regions that are new.
+    pub fn may_add_regions(&self, by: NodeId, family: &str, members: &Membership) -> bool {
+        self.knows_first_regions(by, family, members) && self.has_family(family)
+    }
+
+    /// Returns whether the map has a region, or has deleted it.
+    pub fn has_had(&self, group: GroupId) -> bool {
+        self.regions.contains_key(&group) || self.deleted.contains(&group)
+    }
+
+    /// Returns whether all members have registered a family, and `node` has its data from a backup
+    /// if any of them has.
+    fn knows_first_regions(&self, node: NodeId, family: &str, members: &Membership) -> bool {
+        let own = self.registration(node, family);
+        let is_covered = |member| (Some(false)..=own).contains(&self.registration(member, family));
+        members.members().all(is_covered)
     }
 
     /// Checks that a move can begin. `members` are those of the cluster.
@@ -269,6 +300,12 @@ impl RegionMap {
             Command::Register(node, record) => drop(self.nodes.insert(node, record)),
             Command::AddFamily { by, family, regions, replicas } => {
                 if self.may_add_family(by, &family, members) {
+                    self.on_add_family(&family, regions, replicas, members, exists);
+                }
+            }
+            Command::AddRegions { by, family, mut regions, replicas } => {
+                if self.may_add_regions(by, &family, members) {
+                    regions.retain(|(name, _)| !self.has_had(GroupId::named(name)));
                     self.on_add_family(&family, regions, replicas, members, exists);
                 }
             }

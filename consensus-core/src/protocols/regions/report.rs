@@ -42,6 +42,8 @@ pub struct Report {
     pub keeps_leaders: bool,
     /// Its replicas that have the state, and do not vote yet.
     pub ready: Vec<(GroupId, ReplicaId)>,
+    /// The index of the newest state of the directory that it has. Earlier releases report none.
+    pub directory_index: u64,
 }
 
 /// A sharded family, as a node hosts it.

@@ -5,6 +5,7 @@ use std::hash::{Hash, Hasher};
 use super::{Message, State, Zab, Zxid, mutant::Mutant};
 use crate::{
     base::{
+        node_mutant::Mutant as NodeMutant,
         sorted::{SortedMap, SortedSet},
         time::Time,
     },
@@ -76,7 +77,13 @@ impl Broadcast {
         }
         state.log.wake(now);
         let index = common_prefix(state, from, last);
-        self.replication.resume_after(&state.log, from, index, &mut state.effects);
+        // On a slow link, heartbeats wait behind the parts of a snapshot. The follower then looks
+        // for a leader again and again, and must not get the first part each time.
+        if !self.replication.sends_snapshot_beyond(from, index)
+            || state.node_bugs.has(NodeMutant::SnapshotRestarted)
+        {
+            self.replication.resume_after(&state.log, from, index, &mut state.effects);
+        }
         self.flush(state, now, out);
     }
 

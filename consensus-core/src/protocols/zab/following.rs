@@ -164,6 +164,7 @@ impl Step<Zab> for Following {
             | Message::AckEpoch { .. }
             | Message::Sync(_)
             | Message::Broadcast(_) => {
+                state.keep_snapshot_part(from, &message, out);
                 state.notify(from, Standing::Following, out);
                 Next::Stay
             }

@@ -54,12 +54,17 @@ impl LogProtocol for Zab {
         config.check_capabilities(Self::LACKS)?;
         // Zab always works as Raft does with these two.
         let config = LogConfig { pre_vote: true, check_quorum: true, ..config.clone() };
+        let node_bugs = config.node_bugs();
         #[cfg(feature = "mutants")]
         if let Some(Bug::Zab(mutant)) = config.bug {
             let config = LogConfig { bug: mutant.in_shared_log().map(Bug::Raft), ..config };
-            return Ok(Config { log: Raft::configure(&config)?, bugs: Bugs::only(mutant) });
+            return Ok(Config {
+                log: Raft::configure(&config)?,
+                bugs: Bugs::only(mutant),
+                node_bugs,
+            });
         }
-        Ok(Config { log: Raft::configure(&config)?, bugs: Bugs::default() })
+        Ok(Config { log: Raft::configure(&config)?, bugs: Bugs::default(), node_bugs })
     }
 
     fn read(reads: Vec<Read>) -> Input<Self> {

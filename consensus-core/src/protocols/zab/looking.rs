@@ -190,7 +190,10 @@ impl Step<Zab> for Looking {
                 Standing::Leading(_) => return Following::begin(state, now, from),
                 Standing::Following => None,
             },
-            Sorted::Message(from, _) => Some(from),
+            Sorted::Message(from, message) => {
+                state.keep_snapshot_part(from, &message, out);
+                Some(from)
+            }
         };
         self.spread(state, now, asking, out);
         self.count(state, now).map_or(Next::Stay, |proof| Leading::begin(proof, state, now))

@@ -4,7 +4,7 @@ use std::hash::{Hash, Hasher};
 
 use super::{Message, Notification, Record, Standing, Vote, Zab, Zxid, mutant::Mutant};
 use crate::{
-    base::{bug_switch::Bugs, time::Time},
+    base::{bug_switch::Bugs, node_mutant::Mutant as NodeMutant, time::Time},
     contract::{
         error::RecoverError,
         log::Index,
@@ -13,6 +13,7 @@ use crate::{
         snapshots::Report,
     },
     protocols::raft::{self, Payload, Raft, Term},
+    storage::snapshot::Order,
 };
 
 /// The configuration of a replica, from [`configure`](crate::LogProtocol::configure).
@@ -20,6 +21,7 @@ use crate::{
 pub struct Config {
     pub(super) log: raft::Config,
     pub(super) bugs: Bugs<Mutant>,
+    pub(super) node_bugs: Bugs<NodeMutant>,
 }
 
 /// The state of a replica apart from its role.
@@ -38,6 +40,7 @@ pub struct State {
     /// The transfers that are done when the successor serves.
     transfers: Vec<Ticket>,
     bugs: Bugs<Mutant>,
+    pub(super) node_bugs: Bugs<NodeMutant>,
 }
 
 /// An input, by the part that handles it.
@@ -75,6 +78,7 @@ impl State {
             route: None,
             transfers: Vec::new(),
             bugs: config.bugs,
+            node_bugs: config.node_bugs,
         })
     }
 
@@ -85,6 +89,27 @@ impl State {
 
     pub(super) fn has_bug(&self, mutant: Mutant) -> bool {
         self.bugs.has(mutant)
+    }
+
+    /// Stores a part of a snapshot that arrives while this node is between two contacts with the
+    /// leader of its epoch. On a slow link, most parts do. A snapshot has only committed entries,
+    /// so it is safe to store in any role.
+    pub(super) fn keep_snapshot_part(
+        &self,
+        from: NodeId,
+        message: &Message,
+        out: &mut Effects<Zab>,
+    ) {
+        if let Message::Sync(sent) | Message::Broadcast(sent) = message
+            && let raft::Message::InstallSnapshot { term, snapshot, part, bytes } = sent
+            && term.0 == self.epoch()
+            && snapshot.index > self.log.committed()
+            && !self.node_bugs.has(NodeMutant::SnapshotRestarted)
+        {
+            let order =
+                Order::Store { from, snapshot: *snapshot, part: *part, bytes: bytes.clone() };
+            out.push(Effect::Snapshot(order));
+        }
     }
 
     pub(super) fn id(&self) -> NodeId {

@@ -19,7 +19,7 @@ use crate::{
 const STEP_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The length of a page, and that of the longest piece. Pages grow if the copy does not catch up.
-const PAGE_BYTES: usize = 256 << 10;
+pub const PAGE_BYTES: usize = 256 << 10;
 const PIECE_BYTES: usize = 1_000 << 10;
 
 /// After so many pages of changes the span is frozen, however many are left.

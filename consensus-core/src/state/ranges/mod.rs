@@ -27,7 +27,7 @@ mod ownership;
 mod settlement;
 mod span;
 
-pub use hand_over::{HandOver, Next, Plan};
+pub use hand_over::{HandOver, Next, PAGE_BYTES, Plan};
 #[cfg(not(feature = "mutants"))]
 pub(crate) use mutant::Mutant;
 #[cfg(feature = "mutants")]

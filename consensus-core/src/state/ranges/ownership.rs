@@ -153,6 +153,21 @@ impl Ownership {
         own.into_iter().chain(given).map(|(span, name)| (span, Owner { name, epoch: self.epoch }))
     }
 
+    /// Returns what the group gives away in its last hand-over, until that has ended.
+    pub fn giving(&self) -> Option<&Given> {
+        match &self.phase {
+            Phase::Copying(given) | Phase::Frozen(given) => Some(given),
+            Phase::Released(_) | Phase::Sweeping(_) if self.epoch == self.last => {
+                self.given.as_ref()
+            }
+            Phase::Released(_)
+            | Phase::Sweeping(_)
+            | Phase::Idle
+            | Phase::Loading(..)
+            | Phase::Loaded(_) => None,
+        }
+    }
+
     /// Checks that the group serves a position now.
     #[inline]
     pub(crate) fn check(&self, position: &[u8], writes: bool) -> Result<(), Rejection> {

@@ -106,6 +106,14 @@ impl Release {
         }
     }
 
+    /// Returns the release with an earlier version of the framework, for a simulated node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_framework(mut self, framework: u32) -> Self {
+        self.versions.framework = framework;
+        self
+    }
+
     /// Returns the assumed release of a node that does not report one, since it runs the first
     /// release.
     ///

@@ -35,7 +35,7 @@ use crate::{
 pub type AnyReplica = Replica<dyn AnyState>;
 
 /// The items of a [`StateMachine`] that need no state, as values.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct StateType {
     /// [`StateMachine::INTERFACE`].
     pub interface: Interface,

@@ -46,6 +46,9 @@ pub const SCOPED_KEYS_FROM: u32 = 4;
 /// The framework version from which on a group has a key lifetime of its own, and batches have keys.
 pub const KEY_SETTINGS_FROM: u32 = 5;
 
+/// The framework version from which on a region removes the keys that it has handed over.
+pub(crate) const MOVED_KEYS_REMOVED_FROM: u32 = 6;
+
 /// How long a key is kept by default, by the time in the log.
 pub const KEY_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -270,18 +273,8 @@ impl Keys {
         let (mut out, mut records) = (Vec::new(), self.log.iter_from(*next));
         for (number, record) in records.by_ref().take(EXAMINED_MAX) {
             *next = number + 1;
-            let is_moved = match unpacked(record.key).split_first() {
-                Some((0xfc, rest)) => {
-                    split_key(rest).is_some_and(|(state, _)| span.contains(state))
-                }
-                Some((0xfe, rest)) => rest
-                    .first_chunk()
-                    .is_some_and(|it| span.contains(&Layout::of_hash(u64::from_le_bytes(*it)))),
-                Some((0xff, claimed)) => layout.is_in(claimed, span),
-                // A key without a scope counts for all states.
-                Some(_) | None => true,
-            };
-            if is_moved {
+            // A key without a scope counts for all states.
+            if is_in_span(&unpacked(record.key), layout, span).unwrap_or(true) {
                 self.put_one(&mut out, number, record);
             }
             if out.len() >= *left {
@@ -290,6 +283,44 @@ impl Keys {
         }
         *left = left.saturating_sub(out.len());
         (out.into(), records.next().is_none())
+    }
+
+    /// Removes the keys of states outside `span`. It looks at about `limit` keys from the time
+    /// `from` on, and advances `from`. Returns whether it has seen the last key.
+    ///
+    /// The place is a time, because the numbers of records differ between replicas.
+    pub(super) fn remove_outside(
+        &mut self,
+        layout: Layout,
+        span: Option<&Span>,
+        from: &mut WallTime,
+        limit: usize,
+    ) -> bool {
+        let mut foreign = Vec::new();
+        let mut has_seen_all = true;
+        for (seen, (_, record)) in self.log.iter_from(self.log.first_from(*from)).enumerate() {
+            let is_later = std::mem::replace(from, record.at) < record.at;
+            if is_later && seen >= limit {
+                has_seen_all = false;
+                break;
+            }
+            let key = unpacked(record.key);
+            let is_own = match span {
+                Some(span) => is_in_span(&key, layout, span),
+                None => has_scope(&key).then_some(false),
+            };
+            if is_own == Some(false) {
+                foreign.push(key);
+            }
+        }
+        foreign.iter().for_each(|key| self.forget(key));
+        has_seen_all
+    }
+
+    /// Returns whether the oldest key counts for all states. Only earlier releases wrote such keys,
+    /// and a split copies them into both regions.
+    pub(super) fn has_shared_keys(&self) -> bool {
+        self.log.iter().next().is_some_and(|(_, oldest)| !has_scope(&unpacked(oldest.key)))
     }
 
     /// Adds what [`Self::read_span`] has encoded. A key becomes as young as the youngest one here.
@@ -319,6 +350,23 @@ impl Keys {
         }
         Ok(())
     }
+}
+
+/// Returns whether a key belongs to one state or to one transaction.
+fn has_scope(key: &[u8]) -> bool {
+    matches!(key.first(), Some(0xfc | 0xfe | 0xff))
+}
+
+/// Returns whether a key belongs to a span; `None` if it has no scope.
+fn is_in_span(key: &[u8], layout: Layout, span: &Span) -> Option<bool> {
+    Some(match key.split_first()? {
+        (0xfc, rest) => split_key(rest).is_some_and(|(state, _)| span.contains(state)),
+        (0xfe, rest) => rest
+            .first_chunk()
+            .is_some_and(|hash| span.contains(&Layout::of_hash(u64::from_le_bytes(*hash)))),
+        (0xff, claimed) => layout.is_in(claimed, span),
+        _ => return None,
+    })
 }
 
 /// The usual key. Each `x` is a hexadecimal digit in lower case.

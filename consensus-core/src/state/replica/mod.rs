@@ -84,7 +84,7 @@ use self::{
     sessions::{RequestCheck, Sessions},
 };
 use crate::{
-    base::{bug_switch::Bugs, time::WallTime},
+    base::{bug_switch::Bugs, node_mutant::Mutant as NodeMutant, time::WallTime},
     contract::{
         log::{Decided, Index},
         process::GroupId,
@@ -126,6 +126,7 @@ pub struct Replica<S: ?Sized> {
     effects: Tables,
     ranges: Option<Box<ranges::Ranges>>,
     range_bugs: Bugs<RangeMutant>,
+    pub(crate) node_bugs: Bugs<NodeMutant>,
     /// Whether the part that a command changes is noted. Otherwise each command counts as a change
     /// of the whole state, for transactions that read it.
     notes_parts: bool,
@@ -169,6 +170,7 @@ impl Replica<()> {
             effects: Tables::default(),
             ranges: None,
             range_bugs: Bugs::default(),
+            node_bugs: Bugs::default(),
             notes_parts: state_type.has_transactions(),
             scratch: Vec::new(),
             bugs: Bugs::default(),
@@ -196,6 +198,7 @@ impl Replica<()> {
             effects: self.effects,
             ranges: self.ranges,
             range_bugs: self.range_bugs,
+            node_bugs: self.node_bugs,
             notes_parts: self.notes_parts,
             scratch: self.scratch,
             bugs: self.bugs,
@@ -238,6 +241,7 @@ impl AnyReplica {
             effects: self.effects.clone(),
             ranges: self.ranges.clone(),
             range_bugs: self.range_bugs,
+            node_bugs: self.node_bugs,
             notes_parts: self.notes_parts,
             scratch: Vec::new(),
             bugs: self.bugs,

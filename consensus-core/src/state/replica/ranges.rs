@@ -6,13 +6,15 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AnyState, Batch, EnvelopeRef, GroupCommand, Rejection, Replica, Reply, pages::ReadPage,
-    transactions::FORMER_HOMES,
+    AnyState, Batch, EnvelopeRef, GroupCommand, Rejection, Replica, Reply,
+    keys::MOVED_KEYS_REMOVED_FROM, pages::ReadPage, transactions::FORMER_HOMES,
 };
 use crate::{
     base::{
         bug_switch::Bugs,
         codec::{Decode, to_compact},
+        node_mutant::Mutant as NodeMutant,
+        time::WallTime,
     },
     contract::log::Index,
     state::{
@@ -38,6 +40,9 @@ pub(super) struct Ranges {
     /// The pieces of a page that has not ended.
     pub(super) pieces: Vec<Bytes>,
     pub(super) staged: Staged,
+    /// The time up to which a sweep has removed idempotency keys.
+    #[serde(default, skip_serializing_if = "crate::state::fields::is_default")]
+    keys_swept: WallTime,
     /// Only the replica of the running process has it.
     #[serde(skip)]
     pub(super) changes: Option<Changes>,
@@ -58,6 +63,7 @@ impl Ranges {
             index_offset: 0,
             pieces: Vec::new(),
             staged: Staged::default(),
+            keys_swept: WallTime::default(),
             changes: None,
         })
     }
@@ -336,7 +342,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             Action::Abort => ranges.changes = None,
             Action::Drop | Action::Discard => {
                 (ranges.pieces, ranges.staged) = Default::default();
-                self.sweep(&mut next, SWEPT_MAX);
+                self.sweep(&mut next, &mut ranges.keys_swept, SWEPT_MAX);
             }
             Action::Own | Action::Expect(..) | Action::Freeze => {}
         }
@@ -367,7 +373,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
     }
 
-    pub(super) fn raise(&mut self, time: crate::base::time::WallTime, revision: u64) {
+    pub(super) fn raise(&mut self, time: WallTime, revision: u64) {
         if !self.range_bugs.has(Mutant::TimeNotRaised) {
             self.now = self.now.max(time);
         }
@@ -376,9 +382,21 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
     }
 
-    /// Frees the data of up to `limit` keys outside the span. Idempotency keys expire by themselves.
-    fn sweep(&mut self, own: &mut Ownership, limit: usize) {
+    /// Returns whether the group removes the idempotency keys of a span that it gives away.
+    pub(super) fn removes_moved_keys(&self) -> bool {
+        self.versions.framework >= MOVED_KEYS_REMOVED_FROM
+    }
+
+    /// Frees up to `limit` idempotency keys and states outside the span.
+    fn sweep(&mut self, own: &mut Ownership, keys_swept: &mut WallTime, limit: usize) {
         let Phase::Sweeping(first) = &own.phase else { return };
+        if self.removes_moved_keys() && !self.node_bugs.has(NodeMutant::MovedKeysKept) {
+            let is_done =
+                self.keys.remove_outside(own.layout, own.span.as_ref(), keys_swept, limit);
+            if !is_done {
+                return;
+            }
+        }
         let mut keys = self.keys_with_data(first);
         let foreign = keys
             .by_ref()
@@ -390,6 +408,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         foreign.iter().for_each(|key| self.remove_key(key));
         if next.is_none() {
             self.effects.keep_events(own);
+            *keys_swept = WallTime::default();
         }
         own.phase = next.map_or(Phase::Idle, Phase::Sweeping);
     }
@@ -410,7 +429,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             ..settlement.ownership()
         };
         self.effects.keep_messages(&kept);
-        self.sweep(&mut kept, usize::MAX);
+        self.sweep(&mut kept, &mut WallTime::default(), usize::MAX);
         self.ranges = Some(Ranges::new(settlement.ownership()));
     }
 }

@@ -45,6 +45,8 @@ pub struct Size {
     pub hot_key: Option<String>,
     /// How full the table of idempotency keys is, in percent.
     pub key_percent: u64,
+    /// Whether a split would divide that table between the two regions.
+    pub splits_keys: bool,
     /// Whether the group has given its span away, and has finished its transactions.
     pub is_finished: bool,
 }
@@ -77,6 +79,7 @@ impl AnyReplica {
             largest,
             call_middle: middle(self.layout(), &calls).filter(|_| hot_key.is_none()),
             hot_key,
+            splits_keys: self.removes_moved_keys() && !self.keys.has_shared_keys(),
             is_finished: has_finished && self.ownership().is_some_and(|it| it.span.is_none()),
             ..Size::default()
         })

@@ -200,6 +200,11 @@ impl VoterClocks {
         wall_time(next)
     }
 
+    /// Returns whether the last time stamp was ahead of the clocks, because the log is.
+    pub(crate) fn is_ahead(&self) -> bool {
+        self.ahead.is_some()
+    }
+
     /// Returns whether the wall clocks of a majority of the voters have reached `time`.
     pub fn have_reached(&self, time: WallTime, now: Time, own: ClockReading) -> bool {
         let walls =

@@ -121,7 +121,7 @@ impl<D: Disk> Draft<D> {
     pub fn save_within<S: AnyState + ?Sized>(
         mut self,
         replica: impl Borrow<Replica<S>>,
-        bytes_max: fn() -> u64,
+        bytes_max: impl Fn() -> u64,
     ) -> Result<Manifest, SnapshotError> {
         let written = self.write_replica(replica.borrow());
         let (mut empty, at) =
@@ -155,7 +155,7 @@ impl<D: Disk> Draft<D> {
         at: WallTime,
         key_bytes: u64,
         has_effects: bool,
-        bytes_max: fn() -> u64,
+        bytes_max: impl Fn() -> u64,
     ) -> Result<Manifest, SnapshotError> {
         let saved = written.and_then(|nils| {
             let manifest = self.complete(at)?;

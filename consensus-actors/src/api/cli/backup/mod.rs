@@ -5,7 +5,8 @@ mod streams;
 use std::{
     fmt::Display,
     fs::File,
-    io::{self, BufWriter},
+    io,
+    io::Seek,
     path::{Path, PathBuf},
     process::ExitCode,
     time::{Duration, Instant, SystemTime},
@@ -27,11 +28,12 @@ use super::{
 use crate::{
     base::error::{Code, Error, Result},
     node::backup::{
-        format::{Part, Reader, Writer},
+        format::{Part, Reader},
         restore::{Contents, check, restore},
-        seed::{FileWriter, write_parts},
+        seed::{FileWriter, check_parts, write_all_parts},
     },
-    storage::durable_file::exit_without_drafts,
+    storage::operator_files::{SECRET, exit_without_drafts, write_atomically},
+    surroundings::{DiskPath, Surroundings},
 };
 
 /// The time limit for a whole backup.
@@ -82,8 +84,10 @@ pub(super) fn backup(verb: BackupVerb) -> Result<ExitCode> {
             print_contents(&checked.map_err(failure(&file))?, output, say);
         }
         BackupVerb::Restore { file, dir, cluster } => {
-            let restored =
-                open_input(&file).and_then(|parts| restore(parts, cluster.clone(), &dir));
+            let surroundings = Surroundings::of_this_machine();
+            let data = DiskPath::local(&dir);
+            let restored = open_input(&file)
+                .and_then(|parts| restore(parts, cluster.clone(), &surroundings, &data));
             let contents = restored.map_err(failure(&file))?;
             print_contents(&contents, Output::Table, say);
             print_next_steps(&dir, &cluster.unwrap_or(contents.header.cluster));
@@ -119,12 +123,25 @@ fn save(file: &Path, pause_max: Option<String>, target: &Target) -> Result<ExitC
     let (saved, prefix) = match stream {
         Some(stream) => (write_stream(stream, write), "no whole backup was written to "),
         None => {
-            (clean_up_on_signal().and_then(|()| write_parts(file, write)), "nothing was saved to ")
+            (clean_up_on_signal().and_then(|()| write_file(file, write)), "nothing was saved to ")
         }
     };
     let contents = saved.map_err(|error| failure(file)(error).with_prefix(prefix))?;
     print_contents(&contents, target.output, if uses_stdout { warn } else { say });
     Ok(ExitCode::SUCCESS)
+}
+
+/// Replaces a file, once all parts are durable and were read back.
+fn write_file<T>(
+    path: &Path,
+    write: impl FnOnce(&mut FileWriter<'_>) -> io::Result<T>,
+) -> io::Result<T> {
+    write_atomically(path, SECRET, |file| {
+        let value = write_all_parts(file, write)?;
+        file.rewind()?;
+        check_parts(file)?;
+        Ok(value)
+    })
 }
 
 fn stopped_message(node: impl Display, reason: impl Display) -> String {
@@ -159,9 +176,7 @@ fn write_stream(
     mut stream: File,
     write: impl FnOnce(&mut FileWriter<'_>) -> io::Result<Contents>,
 ) -> io::Result<Contents> {
-    let mut out = Writer::new(BufWriter::new(&mut stream));
-    let contents = write(&mut out)?;
-    out.finish()?;
+    let contents = write_all_parts(&mut stream, write)?;
     if stream.metadata()?.is_file() {
         stream.sync_all()?;
     }

@@ -10,10 +10,7 @@ use std::{
     path::Path,
 };
 
-use crate::{
-    node::backup::{format::Reader, seed::read_parts},
-    storage::durable_file::follow_links,
-};
+use crate::{node::backup::format::Reader, storage::operator_files::follow_links};
 
 /// The name of standard input and output.
 const STANDARD: &str = "-";
@@ -31,7 +28,10 @@ pub(super) fn open_output(path: &Path) -> io::Result<Option<File>> {
         Ok(found) if is_stream(&found) || is_descriptor(path) => {
             File::options().append(true).open(path)?
         }
-        Ok(found) if !found.is_file() || found.len() > 0 && read_parts(path).is_err() => {
+        Ok(found)
+            if !found.is_file()
+                || found.len() > 0 && File::open(path).and_then(Reader::new).is_err() =>
+        {
             return Err(io::Error::other("it exists and is no backup; name another file"));
         }
         Ok(_) | Err(_) => return Ok(None),

@@ -15,7 +15,7 @@ use crate::{
         error::{Code, Error},
     },
     group::calls::pending_call::{CallReceiver, CallSender, PendingCall, RemoteGroup},
-    net::transport::{Network, client_handshake::Greeting},
+    net::transport::{Dialer, client_handshake::Greeting},
 };
 
 /// The channel for the answer to a call.
@@ -38,7 +38,7 @@ pub(crate) struct ClientConfig {
     /// The seed for the random pauses between attempts to connect.
     pub(crate) seed: u64,
     pub(crate) greeting: Greeting,
-    pub(crate) network: Arc<dyn Network>,
+    pub(crate) network: Arc<Dialer>,
     pub(crate) clock: NodeClock,
     /// The interval between ticks while there are calls.
     pub(crate) tick: Duration,

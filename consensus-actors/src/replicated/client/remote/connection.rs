@@ -8,7 +8,7 @@ use crate::{
     base::error::Code,
     config::constants::FRAME_BYTES_MAX,
     net::transport::{
-        Network, client_handshake,
+        Dialer, client_handshake,
         client_handshake::{Greeting, Host, Refusal},
         framed_connection,
         framed_connection::FramedConnection,
@@ -68,7 +68,7 @@ impl Connection {
 
 /// Connects to the node at `address` and greets it.
 pub(super) fn connect(
-    network: &Arc<dyn Network>,
+    network: &Arc<Dialer>,
     address: String,
     greeting: &Greeting,
 ) -> ConnectFuture {
@@ -85,7 +85,7 @@ pub(super) fn connect(
 }
 
 async fn greet(
-    network: &dyn Network,
+    network: &Dialer,
     address: &str,
     greeting: &Greeting,
 ) -> io::Result<Result<(FramedConnection, Host), Refusal>> {

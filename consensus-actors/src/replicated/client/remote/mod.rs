@@ -41,7 +41,7 @@ mod replica_link;
 mod signing_task;
 
 use std::{
-    collections::BTreeSet, future::IntoFuture, io, marker::PhantomData, path::PathBuf, pin::Pin,
+    collections::BTreeSet, future::IntoFuture, marker::PhantomData, path::PathBuf, pin::Pin,
     sync::Arc, time::Duration,
 };
 
@@ -69,9 +69,10 @@ use crate::{
     net::{
         keys::Keys,
         tls::Tls,
-        transport::{client_handshake::Greeting, tls_stream},
+        transport::{Dialer, client_handshake::Greeting},
     },
     replicated::{KeyedState, Replicated, client::Client, family::Family},
+    surroundings::{Surroundings, network::Network},
 };
 
 /// The default time for finding the group.
@@ -98,6 +99,7 @@ pub struct Connecting<S> {
     deadline: Result<Duration>,
     /// Whether the client runs on the caller's runtime instead of a thread of its own.
     on_caller_runtime: bool,
+    surroundings: Surroundings,
     state: PhantomData<fn() -> S>,
 }
 
@@ -115,6 +117,10 @@ impl<S: Replicated> Connecting<S> {
             tls_node_name: std::env::var(TLS_NODE_NAME.key.variable()).ok(),
             deadline: Ok(DEFAULT_DEADLINE),
             on_caller_runtime: false,
+            surroundings: Surroundings {
+                clocks: Arc::new(MachineTimeSource),
+                ..Surroundings::of_this_machine()
+            },
             state: PhantomData,
         }
     }
@@ -148,6 +154,19 @@ impl<S: Replicated> Connecting<S> {
     pub fn tls_node_name(mut self, pattern: impl Into<String>) -> Self {
         self.tls_node_name = Some(pattern.into());
         self
+    }
+
+    /// Connects over this network instead of TCP. The nodes must use it too: see
+    /// [`NodeBuilder::network`](crate::NodeBuilder::network).
+    pub fn network(mut self, network: impl Network) -> Self {
+        self.surroundings.network = Arc::new(network);
+        self
+    }
+
+    /// Runs the client in these surroundings, on the caller's runtime.
+    #[cfg(test)]
+    pub(crate) fn within(self, surroundings: Surroundings) -> Self {
+        Self { surroundings, on_caller_runtime: true, ..self }
     }
 
     fn read_certificates(&self) -> Result<Option<Tls>> {
@@ -188,7 +207,8 @@ impl<S: Replicated> Connecting<S> {
 
     /// Connects to the group, or to each group of the family.
     async fn connect(self, is_family: bool) -> Result<Sinks> {
-        let network = tls_stream::network(self.read_certificates()?.as_ref());
+        let tls = self.read_certificates()?;
+        let network = Dialer::new(Arc::clone(&self.surroundings.network), tls.as_ref());
         let (keys, deadline) = (self.read_keys()?, self.deadline?);
         if self.addresses.is_empty() {
             let message = "a client needs the address of at least one node's peer port";
@@ -200,10 +220,10 @@ impl<S: Replicated> Connecting<S> {
             name: self.group.as_str().into(),
             group: GroupId::named(&self.group),
             seeds: self.addresses,
-            seed: getrandom::u64().map_err(io::Error::other)?,
+            seed: self.surroundings.platform.random()?,
             greeting,
             network,
-            clock: NodeClock::start(Arc::new(MachineTimeSource)),
+            clock: NodeClock::start(self.surroundings.clocks),
             tick: TICK,
         };
         let (is_keyed, is_mergeable) = (S::IS_KEYED, S::MERGE.is_some());

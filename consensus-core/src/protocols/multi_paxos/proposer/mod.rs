@@ -37,7 +37,7 @@ use self::{
 };
 use super::{Role, message::Message, mutant::Mutant, record::Record};
 use crate::{
-    base::time::Time,
+    base::{node_mutant::Mutant as NodeMutant, time::Time},
     contract::{
         error::RecoverError,
         log::Index,
@@ -209,6 +209,13 @@ impl Proposer {
         match &mut self.role_state {
             ProposerState::Follower(follower_reads) => {
                 follower_reads.on_tick(&mut self.state, now, out);
+                // A node that campaigns forgets its leader then. The others must do so too, or
+                // they would look healthy without any voter.
+                if self.state.must_leave_election(now)
+                    && !self.state.config.node_bugs.has(NodeMutant::LearnerKeepsLeader)
+                {
+                    self.state.follow(None, out);
+                }
                 self.state.timed_out(now).map_or(Next::Stay, Next::PreVote)
             }
             ProposerState::PreVote(pre_vote) => pre_vote.on_tick(&self.state, now),

@@ -13,7 +13,7 @@ use std::time::Duration;
 use self::places::{List, NodeAt, OfNode, OfRow, RowAt};
 use super::{Command, Led, Reason, Region, RegionMap, Report, Reports, leaders};
 use crate::{
-    base::{sorted::SortedMap, time::Time},
+    base::{bug_switch::Bugs, node_mutant::Mutant as NodeMutant, sorted::SortedMap, time::Time},
     contract::{
         membership::{Membership, voters::NodeId},
         process::GroupId,
@@ -92,6 +92,7 @@ pub struct Driver {
     spans: SortedMap<GroupId, spans::SpanTimes>,
     /// Since when a node runs without a family that it has registered.
     absent: SortedMap<(NodeId, String), Time>,
+    node_bugs: Bugs<NodeMutant>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -186,7 +187,15 @@ impl Driver {
             bytes: SortedMap::new(),
             spans: SortedMap::new(),
             absent: SortedMap::new(),
+            node_bugs: Bugs::default(),
         }
+    }
+
+    /// Puts a known bug back, for tests that must find it.
+    #[cfg(feature = "mutants")]
+    #[must_use]
+    pub fn with_mutant(self, mutant: Option<NodeMutant>) -> Self {
+        Self { node_bugs: Bugs::maybe(mutant), ..self }
     }
 
     /// Returns what must be done now. `members` are those of the cluster.
@@ -226,6 +235,7 @@ impl Driver {
         let mut releases = round.nodes.iter().filter_map(|it| Some(it.report?.release));
         if releases.next().is_some_and(|first| releases.all(|it| it == first)) {
             if is_mended {
+                round.relieve_full_nodes();
                 round.merge();
                 round.balance_bytes();
             }

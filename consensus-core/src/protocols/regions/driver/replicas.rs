@@ -1,4 +1,4 @@
-//! Which replicas move: first for repairs, then for drains, zones, and even bytes.
+//! Which replicas move: first for repairs, then for drains, zones, full nodes, and even bytes.
 
 use std::{cmp::Reverse, time::Duration};
 
@@ -7,7 +7,7 @@ use super::{
     places::{NodeAt, RowAt},
 };
 use crate::{
-    base::sorted::SortedMap,
+    base::{node_mutant::Mutant as NodeMutant, sorted::SortedMap},
     contract::membership::voters::NodeId,
     protocols::regions::{Command, Move, Mutant, Reason},
 };
@@ -117,10 +117,12 @@ impl Round<'_> {
         let Some((leader, _)) = row.leader else { return true };
         let crowd = |place: NodeAt| self.in_zone(row, self.nodes[place].zone, from);
         let release = |place: NodeAt| self.nodes[place].report.map(|it| it.release);
-        let limit = from
-            .and_then(|it| self.place(it))
-            .filter(|_| reason == Reason::Zones)
-            .map_or(usize::MAX, crowd);
+        // The target's zone must have fewer replicas than this.
+        let limit = match (reason, from.and_then(|node| self.place(node))) {
+            (Reason::Zones, Some(source)) => crowd(source),
+            (Reason::Balance, Some(source)) => crowd(source) + 1,
+            _ => usize::MAX,
+        };
         let slots = self.driver.limits.copies_max;
         let best = self
             .nodes
@@ -140,6 +142,34 @@ impl Round<'_> {
             self.begin(at, from, Some(to), reason);
         }
         may_copy
+    }
+
+    /// Moves replicas off the nodes that have grown beyond their capacity, the largest first.
+    pub(super) fn relieve_full_nodes(&mut self) {
+        if self.driver.node_bugs.has(NodeMutant::FullNodeKept) {
+            return;
+        }
+        for place in self.nodes.places() {
+            let node = &self.nodes[place];
+            // A node that stops reports no capacity, and keeps its replicas.
+            let capacity = node.report.map_or(0, |report| report.capacity);
+            if capacity == 0 || node.bytes <= capacity {
+                continue;
+            }
+            let need = Need { reason: Reason::Balance, from: Some(node.id), adds: true };
+            let mut rows = node.rows.clone();
+            rows.sort_by_key(|at| Reverse(self.rows[*at].bytes));
+            for at in rows {
+                let row = &self.rows[at];
+                if self.nodes[place].bytes <= capacity || row.bytes == 0 {
+                    break;
+                }
+                let is_healthy = row.nodes.iter().all(|member| self.nodes[*member].hosts(row));
+                if row.is_steady() && is_healthy {
+                    self.mend(at, need);
+                }
+            }
+        }
     }
 
     /// Moves replicas from heavy nodes to light ones. One copy of each node stays free for repairs.
@@ -238,6 +268,7 @@ impl Round<'_> {
         let row = &self.rows[at];
         if let Some(from) = from.and_then(|it| self.place(it)) {
             self.nodes[from].weight -= row.weight();
+            self.nodes[from].bytes -= row.bytes;
         }
         if let Some(to) = to {
             self.nodes[to].weight += row.weight();

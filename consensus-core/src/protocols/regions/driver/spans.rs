@@ -10,7 +10,7 @@ use super::{
     places::{NodeAt, RowAt},
 };
 use crate::{
-    base::time::Time,
+    base::{node_mutant::Mutant as NodeMutant, time::Time},
     contract::process::GroupId,
     protocols::regions::{Command, Mutant, Size, root_of},
     state::effects::EFFECTS_FROM,
@@ -18,6 +18,9 @@ use crate::{
 
 /// For how long a region must be too busy before it is split.
 const BUSY_MIN: Duration = Duration::from_secs(30);
+
+/// A region is split when its table of idempotency keys is this full, in percent.
+const KEY_PERCENT_MAX: u64 = 75;
 
 /// The first and the longest pause between two attempts. It doubles in between.
 const RETRY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(300));
@@ -98,7 +101,14 @@ impl Round<'_> {
                 BUSY_MIN,
             );
             let by_size = size.middle.as_ref().filter(|_| size.bytes > limits.split_bytes);
-            if let Some(middle) = by_size.or_else(|| size.call_middle.as_ref().filter(|_| is_busy))
+            let by_calls = size.call_middle.as_ref().filter(|_| is_busy);
+            let has_many_keys = size.splits_keys
+                && size.key_percent >= KEY_PERCENT_MAX
+                && !self.driver.node_bugs.has(NodeMutant::FullKeyTableKept);
+            // Recent calls show best where the keys are. A full region may have had none lately.
+            let by_keys =
+                size.call_middle.as_ref().or(size.middle.as_ref()).filter(|_| has_many_keys);
+            if let Some(middle) = by_size.or(by_calls).or(by_keys)
                 && let Some(places) = self.first_nodes(&self.rows[at])
                 && self.attempt(at)
             {

@@ -2,14 +2,15 @@
 
 use std::{
     collections::VecDeque,
+    io,
     sync::{Arc, Mutex},
+    thread,
 };
 
-use super::{abort::AbortOnPanic, sync::lock};
+use super::Job;
+use crate::base::{abort::AbortOnPanic, runtime::with_state_stack, sync::lock};
 
-type Job = Box<dyn FnOnce() + Send>;
-
-/// Runs slow work on another thread. In tests it may run on the calling thread.
+/// Runs slow work on another thread.
 pub(crate) type Workers = Arc<dyn Fn(Job) + Send + Sync>;
 
 /// The least size of a pool. Its jobs often wait for the disk.
@@ -23,8 +24,8 @@ struct Pool {
 
 /// Returns workers with a thread for each core. A thread ends when no job waits. A job must not
 /// wait for another job of the same pool.
-pub(crate) fn pool() -> Workers {
-    pool_of(std::thread::available_parallelism().map_or(0, usize::from).max(THREADS_MIN))
+pub(super) fn pool() -> Workers {
+    pool_of(thread::available_parallelism().map_or(0, usize::from).max(THREADS_MIN))
 }
 
 fn pool_of(size: usize) -> Workers {
@@ -48,26 +49,31 @@ fn next_job(pool: &Mutex<Pool>) -> Option<Job> {
     pool.waiting.pop_front()
 }
 
-/// Runs a job that blocks on a thread of its own, and returns its result.
-pub(crate) async fn unblock<T: Send + 'static>(job: impl FnOnce() -> T + Send + 'static) -> T {
-    let (sender, result) = tokio::sync::oneshot::channel();
-    run_on_new_thread(Box::new(|| drop(sender.send(job()))));
-    result.await.expect("a panic of a worker ends the process")
+/// Runs a job on a thread of its own, and waits for its end. Returns an error if it panics.
+pub(super) fn run_on_scoped_thread(job: &mut (dyn FnMut() + Send)) -> io::Result<()> {
+    // The first attempt to start the thread may fail, so both attempts borrow the job.
+    let job = Mutex::new(job);
+    thread::scope(|scope| {
+        let spawn = |stack_bytes: usize| {
+            thread::Builder::new().stack_size(stack_bytes).spawn_scoped(scope, || lock(&job)())
+        };
+        let worker = with_state_stack(spawn)?;
+        worker.join().map_err(|_| io::Error::other("reading the state panics"))
+    })
 }
 
 /// Runs a long job on a thread of its own. Ends the process if the thread cannot be started.
-pub(crate) fn run_on_new_thread(job: Box<dyn FnOnce() + Send>) {
+pub(super) fn run_on_new_thread(job: Job) {
     let spawn = |stack_bytes: usize| {
         let (sender, job) = std::sync::mpsc::channel::<Box<dyn FnOnce() + Send>>();
-        let thread = std::thread::Builder::new().name("consensus-snapshot".to_owned());
+        let thread = thread::Builder::new().name("consensus-snapshot".to_owned());
         let spawned = thread.stack_size(stack_bytes).spawn(move || {
             let _guard = AbortOnPanic("snapshot");
             job.recv().map(|job| job()).ok();
         });
         spawned.map(|_| sender)
     };
-    let spawned =
-        crate::base::runtime::with_state_stack(spawn).map(|sender| drop(sender.send(job)));
+    let spawned = with_state_stack(spawn).map(|sender| drop(sender.send(job)));
     if let Err(error) = spawned {
         tracing::error!(%error, "cannot start a thread for a snapshot");
         std::process::abort();
@@ -90,7 +96,7 @@ mod tests {
             let (gate, sender) = (Arc::clone(&gate), sender.clone());
             workers(Box::new(move || {
                 drop(gate.read());
-                sender.send(format!("{:?}", std::thread::current().id())).unwrap();
+                sender.send(format!("{:?}", thread::current().id())).unwrap();
             }));
         }
         drop((closed, sender));

@@ -8,8 +8,10 @@ use std::{
 use consensus_core::WallTime;
 use tokio::time::Instant;
 
-use super::NOON;
 use crate::base::clock::TimeSource;
+
+/// Noon of some day.
+const NOON: u64 = 1_700_000_000_000;
 
 /// A wall clock that is wrong.
 pub(super) struct SkewedClock {

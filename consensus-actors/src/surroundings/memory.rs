@@ -23,8 +23,14 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
+    /// Returns made-up figures.
+    #[cfg(test)]
+    pub(crate) fn new(used: u64, free: u64) -> Self {
+        Self { used, free }
+    }
+
     /// Reads the present figures. Without `/proc`, there is always room.
-    pub(crate) fn read() -> Self {
+    pub(super) fn read() -> Self {
         Self::read_below(Path::new("/"))
     }
 
@@ -59,7 +65,7 @@ impl Memory {
     }
 
     /// Leaves out memory that a copy of the state shares.
-    pub(super) fn without(self, shared: usize) -> Self {
+    pub(crate) fn without(self, shared: usize) -> Self {
         Self { used: self.used.saturating_sub(shared as u64), ..self }
     }
 

@@ -1,0 +1,75 @@
+//! Bugs that whole nodes have had. The search over whole nodes puts each back, to prove that it
+//! finds it.
+//!
+//! The code that prevents a bug asks whether that bug is back. Outside of this crate's tests, the
+//! answer is a constant `false`.
+
+#[cfg(test)]
+use std::cell::Cell;
+
+#[cfg(test)]
+use consensus_core::mutants::NodeMutant;
+
+/// A bug that can be put back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum KnownBug {
+    /// A group that `recover` has lost counts its numbers from zero again.
+    LostGroupBeginsAtZero,
+    /// `recover` ignores what the directory knows of splits and merges.
+    RecoverIgnoresDirectory,
+    /// Changes of the map of regions are sent in one command, however long it is.
+    MapChangesUnsplit,
+    /// An item that is longer than a frame is dropped.
+    LongItemsDropped,
+    /// Repeated messages pile up in the queue of a slow link.
+    RepeatsQueued,
+    /// A node learns of regions only from its own replica of the directory.
+    RegionsOnlyFromOwnDirectory,
+    /// A leader continues a hand-over only if the directory shows it.
+    HandOverNeedsDirectory,
+    /// A node cannot replace its small files while its disk is full.
+    NoReserve,
+    /// A node reaches a peer only directly.
+    NoDetours,
+    /// A stream reports progress without checking that its replica is current.
+    StreamTrustsReplica,
+    /// A node that has missed an `add` refuses the new member.
+    NewMemberRefused,
+    /// A bug in `consensus-core`.
+    #[cfg(test)]
+    OfCore(NodeMutant),
+}
+
+#[cfg(test)]
+thread_local! {
+    /// All simulated nodes of a run share one thread.
+    static PUT_BACK: Cell<Option<KnownBug>> = const { Cell::new(None) };
+}
+
+#[cfg(not(test))]
+impl KnownBug {
+    /// Returns whether this bug was put back.
+    #[inline(always)]
+    pub(crate) const fn is_back(self) -> bool {
+        false
+    }
+}
+
+#[cfg(test)]
+impl KnownBug {
+    /// Returns whether this bug was put back.
+    pub(crate) fn is_back(self) -> bool {
+        PUT_BACK.get() == Some(self)
+    }
+
+    /// Puts a bug back on this thread, or none.
+    pub(crate) fn put_back(bug: Option<Self>) {
+        PUT_BACK.set(bug);
+    }
+
+    /// Returns the bug in `consensus-core` that was put back.
+    pub(crate) fn of_core() -> Option<NodeMutant> {
+        let Some(Self::OfCore(mutant)) = PUT_BACK.get() else { return None };
+        Some(mutant)
+    }
+}

@@ -1,0 +1,130 @@
+//! This node's commands to the map of regions. Each must fit into one entry of the directory's log,
+//! however many regions there are.
+
+use std::sync::Arc;
+
+use consensus_core::{
+    directory::{self, Directory},
+    regions::{ADD_REGIONS_FROM, Command, NodeRecord, RegionKeys, root_of},
+};
+use serde::Serialize;
+
+use super::{HostedRegion, Splits};
+use crate::{
+    base::{error::Result, known_bugs::KnownBug},
+    config::table::ZONE,
+    group::region::ShardedFamily,
+    node::{Shared, directory::LocalDirectory},
+};
+
+/// The room in an entry for what surrounds a list, and for what surrounds a list within that list.
+const WRAPPING_BYTES: usize = 512;
+
+impl LocalDirectory {
+    /// Sends commands to the map, in order, and in as few entries as possible.
+    pub(super) async fn change_regions(&self, commands: Vec<Command>) -> Result {
+        for part in split(commands, self.command_bytes() - WRAPPING_BYTES) {
+            self.send(&directory::Command::Regions(part)).await?;
+        }
+        Ok(())
+    }
+
+    /// Splits a list that a single command to the map would carry.
+    fn split_list<T: Serialize>(&self, items: Vec<T>) -> Vec<Vec<T>> {
+        split(items, self.command_bytes() - 2 * WRAPPING_BYTES)
+    }
+}
+
+/// Splits a list into parts whose encodings have at most `bytes_max`. No part is empty.
+fn split<T: Serialize>(items: Vec<T>, bytes_max: usize) -> Vec<Vec<T>> {
+    let mut parts: Vec<Vec<T>> = Vec::new();
+    let mut room = 0;
+    for item in items {
+        let bytes = rmp_serde::to_vec_named(&item).expect("it has plain values").len();
+        match parts.last_mut() {
+            Some(part) if bytes <= room || KnownBug::MapChangesUnsplit.is_back() => part.push(item),
+            Some(_) | None => {
+                parts.push(vec![item]);
+                room = bytes_max;
+            }
+        }
+        room = room.saturating_sub(bytes);
+    }
+    parts
+}
+
+/// Returns the next commands by which this node and its families get into the map.
+pub(super) fn registrations(
+    node: &Shared,
+    directory: &LocalDirectory,
+    state: &Directory,
+    hosted: &[Arc<HostedRegion>],
+) -> Vec<Command> {
+    let map = state.regions();
+    let mut families = node.sharded_families();
+    families.retain(|family| family.is_placed());
+    if families.is_empty() || !state.members().is_member(node.id) {
+        return Vec::new();
+    }
+    let zone = node.settings().find(&ZONE).unwrap_or_else(|| node.id.to_string());
+    let mut record = NodeRecord { zone, ..map.nodes.get(&node.id).cloned().unwrap_or_default() };
+    let has_seed = |name| node.seed.as_ref().is_some_and(|seed| seed.sharded.contains_key(name));
+    record
+        .families
+        .extend(families.iter().map(|family| (family.name.clone(), has_seed(&family.name))));
+    if map.nodes.get(&node.id) != Some(&record) {
+        return vec![Command::Register(node.id, record)];
+    }
+    let inherited = node.seed.as_ref().map(|seed| &seed.splits);
+    if let Some(splits) = inherited.filter(|splits| splits.last_id > map.last_id) {
+        return inherit(directory, splits);
+    }
+    families
+        .iter()
+        .flat_map(|family| add_first_regions(node, directory, state, family, hosted))
+        .collect()
+}
+
+/// Returns the commands that take over the history of the cluster from which this one was restored.
+fn inherit(directory: &LocalDirectory, splits: &Splits) -> Vec<Command> {
+    let parts = directory.split_list(Vec::from_iter(splits.deleted.iter().copied()));
+    let deletions = parts.into_iter().map(|deleted| Command::Inherit(0, deleted));
+    // The id comes last, because it shows that nothing is left to take over.
+    deletions.chain([Command::Inherit(splits.last_id, Vec::new())]).collect()
+}
+
+/// Returns the commands that add the regions with which a family begins, as far as the map lacks
+/// them.
+fn add_first_regions(
+    node: &Shared,
+    directory: &LocalDirectory,
+    state: &Directory,
+    family: &ShardedFamily,
+    hosted: &[Arc<HostedRegion>],
+) -> Vec<Command> {
+    let map = state.regions();
+    let first_keys = |name: &str| {
+        let restored = node.seed.as_ref().and_then(|seed| seed.keys_of(name));
+        restored.or_else(|| (root_of(name).1 == 0).then(RegionKeys::all))
+    };
+    let missing = hosted
+        .iter()
+        .filter(|region| region.family.name == family.name && !map.has_had(region.id))
+        .filter_map(|region| Some((region.group.name.clone(), first_keys(&region.group.name)?)));
+    let mut parts = directory.split_list(missing.collect()).into_iter();
+
+    let by = node.id;
+    let replicas = family.report.replicas;
+    let family = &family.name;
+    if map.may_add_family(by, family, state.members()) {
+        let add = |regions| Command::AddFamily { by, family: family.clone(), regions, replicas };
+        return Vec::from_iter(parts.next().map(add));
+    }
+    let version = directory.log.get().map_or(0, |log| log.status.versions().framework);
+    if version < ADD_REGIONS_FROM || !map.may_add_regions(by, family, state.members()) {
+        return Vec::new();
+    }
+    parts
+        .map(|regions| Command::AddRegions { by, family: family.clone(), regions, replicas })
+        .collect()
+}

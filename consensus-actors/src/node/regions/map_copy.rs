@@ -1,0 +1,40 @@
+//! The task that copies the directory's state from a peer while this node's replica is behind.
+//!
+//! That replica applies nothing while the disk is full, and shows no state after a start while the
+//! directory has no majority. The node must still learn of new regions, and delete the replicas
+//! that have moved away. Any committed state is safe for that, whatever its age.
+
+use std::{sync::Arc, time::Duration};
+
+use consensus_core::directory::Directory;
+use tokio::time::{sleep, timeout};
+
+use super::IDLE_PAUSE;
+use crate::{
+    base::known_bugs::KnownBug,
+    node::{Question, Shared, directory::LocalDirectory},
+};
+
+/// How long a peer may take to send its state.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
+    loop {
+        let reports = directory.regions.reports(&node);
+        let indexes = reports.iter().map(|(peer, report)| (report.directory_index, *peer));
+        let highest = indexes.max();
+        // A healthy replica reaches that index meanwhile.
+        sleep(IDLE_PAUSE).await;
+        let own_index = directory.newest().map_or(0, |(index, _)| index);
+        if let Some((index, peer)) = highest
+            && own_index < index
+            && directory.regions.has_families()
+            && !KnownBug::RegionsOnlyFromOwnDirectory.is_back()
+        {
+            let asked = node.questions.ask::<(u64, Directory)>(peer, &Question::Directory);
+            if let Ok(Some((index, state))) = timeout(ANSWER_TIMEOUT, asked).await {
+                directory.offer_state(index, Arc::new(state));
+            }
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! What makes the journal fast in the file system of this machine: files that are prepared in
+//! advance, and writes that bypass the page cache.
+
+use std::{
+    fs::{self, File, OpenOptions},
+    io,
+    path::{Path, PathBuf},
+};
+
+use super::{sequential::SequentialWriter, spare::Spare};
+use crate::base::descriptors;
+
+/// The journal's directory in the file system of this machine.
+pub(super) struct LocalFiles {
+    directory: PathBuf,
+    spare: Spare,
+    /// The file that was written last. `None` after any other change of that file.
+    tail: Option<Tail>,
+}
+
+/// A file that is written from front to back.
+struct Tail {
+    name: String,
+    file: File,
+    writer: SequentialWriter,
+}
+
+impl LocalFiles {
+    /// `length` is the length of all files in the directory.
+    pub(super) fn new(directory: &Path, length: u64) -> Self {
+        Self { directory: directory.to_owned(), spare: Spare::new(directory, length), tail: None }
+    }
+
+    pub(super) fn prepare_first_file(&mut self) {
+        self.spare.prepare_now();
+    }
+
+    /// Creates a file of zeros. The caller must sync the directory.
+    pub(super) fn create(&mut self, name: &str, length: u64) -> io::Result<()> {
+        let path = self.directory.join(name);
+        match self.spare.take(length) {
+            Some(spare_path) => fs::rename(spare_path, path),
+            None => create_filled(&path, length).map(drop),
+        }
+    }
+
+    /// Writes into the part of a file that has only zeros.
+    pub(super) fn write_last(&mut self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let continued =
+            self.tail.take().filter(|tail| tail.name == name && tail.writer.end() == offset);
+        let mut tail = match continued {
+            Some(tail) => tail,
+            None => {
+                let path = self.directory.join(name);
+                let file = open_existing(&path)?;
+                let writer = SequentialWriter::open(&file, &path, offset);
+                Tail { name: name.to_owned(), file, writer }
+            }
+        };
+        tail.writer.write(&tail.file, bytes)?;
+        self.tail = Some(tail);
+        self.spare.notify_written(offset, bytes.len() as u64);
+        Ok(())
+    }
+
+    /// Drops the writer of a file that is changed in another way, because it keeps a block of it.
+    pub(super) fn drop_tail(&mut self, name: &str) {
+        self.tail.take_if(|tail| tail.name == name);
+    }
+
+    /// Renames a file so that it can become a later one. Returns false if it must be deleted.
+    pub(super) fn keep_for_reuse(&mut self, name: &str) -> bool {
+        self.spare.released.keep(&self.directory.join(name))
+    }
+}
+
+/// Creates a file of `length` that has no space on the disk yet. An existing file is replaced.
+pub(super) fn create_sparse(path: &Path, length: u64) -> io::Result<File> {
+    let file = descriptors::open(|| {
+        OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path)
+    })?;
+    file.set_len(length)?;
+    Ok(file)
+}
+
+/// Opens an existing file to read and write it.
+pub(super) fn open_existing(path: &Path) -> io::Result<File> {
+    descriptors::open(|| OpenOptions::new().read(true).write(true).open(path))
+}
+
+/// Creates a durable file of `length` zeros, as fast as the disk allows.
+pub(super) fn create_filled(path: &Path, length: u64) -> io::Result<File> {
+    let file = create_sparse(path, length)?;
+    let writer = SequentialWriter::open(&file, path, 0);
+    write_zeros(&file, writer, length, 1 << 20, |_| Ok(()))?;
+    Ok(file)
+}
+
+/// Fills a file of `length` with zeros and makes it durable. After each piece of `piece` bytes
+/// it calls `pause` with the number of bytes written.
+pub(super) fn write_zeros(
+    file: &File,
+    mut writer: SequentialWriter,
+    length: u64,
+    piece: usize,
+    mut pause: impl FnMut(u64) -> io::Result<()>,
+) -> io::Result<()> {
+    let zeros = vec![0; piece.min(usize::try_from(length).unwrap_or(piece))];
+    let mut done = 0;
+    while done < length {
+        let piece = usize::try_from(length - done).unwrap_or(usize::MAX).min(zeros.len());
+        writer.write(file, zeros.get(..piece).unwrap_or_default())?;
+        done += piece as u64;
+        pause(done)?;
+    }
+    file.sync_all()
+}
+
+/// Allocates the `length` bytes of a file without writing them. They read as zeros, whatever the
+/// file had before. Some file systems cannot do this.
+#[cfg(target_os = "linux")]
+pub(super) fn reserve(file: &File, length: u64) -> io::Result<()> {
+    rustix::fs::fallocate(file, rustix::fs::FallocateFlags::ZERO_RANGE, 0, length)?;
+    file.sync_all()
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn reserve(_: &File, _: u64) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}

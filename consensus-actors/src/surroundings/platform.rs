@@ -1,0 +1,114 @@
+//! What a node needs from its operating system, apart from files, sockets and clocks.
+
+use std::{io, io::Write, sync::Arc};
+
+use consensus_core::journal::JournalError;
+
+use super::{Memory, Thread, Workers, thread::SystemThread, workers};
+use crate::base::runtime::{self, LocalFuture};
+
+/// Work for another thread.
+pub(crate) type Job = Box<dyn FnOnce() + Send>;
+
+/// The exit code after a failed write, `EX_IOERR` of `sysexits.h`.
+const IO_ERROR: i32 = 74;
+
+/// Threads, memory, random numbers, and the end of the process.
+pub(crate) trait Platform: Send + Sync {
+    /// Starts a thread for actors and tasks.
+    fn start_thread(&self, name: &str) -> io::Result<Thread>;
+
+    /// Runs a job that blocks, on a new thread whose stack suffices to encode any state.
+    fn run_blocking(&self, job: Job);
+
+    /// Runs such a job, and waits for its end. Returns an error if it panics.
+    fn run_blocking_and_wait(&self, job: &mut (dyn FnMut() + Send)) -> io::Result<()>;
+
+    /// Returns a new pool of threads for such jobs.
+    fn new_pool(&self) -> Workers;
+
+    /// Draws a random number that no other process draws.
+    fn random(&self) -> io::Result<u64>;
+
+    /// Returns how much memory the process uses, and how much more it may use.
+    fn memory(&self) -> Memory;
+
+    /// Ends the process, because after a failed write or sync the content of the disk is unknown.
+    fn end_process(&self, error: &JournalError);
+}
+
+impl dyn Platform {
+    /// Draws a random number of 128 bits, for ids that must be unique among all clusters.
+    pub(crate) fn random_id(&self) -> io::Result<u128> {
+        Ok(u128::from(self.random()?) << 64 | u128::from(self.random()?))
+    }
+
+    /// Starts a job that blocks. The future returns its result.
+    pub(crate) fn unblock<T: Send + 'static, F: FnOnce() -> T + Send + 'static>(
+        &self,
+        job: F,
+    ) -> impl Future<Output = T> + use<T, F> {
+        let (sender, result) = tokio::sync::oneshot::channel();
+        self.run_blocking(Box::new(|| drop(sender.send(job()))));
+        async { result.await.expect("a panic of a worker ends the process") }
+    }
+
+    /// Runs a task with a user's code on a thread of its own, so that it cannot delay the node.
+    pub(crate) fn run_on_own_thread(
+        &self,
+        name: &str,
+        task: Box<dyn FnOnce() -> LocalFuture<()> + Send>,
+    ) -> io::Result<()> {
+        let thread = self.start_thread(name)?;
+        let executor = Arc::clone(&thread.0);
+        executor.run(Box::new(move || {
+            let task = runtime::spawn_users(async { task().await });
+            runtime::spawn(async move {
+                task.await.ok();
+                thread.stop();
+            });
+        }));
+        Ok(())
+    }
+}
+
+/// The operating system of this machine.
+pub(crate) struct SystemPlatform;
+
+impl Platform for SystemPlatform {
+    fn start_thread(&self, name: &str) -> io::Result<Thread> {
+        SystemThread::start(name)
+    }
+
+    fn run_blocking(&self, job: Job) {
+        workers::run_on_new_thread(job);
+    }
+
+    fn run_blocking_and_wait(&self, job: &mut (dyn FnMut() + Send)) -> io::Result<()> {
+        workers::run_on_scoped_thread(job)
+    }
+
+    fn new_pool(&self) -> Workers {
+        workers::pool()
+    }
+
+    fn random(&self) -> io::Result<u64> {
+        getrandom::u64().map_err(io::Error::other)
+    }
+
+    fn memory(&self) -> Memory {
+        Memory::read()
+    }
+
+    fn end_process(&self, error: &JournalError) {
+        const MESSAGE: &str = "a write to the journal failed, so this process ends; check the \
+                               disk, then start the node again: no answered command is lost";
+        if tracing::event_enabled!(tracing::Level::ERROR) {
+            tracing::error!(%error, "{MESSAGE}");
+        } else {
+            // A program without a log must not end without a reason.
+            writeln!(io::stderr(), "{MESSAGE} ({error})").ok();
+        }
+        std::process::exit(IO_ERROR)
+    }
+}

@@ -1,0 +1,328 @@
+//! A disk that fails at the worst moments, and loses what was not synced.
+
+mod file_system;
+
+use std::{
+    io,
+    path::Path,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use self::file_system::{FileSystem, Inode};
+use super::{
+    platform::pause_current_thread,
+    random::{Random, Trace},
+    run_state::RunState,
+    tally::Tally,
+};
+use crate::{
+    base::sync::lock,
+    surroundings::disk::{Disk, File, Kind, Lock, Open},
+};
+
+/// A failure that happens at a later disk operation, and ends the run of the node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PlannedFailure {
+    /// A write to the journal fails.
+    FailedWrite,
+    /// A sync of the journal fails, and the data that it had to write is lost.
+    FailedSync,
+    /// The power fails after a write, before its sync.
+    PowerBeforeSync,
+    /// The power fails after a sync, before anything is reported.
+    PowerAfterSync,
+}
+
+/// The disk of a node, which remains when the node crashes.
+#[derive(Clone)]
+pub(super) struct TestDisk(Arc<Mutex<Inner>>);
+
+struct Inner {
+    files: FileSystem,
+    random: Random,
+    trace: Trace,
+    tally: Tally,
+    /// How many bytes the files may have together, if the disk has become full.
+    capacity: Option<u64>,
+    /// How long each sync keeps the disk busy.
+    sync_delay: Duration,
+    planned_failure: Option<(PlannedFailure, u64)>,
+    last_failure: Option<PlannedFailure>,
+}
+
+impl TestDisk {
+    /// Makes an empty disk.
+    pub(super) fn new(random: Random) -> Self {
+        Self(Arc::new(Mutex::new(Inner {
+            files: FileSystem::new(),
+            random,
+            trace: Trace::default(),
+            tally: Tally::default(),
+            capacity: None,
+            sync_delay: Duration::ZERO,
+            planned_failure: None,
+            last_failure: None,
+        })))
+    }
+
+    /// Returns the disk as one run of the node uses it. It fails once that run has ended.
+    pub(super) fn attach(&self, run_state: Arc<RunState>) -> Arc<dyn Disk> {
+        Arc::new(AttachedDisk { disk: self.clone(), run_state })
+    }
+
+    /// Replaces all files with a copy of those on another disk.
+    pub(super) fn copy_from(&self, other: &Self) {
+        lock(&self.0).files = lock(&other.0).files.clone();
+    }
+
+    /// Makes `planned_failure` happen at the `operations`-th suitable operation from now on.
+    pub(super) fn plan_failure(&self, planned_failure: PlannedFailure, operations: u64) {
+        lock(&self.0).planned_failure = Some((planned_failure, operations));
+    }
+
+    /// Removes the trap.
+    pub(super) fn cancel_failure(&self) {
+        lock(&self.0).planned_failure = None;
+    }
+
+    /// Tells whether a trap has ended the run of the node.
+    pub(super) fn has_failed(&self) -> bool {
+        lock(&self.0).last_failure.is_some()
+    }
+
+    /// Lets another program take all free space, or give it back. The node may use the space of the
+    /// files that it removes meanwhile.
+    pub(super) fn set_full(&self, is_full: bool) {
+        let mut inner = lock(&self.0);
+        inner.capacity = is_full.then(|| inner.files.used_bytes());
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        lock(&self.0).capacity.is_some()
+    }
+
+    pub(super) fn is_slow(&self) -> bool {
+        !lock(&self.0).sync_delay.is_zero()
+    }
+
+    pub(super) fn used_bytes(&self) -> u64 {
+        lock(&self.0).files.used_bytes()
+    }
+
+    /// Returns the names in a directory.
+    pub(super) fn list(&self, directory: impl AsRef<Path>) -> Vec<String> {
+        lock(&self.0).files.list(directory.as_ref()).unwrap_or_default()
+    }
+
+    pub(super) fn set_sync_delay(&self, sync_delay: Duration) {
+        lock(&self.0).sync_delay = sync_delay;
+    }
+
+    /// Decides what is on the disk after its node crashed. If only the process ended, everything
+    /// is. If the `machine` did, any sectors that were not synced may be lost.
+    pub(super) fn apply_crash(&self, machine: bool) {
+        let mut guard = lock(&self.0);
+        let Inner { files, random, last_failure, planned_failure, tally, .. } = &mut *guard;
+        *planned_failure = None;
+        let power = match last_failure.take() {
+            Some(PlannedFailure::PowerBeforeSync | PlannedFailure::PowerAfterSync) => true,
+            Some(PlannedFailure::FailedWrite | PlannedFailure::FailedSync) | None => machine,
+        };
+        if power {
+            let damage = files.lose_power(random);
+            tally.add("sector lost", damage.lost);
+            tally.add("write torn", u64::from(damage.kept > 0 && damage.lost > 0));
+        }
+    }
+
+    /// Returns the hash of all operations, and the counts of events.
+    pub(super) fn seen(&self) -> (Trace, Tally) {
+        let inner = lock(&self.0);
+        (inner.trace, inner.tally.clone())
+    }
+}
+
+impl Inner {
+    /// Checks that a file may grow to `length`.
+    fn check_room(&mut self, inode: Inode, length: u64) -> io::Result<()> {
+        let growth = length.saturating_sub(self.files.content(inode)?.len() as u64);
+        let is_too_much = |capacity| growth > 0 && self.files.used_bytes() + growth > capacity;
+        if self.capacity.is_some_and(is_too_much) {
+            self.tally.add("disk found full", 1);
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        Ok(())
+    }
+
+    /// Makes the trap happen if it was set for this operation.
+    fn take_failure(&mut self, occasion: &[PlannedFailure]) -> Option<PlannedFailure> {
+        let (planned_failure, left) = self.planned_failure.as_mut()?;
+        if !occasion.contains(planned_failure) {
+            return None;
+        }
+        *left = left.saturating_sub(1);
+        if *left > 0 {
+            return None;
+        }
+        let (planned_failure, _) = self.planned_failure.take()?;
+        self.last_failure = Some(planned_failure);
+        self.tally.add(
+            match planned_failure {
+                PlannedFailure::FailedWrite => "write failed",
+                PlannedFailure::FailedSync => "sync failed",
+                PlannedFailure::PowerBeforeSync => "power lost before a sync",
+                PlannedFailure::PowerAfterSync => "power lost after a sync",
+            },
+            1,
+        );
+        Some(planned_failure)
+    }
+}
+
+/// The disk as one run of a node uses it.
+#[derive(Clone)]
+struct AttachedDisk {
+    disk: TestDisk,
+    run_state: Arc<RunState>,
+}
+
+impl AttachedDisk {
+    fn with<T>(&self, act: impl FnOnce(&mut Inner) -> io::Result<T>) -> io::Result<T> {
+        if self.run_state.has_ended() {
+            return Err(io::Error::other("the process has ended"));
+        }
+        act(&mut lock(&self.disk.0))
+    }
+
+    /// Changes the names in a directory.
+    fn change<T>(
+        &self,
+        path: &Path,
+        act: impl FnOnce(&mut FileSystem) -> io::Result<T>,
+    ) -> io::Result<T> {
+        self.with(|inner| {
+            inner.trace.note(&[], path.as_os_str().as_encoded_bytes());
+            act(&mut inner.files)
+        })
+    }
+
+    /// Runs a sync, unless the power fails before it.
+    fn sync_with(&self, sync: impl FnOnce(&mut FileSystem) -> io::Result<()>) -> io::Result<()> {
+        use PlannedFailure::{PowerAfterSync, PowerBeforeSync};
+        self.with(|inner| {
+            if !inner.sync_delay.is_zero() {
+                inner.tally.add("sync slow", 1);
+                pause_current_thread(inner.sync_delay);
+            }
+            let failure = inner.take_failure(&[PowerBeforeSync, PowerAfterSync]);
+            if failure.is_some() {
+                self.run_state.end_run(true);
+            }
+            match failure {
+                Some(PowerBeforeSync) => Err(io::Error::other("the power is gone")),
+                Some(_) | None => sync(&mut inner.files),
+            }
+        })
+    }
+}
+
+impl Disk for AttachedDisk {
+    fn kind(&self, path: &Path) -> io::Result<Option<Kind>> {
+        self.with(|inner| Ok(inner.files.kind(path)))
+    }
+
+    fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
+        self.with(|inner| inner.files.list(directory))
+    }
+
+    fn create_directory(&self, directory: &Path) -> io::Result<()> {
+        self.change(directory, |files| files.create(directory, Kind::Directory).map(drop))
+    }
+
+    fn sync_directory(&self, directory: &Path) -> io::Result<()> {
+        self.sync_with(|files| files.sync_directory(directory))
+    }
+
+    fn open(&self, path: &Path, mode: Open) -> io::Result<Box<dyn File>> {
+        let inode = match mode {
+            Open::Read | Open::Write => self.with(|inner| inner.files.find(path))?,
+            Open::Create | Open::CreatePrivate => self.change(path, |files| {
+                let inode = files.find(path).or_else(|_| files.create(path, Kind::File))?;
+                files.set_length(inode, 0);
+                Ok(inode)
+            })?,
+        };
+        let is_journal = path.parent().is_some_and(|parent| parent.ends_with("journal"));
+        Ok(Box::new(OpenFile { disk: self.clone(), inode, is_journal }))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.change(to, |files| files.rename(from, to))
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.change(path, |files| files.remove(path))
+    }
+}
+
+struct OpenFile {
+    disk: AttachedDisk,
+    inode: Inode,
+    is_journal: bool,
+}
+
+impl File for OpenFile {
+    fn length(&self) -> io::Result<u64> {
+        self.disk.with(|inner| Ok(inner.files.content(self.inode)?.len() as u64))
+    }
+
+    fn set_length(&self, length: u64) -> io::Result<()> {
+        self.disk.with(|inner| {
+            inner.check_room(self.inode, length)?;
+            inner.files.set_length(self.inode, length as usize);
+            Ok(())
+        })
+    }
+
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        self.disk.with(|inner| {
+            let range = offset as usize..offset as usize + buffer.len();
+            let bytes = inner.files.content(self.inode)?.get(range);
+            buffer.copy_from_slice(bytes.ok_or(io::ErrorKind::UnexpectedEof)?);
+            Ok(())
+        })
+    }
+
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.disk.with(|inner| {
+            inner.trace.note(&[self.inode, offset], bytes);
+            if self.is_journal && inner.take_failure(&[PlannedFailure::FailedWrite]).is_some() {
+                return Err(io::Error::other("the write has failed"));
+            }
+            inner.check_room(self.inode, offset + bytes.len() as u64)?;
+            inner.files.write(self.inode, offset as usize, bytes);
+            Ok(())
+        })
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.disk.with(|inner| {
+            inner.tally.add("sync", u64::from(self.is_journal));
+            if self.is_journal && inner.take_failure(&[PlannedFailure::FailedSync]).is_some() {
+                inner.files.undo_writes(self.inode);
+                return Err(io::Error::other("the sync has failed"));
+            }
+            Ok(())
+        })?;
+        self.disk.sync_with(|files| {
+            files.sync(self.inode);
+            Ok(())
+        })
+    }
+
+    /// A machine runs one process at a time, so a lock never conflicts.
+    fn try_lock(&self, _: Lock) -> io::Result<bool> {
+        Ok(true)
+    }
+}

@@ -1,0 +1,232 @@
+//! The threads, memory and random numbers of a simulated process.
+//!
+//! A simulated thread is a set of tasks. One task of the test polls that set, so the whole set can
+//! be paused or dropped between any two of its steps.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    future::{pending, poll_fn},
+    io,
+    pin::pin,
+    rc::Rc,
+    sync::{Arc, Mutex},
+    task::Poll,
+    time::Duration,
+};
+
+use actix::ArbiterHandle;
+use consensus_core::journal::JournalError;
+use tokio::{
+    task::{JoinHandle, LocalSet},
+    time::{Instant, sleep, sleep_until},
+};
+
+use super::{
+    random::Random,
+    run_state::{RunState, ThreadState},
+};
+use crate::{
+    base::sync::lock,
+    node::launch::NODE_THREAD,
+    surroundings::{Executor, Job, Memory, Platform, Thread, Workers},
+};
+
+/// A thread that is polled so often while no time passes waits in a busy loop.
+const POLLS_AT_ONCE_MAX: u32 = 200_000;
+
+thread_local! {
+    /// The tasks of the test itself, which include one for each simulated thread.
+    static TEST_TASKS: RefCell<Option<Rc<LocalSet>>> = const { RefCell::new(None) };
+    /// The tasks of each simulated thread. They are not `Send`, so a `Thread` has only the key.
+    static THREAD_TASKS: RefCell<BTreeMap<u64, Rc<LocalSet>>> = const { RefCell::new(BTreeMap::new()) };
+    static NEXT_KEY: Cell<u64> = const { Cell::new(0) };
+    /// The simulated thread that is being polled.
+    static CURRENT: RefCell<Option<Arc<SimulatedThread>>> = const { RefCell::new(None) };
+}
+
+/// Runs `test` on a paused clock, in this thread.
+pub(super) fn paused<T>(test: impl Future<Output = T>) -> T {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .build()
+        .expect("a runtime without input and output");
+    let tasks = Rc::new(LocalSet::new());
+    TEST_TASKS.set(Some(Rc::clone(&tasks)));
+    let result = tasks.block_on(&runtime, test);
+    // An actor that is dropped runs once more, and may use timers then.
+    let _entered = runtime.enter();
+    TEST_TASKS.take();
+    drop(tasks);
+    drop(THREAD_TASKS.take());
+    result
+}
+
+/// Starts a task of the test. It goes on when the node that has started it ends.
+pub(super) fn spawn<T: 'static>(task: impl Future<Output = T> + 'static) -> JoinHandle<T> {
+    TEST_TASKS.with_borrow(|tasks| tasks.as_ref().expect("a test is running").spawn_local(task))
+}
+
+/// Returns the node whose code is running, if any.
+pub(super) fn current_node() -> Option<u64> {
+    CURRENT.with_borrow(|current| Some(current.as_ref()?.run_state.node_run.node))
+}
+
+/// Pauses the simulated thread that is running, from the end of its current step on.
+pub(super) fn pause_current_thread(pause: Duration) {
+    CURRENT.with_borrow(|current| current.iter().for_each(|thread| thread.state.pause(pause)));
+}
+
+pub(super) struct SimulatedThread {
+    key: u64,
+    run_state: Arc<RunState>,
+    state: Arc<ThreadState>,
+}
+
+impl SimulatedThread {
+    fn start(run_state: &Arc<RunState>) -> Arc<Self> {
+        let key = NEXT_KEY.replace(NEXT_KEY.get() + 1);
+        let state = run_state.add_thread();
+        let thread = Arc::new(Self { key, run_state: Arc::clone(run_state), state });
+        if !run_state.has_ended() {
+            let tasks = Rc::new(LocalSet::new());
+            THREAD_TASKS.with_borrow_mut(|all| all.insert(key, Rc::clone(&tasks)));
+            spawn(Arc::clone(&thread).poll_until_end(tasks));
+        }
+        thread
+    }
+
+    fn tasks(&self) -> Option<Rc<LocalSet>> {
+        THREAD_TASKS.try_with(|all| all.borrow().get(&self.key).cloned()).ok().flatten()
+    }
+
+    /// Starts a task on this thread. Returns `None` if the thread has ended.
+    pub(super) fn spawn<T: 'static>(
+        &self,
+        task: impl Future<Output = T> + 'static,
+    ) -> Option<JoinHandle<T>> {
+        Some(self.tasks()?.spawn_local(task))
+    }
+
+    async fn poll_until_end(self: Arc<Self>, tasks: Rc<LocalSet>) {
+        let mut running = pin!(tasks.run_until(pending::<()>()));
+        let mut end_of_pause = pin!(sleep_until(Instant::now()));
+        let mut polled_at = Instant::now();
+        let mut polls = 0;
+        poll_fn(|cx| {
+            self.state.set_waker(cx.waker());
+            let now = Instant::now();
+            polls = if now == polled_at { polls + 1 } else { 0 };
+            polled_at = now;
+            assert!(
+                polls < POLLS_AT_ONCE_MAX,
+                "{:?} waits in a busy loop",
+                self.run_state.node_run
+            );
+
+            if self.state.paused_until() <= now && !self.state.has_ended() {
+                CURRENT.set(Some(Arc::clone(&self)));
+                let _ = running.as_mut().poll(cx);
+                CURRENT.set(None);
+            }
+            if self.state.paused_until() > now {
+                end_of_pause.as_mut().reset(self.state.paused_until());
+                let _ = end_of_pause.as_mut().poll(cx);
+            }
+            if self.state.has_ended() { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+        THREAD_TASKS.with_borrow_mut(|all| all.remove(&self.key));
+    }
+}
+
+impl Executor for SimulatedThread {
+    fn run(&self, job: Job) {
+        self.spawn(async { job() });
+    }
+
+    fn run_and_wait(&self, job: Job) {
+        if let Some(tasks) = self.tasks() {
+            let _entered = tasks.enter();
+            job();
+        }
+    }
+
+    fn stop(&self) {
+        self.state.end();
+    }
+
+    fn arbiter(&self) -> Option<ArbiterHandle> {
+        None
+    }
+}
+
+pub(super) struct SimulatedPlatform {
+    run_state: Arc<RunState>,
+    random: Arc<Mutex<Random>>,
+    memory: Memory,
+    /// The thread of the node's actors. The test's callers run there too.
+    pub(super) node_thread: Arc<SimulatedThread>,
+    /// Runs all blocking jobs of the process.
+    workers: Arc<SimulatedThread>,
+}
+
+impl SimulatedPlatform {
+    pub(super) fn new(run_state: &Arc<RunState>, random: Random, memory: Memory) -> Self {
+        Self {
+            run_state: Arc::clone(run_state),
+            random: Arc::new(Mutex::new(random)),
+            memory,
+            node_thread: SimulatedThread::start(run_state),
+            workers: SimulatedThread::start(run_state),
+        }
+    }
+}
+
+impl Platform for SimulatedPlatform {
+    fn start_thread(&self, name: &str) -> io::Result<Thread> {
+        Ok(Thread(match name {
+            NODE_THREAD => Arc::clone(&self.node_thread) as _,
+            _ => SimulatedThread::start(&self.run_state) as _,
+        }))
+    }
+
+    fn run_blocking(&self, job: Job) {
+        self.new_pool()(job);
+    }
+
+    fn run_blocking_and_wait(&self, job: &mut (dyn FnMut() + Send)) -> io::Result<()> {
+        job();
+        Ok(())
+    }
+
+    fn new_pool(&self) -> Workers {
+        let workers = Arc::clone(&self.workers);
+        let random = Arc::clone(&self.random);
+        Arc::new(move |job| {
+            // Jobs take different times, so they overtake each other and the node's actors.
+            let mut random = lock(&random);
+            let longest = if random.chance(50) { 200 } else { 3 };
+            let duration = Duration::from_millis(random.between(0, longest));
+            drop(random);
+            workers.spawn(async move {
+                sleep(duration).await;
+                job();
+            });
+        })
+    }
+
+    fn random(&self) -> io::Result<u64> {
+        Ok(lock(&self.random).next())
+    }
+
+    fn memory(&self) -> Memory {
+        self.memory
+    }
+
+    fn end_process(&self, error: &JournalError) {
+        tracing::info!(target: "fault", "the process ends: {error}");
+        self.run_state.end_run(false);
+    }
+}

@@ -1,0 +1,120 @@
+//! A node is away while the cluster changes, and then the cluster comes to depend on it.
+//!
+//! Independent random faults seldom line up like this, although real outages do: the node that was
+//! down for maintenance is started again because others have failed.
+
+use std::{rc::Rc, time::Duration};
+
+use consensus_core::regions::root_of;
+use tokio::time::sleep;
+
+use super::{callers, operator::Operator, rest::await_service, service::Service};
+use crate::{
+    node::MemberRole,
+    testing::virtual_time::{
+        faults::{Cluster, end_all_faults},
+        random::Random,
+    },
+};
+
+/// By how much a state grows. A slow link needs 8 to 25 seconds for it.
+pub(super) const GROWTH_BYTES: usize = 300_000;
+
+/// What happens while the node is away.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Missed {
+    /// A region is split. Then only a majority of its replicas is left, and the directory has none.
+    Split,
+    /// A state grows. The node returns over a slow link.
+    Growth,
+    /// Two voters are added. Then all nodes that the absent one knows fail.
+    NewVoters,
+    /// A learner is added. Then all voters fail.
+    Learner,
+}
+
+/// Ends all other faults, and plays an absence. Its faults are still there when this returns.
+pub(super) async fn play(
+    service: &Rc<Service>,
+    missed: Missed,
+    operator: &mut Operator,
+    random: &mut Random,
+) {
+    tracing::info!(target: "phase", "a node misses this: {missed:?}");
+    end_all_faults(service).await;
+    service.level_clocks();
+    operator.finish().await;
+    await_service(service).await;
+    let former_nodes = service.nodes();
+    // Several protocols give the node with the lowest id a special part.
+    let absent = if random.chance(400) { former_nodes[0] } else { random.pick(&former_nodes) };
+    crash(service, &[absent]);
+    service.machines.count("absence during a change");
+    sleep(Duration::from_secs(3)).await;
+    match missed {
+        Missed::Split => {
+            if !lose_directory_during_split(service, absent, operator, random).await {
+                return;
+            }
+        }
+        Missed::Growth => {
+            let host = service.any_host(random).expect("the other nodes run");
+            callers::grow(service, &host, random.pick(&service.keys()), GROWTH_BYTES).await;
+            let rate_min = service.plan.link_rate_min();
+            let rate = random.between(rate_min, 3 * rate_min);
+            tracing::info!(target: "fault", "slow link [{absent}]");
+            service.machines.network.set_rate(absent, Some(rate));
+        }
+        Missed::NewVoters => {
+            operator.add(MemberRole::Voter).await;
+            operator.add(MemberRole::Voter).await;
+            sleep(Duration::from_secs(3)).await;
+            crash(service, &former_nodes);
+        }
+        Missed::Learner => {
+            operator.add(MemberRole::Learner).await;
+            sleep(Duration::from_secs(3)).await;
+            return crash(service, &former_nodes);
+        }
+    }
+    tracing::info!(target: "fault", "node {absent} returns");
+    service.restart(absent).await;
+}
+
+/// Begins a split, and crashes all but two nodes of a region during it or soon after it. Returns
+/// whether the absent node is to return.
+async fn lose_directory_during_split(
+    service: &Rc<Service>,
+    absent: u64,
+    operator: &mut Operator,
+    random: &mut Random,
+) -> bool {
+    let action = operator.begin_last_action();
+    let is_interrupted = random.chance(400);
+    let pause = if is_interrupted { random.between(10, 400) } else { 8_000 };
+    sleep(Duration::from_millis(pause)).await;
+    let host = service.any_host(random).expect("the other nodes run");
+    let regions = host.shared().describe_regions(None).regions;
+    let newest = regions.into_iter().max_by_key(|region| root_of(&region.name).1);
+    let mut kept = newest.map(|region| region.nodes).unwrap_or_default();
+    kept.retain(|node| *node != absent && service.nodes().contains(node));
+    random.shuffle(&mut kept);
+    kept.truncate(2);
+    let others = Vec::from_iter(service.nodes().into_iter().filter(|node| !kept.contains(node)));
+    crash(service, &others);
+    // After a restart, a node has no state of the directory until that has a majority again.
+    if random.chance(500) {
+        crash(service, &kept);
+        for node in kept {
+            service.restart(node).await;
+        }
+    }
+    action.await;
+    // With fewer nodes, its return would give the directory a majority.
+    service.nodes().len() >= 6 && random.chance(700)
+}
+
+fn crash(service: &Service, nodes: &[u64]) {
+    tracing::info!(target: "fault", "crash {nodes:?}");
+    nodes.iter().for_each(|node| service.machines.crash(*node, false));
+}

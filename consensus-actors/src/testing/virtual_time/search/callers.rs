@@ -1,0 +1,371 @@
+//! The callers of the program. Most run on a node, as the handler of a route would, and die with
+//! it. One is an external client.
+
+use std::{cell::Cell, rc::Rc, time::Duration};
+
+use consensus_actors::{Call, Family, Result, eventual::Level};
+use consensus_core::Outcome;
+use tokio::{task::JoinHandle, time::sleep};
+
+use super::{
+    model::{Effect, Key},
+    operator,
+    plan::{COMMAND_BYTES, LONG_KEY_BYTES},
+    program::{Account, AccountClient, Errand, FAMILIES, Handles, Receipt},
+    service::{Host, Service},
+};
+use crate::{
+    config::protocols::Protocol,
+    testing::virtual_time::{
+        faults::Cluster, machines::client_machine, network::address, platform::spawn,
+        random::Random,
+    },
+};
+
+/// How many callers run on nodes.
+const CALLERS: usize = 4;
+
+/// The padding that nearly fills a command.
+const PADDING_BYTES: usize = COMMAND_BYTES - LONG_KEY_BYTES - 100;
+
+/// A kind of work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Work {
+    Note,
+    Read,
+    /// A command with an idempotency key, which is repeated on other nodes.
+    NoteOnce,
+    /// A command of the new release.
+    NewCommand,
+    /// A command that nearly reaches the limit.
+    LargeCommand,
+    Transfer,
+    Message,
+    Mail,
+    Timer,
+    Scan,
+    Saga,
+    Decision,
+    /// A command to the eventual family.
+    Visit,
+    /// Commands and queries of a client from `connect`.
+    Connect,
+}
+
+impl Work {
+    pub(super) const ALL: [Self; 14] = [
+        Self::Note,
+        Self::Read,
+        Self::NoteOnce,
+        Self::NewCommand,
+        Self::LargeCommand,
+        Self::Transfer,
+        Self::Message,
+        Self::Mail,
+        Self::Timer,
+        Self::Scan,
+        Self::Saga,
+        Self::Decision,
+        Self::Visit,
+        Self::Connect,
+    ];
+
+    pub(super) fn is_possible_under(self, protocol: Protocol) -> bool {
+        let needs_trust = matches!(self, Self::Message | Self::Mail | Self::Saga | Self::Connect);
+        !(needs_trust && protocol == Protocol::Pbft)
+    }
+}
+
+/// The running callers of a cluster.
+pub(super) struct Callers {
+    must_stop: Rc<Cell<bool>>,
+    tasks: Vec<JoinHandle<()>>,
+}
+
+impl Callers {
+    pub(super) fn start(service: &Rc<Service>, mut random: Random) -> Self {
+        let must_stop = Rc::new(Cell::new(false));
+        let mut new_caller = || Caller {
+            service: Rc::clone(service),
+            must_stop: Rc::clone(&must_stop),
+            random: random.fork(),
+        };
+        let mut tasks = Vec::from_iter((0..CALLERS).map(|_| spawn(new_caller().call_on_nodes())));
+        if service.plan.work.contains(&Work::Connect) {
+            tasks.push(spawn(new_caller().call_from_outside()));
+        }
+        Self { must_stop, tasks }
+    }
+
+    /// Waits for the calls under way.
+    pub(super) async fn stop(self) {
+        self.must_stop.set(true);
+        for task in self.tasks {
+            task.await.expect("a caller comes to an end");
+        }
+    }
+}
+
+struct Caller {
+    service: Rc<Service>,
+    must_stop: Rc<Cell<bool>>,
+    random: Random,
+}
+
+impl Caller {
+    async fn call_on_nodes(mut self) {
+        while !self.must_stop.get() {
+            sleep(Duration::from_millis(self.random.between(1, 200))).await;
+            let work = self.random.pick(&self.service.plan.work);
+            if work == Work::NoteOnce {
+                self.note_once().await;
+            } else if let Some(host) = self.host_with_all_families() {
+                let call = call(Rc::clone(&self.service), host.handles, work, self.random.fork());
+                match host.process.run(call).await {
+                    Some(Ok(what)) => self.service.machines.count(what),
+                    Some(Err(error)) => tracing::debug!(target: "caller", "{work:?}: {error}"),
+                    None => self.service.machines.count("call whose caller died"),
+                }
+            }
+        }
+    }
+
+    fn host_with_all_families(&mut self) -> Option<Host> {
+        let host = self.service.any_host(&mut self.random);
+        host.filter(|host| host.handles.families.len() == FAMILIES.len())
+    }
+
+    /// Sends one command to several nodes in turn, under the same idempotency key.
+    async fn note_once(&mut self) {
+        let service = Rc::clone(&self.service);
+        let key = self.random.pick(&service.keys());
+        // One state must not fill the table of its group, because no split could relieve it.
+        let limit = service.plan.idempotency_keys_max / 3;
+        if !service.model.borrow_mut().take_idempotency_key(key, limit) {
+            return;
+        }
+        let length_before = service.model.borrow().length(key);
+        let id = service.model.borrow_mut().begin(key, Effect::None);
+        let mut is_refused = true;
+        for _ in 0..self.random.between(1, 3) {
+            let Some(host) = self.host_with_all_families() else { continue };
+            let call = account(&service, &host.handles.families, key).note(id).key(id.to_string());
+            match host.process.run(call.into_future()).await {
+                Some(Ok(receipt)) => {
+                    service.machines.count("command with an idempotency key");
+                    service.model.borrow_mut().on_receipt(key, id, length_before, receipt);
+                    is_refused = false;
+                }
+                Some(Err(error)) => is_refused &= error.outcome() == Outcome::NotApplied,
+                None => is_refused = false,
+            }
+        }
+        if is_refused {
+            service.model.borrow_mut().refuse(id);
+        }
+    }
+
+    async fn call_from_outside(mut self) {
+        let service = Rc::clone(&self.service);
+        let machine = client_machine(service.generation);
+        service.machines.add(machine);
+        let mut family = None;
+        while !self.must_stop.get() {
+            sleep(Duration::from_millis(self.random.between(1, 200))).await;
+            let Some(connected) = &family else {
+                let addresses = service.nodes().into_iter().map(|node| address(node).to_string());
+                let connecting = AccountClient::connect(addresses, FAMILIES[0]);
+                family =
+                    connecting.within(service.machines.surroundings(machine)).family().await.ok();
+                continue;
+            };
+            let key = Key { family: 0, ..self.random.pick(&service.keys()) };
+            let account = connected.at(service.text_of(key));
+            let done = match self.random.chance(500) {
+                true => write(&service, key, Effect::None, |id| account.note(id)).await.map(drop),
+                false => read(&service, &account, key).await,
+            };
+            if done.is_ok() {
+                service.machines.count("call of an external client");
+            }
+        }
+    }
+}
+
+pub(super) fn account(service: &Service, families: &[Family<Account>], key: Key) -> AccountClient {
+    families[key.family].at(service.text_of(key))
+}
+
+/// Makes one call on a node. Returns what to count.
+async fn call(
+    service: Rc<Service>,
+    handles: Handles,
+    work: Work,
+    mut random: Random,
+) -> Result<&'static str> {
+    let key = random.pick(&service.keys());
+    let other = random.pick(&service.keys());
+    let account = account(&service, &handles.families, key);
+    let send = async |effect, what, command: &dyn Fn(u64) -> Call<Receipt>| {
+        write(&service, key, effect, command).await.map(|_| what)
+    };
+    match work {
+        Work::Note | Work::NoteOnce | Work::Connect => {
+            send(Effect::None, "command", &|id| account.note(id)).await
+        }
+        Work::NewCommand => send(Effect::None, "new command", &|id| account.touch_anew(id)).await,
+        Work::LargeCommand => {
+            let pad = |id| account.pad(id, "p".repeat(PADDING_BYTES), false);
+            send(Effect::None, "large command", &pad).await
+        }
+        Work::Message => {
+            let forward = |id| account.forward(id, other.family as u8, service.text_of(other));
+            send(Effect::Message(other), "message", &forward).await
+        }
+        Work::Mail => send(Effect::Mail, "message to a sink", &|id| account.mail(id)).await,
+        Work::Timer => {
+            let after = Duration::from_millis(random.between(1, 4_000));
+            send(Effect::Timer, "timer", &|id| account.remind(id, after)).await
+        }
+        Work::Read => read(&service, &account, key).await.map(|()| "query"),
+        Work::Transfer => transfer(&service, &handles, &mut random).await.map(|()| "transaction"),
+        Work::Scan => scan(&service, &handles, key.family, &mut random).await.map(|()| "scan"),
+        Work::Saga => {
+            let id = service.model.borrow_mut().new_id();
+            let errands = handles.errands.expect("the plan has sagas only where they are hosted");
+            drop(errands.start(Errand { id }).await?);
+            service.model.borrow_mut().errands.insert(id);
+            Ok("saga")
+        }
+        Work::Decision => {
+            let name = format!("name-{}", random.between(1, 12));
+            let proposal = service.model.borrow_mut().new_id();
+            let value = handles.node.decide(&name, &proposal).await?;
+            service.model.borrow_mut().on_decision(name, value);
+            Ok("decision")
+        }
+        Work::Visit => {
+            let Some(pages) = handles.pages else { return Ok("nothing") };
+            service.model.borrow_mut().visits_attempted += 1;
+            pages.at(service.generation.to_string()).visit().write(Level::Quorum).await?;
+            service.model.borrow_mut().visits_acknowledged += 1;
+            Ok("eventual command")
+        }
+    }
+}
+
+/// Sends a command with a new id, and checks its result. Returns the id and the reply.
+pub(super) async fn write(
+    service: &Service,
+    key: Key,
+    effect: Effect,
+    command: impl FnOnce(u64) -> Call<Receipt>,
+) -> Result<(u64, Receipt)> {
+    let length_before = service.model.borrow().length(key);
+    let id = service.model.borrow_mut().begin(key, effect);
+    let result = command(id).await;
+    tracing::debug!(target: "caller", "operation {id} on {key:?} with {effect:?}: {result:?}");
+    let receipt = result.inspect_err(|error| record_failure(service, id, error.outcome()))?;
+    service.model.borrow_mut().on_receipt(key, id, length_before, receipt);
+    Ok((id, receipt))
+}
+
+fn record_failure(service: &Service, id: u64, outcome: Outcome) {
+    if outcome == Outcome::NotApplied {
+        service.machines.count("call not applied");
+        service.model.borrow_mut().refuse(id);
+    } else {
+        service.machines.count("call of unknown outcome");
+    }
+}
+
+async fn read(service: &Service, account: &AccountClient, key: Key) -> Result {
+    let length_before = service.model.borrow().length(key);
+    let end = account.end().await?;
+    service.model.borrow_mut().on_read(key, length_before, end);
+    Ok(())
+}
+
+async fn transfer(service: &Service, handles: &Handles, random: &mut Random) -> Result {
+    let mut keys = service.keys();
+    keys.retain(|key| key.is_transactional());
+    random.shuffle(&mut keys);
+    let [from, to] = [keys[0], keys[1]];
+    let lengths_before = [from, to].map(|key| service.model.borrow().length(key));
+    let id = service.model.borrow_mut().begin(from, Effect::Transfer(to));
+    let cents = random.between(1, 100) as i64;
+    let mut transaction = handles
+        .node
+        .transaction()
+        .call(account(service, &handles.families, from).change(id, -cents))
+        .call(account(service, &handles.families, to).change(id, cents));
+    if service.plan.idempotency_keys_max > 1_000 && random.chance(300) {
+        transaction = transaction.key(id.to_string());
+    }
+    let result = transaction.commit().await;
+    tracing::debug!(target: "caller", "transaction {id} from {from:?} to {to:?}: {result:?}");
+    let (paid, received) =
+        result.inspect_err(|error| record_failure(service, id, error.outcome()))?;
+    let mut model = service.model.borrow_mut();
+    model.on_receipt(from, id, lengths_before[0], paid);
+    model.on_receipt(to, id, lengths_before[1], received);
+    Ok(())
+}
+
+/// Scans a family in pages. Each key that had a state before must be listed once.
+async fn scan(service: &Service, handles: &Handles, family: usize, random: &mut Random) -> Result {
+    let lengths_before = service.model.borrow().lengths();
+    let mut listed = Vec::new();
+    let mut scan = handles.families[family].scan();
+    loop {
+        let page = scan.limit(random.between(1, 6) as usize).query(|account| account.end()).await?;
+        for (text, end) in page.items {
+            let key = Service::key_of(family, &text);
+            let length_before = lengths_before.get(&key).copied().unwrap_or_default();
+            service.model.borrow_mut().on_read(key, length_before, end);
+            listed.push(key);
+        }
+        let Some(next) = page.next else { break };
+        scan = handles.families[family].scan().after(next);
+    }
+    assert!(listed.is_sorted_by(|one, next| one < next), "a scan lists {listed:?}");
+    for (key, length) in lengths_before {
+        let must_be_listed = key.family == family && length > 0;
+        assert!(!must_be_listed || listed.contains(&key), "a scan misses {key:?}");
+    }
+    Ok(())
+}
+
+/// Creates the large states and the many regions that the plan asks for, before any fault.
+pub(super) async fn prepare_keys(service: &Rc<Service>, mut random: Random) {
+    let host = service.hosts().swap_remove(0);
+    if service.plan.has_many_regions {
+        for key in service.keys() {
+            operator::split_at(service, &host, key).await;
+        }
+    }
+    for _ in 0..service.plan.large_states {
+        grow(service, &host, random.pick(&service.keys()), service.plan.large_bytes).await;
+    }
+}
+
+/// Lets the state of a key grow by about `bytes`.
+pub(super) async fn grow(service: &Service, host: &Host, key: Key, bytes: usize) {
+    send_padding(service, host, key, bytes, true).await;
+}
+
+/// Writes a journal file's worth of commands to a key, and leaves its state small.
+pub(super) async fn fill_journals(service: &Service, host: &Host, key: Key) {
+    send_padding(service, host, key, service.plan.segment_bytes() as usize, false).await;
+}
+
+/// Sends large commands until they have `bytes` together, or one fails.
+async fn send_padding(service: &Service, host: &Host, key: Key, bytes: usize, grows: bool) {
+    let account = account(service, &host.handles.families, key);
+    for _ in 0..bytes.div_ceil(PADDING_BYTES) {
+        let pad = |id| account.pad(id, "p".repeat(PADDING_BYTES), grows);
+        if write(service, key, Effect::None, pad).await.is_err() {
+            return;
+        }
+    }
+}

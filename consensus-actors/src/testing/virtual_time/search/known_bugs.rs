@@ -1,0 +1,84 @@
+//! The known bugs that the search must find, and the plans under which each can show.
+
+use consensus_core::mutants::NodeMutant;
+
+use super::{
+    absence::Missed,
+    callers::Work,
+    plan::{Ending, Finale, Plan},
+};
+use crate::{
+    base::known_bugs::KnownBug,
+    config::{protocols::Protocol, sharding::Sharding},
+    testing::virtual_time::faults::Fault,
+};
+
+pub(super) fn all() -> impl Iterator<Item = KnownBug> {
+    let of_this_crate = [
+        KnownBug::LostGroupBeginsAtZero,
+        KnownBug::RecoverIgnoresDirectory,
+        KnownBug::MapChangesUnsplit,
+        KnownBug::LongItemsDropped,
+        KnownBug::RepeatsQueued,
+        KnownBug::RegionsOnlyFromOwnDirectory,
+        KnownBug::HandOverNeedsDirectory,
+        KnownBug::NoReserve,
+        KnownBug::NoDetours,
+        KnownBug::StreamTrustsReplica,
+        KnownBug::NewMemberRefused,
+    ];
+    of_this_crate.into_iter().chain(NodeMutant::ALL.iter().copied().map(KnownBug::OfCore))
+}
+
+/// Returns the name by which `NODE_BUG` chooses a bug.
+pub(super) fn name_of(bug: KnownBug) -> String {
+    match bug {
+        KnownBug::OfCore(mutant) => format!("{mutant:?}"),
+        own => format!("{own:?}"),
+    }
+}
+
+/// Returns whether a plan has what a bug needs. The search for a bug skips all other seeds, which
+/// saves time and changes no run.
+pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
+    let is_sharded = plan.sharding != Sharding::Fixed;
+    let has_long_bounds =
+        plan.sharding == Sharding::Range && plan.has_long_keys && plan.has_many_regions;
+    let freezes = |fault| plan.finale == Finale::Frozen && plan.faults.contains(&fault);
+    let misses = |missed| plan.finale == Finale::Absence(missed);
+    let fills_key_table =
+        is_sharded && plan.idempotency_keys_max < 100 && plan.work.contains(&Work::NoteOnce);
+    match bug {
+        KnownBug::LostGroupBeginsAtZero => {
+            is_sharded && plan.nodes >= 5 && plan.ending == Ending::Recover
+        }
+        KnownBug::RecoverIgnoresDirectory => {
+            misses(Missed::Split) && plan.ending == Ending::Recover
+        }
+        KnownBug::MapChangesUnsplit => has_long_bounds && plan.ending != Ending::None,
+        KnownBug::LongItemsDropped => has_long_bounds || plan.protocol == Protocol::Pbft,
+        KnownBug::RegionsOnlyFromOwnDirectory => misses(Missed::Split) && plan.nodes >= 6,
+        KnownBug::RepeatsQueued => misses(Missed::Growth),
+        KnownBug::HandOverNeedsDirectory => misses(Missed::Split),
+        KnownBug::NoReserve => is_sharded && plan.nodes >= 4 && freezes(Fault::FullDisk),
+        KnownBug::NoDetours => freezes(Fault::OneLink) && !plan.begins_outdated,
+        KnownBug::StreamTrustsReplica => freezes(Fault::FullDisk),
+        KnownBug::NewMemberRefused => plan.protocol == Protocol::Raft && misses(Missed::NewVoters),
+        KnownBug::OfCore(mutant) => match mutant {
+            NodeMutant::FullNodeKept => plan.has_small_node && plan.large_states > 0,
+            NodeMutant::FullKeyTableKept | NodeMutant::MovedKeysKept => fills_key_table,
+            NodeMutant::LearnerKeepsLeader => {
+                plan.protocol == Protocol::MultiPaxos && misses(Missed::Learner)
+            }
+            NodeMutant::SlowTimeNotLogged => {
+                plan.finale == Finale::RollingRestarts && plan.has_wrong_clocks()
+            }
+            NodeMutant::SnapshotRestarted => {
+                plan.protocol == Protocol::Zab && misses(Missed::Growth)
+            }
+            NodeMutant::LaggingNodeServes => {
+                plan.protocol == Protocol::EPaxos && misses(Missed::Growth)
+            }
+        },
+    }
+}

@@ -1,0 +1,116 @@
+//! The random search over whole nodes.
+//!
+//! A seed chooses a cluster, the work of its callers, its faults and the actions of its operator
+//! (`plan.rs`). The nodes start as real ones do, and run the program in `program.rs`. A run has
+//! these phases:
+//!
+//! 1. Faults come and go while the callers and the operator work. Each answer is checked against
+//!    the earlier ones (`model.rs`).
+//! 2. The faults freeze, and everything that has a majority must still be served (`progress.rs`).
+//!    In some runs, the frozen faults are those of a node that has missed a change (`absence.rs`).
+//! 3. Some runs found a new cluster from a backup or from some disks (`new_cluster.rs`), and repeat
+//!    the first two phases there.
+//! 4. The faults end. All work must be finished, and must have taken effect once (`rest.rs`).
+//!
+//! `docs/simulating-nodes.md` says how to run seeds, and how to read a failure.
+
+mod absence;
+mod callers;
+mod coverage;
+mod known_bugs;
+mod model;
+mod new_cluster;
+mod observer;
+mod operator;
+mod plan;
+mod program;
+mod progress;
+mod rest;
+mod runner;
+mod service;
+mod subscribers;
+mod tests;
+mod timeline;
+
+use std::{rc::Rc, time::Duration};
+
+use self::{
+    callers::Callers,
+    operator::Operator,
+    plan::{Ending, Finale, Plan},
+    service::Service,
+    subscribers::Subscribers,
+};
+use super::{
+    faults::{Faults, end_all_faults},
+    machines::Machines,
+    platform::spawn,
+    random::Random,
+};
+use crate::config::protocols::Protocol;
+
+/// How long faults come and go in the first cluster, and in one that is founded from its data.
+const FIRST_STORM: Duration = Duration::from_secs(16);
+const SECOND_STORM: Duration = Duration::from_secs(6);
+
+/// Runs all phases of a plan. Panics if a check fails.
+async fn run(plan: Plan, machines: Rc<Machines>, mut random: Random) {
+    let mut service = Service::found(plan, machines);
+    rest::await_service(&service).await;
+    callers::prepare_keys(&service, random.fork()).await;
+    let mut operator = storm(&service, FIRST_STORM, &mut random).await;
+
+    let successor = match service.plan.ending {
+        Ending::None => None,
+        Ending::Restore => {
+            end_all_faults(&service).await;
+            service.level_clocks();
+            let backup = operator.last_backup().await;
+            Some(new_cluster::restore(&service, backup))
+        }
+        Ending::Recover => Some(new_cluster::recover(&service, &mut random)),
+    };
+    if let Some(successor) = successor {
+        service = successor;
+        service.level_clocks();
+        rest::await_service(&service).await;
+        operator::resume(&service).await;
+        operator = storm(&service, SECOND_STORM, &mut random).await;
+    }
+
+    tracing::info!(target: "phase", "all faults end");
+    end_all_faults(&service).await;
+    operator.finish().await;
+    rest::check(&service).await;
+}
+
+/// Lets faults come and go, freezes them, and checks the progress under those that remain.
+async fn storm(service: &Rc<Service>, duration: Duration, random: &mut Random) -> Operator {
+    tracing::info!(target: "phase", "faults come and go");
+    let subscribers = Subscribers::start(service, random.fork());
+    let callers = Callers::start(service, random.fork());
+    let operator = spawn(Operator::new(service, random.fork()).work_for(duration));
+    let mut faults = Faults::new(service, service.plan.faults.clone(), random.fork());
+    faults.rage(duration).await;
+    let mut operator = operator.await.expect("the operator comes to an end");
+
+    if let Finale::Absence(missed) = service.plan.finale {
+        absence::play(service, missed, &mut operator, random).await;
+    } else {
+        // The last faults strike in the middle of an action.
+        let action = operator.begin_last_action();
+        tokio::time::sleep(Duration::from_millis(random.between(0, 300))).await;
+        for _ in 0..random.between(1, 3) {
+            faults.strike();
+        }
+        faults.freeze().await;
+        if service.plan.protocol == Protocol::Pbft {
+            // PBFT commits only while the clocks of a quorum agree, and has no time beyond them.
+            service.level_clocks();
+        }
+        action.await;
+    }
+    callers.stop().await;
+    progress::check(service, &subscribers, &mut operator, random).await;
+    operator
+}

@@ -1,0 +1,139 @@
+//! Gives a cluster up, and founds a new one from a backup or from some of its disks.
+
+use std::{collections::BTreeMap, rc::Rc};
+
+use super::{
+    model::Lengths,
+    operator::Backup,
+    service::{Service, node_id},
+};
+use crate::{
+    base::sync::lock,
+    config::{protocols::Protocol, sharding::Sharding},
+    node::backup::{
+        format::Reader,
+        recover::{Recovery, Survivor},
+        restore,
+        seed::Seed,
+    },
+    surroundings::Surroundings,
+    testing::virtual_time::{
+        faults::Cluster,
+        machines::{DATA, client_machine},
+        random::Random,
+    },
+};
+
+/// The number of the client on whose machine the operator runs the tools.
+const WORKSTATION: u64 = 9;
+
+pub(super) fn restore(old: &Rc<Service>, backup: Backup) -> Rc<Service> {
+    tracing::info!(target: "phase", "a backup is restored");
+    old.machines.count("restore");
+    old.nodes().into_iter().for_each(|node| old.give_up(node));
+    let workstation = new_workstation(old);
+    let parts = Reader::new(backup.bytes.as_slice()).expect("a saved backup can be read");
+    restore::restore(parts, None, &workstation, &workstation.path(DATA))
+        .expect("a saved backup can be restored");
+    old.model.borrow_mut().begin_new_cluster(&backup.lengths, backup.decisions, true);
+    start_successor(old, &workstation)
+}
+
+/// Recovers from a random set of disks, and accepts the loss that the tool reports.
+pub(super) fn recover(old: &Rc<Service>, random: &mut Random) -> Rc<Service> {
+    let mut nodes = old.nodes();
+    let has_spare_disk = tolerates_a_lost_disk(old);
+    let had_all_disks = !old.lacks_disk.get();
+    nodes.iter().for_each(|node| old.give_up(*node));
+    random.shuffle(&mut nodes);
+    // The oldest disk is the most misleading one.
+    let oldest = (0..nodes.len()).max_by_key(|place| old.machines.downtime(nodes[*place]));
+    if let Some(place) = oldest.filter(|_| random.chance(600)) {
+        nodes.swap(0, place);
+    }
+    let wanted = random.pick(&[1, 2, 2, nodes.len() - 1, nodes.len()]);
+
+    let mut survivors = Vec::new();
+    let mut lost_disks = usize::from(!had_all_disks);
+    for node in nodes {
+        let data = old.machines.surroundings(node).path(DATA);
+        let keys = |_| Ok((old.plan.protocol == Protocol::Pbft).then(|| old.keys_of(node)));
+        match Survivor::open(&data, keys) {
+            Ok(survivor) if survivors.len() < wanted => survivors.push(survivor),
+            Ok(_) => lost_disks += 1,
+            // A node that was about to join has no data.
+            Err(error) => {
+                let is_empty = ["is empty", "no identity.json"]
+                    .iter()
+                    .any(|words| error.to_string().contains(words));
+                assert!(is_empty, "the disk of node {node} cannot be read: {error}");
+            }
+        }
+    }
+    let used = Vec::from_iter(survivors.iter().map(|survivor| survivor.identity.node.number()));
+    let recovery = Recovery::plan(survivors).expect("the disks are of one cluster");
+    let is_complete = lost_disks == 0 || lost_disks == 1 && had_all_disks && has_spare_disk;
+    let losses = recovery.losses();
+    tracing::info!(target: "phase", "recovers from the disks {used:?}, and loses {losses:?}");
+    assert!(!is_complete || losses.is_empty(), "`recover` has enough disks, and loses {losses:?}");
+    old.machines.count(match (is_complete, losses.is_empty()) {
+        (true, _) => "recover with enough disks",
+        (false, true) => "recover from a minority",
+        (false, false) => "recover with accepted loss",
+    });
+
+    let mut model = old.model.borrow_mut();
+    if is_complete {
+        let lengths = model.lengths();
+        let decisions = model.decisions();
+        model.begin_new_cluster(&lengths, decisions, true);
+    } else {
+        model.begin_new_cluster(&lengths_after_loss(old, &recovery, &used), BTreeMap::new(), false);
+    }
+    drop(model);
+    let workstation = new_workstation(old);
+    recovery.write_seed(&workstation, &workstation.path(DATA)).expect("the seed is written");
+    start_successor(old, &workstation)
+}
+
+/// Returns whether all disks but any one have every acknowledged command.
+fn tolerates_a_lost_disk(service: &Service) -> bool {
+    let observer = service.observer.borrow();
+    let mut memberships = observer.all_members();
+    // Under EPaxos, the disks of a majority may lack the last commands, as its manual says.
+    service.plan.protocol != Protocol::EPaxos
+        && memberships.all(|members| {
+            members.voters().voters().len() >= 2
+                && service.nodes().into_iter().all(|node| !members.is_witness(node_id(node)))
+        })
+}
+
+/// Returns what a recovery from too few disks must still have. A copy of a range that is older
+/// than the range's last known move must not be used, unless the tool reports the range as lost.
+fn lengths_after_loss(service: &Service, recovery: &Recovery, used: &[u64]) -> Lengths {
+    let observer = service.observer.borrow();
+    let is_reported =
+        |key| recovery.spans.gaps.iter().any(|gap| observer.is_in(key, &gap.root, &gap.span));
+    let kept = service.keys().into_iter().filter(|key| !is_reported(*key));
+    kept.map(|key| (key, observer.length_before_move(key, used))).collect()
+}
+
+fn new_workstation(service: &Service) -> Surroundings {
+    service.machines.add(client_machine(WORKSTATION));
+    service.machines.surroundings(client_machine(WORKSTATION))
+}
+
+/// Copies the workstation's data directory to each founder of a new cluster, and starts them.
+fn start_successor(old: &Service, workstation: &Surroundings) -> Rc<Service> {
+    lock(&old.outside).begin_new_cluster();
+    let seed = Seed::open(&workstation.path(DATA)).expect("the seed can be read");
+    let is_converted = seed.is_some_and(|seed| !seed.sharded.is_empty());
+    let sharding = match old.plan.sharding {
+        Sharding::Fixed if is_converted => Sharding::Hash,
+        sharding => sharding,
+    };
+    // What the tools have written must survive a loss of power.
+    let source = old.machines.disk(client_machine(WORKSTATION));
+    source.apply_crash(true);
+    old.found_successor(sharding, |founder| old.machines.disk(founder).copy_from(&source))
+}

@@ -1,0 +1,456 @@
+//! The operator of a cluster. It calls the functions that the routes call, on any node that runs.
+
+use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
+
+use consensus_actors::{Code, Error, Result};
+use consensus_core::Capability;
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep, timeout},
+};
+
+use super::{
+    model::{Key, Lengths},
+    program::FAMILIES,
+    rest::eventually,
+    service::{Host, Service, Setup, node_id},
+};
+use crate::{
+    answers::RegionRow,
+    config::{protocols::Protocol, sharding::Sharding},
+    node,
+    node::{MemberRole, MembershipRequest, Shared, member_changes},
+    testing::virtual_time::{faults::Cluster, network::address, platform::spawn, random::Random},
+};
+
+/// How long the operator waits for the answer to a request.
+const PATIENCE: Duration = Duration::from_secs(15);
+
+/// The cluster keeps at least so many nodes, and gets at most so many.
+const NODES_MIN: usize = 3;
+const NODES_MAX: usize = 7;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Action {
+    Add,
+    Remove,
+    /// A machine is lost for good, and a new one takes its place.
+    Replace,
+    Drain,
+    Split,
+    Merge,
+    Move,
+    PauseDriver,
+    /// The nodes are restarted in turn with `sharding = "hash"`.
+    Convert,
+    /// A node is restarted with a program that lacks a family.
+    DropFamily,
+    /// The nodes are restarted in turn with the current release.
+    Update,
+    Backup,
+}
+
+impl Action {
+    pub(super) const ALL: [Self; 12] = [
+        Self::Add,
+        Self::Remove,
+        Self::Replace,
+        Self::Drain,
+        Self::Split,
+        Self::Merge,
+        Self::Move,
+        Self::PauseDriver,
+        Self::Convert,
+        Self::DropFamily,
+        Self::Update,
+        Self::Backup,
+    ];
+}
+
+/// A backup, and what it must have at least.
+pub(super) struct Backup {
+    pub(super) bytes: Vec<u8>,
+    pub(super) lengths: Lengths,
+    pub(super) decisions: BTreeMap<String, u64>,
+}
+
+pub(super) struct Operator {
+    service: Rc<Service>,
+    random: Random,
+    /// The change of members that was begun, and must be repeated until it is done.
+    change: Option<MembershipRequest>,
+    /// The nodes that were added as learners or witnesses.
+    non_voters: Vec<u64>,
+    backup: Option<Backup>,
+}
+
+impl Operator {
+    pub(super) fn new(service: &Rc<Service>, random: Random) -> Self {
+        let service = Rc::clone(service);
+        Self { service, random, change: None, non_voters: Vec::new(), backup: None }
+    }
+
+    pub(super) async fn work_for(mut self, duration: Duration) -> Self {
+        let until = Instant::now() + duration;
+        let actions = self.service.plan.actions.clone();
+        while Instant::now() < until && !actions.is_empty() {
+            sleep(Duration::from_millis(self.random.between(50, 1_500))).await;
+            if self.change.is_some() {
+                self.continue_change().await.ok();
+            }
+            let action = self.random.pick(&actions);
+            self.act(action).await;
+        }
+        self
+    }
+
+    /// Begins a split or a merge, if there are regions. The future waits for the answer.
+    pub(super) fn begin_last_action(&mut self) -> impl Future<Output = ()> + use<> {
+        let mut colleague = Self::new(&self.service, self.random.fork());
+        let action = self.random.pick(&[Action::Split, Action::Split, Action::Merge]);
+        let task = spawn(async move { colleague.act(action).await });
+        async { task.await.expect("the operator comes to an end") }
+    }
+
+    /// Returns the node that is about to join or leave.
+    pub(super) fn changing_nodes(&self) -> Vec<u64> {
+        let Some(change) = &self.change else { return Vec::new() };
+        let joining = change.new_node().map(|(node, _)| node);
+        joining.into_iter().chain(change.removed_member()).map(|node| node.number()).collect()
+    }
+
+    async fn act(&mut self, action: Action) {
+        let node = self.random.pick(&self.service.nodes());
+        match action {
+            Action::Add | Action::Remove | Action::Replace => self.begin_change(action, node).await,
+            Action::Drain if self.random.chance(700) => drop(self.drain(node).await),
+            Action::Drain => drop(self.end_drain(node).await),
+            Action::Split | Action::Merge | Action::Move => self.change_region(action, node).await,
+            Action::PauseDriver => {
+                drop(self.pause_driver(self.service.machines.moment().is_multiple_of(3)).await)
+            }
+            Action::Convert => self.convert_next_node().await,
+            Action::DropFamily => self.toggle_family(node).await,
+            Action::Update => self.update_next_node().await,
+            Action::Backup => drop(self.save_backup().await),
+        }
+    }
+
+    /// Sends a request to any node, and writes its result into the timeline.
+    async fn request<T: 'static>(
+        &mut self,
+        what: String,
+        request: impl AsyncFnOnce(Arc<Shared>) -> Result<T> + 'static,
+    ) -> Result<T> {
+        let no_answer = || Error::new(Code::Unreachable, "the node does not answer");
+        let host = self.service.any_host(&mut self.random).ok_or_else(no_answer)?;
+        tracing::info!(target: "operator", "asks node {}: {what}", host.id);
+        let shared = host.shared();
+        let answer = host.process.run(async move { timeout(PATIENCE, request(shared)).await.ok() });
+        let answer = timeout(PATIENCE, answer).await.ok().flatten().flatten();
+        let result = answer.unwrap_or_else(|| Err(no_answer()));
+        if let Err(error) = &result {
+            tracing::info!(target: "operator", "{what} fails: {error}");
+        }
+        result
+    }
+
+    fn is_sharded(&self) -> bool {
+        let setups = self.service.nodes().into_iter().map(|node| self.service.setup(node));
+        setups.into_iter().any(|setup| setup.sharding != Sharding::Fixed)
+    }
+
+    /// Returns whether all nodes have the same configuration, as a change of members needs it.
+    fn is_uniform(&self) -> bool {
+        let setups =
+            Vec::from_iter(self.service.nodes().into_iter().map(|node| self.service.setup(node)));
+        setups
+            .iter()
+            .all(|setup| setup.sharding == setups[0].sharding && !setup.release.lacks_family)
+    }
+
+    async fn begin_change(&mut self, action: Action, node: u64) {
+        let service = Rc::clone(&self.service);
+        let protocol = service.plan.protocol;
+        let can_change = protocol != Protocol::Pbft && protocol.has(Capability::MemberChanges);
+        if !can_change || self.change.is_some() || !self.is_uniform() {
+            return;
+        }
+        let voters = service.nodes().len() - self.non_voters.len();
+        // A new node gets the current release, since the groups may use that already.
+        let mut setup = service.setup(node);
+        setup.release.is_outdated = false;
+        self.change = Some(match action {
+            Action::Add if service.nodes().len() < NODES_MAX => {
+                let has_witnesses = protocol.has(Capability::Witnesses)
+                    && !self.is_sharded()
+                    && !service.plan.actions.contains(&Action::Convert);
+                let role = match self.random.between(0, 5) {
+                    0 if has_witnesses && self.non_voters.is_empty() => MemberRole::Witness,
+                    1 | 2 => MemberRole::Learner,
+                    _ => MemberRole::Voter,
+                };
+                self.start_joining(setup, role)
+            }
+            // The regions must fit on the nodes that are left.
+            Action::Remove if voters > NODES_MIN + usize::from(service.plan.has_small_node) => {
+                MembershipRequest::Remove { node: node_id(node) }
+            }
+            Action::Replace if !self.non_voters.contains(&node) && self.has_spare_voters(node) => {
+                tracing::info!(target: "fault", "the machine of node {node} is lost");
+                service.give_up(node);
+                service.lacks_disk.set(true);
+                let new = service.start_new_node(setup);
+                let address = address(new).to_string();
+                MembershipRequest::Replace { dead: node_id(node), new: node_id(new), address }
+            }
+            _ => return,
+        });
+        sleep(Duration::from_millis(500)).await;
+        self.continue_change().await.ok();
+    }
+
+    /// Starts a new node, and returns the request that adds it.
+    fn start_joining(&mut self, setup: Setup, role: MemberRole) -> MembershipRequest {
+        let new = self.service.start_new_node(setup);
+        self.non_voters.extend((role != MemberRole::Voter).then_some(new));
+        MembershipRequest::Add { node: node_id(new), address: address(new).to_string(), role }
+    }
+
+    /// Adds a node, unless that takes long. An unfinished change is continued later.
+    pub(super) async fn add(&mut self, role: MemberRole) {
+        if self.change.is_none() {
+            let setup = self.service.setup(self.service.nodes()[0]);
+            self.change = Some(self.start_joining(setup, role));
+        }
+        for _ in 0..10 {
+            sleep(Duration::from_millis(500)).await;
+            if self.continue_change().await.is_ok() {
+                return;
+            }
+        }
+    }
+
+    /// Returns whether every group survives the loss of a node's disk.
+    fn has_spare_voters(&self, lost: u64) -> bool {
+        let hosts = self.service.hosts();
+        let groups = hosts.iter().flat_map(|host| host.shared().groups.all().into_values());
+        let mut memberships =
+            groups.filter(|group| group.has_replica()).map(|group| group.status().1.membership);
+        let has_witness = |members: &consensus_core::Membership| {
+            members.members().any(|member| members.is_witness(member))
+        };
+        hosts.len() == self.service.nodes().len()
+            && memberships.all(|members| {
+                let is_safe = members.voters().voters().len() >= NODES_MIN
+                    && !members.is_joint()
+                    && !has_witness(&members);
+                is_safe || !members.is_member(node_id(lost))
+            })
+    }
+
+    /// Repeats the change of members. Returns why it is not done.
+    async fn continue_change(&mut self) -> Result<(), String> {
+        let Some(change) = self.change.clone() else { return Ok(()) };
+        let repeated = change.clone();
+        let request = async move |node: Arc<Shared>| {
+            member_changes::carry_out(&node, &repeated, None, Duration::from_secs(2)).await
+        };
+        let progress = self.request(change.to_string(), request).await;
+        let progress = progress.map_err(|error| format!("{change}: {error}"))?;
+        if !progress.done {
+            return Err(format!("{change}: {}", progress.effect));
+        }
+        tracing::info!(target: "operator", "{change} is done");
+        self.service.machines.count(match &change {
+            MembershipRequest::Add { role: MemberRole::Learner, .. } => "learner added",
+            MembershipRequest::Add { role: MemberRole::Witness, .. } => "witness added",
+            MembershipRequest::Remove { .. } => "node removed",
+            MembershipRequest::Replace { .. } => "node replaced",
+            _ => "voter added",
+        });
+        if let Some(removed) = change.removed_member() {
+            self.service.give_up(removed.number());
+            self.non_voters.retain(|node| *node != removed.number());
+        }
+        self.service.lacks_disk.set(false);
+        self.change = None;
+        Ok(())
+    }
+
+    /// Returns whether the node has no replicas any more.
+    pub(super) async fn drain(&mut self, node: u64) -> Result<bool> {
+        let request =
+            async move |shared: Arc<Shared>| shared.drain(node_id(node), false, false).await;
+        let progress = self.request(format!("drain {node}"), request).await?;
+        self.service.machines.count("drain");
+        Ok(progress.done)
+    }
+
+    async fn end_drain(&mut self, node: u64) -> Result {
+        let request = async move |shared: Arc<Shared>| shared.end_drain(node_id(node)).await;
+        self.request(format!("drain {node} --cancel"), request).await.map(drop)
+    }
+
+    async fn pause_driver(&mut self, is_on: bool) -> Result {
+        let request = async move |shared: Arc<Shared>| shared.pause_driver(is_on).await;
+        self.request(format!("regions pause: {is_on}"), request).await
+    }
+
+    async fn change_region(&mut self, action: Action, to: u64) {
+        let Some(host) = self.service.any_host(&mut self.random) else { return };
+        let mut regions = host.shared().describe_regions(None).regions;
+        regions.retain(|region| region.serves && !region.nodes.is_empty());
+        self.random.shuffle(&mut regions);
+        let Some(RegionRow { name, nodes, .. }) = regions.pop() else { return };
+        let (counted, is_done) = match action {
+            Action::Split => {
+                let key = self.random.pick(&self.service.keys());
+                let text = self.service.text_of(key);
+                let request = async move |shared: Arc<Shared>| {
+                    shared.split_region(FAMILIES[key.family], Some(&text)).await
+                };
+                let state = self.request(format!("split at {key:?}"), request).await;
+                ("split by the operator", state.is_ok_and(|state| state.done && state.id > 0))
+            }
+            Action::Merge => {
+                let what = format!("merge {name}");
+                let request = async move |shared: Arc<Shared>| shared.merge_region(&name).await;
+                (
+                    "merge by the operator",
+                    self.request(what, request).await.is_ok_and(|state| state.done),
+                )
+            }
+            _ => {
+                let from = self.random.pick(&nodes);
+                let what = format!("move {name} from {from} to {to}");
+                let request = async move |shared: Arc<Shared>| {
+                    shared.move_replica(&name, node_id(from), node_id(to), false).await
+                };
+                ("move by the operator", self.request(what, request).await.is_ok())
+            }
+        };
+        if is_done {
+            self.service.machines.count(counted);
+        }
+    }
+
+    fn first_node_with(&self, test: impl Fn(&Setup) -> bool) -> Option<u64> {
+        self.service.nodes().into_iter().find(|node| test(&self.service.setup(*node)))
+    }
+
+    async fn convert_next_node(&mut self) {
+        let can_shard = self.service.plan.protocol.has(Capability::Sharding)
+            && self.service.plan.protocol != Protocol::Pbft;
+        let next = self.first_node_with(|setup| setup.sharding == Sharding::Fixed);
+        if let Some(node) = next.filter(|_| can_shard && self.change.is_none()) {
+            tracing::info!(target: "operator", "restarts node {node} with sharding");
+            self.service.machines.count("node converted to sharding");
+            self.service.reconfigure(node, |setup| setup.sharding = Sharding::Hash).await;
+        }
+    }
+
+    async fn update_next_node(&mut self) {
+        if let Some(node) = self.first_node_with(|setup| setup.release.is_outdated) {
+            tracing::info!(target: "operator", "updates node {node}");
+            self.service.machines.count("node updated");
+            self.service.reconfigure(node, |setup| setup.release.is_outdated = false).await;
+        }
+    }
+
+    /// Gives a family back to the node that lacks it, or else takes it from `node`.
+    async fn toggle_family(&mut self, node: u64) {
+        let lacking = self.first_node_with(|setup| setup.release.lacks_family);
+        if lacking.is_none() && (self.change.is_some() || !self.is_uniform()) {
+            return;
+        }
+        let lacks_family = lacking.is_none();
+        let node = lacking.unwrap_or(node);
+        tracing::info!(target: "operator", "restarts node {node}; it lacks a family: {lacks_family}");
+        self.service.machines.count("restart with other families");
+        self.service.reconfigure(node, |setup| setup.release.lacks_family = lacks_family).await;
+    }
+
+    async fn save_backup(&mut self) -> Result {
+        let lengths = self.service.model.borrow().lengths();
+        let mut decisions = self.service.model.borrow().decisions();
+        let request = async |shared: Arc<Shared>| {
+            let backup = shared.backup(Duration::from_secs(2)).await?;
+            let has_warnings = backup.has_warnings();
+            let (sender, mut pieces) = mpsc::channel(1 << 20);
+            backup.write(sender).await?;
+            let mut bytes = Vec::new();
+            while let Some(piece) = pieces.recv().await {
+                bytes.extend(piece);
+            }
+            Ok((bytes, has_warnings))
+        };
+        let (bytes, has_warnings) = self.request("backup save".to_owned(), request).await?;
+        tracing::info!(target: "operator", "has saved a backup");
+        self.service.machines.count("backup");
+        if has_warnings {
+            decisions.clear();
+        }
+        self.backup = Some(Backup { bytes, lengths, decisions });
+        Ok(())
+    }
+
+    /// Returns the last backup. If there is none, the cluster must be without faults.
+    pub(super) async fn last_backup(&mut self) -> Backup {
+        if self.backup.is_none() {
+            self.finish().await;
+            eventually("a backup", async || {
+                self.save_backup().await.map_err(|error| error.to_string())
+            })
+            .await;
+        }
+        self.backup.take().expect("it was saved")
+    }
+
+    /// Completes all that was begun, and undoes what keeps the cluster from its normal state.
+    pub(super) async fn finish(&mut self) {
+        if let Some(node) = self.first_node_with(|setup| setup.release.lacks_family) {
+            self.toggle_family(node).await;
+        }
+        for _ in self.service.nodes() {
+            self.update_next_node().await;
+            if !self.is_uniform() {
+                self.convert_next_node().await;
+            }
+        }
+        if self.is_sharded() {
+            let text = |error: Error| error.to_string();
+            eventually("regions resume", async || self.pause_driver(false).await.map_err(text))
+                .await;
+            let changing = self.changing_nodes();
+            for node in self.service.nodes().into_iter().filter(|node| !changing.contains(node)) {
+                eventually("the end of a drain", async || self.end_drain(node).await.map_err(text))
+                    .await;
+            }
+        }
+        eventually("a change of members", async || self.continue_change().await).await;
+    }
+}
+
+/// Splits the family of a key at that key. The cluster has no faults.
+pub(super) async fn split_at(service: &Service, host: &Host, key: Key) {
+    eventually("a split", async || {
+        let shared = host.shared();
+        let text = service.text_of(key);
+        let split = async move { shared.split_region(FAMILIES[key.family], Some(&text)).await };
+        let state = host.process.run(split).await.expect("the node runs");
+        state.map(drop).map_err(|error| error.to_string())
+    })
+    .await;
+}
+
+/// Lets the timers, sinks and singletons of a new cluster go on.
+pub(super) async fn resume(service: &Service) {
+    let host = service.hosts().swap_remove(0);
+    eventually("resume", async || {
+        let groups = Vec::from_iter(host.shared().groups.all().into_values());
+        let resumed = host.process.run(async move { node::resume(&groups).await }).await;
+        resumed.expect("the node runs").map(drop).map_err(|error| error.to_string())
+    })
+    .await;
+}

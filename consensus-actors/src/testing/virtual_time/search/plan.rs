@@ -1,0 +1,211 @@
+//! What a seed chooses. Each feature is on in only some runs, because a run with everything at once
+//! seldom gets far in any one direction.
+
+use std::time::Duration;
+
+use consensus_core::Capability;
+
+use super::{
+    absence::{GROWTH_BYTES, Missed},
+    callers::Work,
+    operator::Action,
+};
+use crate::{
+    config::{choices::DecisionProtocol, protocols::Protocol, sharding::Sharding},
+    surroundings::Limits,
+    testing::virtual_time::{
+        faults::{Fault, SLOW_RATES},
+        random::Random,
+    },
+};
+
+/// The seeds take these protocols in turn.
+const PROTOCOLS: [Protocol; 8] = [
+    Protocol::Raft,
+    Protocol::MultiPaxos,
+    Protocol::Zab,
+    Protocol::Raft,
+    Protocol::EPaxos,
+    Protocol::MultiPaxos,
+    Protocol::Pbft,
+    Protocol::Raft,
+];
+
+/// The limit of a command. The other sizes have about the same proportions to it as on a real node.
+pub(super) const COMMAND_BYTES: usize = 6 << 10;
+
+/// The length of a long key. It is a larger part of a command than any real key can be, so that a
+/// dozen regions fill a command or a frame.
+pub(super) const LONG_KEY_BYTES: usize = 1_000;
+
+/// Under which faults the progress is checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Finale {
+    /// Those that are there at a random moment.
+    Frozen,
+    /// The nodes restart in turn.
+    RollingRestarts,
+    Absence(Missed),
+}
+
+impl Finale {
+    fn choose(protocol: Protocol, is_sharded: bool, nodes: u64, random: &mut Random) -> Self {
+        let can_grow = protocol != Protocol::Pbft && protocol.has(Capability::MemberChanges);
+        let mut finales = vec![Self::Frozen; 6];
+        finales.extend([Self::RollingRestarts, Self::Absence(Missed::Growth)]);
+        if is_sharded && nodes > 3 {
+            finales.extend([Self::Absence(Missed::Split); 2]);
+        }
+        if can_grow && nodes == 3 {
+            finales.push(Self::Absence(Missed::NewVoters));
+        }
+        if can_grow && nodes < 5 {
+            finales.push(Self::Absence(Missed::Learner));
+        }
+        random.pick(&finales)
+    }
+}
+
+/// What follows the first cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Ending {
+    None,
+    Restore,
+    Recover,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Plan {
+    pub(super) protocol: Protocol,
+    pub(super) decisions: DecisionProtocol,
+    /// The sharding with which the cluster begins.
+    pub(super) sharding: Sharding,
+    pub(super) nodes: u64,
+    /// The number of groups with which each family begins.
+    pub(super) groups: u64,
+    pub(super) threads: u64,
+    pub(super) has_zones: bool,
+    /// Whether the last founder has little room for regions.
+    pub(super) has_small_node: bool,
+    /// Whether the first founder has no memory for a copy of a state.
+    pub(super) lacks_memory: bool,
+    pub(super) has_eventual_family: bool,
+    /// Whether the nodes begin with the previous release of the program and of the framework.
+    pub(super) begins_outdated: bool,
+
+    /// The number of keys in each family.
+    pub(super) keys: usize,
+    pub(super) has_long_keys: bool,
+    /// Whether the operator splits the families at each key before the faults begin.
+    pub(super) has_many_regions: bool,
+    /// How many states are large, and how large.
+    pub(super) large_states: usize,
+    pub(super) large_bytes: usize,
+    pub(super) split_bytes: u64,
+    pub(super) merge_after: Duration,
+    pub(super) dead_after: Duration,
+    pub(super) snapshot_every: u64,
+    pub(super) idempotency_keys_max: u64,
+
+    pub(super) work: Vec<Work>,
+    pub(super) faults: Vec<Fault>,
+    pub(super) actions: Vec<Action>,
+    pub(super) finale: Finale,
+    pub(super) ending: Ending,
+}
+
+impl Plan {
+    /// Returns the limits of a node.
+    pub(super) fn limits(&self, is_outdated: bool) -> Limits {
+        Limits {
+            command_bytes: COMMAND_BYTES,
+            // The previous release drops what is longer than a frame.
+            frame_bytes: if self.begins_outdated {
+                Limits::REAL.frame_bytes
+            } else {
+                4 * COMMAND_BYTES
+            },
+            chunk_bytes: COMMAND_BYTES,
+            page_bytes: COMMAND_BYTES / 20,
+            tail_bytes: 4 * COMMAND_BYTES,
+            framework_version: Limits::REAL.framework_version - u32::from(is_outdated),
+            ..Limits::REAL
+        }
+    }
+
+    /// Returns whether clocks may be wrong. The locks of a transaction whose coordinator has failed
+    /// may then last until all clocks have passed the wrong time, as `docs/clocks.md` says.
+    pub(super) fn has_wrong_clocks(&self) -> bool {
+        [Fault::ClockJump, Fault::AllClocksAhead].iter().any(|fault| self.faults.contains(fault))
+    }
+
+    /// Returns the bytes of the large states together. Each cluster of a run may add a growth.
+    pub(super) fn large_bytes_in_all(&self) -> u64 {
+        let grown =
+            if self.finale == Finale::Absence(Missed::Growth) { 2 * GROWTH_BYTES } else { 0 };
+        (self.large_states * self.large_bytes + grown) as u64
+    }
+
+    /// Returns the least rate of a link over which a node must catch up. Signed messages are longer.
+    pub(super) fn link_rate_min(&self) -> u64 {
+        SLOW_RATES.0 * if self.protocol == Protocol::Pbft { 8 } else { 1 }
+    }
+
+    /// Returns the length of a journal's files. A record of PBFT has many commands.
+    pub(super) fn segment_bytes(&self) -> u64 {
+        COMMAND_BYTES as u64 * if self.protocol == Protocol::Pbft { 64 } else { 8 }
+    }
+
+    pub(super) fn new(seed: u64, random: &mut Random) -> Self {
+        let protocol = PROTOCOLS[(seed % PROTOCOLS.len() as u64) as usize];
+        let sharding = match protocol {
+            Protocol::Raft | Protocol::MultiPaxos => {
+                random.pick(&[Sharding::Fixed, Sharding::Hash, Sharding::Range, Sharding::Range])
+            }
+            _ => Sharding::Fixed,
+        };
+        let is_sharded = sharding != Sharding::Fixed;
+        let nodes = match protocol {
+            Protocol::Pbft => 4,
+            _ if is_sharded => random.pick(&[3, 4, 4, 4, 5, 5, 6, 6, 7]),
+            _ => random.pick(&[3, 3, 3, 4, 5, 7]),
+        };
+        let has_zones = is_sharded && random.chance(200);
+        let has_long_keys = random.chance(200);
+        let share_of_faults = random.pick(&[150, 300, 500]);
+        Self {
+            protocol,
+            decisions: random.pick(&[DecisionProtocol::Paxos, DecisionProtocol::FastPaxos]),
+            sharding,
+            nodes,
+            groups: if sharding == Sharding::Range { 1 } else { random.between(1, 2) },
+            threads: random.pick(&[1, 1, 3]),
+            has_zones,
+            has_small_node: is_sharded && !has_zones && random.chance(300),
+            lacks_memory: random.chance(150),
+            has_eventual_family: protocol != Protocol::Pbft && random.chance(200),
+            begins_outdated: random.chance(200),
+
+            keys: random.between(6, 10) as usize,
+            has_long_keys,
+            has_many_regions: is_sharded && random.chance(if has_long_keys { 500 } else { 50 }),
+            large_states: random.pick(&[0, 0, 2, 5]),
+            large_bytes: random.between(10_000, 60_000) as usize,
+            split_bytes: random.pick(&[30_000, 1 << 30]),
+            merge_after: Duration::from_secs(random.pick(&[5, 3_600])),
+            dead_after: Duration::from_secs(random.pick(&[8, 3_600])),
+            snapshot_every: random.pick(&[40, 150, 10_000]),
+            idempotency_keys_max: random.pick(&[30, 100_000]),
+
+            work: Work::ALL
+                .into_iter()
+                .filter(|work| *work == Work::Note || random.chance(600))
+                .filter(|work| work.is_possible_under(protocol))
+                .collect(),
+            faults: Fault::all().filter(|_| random.chance(share_of_faults)).collect(),
+            actions: Action::ALL.into_iter().filter(|_| random.chance(400)).collect(),
+            finale: Finale::choose(protocol, is_sharded, nodes, random),
+            ending: random.pick(&[Ending::None, Ending::None, Ending::Restore, Ending::Recover]),
+        }
+    }
+}

@@ -1,0 +1,313 @@
+//! The program that the simulated nodes run. It is written as a user would write it.
+//!
+//! Each account lists the ids of all operations that have changed it. These lists show the order of
+//! the operations, and whether each has taken effect once.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, LazyLock, Mutex},
+    time::Duration,
+};
+
+use consensus_actors::{
+    Family, Result,
+    effects::{Sink, Target},
+    eventual::Counter,
+    prelude::*,
+};
+use consensus_core::{
+    Keyed,
+    replica::{Program, StateType},
+};
+
+use crate::{
+    base::sync::lock,
+    config::{protocols::Protocol, sharding::Sharding},
+    group::hosted::HostedType,
+    saga::{Outcome, SagaCx, Sagas},
+};
+
+/// The two families of accounts, which send messages to each other.
+pub(super) const FAMILIES: [&str; 2] = ["left", "right"];
+
+/// A group without keys, with a singleton.
+pub(super) const LEDGER: &str = "ledger";
+
+const MAIL: Sink<u64> = Sink::named("mail");
+
+/// An account notes the id of an operation with one of these bits when its message arrives, or its
+/// timer fires.
+pub(super) const ARRIVED: u64 = 1 << 40;
+pub(super) const FIRED: u64 = 1 << 41;
+
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(
+    keyed = String,
+    version = 2,
+    events = Noted,
+    retain(events = 100, bytes = "8KiB"),
+    outbox(messages = 32, bytes = "4KiB")
+)]
+pub(super) struct Account {
+    cents: i64,
+    notes: Vec<u64>,
+    events: u64,
+    padding: String,
+}
+
+/// The event of an account.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, Deterministic)]
+pub(super) struct Noted {
+    /// Counts the events of the account from 1.
+    pub(super) sequence: u64,
+    pub(super) position: u64,
+    pub(super) id: u64,
+}
+
+/// The reply to a command.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Receipt {
+    /// The length of the account's list after the command.
+    pub(super) position: u64,
+    /// The result of `cx.number()`, and the sequence of the event. Zero for a command without `Cx`.
+    pub(super) number: u64,
+    pub(super) sequence: u64,
+}
+
+impl Account {
+    fn append(&mut self, id: u64) -> Receipt {
+        self.notes.push(id);
+        Receipt { position: self.notes.len() as u64, number: 0, sequence: 0 }
+    }
+
+    fn append_with_event(&mut self, id: u64, cx: &mut Cx<Self>) -> Receipt {
+        let Receipt { position, .. } = self.append(id);
+        self.events += 1;
+        cx.emit(Noted { sequence: self.events, position, id });
+        Receipt { position, number: cx.number(), sequence: self.events }
+    }
+}
+
+#[replicated(pub(super))]
+impl Account {
+    /// Has no effects, so a full outbox does not refuse it.
+    #[command]
+    fn touch(&mut self, id: u64) -> Receipt {
+        self.append(id)
+    }
+
+    /// Only the new release of the program has this command.
+    #[command(since = 2)]
+    fn touch_anew(&mut self, id: u64) -> Receipt {
+        self.append(id)
+    }
+
+    #[command]
+    fn note(&mut self, id: u64, cx: &mut Cx<Self>) -> Receipt {
+        self.append_with_event(id, cx)
+    }
+
+    /// Keeps the padding if `grows` is set. Otherwise only the log grows.
+    #[command]
+    fn pad(&mut self, id: u64, padding: String, grows: bool) -> Receipt {
+        if grows {
+            self.padding += &padding;
+        }
+        self.append(id)
+    }
+
+    #[command(tx)]
+    fn change(&mut self, id: u64, cents: i64) -> Receipt {
+        self.cents += cents;
+        self.append(id)
+    }
+
+    #[command]
+    fn forward(&mut self, id: u64, family: u8, key: String, cx: &mut Cx<Self>) -> Receipt {
+        let target = Target::<Self>::named(FAMILIES[usize::from(family)]);
+        cx.send(target.at(key), account::Note { id: id | ARRIVED });
+        self.append_with_event(id, cx)
+    }
+
+    #[command]
+    fn mail(&mut self, id: u64, cx: &mut Cx<Self>) -> Receipt {
+        cx.send(MAIL, id);
+        self.append_with_event(id, cx)
+    }
+
+    #[command]
+    fn remind(&mut self, id: u64, after: Duration, cx: &mut Cx<Self>) -> Receipt {
+        cx.schedule(id.to_string(), cx.time() + after, account::Note { id: id | FIRED });
+        self.append_with_event(id, cx)
+    }
+
+    /// Returns the length of the list, and its last id.
+    #[query]
+    fn end(&self) -> (u64, u64) {
+        (self.notes.len() as u64, self.notes.last().copied().unwrap_or_default())
+    }
+
+    #[query]
+    fn statement(&self) -> (Vec<u64>, i64) {
+        (self.notes.clone(), self.cents)
+    }
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+pub(super) struct Ledger {
+    token: u64,
+}
+
+#[replicated(pub(super))]
+impl Ledger {
+    /// Stores a fencing token, and returns the previous one.
+    #[command]
+    fn sign(&mut self, token: u64) -> u64 {
+        std::mem::replace(&mut self.token, token)
+    }
+
+    #[query]
+    fn latest(&self) -> u64 {
+        self.token
+    }
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(protocol = eventual, keyed = String)]
+pub(super) struct Page {
+    visits: Counter,
+}
+
+#[replicated(pub(super))]
+impl Page {
+    #[command]
+    fn visit(&mut self, cx: &mut Cx) -> i64 {
+        self.visits.add(cx, 1)
+    }
+
+    #[query]
+    fn visits(&self) -> i64 {
+        self.visits.value()
+    }
+}
+
+/// A saga that only reports that it has run.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Errand {
+    pub(super) id: u64,
+}
+
+#[saga(version = 1)]
+impl Errand {
+    #[step(pivot)]
+    async fn walk(&self, cx: &SagaCx) -> Outcome<()> {
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        lock(cx.get::<SharedOutside>()).errands.insert(self.id);
+        Outcome::Done(())
+    }
+}
+
+/// What the program has done outside of the cluster.
+#[derive(Default)]
+pub(super) struct Outside {
+    pub(super) mails: BTreeSet<u64>,
+    pub(super) errands: BTreeSet<u64>,
+    /// The fencing tokens with which the singleton has run.
+    tokens: BTreeSet<u64>,
+    /// The highest token in the clusters before the present one.
+    earlier_token: u64,
+}
+
+pub(super) type SharedOutside = Arc<Mutex<Outside>>;
+
+impl Outside {
+    pub(super) fn begin_new_cluster(&mut self) {
+        self.earlier_token = self.tokens.last().copied().unwrap_or_default();
+    }
+
+    fn add_token(&mut self, token: u64) {
+        let earlier = self.earlier_token;
+        assert!(token > earlier, "the fencing token falls from {earlier} to {token}");
+        assert!(self.tokens.insert(token), "two runs of a singleton have the token {token}");
+    }
+}
+
+/// The release of the program that a node runs.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Release {
+    pub(super) protocol: Protocol,
+    pub(super) is_outdated: bool,
+    pub(super) has_eventual_family: bool,
+    /// Whether the program does not host the second family.
+    pub(super) lacks_family: bool,
+}
+
+/// What the program calls.
+#[derive(Clone)]
+pub(super) struct Handles {
+    pub(super) node: Node,
+    pub(super) families: Vec<Family<Account>>,
+    pub(super) ledger: LedgerClient,
+    pub(super) pages: Option<Family<Page>>,
+    pub(super) errands: Option<Sagas>,
+}
+
+/// Hosts everything, as the `main` of a program would.
+pub(super) async fn host(node: Node, release: Release, outside: SharedOutside) -> Result<Handles> {
+    let mut families = Vec::new();
+    for name in &FAMILIES[..if release.lacks_family { 1 } else { 2 }] {
+        let hosting = node.family::<Account>(*name).each(move |mut group| {
+            group.plan.kind = account_type(release);
+            group
+        });
+        families.push(hosting.await?);
+    }
+    let ledger = node.host::<Ledger>(LEDGER).await?;
+    let pages = match release.has_eventual_family {
+        true => Some(
+            node.family::<Page>("pages")
+                .sharding(Sharding::Fixed)
+                .each(|group| group.protocol(Protocol::Eventual))
+                .await?,
+        ),
+        false => None,
+    };
+    let errands = match release.protocol {
+        Protocol::Pbft => None,
+        _ => Some(node.sagas("errands").with(Arc::clone(&outside)).register::<Errand>().await?),
+    };
+
+    let post_office = Arc::clone(&outside);
+    node.sink(MAIL, async move |mail| {
+        lock(&post_office).mails.insert(mail.value);
+        Ok(())
+    })?;
+    node.singleton(&ledger, "signer", async move |ledger, token| {
+        lock(&outside).add_token(token.number());
+        loop {
+            let previous = ledger.sign(token.number()).fenced(&token).await?;
+            assert!(previous <= token.number(), "a command with an old fencing token is applied");
+            tokio::time::sleep(Duration::from_secs(3)).await;
+        }
+    })?;
+    node.shared.finish_hosting();
+    Ok(Handles { node, families, ledger, pages, errands })
+}
+
+/// Returns the type of accounts as a release has it. The earlier release lacks a command, and PBFT
+/// has no messages. A user would have another type for each of these cases.
+fn account_type(release: Release) -> &'static HostedType {
+    fn variant(is_outdated: bool, has_outbox: bool) -> HostedType {
+        let current = HostedType::of::<Keyed<Account>>();
+        let mut state = StateType::clone(current.state);
+        if is_outdated {
+            state.program = Program::former(1, &["touch_anew"]);
+        }
+        state.effects.outbox.take_if(|_| !has_outbox);
+        HostedType { state: Box::leak(Box::new(state)), ..current.clone() }
+    }
+    static TYPES: LazyLock<[[HostedType; 2]; 2]> = LazyLock::new(|| {
+        [false, true].map(|is_outdated| [false, true].map(|outbox| variant(is_outdated, outbox)))
+    });
+    &TYPES[usize::from(release.is_outdated)][usize::from(release.protocol != Protocol::Pbft)]
+}

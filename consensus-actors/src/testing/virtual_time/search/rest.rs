@@ -1,0 +1,223 @@
+//! Checks of a cluster without faults: it serves, finishes all work, and comes to rest.
+
+use std::{rc::Rc, time::Duration};
+
+use consensus_actors::eventual::Level;
+use consensus_core::{GroupId, regions::ReplicaId};
+use tokio::time::{Instant, sleep};
+
+use super::{
+    callers::{account, write},
+    model::{Effect, Statements},
+    service::{Host, Service},
+};
+use crate::{
+    api::findings::{Findings, cluster::Cluster as Diagnosed},
+    base::sync::lock,
+    node::diagnosis,
+    testing::virtual_time::{faults::Cluster, machines::DATA},
+};
+
+/// How long a cluster without faults may take for anything.
+const PATIENCE: Duration = Duration::from_secs(150);
+
+/// Repeats `attempt` until it succeeds. Panics with its last error if that takes longer than `limit`.
+pub(super) async fn within<T>(
+    limit: Duration,
+    what: &str,
+    mut attempt: impl AsyncFnMut() -> Result<T, String>,
+) -> T {
+    let began = Instant::now();
+    loop {
+        match attempt().await {
+            Ok(value) => return value,
+            Err(reason) => {
+                assert!(began.elapsed() < limit, "{what} takes over {limit:?}: {reason}")
+            }
+        }
+        sleep(Duration::from_millis(400)).await;
+    }
+}
+
+/// Repeats `attempt` until it succeeds, in a cluster without faults.
+pub(super) async fn eventually<T>(
+    what: &str,
+    attempt: impl AsyncFnMut() -> Result<T, String>,
+) -> T {
+    within(PATIENCE, what, attempt).await
+}
+
+/// Waits until all nodes are ready, and each can read every key.
+pub(super) async fn await_service(service: &Rc<Service>) {
+    for node in service.nodes() {
+        eventually(&format!("the start of node {node}"), async || {
+            let host = service.host(node).ok_or("its program has not hosted everything")?;
+            host.shared().unready_reason(None).map_or(Ok(()), Err)?;
+            read_statements(service, &host).await.map(drop)
+        })
+        .await;
+    }
+}
+
+pub(super) async fn check(service: &Rc<Service>) {
+    service.level_clocks();
+    await_service(service).await;
+    let host = service.hosts().swap_remove(0);
+    check_idempotency_keys(service, &host).await;
+    eventually("the end of all work", async || {
+        let statements = read_statements(service, &host).await?;
+        service.model.borrow().check(&statements, &lock(&service.outside))
+    })
+    .await;
+    check_decisions(service, &host).await;
+    check_visits(service).await;
+    eventually("the placement of regions", async || check_placement(service, &host)).await;
+    eventually("a report of `doctor` without findings", async || check_doctor(&host).await).await;
+    service.nodes().into_iter().for_each(|node| check_disk(service, node));
+}
+
+async fn read_statements(service: &Service, host: &Host) -> Result<Statements, String> {
+    let mut statements = Statements::new();
+    for key in service.keys() {
+        let length_before = service.model.borrow().length(key);
+        let query = account(service, &host.handles.families, key).statement();
+        let answer = host.process.run(query.into_future()).await.ok_or("the node has ended")?;
+        let (notes, cents) = answer.map_err(|error| format!("{key:?}: {error}"))?;
+        let end = (notes.len() as u64, notes.last().copied().unwrap_or_default());
+        service.model.borrow_mut().on_read(key, length_before, end);
+        statements.insert(key, (notes, cents));
+    }
+    Ok(statements)
+}
+
+/// A sharded family must make room for more idempotency keys, since no state has many of them.
+async fn check_idempotency_keys(service: &Rc<Service>, host: &Host) {
+    if !host.shared().has_placed_family() {
+        return;
+    }
+    for key in service.keys() {
+        eventually(&format!("a command with an idempotency key to {key:?}"), async || {
+            let service = Rc::clone(service);
+            let account = account(&service, &host.handles.families, key);
+            let command = move |id: u64| account.touch(id).key(id.to_string());
+            let probe = async move { write(&service, key, Effect::None, command).await };
+            let result = host.process.run(probe).await.expect("the node runs");
+            result.map(drop).map_err(|error| error.to_string())
+        })
+        .await;
+    }
+}
+
+async fn check_decisions(service: &Service, host: &Host) {
+    let decisions = service.model.borrow().decisions();
+    for (name, value) in decisions {
+        let decided = eventually(&format!("reading the decision {name}"), async || {
+            let decided = host.handles.node.decided::<u64>(&name).into_future();
+            host.process
+                .run(decided)
+                .await
+                .expect("the node runs")
+                .map_err(|error| error.to_string())
+        })
+        .await;
+        assert_eq!(decided, Some(value), "the decision {name} has changed");
+    }
+}
+
+/// The eventual family must have each visit that a quorum has acknowledged, and none twice.
+async fn check_visits(service: &Service) {
+    let acknowledged = service.model.borrow().visits_acknowledged;
+    let attempted = service.model.borrow().visits_attempted;
+    let host = service.hosts().swap_remove(0);
+    let Some(pages) = &host.handles.pages else { return };
+    eventually("the merging of the eventual family", async || {
+        let query = pages.at(service.generation.to_string()).visits().read(Level::Quorum);
+        let answer = host.process.run(query.into_future()).await.expect("the node runs");
+        let visits = answer.map_err(|error| error.to_string())?;
+        assert!(visits <= attempted, "{attempted} visits are counted as {visits}");
+        match visits >= acknowledged {
+            true => Ok(()),
+            false => Err(format!("{acknowledged} visits are counted as {visits}")),
+        }
+    })
+    .await;
+}
+
+/// No region may move, each node must be within its capacity, and deleted replicas must be gone.
+fn check_placement(service: &Service, host: &Host) -> Result<(), String> {
+    let list = host.shared().describe_regions(None);
+    if let Some(region) =
+        list.regions.iter().find(|region| region.moving.is_some() || region.hand_over.is_some())
+    {
+        return Err(format!(
+            "{} still moves; its hand-over is {:?}",
+            region.name, region.hand_over
+        ));
+    }
+    // Only one node is small, so the regions fit if three other voters are left.
+    if let Some(node) = list.nodes.iter().find(|node| node.bytes > node.capacity)
+        && host.shared().known_members().voters().voters().len() > 3
+    {
+        return Err(format!(
+            "node {} has {} bytes, and room for {}",
+            node.id, node.bytes, node.capacity
+        ));
+    }
+    for other in service.hosts() {
+        let own = list.regions.iter().filter(|region| region.nodes.contains(&other.id));
+        let kept = Vec::from_iter(own.map(|region| region.name.as_str()));
+        leftover_replicas(service, &other, &kept)?;
+    }
+    Ok(())
+}
+
+/// Returns an error if a node's disk has snapshots of another region than those in `kept`.
+pub(super) fn leftover_replicas(
+    service: &Service,
+    host: &Host,
+    kept: &[&str],
+) -> Result<(), String> {
+    /// No region has had more replicas than this in one run.
+    const GENERATIONS_MAX: u32 = 100;
+    let directories = service.machines.disk(host.id).list(format!("{DATA}/snapshots"));
+    for (name, group) in host.shared().groups.all() {
+        if !group.is_placed() || kept.contains(&name.as_str()) {
+            continue;
+        }
+        for generation in 0..GENERATIONS_MAX {
+            let storage =
+                ReplicaId { node: host.shared().id, generation }.storage(GroupId::named(&name));
+            if directories.contains(&format!("{:016x}", storage.0)) {
+                return Err(format!("node {} still has files of {name}", host.id));
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn check_doctor(host: &Host) -> Result<(), String> {
+    let shared = host.shared();
+    let diagnosed = host.process.run(async move { diagnosis::with_placement(&shared).await });
+    let diagnoses = diagnosed.await.expect("the node runs");
+    let mut findings = Findings::default();
+    Diagnosed::new(&diagnoses).check(&mut findings);
+    let is_true = |problem: &str| TRUE_FINDINGS.iter().any(|words| problem.contains(words));
+    match findings.0.into_iter().find(|finding| !is_true(&finding.problem)) {
+        Some(finding) => Err(finding.problem),
+        None => Ok(()),
+    }
+}
+
+/// Words in the findings that a plan causes on purpose: a small table of keys, a small node, and a
+/// single state that is larger than a region should be.
+const TRUE_FINDINGS: [&str; 3] =
+    ["idempotency keys", "% of its capacity", "is too large or too busy"];
+
+/// The journal and the snapshots must not grow with the number of calls.
+fn check_disk(service: &Service, node: u64) {
+    let plan = &service.plan;
+    let states = plan.large_bytes_in_all() + 200_000;
+    let limit = 30 * plan.segment_bytes() + 6 * states;
+    let used = service.machines.disk(node).used_bytes();
+    assert!(used <= limit, "the disk of node {node} has {used} bytes, and {limit} should suffice");
+}

@@ -1,0 +1,115 @@
+//! Runs one seed, and turns the first panic of any task or actor into the failure of that seed.
+
+use std::{cell::RefCell, fmt::Write, rc::Rc, sync::Once, time::Duration};
+
+use rustix::time::{ClockId, clock_gettime};
+use tokio::time::sleep;
+use tracing::Level;
+
+use super::{
+    plan::Plan,
+    timeline::{Line, Timeline, readable},
+};
+use crate::{
+    base::{abort, known_bugs::KnownBug},
+    testing::virtual_time::{
+        machines::Machines,
+        platform::{paused, spawn},
+        random::{Random, Trace},
+        tally::Tally,
+    },
+};
+
+/// How many of the nodes' own lines a short timeline has. They are the last ones.
+const LAST_LINES: usize = 60;
+
+/// A run that takes longer than this hangs.
+const RUN_TIME_MAX: Duration = Duration::from_secs(1_500);
+
+thread_local! {
+    /// The first panic in the run on this thread.
+    static FAILURE: RefCell<Option<String>> = const { RefCell::new(None) };
+}
+
+/// What a run has shown.
+pub(super) struct Report {
+    pub(super) plan: Plan,
+    pub(super) failure: Option<String>,
+    /// The hash of all bytes that were sent and written, and of the timeline.
+    pub(super) trace: Trace,
+    pub(super) tally: Tally,
+    pub(super) simulated: Duration,
+    pub(super) processor_time: Duration,
+    lines: Vec<Line>,
+}
+
+pub(super) fn run_seed(seed: u64, bug: Option<KnownBug>, level: Level) -> Report {
+    KnownBug::put_back(bug);
+    record_panics();
+    let began = processor_time();
+    let mut random = Random::new(seed);
+    let plan = Plan::new(seed, &mut random);
+    let _contained = abort::contain_panics();
+    let mut report = paused(async {
+        let timeline = Timeline::new(level);
+        let _subscribed = tracing::subscriber::set_default(timeline.clone());
+        let machines = Rc::new(Machines::new(random.fork()));
+        let run = spawn(super::run(plan.clone(), Rc::clone(&machines), random));
+        while !run.is_finished() && FAILURE.with_borrow(Option::is_none) {
+            sleep(Duration::from_millis(100)).await;
+            if machines.moment() > RUN_TIME_MAX.as_millis() as u64 {
+                FAILURE.set(Some("the run does not end".to_owned()));
+            }
+        }
+        let failure = FAILURE.take();
+        let lines = timeline.take_lines();
+        let (mut trace, tally) = machines.seen();
+        lines.iter().for_each(|line| trace.note(&[], line.text.as_bytes()));
+        let simulated = Duration::from_millis(machines.moment());
+        run.abort();
+        machines.switch_off();
+        Report { plan, failure, trace, tally, simulated, processor_time: Duration::ZERO, lines }
+    });
+    report.failure = report.failure.or_else(|| FAILURE.take());
+    FAILURE.take();
+    KnownBug::put_back(None);
+    report.processor_time = processor_time() - began;
+    report
+}
+
+fn processor_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).expect("it is not negative")
+}
+
+/// Makes a panic within a run silent, and stores its message.
+fn record_panics() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| {
+        let usual_hook = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |panic| {
+            if !abort::are_panics_contained() {
+                return usual_hook(panic);
+            }
+            let place = panic.location().map(ToString::to_string).unwrap_or_default();
+            let message = readable(panic.payload_as_str().unwrap_or("a panic").to_owned());
+            FAILURE.with_borrow_mut(|failure| {
+                failure.get_or_insert_with(|| format!("{message} ({place})"));
+            });
+        }));
+    });
+}
+
+impl Report {
+    /// Returns the plan and the timeline. Unless it `is_whole`, the timeline has only the last
+    /// lines that the nodes have logged.
+    pub(super) fn timeline(&self, is_whole: bool) -> String {
+        let first_shown = if is_whole { 0 } else { self.lines.len().saturating_sub(LAST_LINES) };
+        let mut text = format!("{:?}\n", self.plan);
+        for (number, line) in self.lines.iter().enumerate() {
+            if line.is_story || number >= first_shown {
+                writeln!(text, "{}", line.text).expect("a string has room");
+            }
+        }
+        text
+    }
+}

@@ -1,0 +1,328 @@
+//! One cluster that runs the program: its nodes, and how each is configured and started.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
+
+use consensus_core::NodeId;
+
+use super::{
+    model::{Key, Model},
+    observer::{self, Observer},
+    plan::{COMMAND_BYTES, LONG_KEY_BYTES, Plan},
+    program::{self, FAMILIES, Handles, Release, SharedOutside},
+};
+use crate::{
+    api::builder::NodeBuilder,
+    config::{Size, placement::Placement, protocols::Protocol, sharding::Sharding, table},
+    net::keys::Keys,
+    node::{Node, Shared},
+    testing::virtual_time::{
+        faults::{CLOCK_ERROR_MAX, Cluster},
+        machines::{Machines, Process},
+        network::address,
+        platform::spawn,
+        random::Random,
+    },
+};
+
+pub(super) const CLUSTER: &str = "simulated";
+
+/// The room for regions on a small node.
+const SMALL_CAPACITY: u64 = 30_000;
+
+/// What the operator has configured for one node.
+#[derive(Clone, Debug)]
+pub(super) struct Setup {
+    /// The nodes that it asks to join. Empty for a founder.
+    pub(super) join: Vec<u64>,
+    pub(super) sharding: Sharding,
+    pub(super) release: Release,
+}
+
+/// A node whose program has hosted everything.
+#[derive(Clone)]
+pub(super) struct Host {
+    pub(super) id: u64,
+    pub(super) process: Process,
+    pub(super) handles: Handles,
+}
+
+impl Host {
+    pub(super) fn shared(&self) -> Arc<Shared> {
+        Arc::clone(&self.process.node.shared)
+    }
+
+    pub(super) fn is_ready(&self) -> bool {
+        self.shared().unready_reason(None).is_none()
+    }
+}
+
+pub(super) struct Service {
+    pub(super) plan: Rc<Plan>,
+    pub(super) machines: Rc<Machines>,
+    pub(super) model: Rc<RefCell<Model>>,
+    pub(super) outside: SharedOutside,
+    pub(super) observer: RefCell<Observer>,
+    /// How many clusters have come before this one.
+    pub(super) generation: u64,
+    founders: Vec<u64>,
+    /// The id of the next new node. No id is used twice, not even in another cluster.
+    next_id: Cell<u64>,
+    /// Whether a machine with data was lost, and has not been replaced yet.
+    pub(super) lacks_disk: Cell<bool>,
+    /// The nodes that are meant to run.
+    setups: RefCell<BTreeMap<u64, Setup>>,
+    hosts: RefCell<BTreeMap<u64, Host>>,
+}
+
+impl Service {
+    /// Starts the first cluster of a run.
+    pub(super) fn found(plan: Plan, machines: Rc<Machines>) -> Rc<Self> {
+        let setup = Setup {
+            join: Vec::new(),
+            sharding: plan.sharding,
+            release: Release {
+                protocol: plan.protocol,
+                is_outdated: plan.begins_outdated,
+                has_eventual_family: plan.has_eventual_family,
+                lacks_family: false,
+            },
+        };
+        let first = Self {
+            founders: Vec::from_iter(1..=plan.nodes),
+            next_id: Cell::new(plan.nodes + 1),
+            plan: Rc::new(plan),
+            machines,
+            model: Rc::default(),
+            outside: SharedOutside::default(),
+            observer: RefCell::default(),
+            generation: 0,
+            lacks_disk: Cell::new(false),
+            setups: RefCell::default(),
+            hosts: RefCell::default(),
+        };
+        first.start_founders(&setup, |_| {})
+    }
+
+    /// Starts a new cluster with the current release. `prepare` fills the disk of each founder.
+    pub(super) fn found_successor(&self, sharding: Sharding, prepare: impl Fn(u64)) -> Rc<Self> {
+        let release = Release {
+            protocol: self.plan.protocol,
+            is_outdated: false,
+            has_eventual_family: self.plan.has_eventual_family,
+            lacks_family: false,
+        };
+        let successor = Self {
+            founders: (0..self.plan.nodes.min(4)).map(|_| self.new_id()).collect(),
+            next_id: self.next_id.clone(),
+            plan: Rc::clone(&self.plan),
+            machines: Rc::clone(&self.machines),
+            model: Rc::clone(&self.model),
+            outside: Arc::clone(&self.outside),
+            observer: RefCell::default(),
+            generation: self.generation + 1,
+            lacks_disk: Cell::new(false),
+            setups: RefCell::default(),
+            hosts: RefCell::default(),
+        };
+        successor.start_founders(&Setup { join: Vec::new(), sharding, release }, prepare)
+    }
+
+    fn start_founders(self, setup: &Setup, prepare: impl Fn(u64)) -> Rc<Self> {
+        let service = Rc::new(self);
+        for node in service.founders.iter().copied() {
+            service.machines.add(node);
+            prepare(node);
+            if service.plan.lacks_memory && node == service.founders[0] {
+                service.machines.limit_memory(node);
+            }
+            service.setups.borrow_mut().insert(node, setup.clone());
+            service.start(node);
+        }
+        spawn(observer::run(Rc::downgrade(&service)));
+        service
+    }
+
+    fn new_id(&self) -> u64 {
+        self.next_id.replace(self.next_id.get() + 1)
+    }
+
+    /// Starts a node on a new machine, where it waits to be added. Returns its id.
+    pub(super) fn start_new_node(self: &Rc<Self>, setup: Setup) -> u64 {
+        let node = self.new_id();
+        self.machines.add(node);
+        let join = self.nodes();
+        self.setups.borrow_mut().insert(node, Setup { join, ..setup });
+        self.start(node);
+        node
+    }
+
+    /// Switches a node off for good.
+    pub(super) fn give_up(&self, node: u64) {
+        self.setups.borrow_mut().remove(&node);
+        self.hosts.borrow_mut().remove(&node);
+        self.machines.crash(node, true);
+    }
+
+    pub(super) fn setup(&self, node: u64) -> Setup {
+        self.setups.borrow()[&node].clone()
+    }
+
+    /// Stops a node gracefully, changes its configuration, and starts it again.
+    pub(super) async fn reconfigure(self: &Rc<Self>, node: u64, change: impl FnOnce(&mut Setup)) {
+        if let Some(process) = self.machines.process(node) {
+            let stopping = process.node.clone();
+            process.run(async move { stopping.shutdown().await }).await;
+        }
+        self.machines.crash(node, false);
+        change(self.setups.borrow_mut().get_mut(&node).expect("the node is meant to run"));
+        self.start(node);
+    }
+
+    fn start(self: &Rc<Self>, id: u64) {
+        let setup = self.setup(id);
+        let keys = (self.plan.protocol == Protocol::Pbft).then(|| self.keys_of(id));
+        let limits = self.plan.limits(setup.release.is_outdated);
+        let Some(process) = self.machines.launch(id, self.configure(id, &setup), limits, keys)
+        else {
+            return;
+        };
+        let hosting = program::host(process.node.clone(), setup.release, Arc::clone(&self.outside));
+        let hosted = process.run(hosting);
+        let service = Rc::clone(self);
+        spawn(async move {
+            match hosted.await {
+                Some(Ok(handles)) => {
+                    service.hosts.borrow_mut().insert(id, Host { id, process, handles });
+                }
+                Some(Err(error)) => {
+                    let is_excused = service.machines.disk(id).is_full()
+                        || process.node.shared.request_gate.is_closed();
+                    assert!(is_excused, "the program on node {id} ends: {error}");
+                    tracing::info!(target: "fault", "the program on node {id} ends: {error}");
+                    process.run_state.end_run(false);
+                }
+                None => {}
+            }
+        });
+    }
+
+    /// Returns the keys for PBFT of a founder. Each new cluster has a higher epoch.
+    pub(super) fn keys_of(&self, node: u64) -> Keys {
+        let founders = Vec::from_iter(self.founders.iter().copied().map(node_id));
+        Keys::of_epoch_in_process(node_id(node), &founders, 1 + self.generation)
+    }
+
+    fn configure(&self, node: u64, setup: &Setup) -> NodeBuilder {
+        let plan = &self.plan;
+        let mut builder = Node::builder().cluster(CLUSTER).listen(address(node).to_string());
+        if setup.join.is_empty() {
+            for founder in &self.founders {
+                builder = builder.peer(*founder, address(*founder).to_string());
+            }
+        } else {
+            builder = builder.join(setup.join.iter().map(|peer| address(*peer).to_string()));
+        }
+        if plan.has_zones {
+            builder = builder.set(&table::ZONE, format!("zone-{}", node % 3));
+        }
+        if plan.protocol == Protocol::MultiPaxos && node.is_multiple_of(3) {
+            builder = builder.placement(Placement::Apart);
+        }
+        let is_small = plan.has_small_node && Some(&node) == self.founders.last();
+        let command = COMMAND_BYTES as u64;
+        builder
+            .protocol(plan.protocol)
+            .decisions_protocol(plan.decisions)
+            .threads(plan.threads)
+            .set(&table::SHARDING, setup.sharding)
+            .set(&table::GROUPS, plan.groups)
+            .set(&table::SNAPSHOT_EVERY, plan.snapshot_every)
+            .set(&table::DIGEST_EVERY, Duration::from_secs(10))
+            .set_unchecked(&table::SNAPSHOT_BYTES, Size(8 * command))
+            .set_unchecked(&table::JOURNAL_SEGMENT, Size(plan.segment_bytes()))
+            .set_unchecked(&table::APPEND_BYTES_MAX, Size(command))
+            .set_unchecked(&table::APPEND_WINDOW_BYTES, Size(8 * command))
+            .set_unchecked(&table::IDEMPOTENCY_KEYS_MAX, plan.idempotency_keys_max)
+            .set_unchecked(
+                &table::REGIONS_CAPACITY,
+                Size(if is_small { SMALL_CAPACITY } else { 1 << 30 }),
+            )
+            .set_unchecked(&table::REGIONS_SPLIT_BYTES, Size(plan.split_bytes))
+            .set_unchecked(&table::REGIONS_MERGE_AFTER, plan.merge_after)
+            .set_unchecked(&table::REGIONS_DEAD_AFTER, plan.dead_after)
+            .set_unchecked(&table::REGIONS_LINGER, Duration::from_secs(12))
+    }
+
+    /// Sets all clocks to the same time, which no clock has passed before.
+    pub(super) fn level_clocks(&self) {
+        let offset = if self.plan.has_wrong_clocks() { CLOCK_ERROR_MAX as i64 } else { 0 };
+        self.nodes().into_iter().for_each(|node| self.machines.set_wall(node, offset));
+    }
+
+    /// Returns a node if it runs and has hosted everything.
+    pub(super) fn host(&self, node: u64) -> Option<Host> {
+        let host = self.hosts.borrow().get(&node).cloned();
+        host.filter(|host| !host.process.run_state.has_ended())
+    }
+
+    pub(super) fn hosts(&self) -> Vec<Host> {
+        self.nodes().into_iter().filter_map(|node| self.host(node)).collect()
+    }
+
+    pub(super) fn any_host(&self, random: &mut Random) -> Option<Host> {
+        let mut hosts = self.hosts();
+        random.shuffle(&mut hosts);
+        hosts.pop()
+    }
+
+    /// Returns the keys of both families.
+    pub(super) fn keys(&self) -> Vec<Key> {
+        let numbers = 0..self.plan.keys;
+        let of_family = |family| numbers.clone().map(move |number| Key { family, number });
+        (0..FAMILIES.len()).flat_map(of_family).collect()
+    }
+
+    /// Returns the text of a key. Long keys differ only at their end.
+    pub(super) fn text_of(&self, key: Key) -> String {
+        let width = if self.plan.has_long_keys { LONG_KEY_BYTES } else { 3 };
+        format!("{:k>width$}", format!("{:02}", key.number))
+    }
+
+    /// Returns the key of a family that has this text.
+    pub(super) fn key_of(family: usize, text: &str) -> Key {
+        let number = text.trim_start_matches('k').parse().expect("the program has no other keys");
+        Key { family, number }
+    }
+}
+
+pub(super) fn node_id(node: u64) -> NodeId {
+    NodeId::new(node).expect("ids begin at 1")
+}
+
+impl Cluster for Service {
+    const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
+
+    fn machines(&self) -> &Machines {
+        &self.machines
+    }
+
+    fn nodes(&self) -> Vec<u64> {
+        self.setups.borrow().keys().copied().collect()
+    }
+
+    fn a_leader(&self, random: &mut Random) -> Option<u64> {
+        let groups = Vec::from_iter(self.any_host(random)?.shared().groups.all().into_values());
+        let leaders = Vec::from_iter(groups.iter().filter_map(|group| group.status().1.leader));
+        (!leaders.is_empty()).then(|| random.pick(&leaders).number())
+    }
+
+    async fn restart(self: &Rc<Self>, node: u64) {
+        self.start(node);
+    }
+}

@@ -1,0 +1,180 @@
+//! The tests that run the search. Variables of the environment choose the seeds.
+
+use std::{
+    env,
+    ops::Range,
+    process::Command,
+    sync::{
+        Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
+    thread,
+    time::Duration,
+};
+
+use tracing::Level;
+
+use super::{
+    coverage, known_bugs,
+    plan::Plan,
+    runner::{Report, run_seed},
+};
+use crate::{
+    base::{known_bugs::KnownBug, sync::lock},
+    testing::virtual_time::{random::Random, tally::Tally},
+};
+
+/// The seeds that run without `NODE_SEEDS`: one under Raft and one under Multi-Paxos. A seed takes
+/// half a minute in a build without optimization.
+const DEFAULT_SEEDS: Range<u64> = 0..2;
+
+/// A known bug must show within these seeds.
+const SEEDS_FOR_A_BUG: Range<u64> = 0..20_000;
+
+/// The stack of a thread that runs seeds. All nodes of a cluster encode their states on it.
+const STACK_BYTES: usize = 64 << 20;
+
+/// Returns the seeds of `NODE_SEEDS`, which is one seed or a range such as `0..5000`.
+fn chosen_seeds() -> Range<u64> {
+    let Ok(text) = env::var("NODE_SEEDS") else { return DEFAULT_SEEDS };
+    let number = |text: &str| text.parse::<u64>().expect("NODE_SEEDS is a number, or FIRST..END");
+    match text.split_once("..") {
+        Some((first, end)) => number(first)..number(end),
+        None => number(&text)..number(&text) + 1,
+    }
+}
+
+/// Returns the bug that `NODE_BUG` names.
+fn chosen_bug() -> Option<KnownBug> {
+    let name = env::var("NODE_BUG").ok()?;
+    let bug = known_bugs::all().find(|bug| known_bugs::name_of(*bug) == name);
+    Some(bug.expect("NODE_BUG names a known bug"))
+}
+
+/// Runs seeds on all cores. Calls `on_report` for each, and stops early if that returns false.
+fn run_seeds(
+    seeds: Range<u64>,
+    bug: Option<KnownBug>,
+    on_report: impl FnMut(u64, Report) -> bool + Send,
+) {
+    let level = env::var("NODE_LOG")
+        .map_or(Level::INFO, |level| level.parse().expect("a level of the log"));
+    let next = AtomicU64::new(seeds.start);
+    let on_report = Mutex::new(on_report);
+    let work = || {
+        loop {
+            let seed = next.fetch_add(1, Ordering::Relaxed);
+            if seed >= seeds.end {
+                return;
+            }
+            let plan = Plan::new(seed, &mut Random::new(seed));
+            if bug.is_some_and(|bug| !known_bugs::can_show(bug, &plan)) {
+                continue;
+            }
+            let report = run_seed(seed, bug, level);
+            if !lock(&on_report)(seed, report) {
+                next.store(seeds.end, Ordering::Relaxed);
+            }
+        }
+    };
+    thread::scope(|scope| {
+        for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
+            let builder = thread::Builder::new().stack_size(STACK_BYTES);
+            builder.spawn_scoped(scope, work).expect("a thread starts");
+        }
+    });
+}
+
+fn command_to_repeat(seed: u64) -> String {
+    format!(
+        "NODE_SEEDS={seed} cargo test -p consensus-actors --lib whole_nodes_pass -- --nocapture"
+    )
+}
+
+// Goal: whole nodes are safe, make progress, tell the truth and come to rest, under all faults and
+// actions of operators.
+// Method: the search that this module's parent describes. A large run also fails if a fault or an
+// action has happened too rarely to count as tested.
+#[test]
+fn whole_nodes_pass() {
+    let seeds = chosen_seeds();
+    let count = seeds.end - seeds.start;
+    let mut tally = Tally::default();
+    let mut failed = Vec::new();
+    let mut simulated = Duration::ZERO;
+    let mut processor_time = Duration::ZERO;
+    run_seeds(seeds, chosen_bug(), |seed, report| {
+        if count == 1 || report.failure.is_some() && failed.is_empty() {
+            eprintln!("{}trace of seed {seed}: {:x}", report.timeline(count == 1), report.trace.0);
+        }
+        if let Some(failure) = &report.failure {
+            let protocol = report.plan.protocol.name();
+            eprintln!("seed {seed} ({protocol}) fails at {:?}: {failure}", report.simulated);
+            failed.push(seed);
+        }
+        tally.merge(&report.tally);
+        if report.plan.nodes == 4 {
+            simulated += report.simulated;
+            processor_time += report.processor_time;
+        }
+        true
+    });
+    eprintln!("{tally:?}");
+    if !simulated.is_zero() {
+        let per_minute = processor_time.div_duration_f64(simulated) * 60.0;
+        eprintln!("a simulated minute of four nodes takes {per_minute:.2} processor seconds");
+    }
+    if let Some(first) = failed.first() {
+        let command = command_to_repeat(*first);
+        panic!("{} of {count} seeds fail; repeat one with\n{command}", failed.len());
+    }
+    let rare = coverage::too_rare(&tally, count);
+    assert!(rare.is_empty(), "these events are too rare: {rare:#?}");
+}
+
+// Goal: the search finds each bug that whole nodes have had.
+// Method: put the bug back, and run seeds until one fails that passes without the bug. `NODE_BUG`
+// chooses one bug.
+#[test]
+fn whole_nodes_show_known_bugs() {
+    let chosen = chosen_bug();
+    for bug in known_bugs::all().filter(|bug| chosen.is_none_or(|chosen| chosen == *bug)) {
+        let name = known_bugs::name_of(bug);
+        let mut runs = 0;
+        let mut is_found = false;
+        run_seeds(SEEDS_FOR_A_BUG, Some(bug), |seed, report| {
+            runs += 1;
+            if let Some(failure) = report.failure
+                && !is_found
+                && run_seed(seed, None, Level::INFO).failure.is_none()
+            {
+                eprintln!("{name} shows in run {runs}, with seed {seed}: {failure}");
+                is_found = true;
+            }
+            !is_found
+        });
+        assert!(is_found, "{name} does not show in {runs} runs");
+    }
+}
+
+// Goal: a seed determines a run to the last byte in the network, on the disks and in the logs.
+// Otherwise no failure could be repeated.
+// Method: run seeds here, one after the other, and then each alone in another process.
+#[test]
+fn same_seed_same_nodes() {
+    let seeds = env::var("NODE_SEEDS").map_or(0..1, |_| chosen_seeds());
+    let mut traces = Vec::new();
+    run_seeds(seeds, None, |seed, report| {
+        traces.push((seed, report.trace));
+        true
+    });
+    for (seed, trace) in traces {
+        let output = Command::new(env::current_exe().expect("the test has a program"))
+            .args(["whole_nodes_pass", "--nocapture"])
+            .env("NODE_SEEDS", seed.to_string())
+            .output()
+            .expect("the program starts");
+        let expected = format!("trace of seed {seed}: {:x}", trace.0);
+        assert!(String::from_utf8_lossy(&output.stderr).contains(&expected), "seed {seed} differs");
+    }
+}

@@ -1,0 +1,27 @@
+//! Known bugs of this crate that show only in whole nodes. The search in `consensus-actors` finds
+//! them.
+
+crate::base::bug_switch::mutants! {
+    pinned by test, "the test in `consensus-actors`";
+    /// The driver moves no replica off a node that has grown beyond its capacity.
+    FullNodeKept = "node-full-node-kept", "whole_nodes_show_known_bugs",
+        "a node ends up within its capacity if the others have room";
+    /// The driver does not look at the table of idempotency keys.
+    FullKeyTableKept = "node-full-key-table-kept", "whole_nodes_show_known_bugs",
+        "a region is split before its table of idempotency keys is full";
+    /// The source of a hand-over keeps the idempotency keys that it has given away.
+    MovedKeysKept = "node-moved-keys-kept", "whole_nodes_show_known_bugs",
+        "a split makes room for idempotency keys in both regions";
+    /// A Multi-Paxos node that may not campaign never forgets its leader.
+    LearnerKeepsLeader = "node-learner-keeps-leader", "whole_nodes_show_known_bugs",
+        "a node names a leader only while it hears from it";
+    /// While the log is ahead of the clocks, the time that has passed is kept only in memory.
+    SlowTimeNotLogged = "node-slow-time-not-logged", "whole_nodes_show_known_bugs",
+        "restarts do not keep a timer from firing";
+    /// A Zab leader begins a snapshot again whenever the follower acknowledges its epoch.
+    SnapshotRestarted = "node-snapshot-restarted", "whole_nodes_show_known_bugs",
+        "a snapshot arrives over a slow link";
+    /// An EPaxos node takes calls and fires timers while it is far behind.
+    LaggingNodeServes = "node-lagging-node-serves", "whole_nodes_show_known_bugs",
+        "a node that catches up leaves the timers to the others";
+}
