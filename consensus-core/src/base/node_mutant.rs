@@ -19,9 +19,11 @@ crate::base::bug_switch::mutants! {
     SlowTimeNotLogged = "node-slow-time-not-logged", "whole_nodes_show_known_bugs",
         "restarts do not keep a timer from firing";
     /// A Zab leader begins a snapshot again whenever the follower acknowledges its epoch.
+    #[cfg_attr(not(feature = "zab"), allow(dead_code))]
     SnapshotRestarted = "node-snapshot-restarted", "whole_nodes_show_known_bugs",
         "a snapshot arrives over a slow link";
     /// An EPaxos node takes calls and fires timers while it is far behind.
+    #[cfg_attr(not(feature = "epaxos"), allow(dead_code))]
     LaggingNodeServes = "node-lagging-node-serves", "whole_nodes_show_known_bugs",
         "a node that catches up leaves the timers to the others";
 }

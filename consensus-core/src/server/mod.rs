@@ -965,9 +965,12 @@ impl<C, R> Server<C, R> {
                 );
                 out.push(Effect::Note(Event::Resigned(is_done)));
             }
-            // A witness has no state, so it lacks nothing.
             Some(Requester::CatchUp) => {
-                self.set_caught_up(matches!(refusal, None | Some(SubmitError::NoState { .. })), out)
+                // A witness has no state, so it lacks nothing. Without a leader there are no
+                // witnesses, and a running replica gives the same refusal while it is behind.
+                let needs_no_state = matches!(refusal, Some(SubmitError::NoState { .. }))
+                    && (!self.config.is_leaderless || self.is_stopped());
+                self.set_caught_up(refusal.is_none() || needs_no_state, out)
             }
             Some(Requester::Barrier) => self.awaits_barrier = false,
             Some(Requester::Transfer) | None => {}

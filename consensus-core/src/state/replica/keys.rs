@@ -288,7 +288,8 @@ impl Keys {
     /// Removes the keys of states outside `span`. It looks at about `limit` keys from the time
     /// `from` on, and advances `from`. Returns whether it has seen the last key.
     ///
-    /// The place is a time, because the numbers of records differ between replicas.
+    /// The place is a time, because the numbers of records differ between replicas. So keys with the
+    /// same time are looked at in one call, however many they are. A merge can make many such keys.
     pub(super) fn remove_outside(
         &mut self,
         layout: Layout,

@@ -144,7 +144,8 @@ impl Round<'_> {
         may_copy
     }
 
-    /// Moves replicas off the nodes that have grown beyond their capacity, the largest first.
+    /// Moves replicas off the nodes that have grown beyond their capacity, the largest first. This
+    /// is as urgent as a repair, so it may use all copies of a node.
     pub(super) fn relieve_full_nodes(&mut self) {
         if self.driver.node_bugs.has(NodeMutant::FullNodeKept) {
             return;

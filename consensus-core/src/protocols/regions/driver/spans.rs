@@ -106,6 +106,7 @@ impl Round<'_> {
                 && size.key_percent >= KEY_PERCENT_MAX
                 && !self.driver.node_bugs.has(NodeMutant::FullKeyTableKept);
             // Recent calls show best where the keys are. A full region may have had none lately.
+            // If one state has most keys, it is split off step by step, so that the others have room.
             let by_keys =
                 size.call_middle.as_ref().or(size.middle.as_ref()).filter(|_| has_many_keys);
             if let Some(middle) = by_size.or(by_calls).or(by_keys)
