@@ -35,6 +35,18 @@ pub(crate) enum KnownBug {
     StreamTrustsReplica,
     /// A node that has missed an `add` refuses the new member.
     NewMemberRefused,
+    /// After a clock was ahead, the locks of a failed coordinator last for as long as it was ahead.
+    LocksOutlastWrongClock,
+    /// All transactions expire on a node that does not know that a region's time is ahead.
+    LogTimeUnknown,
+    /// A node that has just started tells a backup that it knows no decisions.
+    DecisionsListedEarly,
+    /// A node aborts a branch of a shared service for which another node has voted.
+    AnyNodeAbortsBranch,
+    /// A node votes to commit a branch that it has aborted while the service's answer was late.
+    AbortedBranchVotesYes,
+    /// A PBFT node is ready although its peers do not hear each other.
+    CutOffPeersCount,
     /// A bug in `consensus-core`.
     #[cfg(test)]
     OfCore(NodeMutant),

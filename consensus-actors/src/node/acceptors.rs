@@ -189,13 +189,23 @@ impl Roles {
 }
 
 impl Shared {
+    /// Returns the acceptors of the present set. Without a directory, they are taken to be the voters.
+    pub(super) fn present_acceptors(&self) -> Members {
+        let state = self.directory.as_ref().and_then(|directory| directory.state());
+        let named = state.map(|state| state.acceptors().members().clone());
+        named
+            .filter(|acceptors| !acceptors.is_empty())
+            .unwrap_or_else(|| self.known_members().voters().clone())
+    }
+
     /// Starts, seals and ends this node's roles, if the directory's acceptors have changed.
     pub(super) async fn follow_acceptors(
         &self,
         directory: &LocalDirectory,
         state: &Arc<Directory>,
     ) -> Result {
-        self.transactions.set_acceptors_lost(self.lost_acceptors().is_some());
+        let are_lost = self.confirm_lost_acceptors().await;
+        self.transactions.set_acceptors_lost(are_lost);
         let followed = lock(&self.acceptors.sets).state.clone();
         if followed.is_some_and(|followed| Arc::ptr_eq(&followed, state)) {
             return Ok(());

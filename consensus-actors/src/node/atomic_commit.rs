@@ -1,6 +1,9 @@
 //! Starts this node's roles for transactions whose decisions are stored outside of groups.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
 
 use actix::Actor;
 use consensus_core::{
@@ -45,6 +48,7 @@ impl NodeActor {
             roles: Arc::clone(&slot) as Arc<dyn RoleRequests>,
             services: Arc::downgrade(&self.transactions),
             prepared: BTreeMap::new(),
+            given_up: VecDeque::new(),
             waiting: BTreeMap::new(),
             last_ticket: 0,
         };

@@ -199,7 +199,7 @@ impl Shared {
         let decide = async {
             loop {
                 let changed = self.acceptors.changed.notified();
-                if self.lost_acceptors().is_some()
+                if self.confirm_lost_acceptors().await
                     && !matches!(self.acceptors.route(&name), Route::Decided(_))
                 {
                     return Err(Error::acceptors_lost().with_outcome(outcome));

@@ -1,19 +1,24 @@
 //! Adds services to a node, and finishes their branches if a coordinator fails.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
-use consensus_core::transaction::{Answer, Decision, TransactionCommand};
+use consensus_core::{
+    NodeId,
+    transaction::{Answer, Decision, TransactionCommand},
+};
 use tokio::{sync::oneshot, time::sleep};
 
 use crate::{
-    base::error::Result,
-    node::Node,
+    base::error::{Code, Error, Result},
+    node::{Node, Shared, id_in_set},
     transactions::{
-        atomic_commit::Resolve,
+        atomic_commit::{CommitProtocol, Resolve, without_voter},
         participant::{BranchInfo, Participant},
         remote::RemoteParticipant,
         service::Service,
-        services::TransactionServices,
     },
 };
 
@@ -37,9 +42,9 @@ impl Node {
     ) -> Result<Service<P>> {
         let name = name.into();
         let service = Service::new(&name, Arc::new(participant));
-        let services = Arc::clone(&self.shared.transactions);
-        services.add_service(&name, Arc::clone(&service.guarded))?;
-        self.shared.thread.spawn(recover(services, name, Arc::clone(&service.guarded)));
+        self.shared.transactions.add_service(&name, Arc::clone(&service.guarded))?;
+        let node: Weak<Shared> = Arc::downgrade(&self.shared);
+        self.shared.thread.spawn(recover(node, name, Arc::clone(&service.guarded)));
         Ok(service)
     }
 
@@ -53,12 +58,14 @@ impl Node {
 }
 
 /// Finishes the branches of a service whose coordinators have failed, as long as the node runs.
-async fn recover(services: Arc<TransactionServices>, name: String, service: Arc<dyn Participant>) {
+async fn recover(node: Weak<Shared>, name: String, service: Arc<dyn Participant>) {
     let mut before: Vec<BranchInfo> = Vec::new();
     // The number of checks in a row at which a branch could not be ended.
     let mut failures = 0_u32;
     loop {
         sleep(PAUSE).await;
+        let Some(node) = node.upgrade() else { return };
+        let services = &node.transactions;
         let in_doubt = match service.in_doubt().await {
             Ok(in_doubt) => in_doubt,
             Err(error) => {
@@ -72,7 +79,7 @@ async fn recover(services: Arc<TransactionServices>, name: String, service: Arc<
         // A new branch is left to its coordinator for one pause.
         let mut failure = None;
         for branch in in_doubt.iter().filter(|branch| before.contains(branch)) {
-            let resolved = resolve(&services, &*service, *branch).await;
+            let resolved = resolve(&node, &*service, *branch).await;
             failure = resolved.err().map(|error| (branch.id, error)).or(failure);
         }
         failures = if failure.is_some() { failures.saturating_add(1) } else { 0 };
@@ -86,29 +93,50 @@ async fn recover(services: Arc<TransactionServices>, name: String, service: Arc<
     }
 }
 
-async fn resolve(
-    services: &TransactionServices,
-    service: &dyn Participant,
-    branch: BranchInfo,
-) -> Result {
-    let BranchInfo { id, home, expires } = branch;
-    let decision = match services.branch_host(home) {
-        Some(host) => {
-            let (answer, answered) = oneshot::channel();
-            host.do_send(Resolve { branch, answer });
-            answered.await.ok().flatten()
-        }
-        None => {
-            let command = TransactionCommand::Resolve { id, expires };
-            match services.send_to_group(home, &command, None).await? {
-                Answer::Decided(decision) => decision,
-                _ => None,
-            }
-        }
-    };
-    match decision {
-        Some(Decision::Commit) => service.commit(id).await,
-        Some(Decision::Abort) => service.abort(id).await,
+async fn resolve(node: &Shared, service: &dyn Participant, branch: BranchInfo) -> Result {
+    match find_decision(node, branch).await? {
+        Some(Decision::Commit) => service.commit(branch.id).await,
+        Some(Decision::Abort) => service.abort(branch.id).await,
         None => Ok(()),
     }
+}
+
+/// Returns `None` if there is no decision yet, or if another node must carry it out.
+async fn find_decision(node: &Shared, branch: BranchInfo) -> Result<Option<Decision>> {
+    let BranchInfo { id, home, expires } = branch;
+    let services = &node.transactions;
+    let host_if_voted_by = |voter: NodeId| services.branch_host(without_voter(home, voter));
+    // An earlier release has not marked its branches.
+    if let Some(host) = host_if_voted_by(node.id).or_else(|| services.branch_host(home)) {
+        let (answer, answered) = oneshot::channel();
+        host.do_send(Resolve { branch, answer });
+        return Ok(answered.await.ok().flatten());
+    }
+    let mut peers = node.identity.peer_table.peers().into_iter();
+    if let Some((voter, peer)) = peers.find(|(peer, _)| host_if_voted_by(*peer).is_some()) {
+        return peer.removed.then(|| decision_without_voter(node, voter, branch)).transpose();
+    }
+    let command = TransactionCommand::Resolve { id, expires };
+    match services.send_to_group(home, &command, None).await? {
+        Answer::Decided(decision) => Ok(decision),
+        _ => Ok(None),
+    }
+}
+
+/// Returns the decision for a branch whose node was removed. The removal of a voter replaces the
+/// acceptors of Paxos Commit, and the directory then decides all their open transactions.
+fn decision_without_voter(node: &Shared, voter: NodeId, branch: BranchInfo) -> Result<Decision> {
+    let directory = node.directory.as_ref().and_then(|own| own.state()).unwrap_or_default();
+    let acceptors = directory.acceptors();
+    let home = without_voter(branch.home, voter);
+    let mut ended_sets = 0..acceptors.number();
+    if !ended_sets.any(|set| id_in_set(CommitProtocol::PaxosCommit.home(), set) == home) {
+        let message = format!(
+            "only {voter} could learn its decision, and that node was removed; if this lasts, end \
+             the branch by hand, as the other services of the transaction have ended theirs"
+        );
+        return Err(Error::new(Code::NotAMember, message));
+    }
+    let is_committed = acceptors.committed().contains(&branch.id);
+    Ok(if is_committed { Decision::Commit } else { Decision::Abort })
 }

@@ -24,6 +24,10 @@ const CATCH_UP_POLL: Duration = Duration::from_millis(50);
 /// How long a change waits for a directory that is about to be founded.
 const FOUNDING_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long a change waits for a new node that is still starting, and how often it asks that node.
+const START_TIMEOUT: Duration = Duration::from_secs(3);
+const START_POLL: Duration = Duration::from_millis(100);
+
 /// A group whose membership is to be changed.
 struct AffectedGroup {
     name: String,
@@ -236,7 +240,7 @@ async fn check_change(
     if let Some((new_node, address)) = change_request.new_node()
         && groups.iter().any(|(_, members, _)| !members.is_member(new_node))
     {
-        check_new_node(node, new_node, address).await?;
+        check_new_node(node, new_node, address, START_TIMEOUT).await?;
     }
     let is_up = |id: NodeId| node.identity.is_up(id);
     let affect = |(name, members, group): (String, _, Option<Arc<Group>>)| {
@@ -337,11 +341,12 @@ fn warn_of_loss(change_request: &MembershipRequest, affected: &[AffectedGroup]) 
 }
 
 /// Checks that the new node can be reached, has the expected id, waits to be added, and hosts the
-/// groups that it is to join. A member that does not work would weaken the quorum.
-async fn check_new_node(node: &Shared, id: NodeId, address: &str) -> Result {
+/// groups that it is to join. A member that does not work would weaken the quorum. The node gets
+/// the time `patience` to finish its start.
+async fn check_new_node(node: &Shared, id: NodeId, address: &str, patience: Duration) -> Result {
     let number = id.number();
     let refused = |reason: String| Err(Error::new(Code::CannotJoin, reason));
-    let info = match query_new_node(node, address).await {
+    let info = match query_new_node(node, address, patience).await {
         Ok(NodeInfo { node, .. }) if node != id => {
             return refused(format!(
                 "{node} listens at {address}, not {id}; use the id {node}, or the address of {id}"
@@ -365,7 +370,7 @@ async fn check_new_node(node: &Shared, id: NodeId, address: &str) -> Result {
     let is_beyond_first = |group: &Arc<Group>| {
         group.log.status.release().versions.framework > Versions::FIRST.framework
     };
-    let has_directory = node.directory.as_ref().is_some_and(|it| it.is_founded());
+    let has_directory = has_directory(node);
     if info.is_of_first_release()
         && (has_directory || node.groups.all().values().any(is_beyond_first))
     {
@@ -380,18 +385,7 @@ async fn check_new_node(node: &Shared, id: NodeId, address: &str) -> Result {
              their release there, then call again"
         ));
     }
-    check_sharding(node, &info)?;
-    let missing = node.identity.peer_table.groups().difference(&info.groups).count();
-    // A program may host its groups after a decision, which only a member can read.
-    if missing > 0
-        && !(info.awaits_decision && has_directory)
-        && node.identity.peer_table.standing() == Standing::Member
-    {
-        return refused(format!(
-            "{id} at {address} does not host {missing} of the groups of this node; start the same \
-             program there, with the same `groups`, then call again"
-        ));
-    }
+    check_hosted(node, &info, address)?;
     let ours = node.identity.peer_table.protocols();
     let mut both = info.protocols.iter().filter_map(|(id, theirs)| Some((ours.get(id)?, theirs)));
     if let Some((ours, theirs)) = both.find(|(ours, theirs)| ours != theirs) {
@@ -401,6 +395,27 @@ async fn check_new_node(node: &Shared, id: NodeId, address: &str) -> Result {
         ));
     }
     Ok(())
+}
+
+/// Checks that a new node hosts the groups and families of this one.
+fn check_hosted(node: &Shared, info: &NodeInfo, address: &str) -> Result {
+    check_sharding(node, info)?;
+    let missing = node.identity.peer_table.groups().difference(&info.groups).count();
+    // A program may host its groups after a decision, which only a member can read.
+    let hosts_later = info.awaits_decision && has_directory(node);
+    if missing == 0 || hosts_later || node.identity.peer_table.standing() != Standing::Member {
+        return Ok(());
+    }
+    let message = format!(
+        "{} at {address} does not host {missing} of the groups of this node; start the same \
+         program there, with the same `groups`, then call again",
+        info.node
+    );
+    Err(Error::new(Code::CannotJoin, message))
+}
+
+fn has_directory(node: &Shared) -> bool {
+    node.directory.as_ref().is_some_and(|directory| directory.is_founded())
 }
 
 fn check_sharding(node: &Shared, info: &NodeInfo) -> Result {
@@ -420,26 +435,34 @@ fn check_sharding(node: &Shared, info: &NodeInfo) -> Result {
 /// Returns why `add` would refuse the nodes that wait to be added, by their ids.
 pub(crate) async fn unfit_to_join(node: &Shared) -> consensus_core::sorted::SortedMap<u64, String> {
     let checks = node.identity.peer_table.waiting().into_iter().map(|(id, address)| async move {
-        let error = check_new_node(node, id, &address).await.err()?;
+        let error = check_new_node(node, id, &address, Duration::ZERO).await.err()?;
         Some((id.number(), error.message().into()))
     });
     runtime::join_all(checks).await.into_iter().flatten().collect()
 }
 
-/// Asks which node listens on `address`. A node that has just started refuses a restored cluster,
-/// until it has asked the member that it joins.
-async fn query_new_node(node: &Shared, address: &str) -> std::io::Result<NodeInfo> {
-    const ATTEMPTS: u32 = 30;
-    let query = || query_address(&node.network, &node.identity, address);
-    let attempts = if node.identity.seed_id.get().is_some() { ATTEMPTS } else { 1 };
-    for _ in 1..attempts {
-        match query().await {
-            Err(error) if PeerRejection::find(&error).is_some() => {}
-            answer => return answer,
+/// Asks which node listens on `address`. Asks again for up to `patience` while the answer may be that
+/// of a node that has just started.
+async fn query_new_node(
+    node: &Shared,
+    address: &str,
+    patience: Duration,
+) -> std::io::Result<NodeInfo> {
+    let until = Instant::now() + patience;
+    let is_restored = node.identity.seed_id.get().is_some();
+    loop {
+        let answer = query_address(&node.network, &node.identity, address).await;
+        let may_be_starting = match &answer {
+            // A node announces itself before its program has hosted all groups.
+            Ok(info) => check_hosted(node, info, address).is_err(),
+            // It refuses a restored cluster until it has asked the member that it joins.
+            Err(error) => is_restored && PeerRejection::find(error).is_some(),
+        };
+        if !may_be_starting || Instant::now() >= until {
+            return answer;
         }
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        tokio::time::sleep(START_POLL).await;
     }
-    query().await
 }
 
 /// Replaces the acceptors, although too few of them are left.

@@ -6,7 +6,7 @@ use consensus_core::{GroupId, NodeId, sorted::SortedMap};
 
 use super::Shared;
 use crate::{
-    base::sync::lock,
+    base::{known_bugs::KnownBug, sync::lock},
     config::{
         sharding::family_of,
         table::{CLOCK_ERROR_MAX, PHASE2},
@@ -131,8 +131,17 @@ impl Shared {
             || voters.voters().any(|it| is_full(&it));
         let is_silent =
             |it: &NodeId| counts_silence && self.identity.failure_detector.is_silent(*it);
-        let able = voters.voters().filter(|node| !is_full(node) && !is_silent(node)).count();
+        let able_voters = || voters.voters().filter(|node| !is_full(node) && !is_silent(node));
+        let able = able_voters().count();
         if able >= quorum {
+            // Under PBFT, a node votes to commit only after it has heard a quorum itself.
+            let is_cut_off = |node: &NodeId| peers.get(node).is_some_and(|peer| peer.lacks_quorum);
+            let connected = able_voters().filter(|node| !is_cut_off(node)).count();
+            if byzantine.is_some() && connected < quorum && !KnownBug::CutOffPeersCount.is_back() {
+                return Some(format!(
+                    "{name} cannot commit: fewer than {quorum} nodes hear each other"
+                ));
+            }
             return self.clock_obstacle(name, group, peers);
         }
         Some(format!(

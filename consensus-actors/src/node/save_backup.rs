@@ -96,7 +96,7 @@ impl Shared {
         let time = self.surroundings.clocks.wall().0;
 
         // Decisions never change. They are read after the cut, so no state knows a missing one.
-        let inventory = self.backup_peers.inventory().await;
+        let inventory = self.backup_peers.inventory(&self.present_acceptors()).await;
         if !inventory.groups.is_subset(&self.identity.peer_table.groups()) {
             return Err(refusal("a peer hosts more groups; ask a node that hosts all of them"));
         }
@@ -105,6 +105,9 @@ impl Shared {
             .iter()
             .map(|peer| format!("{peer} has not listed its groups and decisions"));
         let mut warnings: Vec<String> = silent.collect();
+        if inventory.lacks_acceptors {
+            warnings.push("decisions may be missing: too few acceptors have listed theirs".into());
+        }
         let mut decisions = self.seed.as_ref().map(|it| it.decisions.clone()).unwrap_or_default();
         if let Err(error) =
             self.read_decisions(&Vec::from_iter(inventory.decisions), &mut decisions).await

@@ -4,7 +4,7 @@ use std::{io, sync::Mutex};
 
 use serde::Serialize;
 
-use super::journal::with_room;
+use super::journal::{is_full, with_room};
 use crate::{
     base::{known_bugs::KnownBug, sync::lock},
     surroundings::{DiskPath, disk::Open},
@@ -83,8 +83,4 @@ pub(crate) fn keep_reserve_for(data: &DiskPath, name: &str) {
         missing.step_by(PIECE.len()).try_for_each(|offset| reserve.write_at(offset, &PIECE))
     };
     grow().ok();
-}
-
-fn is_full(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

@@ -19,7 +19,10 @@ use super::{
     coordinator::{Coordinator, Finished},
     replies::Replies,
 };
-use crate::base::error::{Code, Error, Result};
+use crate::base::{
+    error::{Code, Error, Result},
+    known_bugs::KnownBug,
+};
 
 /// How an attempt ended for its caller.
 pub(super) enum End {
@@ -31,6 +34,36 @@ pub(super) enum End {
     Expired,
     /// Keys have moved from this region, or to one that this node lacks. It can be planned again.
     Moved(Option<String>, Error),
+}
+
+/// How many times a transaction is tried before the groups that it only reads are locked, too.
+const OPTIMISTIC_ATTEMPTS: u32 = 3;
+
+/// No group's time is assumed to be further ahead of what this node knows: a hundred years.
+const TIME_AHEAD_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
+
+/// What an attempt learns from the earlier ones.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Setbacks {
+    /// How many have failed.
+    attempts: u32,
+    /// By how much the time of some group may be ahead of what this node knows.
+    time_ahead: Duration,
+}
+
+impl Setbacks {
+    pub(super) fn on_conflict(&mut self) {
+        self.attempts += 1;
+    }
+
+    /// A node without a replica does not see that the time in a region's log is ahead of the
+    /// clocks. So each attempt that expires too early makes the next one expire later.
+    pub(super) fn on_expiry(&mut self) {
+        self.attempts += 1;
+        if !KnownBug::LogTimeUnknown.is_back() {
+            self.time_ahead = (self.time_ahead * 4).clamp(Duration::from_secs(1), TIME_AHEAD_MAX);
+        }
+    }
 }
 
 /// What a participant has answered.
@@ -71,17 +104,17 @@ pub(super) struct Attempt {
 }
 
 impl Attempt {
-    /// Prepares an attempt. `claimed` is the answer to the claim of its key. `is_ordered` is set
-    /// after a conflict, and `locks_reads` after several.
+    /// Prepares an attempt. `claimed` is the answer to the claim of its key.
     pub(super) fn new(
         plan: Arc<Plan>,
         id: TransactionId,
         claimed: Option<KeyHome>,
-        is_ordered: bool,
-        locks_reads: bool,
+        setbacks: Setbacks,
         deadline: Instant,
         (ended, actor): (oneshot::Sender<End>, Addr<Coordinator>),
     ) -> Self {
+        let is_ordered = setbacks.attempts > 0;
+        let locks_reads = setbacks.attempts >= OPTIMISTIC_ATTEMPTS;
         let key_home = plan.key_home.as_ref().filter(|_| claimed != Some(KeyHome::Former));
         let home = key_home.unwrap_or(&plan.home).clone();
         let begins = matches!(claimed, Some(KeyHome::Former | KeyHome::OwnAfterFormer));
@@ -91,7 +124,7 @@ impl Attempt {
         let left = deadline.saturating_duration_since(Instant::now());
         Self {
             id,
-            expires: plan.time(&home.info) + left,
+            expires: plan.time(&home.info) + setbacks.time_ahead + left,
             home,
             deadline,
             coordinator,

@@ -17,7 +17,7 @@ use tokio::{
 
 use super::{
     atomic_commit::{self, CommitProtocol},
-    attempt::{Attempt, End},
+    attempt::{Attempt, End, Setbacks},
     branch::{Plan, PlannedCall},
     requests::claim,
     services::TransactionServices,
@@ -31,9 +31,6 @@ use crate::{
     config::sharding::root_id,
     group::write_pause::WritePause,
 };
-
-/// How many times a transaction is tried before the groups that it only reads are locked, too.
-const OPTIMISTIC_ATTEMPTS: u32 = 3;
 
 /// How long the coordinator collects finished transactions before it tells their homes.
 const FORGET_AFTER: Duration = Duration::from_millis(100);
@@ -178,14 +175,15 @@ async fn repeat(
 ) -> Result<Vec<Bytes>> {
     let plan = Arc::new(plan);
     let deadline = Instant::now() + timeout;
-    let (mut number, mut moves) = (0, 0);
+    let mut setbacks = Setbacks::default();
+    let mut moves = 0;
     loop {
         if pause.is_on() && timeout_at(deadline, pause.wait_for_end()).await.is_err() {
             return Err(Error::new(Code::Busy, "a backup has paused transactions; call again"));
         }
         let end = match plan.routed() {
             Err(error) if error.code() == Code::Moved => End::Moved(None, error),
-            routed => run_once(services, routed?, number, deadline, &coordinator).await?,
+            routed => run_once(services, routed?, setbacks, deadline, &coordinator).await?,
         };
         match end {
             End::Answered(result) => return result,
@@ -198,7 +196,8 @@ async fn repeat(
                 moves += 1;
             }
             End::Moved(_, error) => return Err(error),
-            End::Conflict | End::Expired if Instant::now() < deadline => number += 1,
+            End::Conflict if Instant::now() < deadline => setbacks.on_conflict(),
+            End::Expired if Instant::now() < deadline => setbacks.on_expiry(),
             End::Expired => {
                 let message = "the transaction took longer than its timeout; allow more time";
                 return Err(Error::new(Code::Deadline, message));
@@ -211,11 +210,11 @@ async fn repeat(
     Err(Error::new(Code::Conflict, message))
 }
 
-/// Runs an attempt, after `conflicts` others.
+/// Runs one attempt.
 async fn run_once(
     services: &TransactionServices,
     plan: Arc<Plan>,
-    conflicts: u32,
+    setbacks: Setbacks,
     deadline: Instant,
     coordinator: &actix::Addr<Coordinator>,
 ) -> Result<End> {
@@ -231,15 +230,7 @@ async fn run_once(
         ControlFlow::Break(result) => return Ok(End::Answered(result)),
     };
     let (ended, end) = oneshot::channel();
-    let attempt = Attempt::new(
-        plan,
-        id,
-        claimed,
-        conflicts > 0,
-        conflicts >= OPTIMISTIC_ATTEMPTS,
-        deadline,
-        (ended, coordinator.clone()),
-    );
+    let attempt = Attempt::new(plan, id, claimed, setbacks, deadline, (ended, coordinator.clone()));
     // It continues after the caller has its answer, until the participants have theirs.
     crate::base::runtime::spawn(attempt.run());
     end.await.map_err(|_| Error::stopping(Outcome::Unknown))

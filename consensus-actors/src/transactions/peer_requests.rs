@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 use super::{
-    atomic_commit::{CommitProtocol, Forget, Prepared},
+    atomic_commit::{CommitProtocol, Forget, Prepared, with_voter, without_voter},
     participant::{BranchInfo, Vote},
     services::{TransactionServices, send},
 };
@@ -144,18 +144,25 @@ impl PeerRequests {
         lock(&self.prepared_at).remove(&(id, service.to_owned()))
     }
 
-    /// Asks a peer to prepare a branch. Remembers which one has.
+    /// Asks a peer to prepare a branch. Remembers which one has, if that peer must vote for it.
     pub(super) async fn prepare(
         &self,
+        services: &TransactionServices,
         service: &str,
         BranchInfo { id, home, expires }: BranchInfo,
         request: Bytes,
     ) -> Result<Answer> {
+        // Without a home group, the branch has this node's mark. The peer puts its own instead.
+        let unmarked = without_voter(home, self.node);
+        let needs_vote = services.branch_host(unmarked).is_some();
+        let home = if needs_vote { unmarked } else { home };
         let name = service.to_owned();
         let request = Request::Prepare { service: name.clone(), id, home, expires, request };
         let answer = self.send(service, &request).await?;
         let location = lock(&self.locations).get(service).copied();
-        if let (Answer::Prepared(_), Some(peer)) = (&answer, location) {
+        if let (Answer::Prepared(_), Some(peer)) = (&answer, location)
+            && needs_vote
+        {
             lock(&self.prepared_at).insert((id, name), peer);
         }
         Ok(answer)
@@ -274,12 +281,13 @@ async fn carry_out(services: &TransactionServices, request: Request) -> Answer {
     let result = match request {
         Request::Prepare { service: name, id, home, expires, request } => {
             let Some(service) = services.service(&name) else { return Answer::NotHere };
-            let info = BranchInfo { id, home, expires };
             let host = services.branch_host(home);
             if host.is_none() && CommitProtocol::is_home(home) {
                 return Answer::Failed("it does not know the acceptors yet; call again".to_owned());
             }
-            match service.prepare(info, request).await {
+            let voter = services.peers().map(PeerRequests::node).filter(|_| host.is_some());
+            let home = voter.map_or(home, |voter| with_voter(home, voter));
+            match service.prepare(BranchInfo { id, home, expires }, request).await {
                 Ok(Vote::Yes(reply)) => {
                     if let Some(host) = host {
                         host.send(Prepared { id, service: name }).await.ok();

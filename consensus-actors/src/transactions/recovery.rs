@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use consensus_core::{
-    GroupId,
+    GroupId, WallTime,
     transaction::{
         Action, Answer, Decision, Participant as ParticipantId, TransactionCommand, TransactionId,
     },
@@ -16,10 +16,7 @@ use crate::base::error::Result;
 /// Carries out an action for `group`, which this node leads. If it fails, it is requested again.
 pub(crate) async fn carry_out(services: Arc<TransactionServices>, group: GroupId, action: Action) {
     let result = match action {
-        Action::Resolve { id, home, expires } => {
-            let command = TransactionCommand::Resolve { id, expires };
-            resolve(&services, group, home, &command, id).await
-        }
+        Action::Resolve { id, home, expires } => resolve(&services, group, home, id, expires).await,
         Action::Finish { id, participants } => finish(&services, group, id, participants).await,
         Action::Override { id, decision } => decide_alone(&services, group, id, decision).await,
     };
@@ -34,10 +31,10 @@ async fn resolve(
     services: &TransactionServices,
     group: GroupId,
     home: GroupId,
-    command: &TransactionCommand,
     id: TransactionId,
+    expires: WallTime,
 ) -> Result {
-    if let Answer::Decided(Some(decision)) = services.send_to_group(home, command, None).await? {
+    if let Answer::Decided(Some(decision)) = services.demand_decision(home, id, expires).await? {
         let finish = TransactionCommand::Finish { id, decision };
         services.send_to_group(group, &finish, None).await?;
         let group = services.group_name(group);

@@ -64,10 +64,10 @@ impl Participant for RemoteParticipant {
                 );
                 return Err(Error::new(Code::TooLarge, message));
             }
-            let services = self.services.upgrade();
-            let peers = services.as_ref().and_then(|services| services.peers());
-            let peers = peers.ok_or_else(|| Error::stopping(Outcome::NotApplied))?;
-            match peers.prepare(&self.name, info, request).await? {
+            let stopping = || Error::stopping(Outcome::NotApplied);
+            let services = self.services.upgrade().ok_or_else(stopping)?;
+            let peers = services.peers().ok_or_else(stopping)?;
+            match peers.prepare(&services, &self.name, info, request).await? {
                 Answer::Prepared(reply) => Ok(Vote::Yes(reply)),
                 Answer::Refused(reason) => Ok(Vote::No(reason)),
                 Answer::Conflict => Ok(Vote::Conflict),

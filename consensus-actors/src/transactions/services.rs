@@ -12,12 +12,12 @@ use std::{
 use actix::Addr;
 use bytes::Bytes;
 use consensus_core::{
-    GroupId, Outcome,
+    GroupId, Outcome, WallTime,
     client::Ask,
     codec::{Decode, Encode},
     replica::GroupCommand,
     sorted::SortedMap,
-    transaction::{Answer, TransactionCommand, TransactionId},
+    transaction::{Answer, DEMANDS_FROM, TransactionCommand, TransactionId},
 };
 use tokio::sync::oneshot;
 
@@ -30,6 +30,7 @@ use super::{
 use crate::{
     base::{
         error::{Code, Error, Result},
+        known_bugs::KnownBug,
         sync::lock,
     },
     config::sharding::family_of,
@@ -220,6 +221,33 @@ impl TransactionServices {
             (None, Some(peers)) => peers.send_to_group(id, command).await,
             (None, None) => Err(Error::stopping(Outcome::NotApplied)),
         }
+    }
+
+    /// Asks the home for the decision, for a group that holds locks. If the home takes demands, it
+    /// will have a decision within seconds. Otherwise that may take until `expires`.
+    pub(super) async fn demand_decision(
+        &self,
+        home: GroupId,
+        id: TransactionId,
+        expires: WallTime,
+    ) -> Result<Answer> {
+        let takes_demands = |sink: &Arc<dyn CallSink>| {
+            let Some(group) = sink.group() else { return false };
+            // Under PBFT, one faulty replica could use demands to abort slow transactions.
+            group.status.versions().framework >= DEMANDS_FROM
+                && group.status.byzantine().is_none()
+                && !KnownBug::LocksOutlastWrongClock.is_back()
+        };
+        let question = TransactionCommand::Resolve { id, expires };
+        if let Some(answer) = self.answer_of_deleted(home, &question) {
+            return Ok(answer);
+        }
+        let Some(sink) = self.group(home).filter(takes_demands) else {
+            return self.send_to_group(home, &question, None).await;
+        };
+        let demand = GroupCommand::DemandDecision { id, expires }.encoded();
+        let (answer, _) = ask(sink, Ask::Command(demand.into()), None).await?;
+        Ok(answer)
     }
 }
 

@@ -8,6 +8,7 @@ pub(crate) mod hash;
 pub(crate) mod interface;
 pub mod msgpack;
 pub(crate) mod node_mutant;
+pub(crate) mod patience;
 pub mod phi_accrual;
 #[doc(hidden)]
 pub mod sorted;

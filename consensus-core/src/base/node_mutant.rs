@@ -22,6 +22,12 @@ crate::base::bug_switch::mutants! {
     #[cfg_attr(not(feature = "zab"), allow(dead_code))]
     SnapshotRestarted = "node-snapshot-restarted", "whole_nodes_show_known_bugs",
         "a snapshot arrives over a slow link";
+    /// A Multi-Paxos learner repeats its requests at a fixed pace, however slow the answers are.
+    LearnerImpatient = "node-learner-impatient", "whole_nodes_show_known_bugs",
+        "a Multi-Paxos node catches up over a slow link";
+    /// A Multi-Paxos leader with a full disk stays if an acceptor has missed the last slot.
+    FullLeaderStays = "node-full-leader-stays", "whole_nodes_show_known_bugs",
+        "a leader with a full disk hands over to nodes with room";
     /// An EPaxos node takes calls and fires timers while it is far behind.
     #[cfg_attr(not(feature = "epaxos"), allow(dead_code))]
     LaggingNodeServes = "node-lagging-node-serves", "whole_nodes_show_known_bugs",

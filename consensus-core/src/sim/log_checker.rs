@@ -481,7 +481,10 @@ impl<'a> Replay<'a> {
             }
             // No key expires within a run.
             GroupCommand::KeyLifetime(_) => return encode_reply(&mut Vec::new(), &(), true),
-            GroupCommand::HandOver(_) | GroupCommand::Effect(_) | GroupCommand::Transaction(_) => {
+            GroupCommand::DemandDecision { .. }
+            | GroupCommand::HandOver(_)
+            | GroupCommand::Effect(_)
+            | GroupCommand::Transaction(_) => {
                 return Err(Rejection::Malformed);
             }
         };

@@ -158,6 +158,7 @@ fn test(bug: Bug) -> fn() {
                 expired_transaction_never_commits,
                 abort_is_presumed_after_expiry_only,
                 snapshot_contains_decisions,
+                demand_ends_a_transaction_early,
                 later_attempt_supersedes_earlier_ones,
                 unreadable_branch_stops_the_replica,
                 key_stays_at_the_home_where_it_began,

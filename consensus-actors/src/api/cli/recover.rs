@@ -84,7 +84,7 @@ pub(super) fn recover(options: &Recover) -> Result<ExitCode> {
 }
 
 fn print_copies(recovery: &Recovery) {
-    let Recovery { survivors, spans } = recovery;
+    let Recovery { survivors, spans, .. } = recovery;
     let names = recovery.names();
     let mut rows = Vec::new();
     for (group, best) in recover::choose(survivors) {

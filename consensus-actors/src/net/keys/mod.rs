@@ -77,6 +77,20 @@ impl Keys {
 
     /// Returns the signer for a group.
     pub(crate) fn signer(&self, cluster: &str, group: GroupId) -> Signer {
-        Signer::new(self.secret.clone(), Verifier::new(Arc::clone(&self.keyring), cluster, group))
+        let verifier = Verifier::new(Arc::clone(&self.keyring), cluster, group);
+        #[cfg(test)]
+        let verifier = with_cache_of_thread(verifier);
+        Signer::new(self.secret.clone(), verifier)
     }
+}
+
+/// Lets simulated nodes, which share a thread, skip the verification of signatures that one of
+/// them has made. That would be most of their work.
+#[cfg(test)]
+fn with_cache_of_thread(verifier: Verifier) -> Verifier {
+    thread_local! {
+        static FIRST: std::cell::OnceCell<Verifier> = const { std::cell::OnceCell::new() };
+    }
+    let first = FIRST.with(|first| first.get_or_init(|| verifier.clone().with_cache()).clone());
+    verifier.with_cache_of(&first)
 }

@@ -27,8 +27,10 @@
 //! `members` can list the nodes that wait to be added. The refusing node also asks its peers
 //! whether they know the caller. In this way a node that missed a membership change finds the
 //! current members. If all peers that know the caller are down, the caller itself can show that it
-//! was added: only members learn a node's incarnation, so a member greets with a hash of it. A node that is to join a cluster asks the addresses of `--join` which nodes
-//! there are. It need not be known there.
+//! was added: only members learn a node's incarnation, so a member greets with a hash of it.
+//!
+//! A node that is to join a cluster asks the addresses of `--join` which nodes there are. It need
+//! not be known there.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -198,6 +200,14 @@ impl Identity {
     /// Returns whether `node` is this node, or a peer that is present.
     pub(crate) fn is_up(&self, node: NodeId) -> bool {
         node == self.node || self.failure_detector.is_present(node)
+    }
+
+    /// Tells whether the cluster has keys, and this node hears too few nodes for a quorum of PBFT.
+    pub(super) fn lacks_quorum(&self) -> bool {
+        let Some(auth) = &self.auth else { return false };
+        let keyring = &auth.keys.keyring;
+        let heard = keyring.replicas().filter(|node| !self.failure_detector.is_silent(*node));
+        heard.count() < keyring.quorum()
     }
 
     /// Returns the features that this node names: those of its build, the description of its disk,
@@ -453,7 +463,8 @@ pub(super) async fn answer(stream: &mut Stream, identity: &Identity) -> io::Resu
     let incarnation = Some(hello.incarnation);
     let is_relayed = hello.relay.is_some();
     let checked = stream.check_node(peer).and_then(|()| check_hello(hello, identity));
-    // Waiting nodes and members that lost data are listed elsewhere. A removed node may call once more.
+    // Waiting nodes and members that lost data are listed elsewhere. A removed node may call once
+    // more.
     let is_unexpected = |refusal: &&PeerRejection| match refusal.cause {
         Cause::Unknown | Cause::Wiped | Cause::OldDisk => false,
         Cause::Removed => {

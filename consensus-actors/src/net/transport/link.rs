@@ -60,8 +60,7 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from
 /// The pause after a refusal that only an operator can change.
 const REFUSED_PAUSE: Duration = Duration::from_secs(10);
 
-/// How long writing a frame may take. If a peer reads nothing for so long, its connection is
-/// closed, and the waiting items are dropped.
+/// If a peer reads nothing for so long, its connection is closed, and the waiting items are dropped.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a connection attempt may take.
@@ -314,17 +313,13 @@ impl Link {
         // The report comes last, so that its count of durable batches includes all that the items
         // before it depend on.
         if self.identity.features.has(self.peer, Feature::Reports) == Some(true) {
-            self.identity.reports.append_to(&mut frame);
+            self.identity.reports.append_to(&mut frame, self.identity.lacks_quorum());
         }
         frame::finish(&mut frame);
 
         let generation = self.generation;
         let write = async move {
-            let written = async {
-                stream.write_all(&frame).await?;
-                stream.flush().await
-            };
-            timeout(WRITE_TIMEOUT, written).await??;
+            write_frame(&mut *stream, &frame).await?;
             io::Result::Ok((stream, frame))
         };
         ctx.spawn(write.into_actor(self).map(move |written, link, ctx| {
@@ -340,6 +335,19 @@ impl Link {
             }
         }));
     }
+}
+
+/// Writes a frame. On a slow link that may take any time, as long as the peer goes on reading.
+async fn write_frame(stream: &mut (dyn AsyncWrite + Send + Unpin), frame: &[u8]) -> io::Result<()> {
+    let mut rest = frame;
+    while !rest.is_empty() {
+        let written = timeout(WRITE_TIMEOUT, stream.write(rest)).await??;
+        if written == 0 {
+            return Err(io::ErrorKind::WriteZero.into());
+        }
+        rest = &rest[written..];
+    }
+    timeout(WRITE_TIMEOUT, stream.flush()).await?
 }
 
 impl Actor for Link {

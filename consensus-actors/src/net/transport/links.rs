@@ -114,7 +114,7 @@ impl Links {
                 }
                 None => {
                     let (network, identity) = (Arc::clone(network), identity.clone());
-                    let queue = Arc::new(Queue::new(identity.limits.frame_bytes));
+                    let queue = Arc::new(Queue::new(&identity.limits));
                     let waiting = Arc::clone(&queue);
                     let link = Link::launch(network, identity, (*peer, address.clone()), waiting);
                     let address = address.clone();

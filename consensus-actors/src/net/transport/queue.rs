@@ -23,6 +23,7 @@ use super::{Item, Kind, fragments::split_item};
 use crate::{
     base::{known_bugs::KnownBug, sync::lock},
     config::constants::FRAME_BYTES_MAX,
+    surroundings::Limits,
 };
 
 /// How many bytes may wait for a peer. Further items are dropped, as a network would drop them, and
@@ -40,6 +41,8 @@ pub(crate) struct Queue {
     waiting: Mutex<Waiting>,
     /// The greatest number of bytes of items in a frame.
     room: usize,
+    /// Behind so many waiting bytes, the link counts as slow.
+    backlog: usize,
 }
 
 #[derive(Default)]
@@ -87,9 +90,12 @@ impl Waiting {
 }
 
 impl Queue {
-    /// Creates a queue that fills frames of up to `frame_bytes`.
-    pub(crate) fn new(frame_bytes: usize) -> Self {
-        Self { waiting: Mutex::default(), room: frame_bytes - REPORT_BYTES }
+    pub(crate) fn new(limits: &Limits) -> Self {
+        Self {
+            waiting: Mutex::default(),
+            room: limits.frame_bytes - REPORT_BYTES,
+            backlog: limits.command_bytes / 2,
+        }
     }
 
     /// Adds as many items as there is room for. Returns true if the link must be notified.
@@ -98,16 +104,15 @@ impl Queue {
         if !waiting.is_open {
             return false;
         }
-        let backlog = self.room / 8;
         for item in items {
             if item.size() <= self.room {
-                waiting.add(item, backlog);
+                waiting.add(item, self.backlog);
                 continue;
             }
             let may_split = waiting.takes_long_items && !KnownBug::LongItemsDropped.is_back();
             match may_split.then(|| split_item(&item, self.room)).flatten() {
                 Some(fragments) => {
-                    fragments.into_iter().for_each(|fragment| waiting.add(fragment, backlog))
+                    fragments.into_iter().for_each(|fragment| waiting.add(fragment, self.backlog))
                 }
                 None => tracing::error!(
                     group = ?item.group, size = item.size(),
@@ -188,7 +193,7 @@ mod tests {
     // once.
     #[test]
     fn groups_share_a_frame() {
-        let queue = Queue::new(FRAME_BYTES_MAX);
+        let queue = Queue::new(&Limits::REAL);
         queue.open(false);
         let notifications = (0..1_000).filter(|group| queue.push(vec![item(*group, 25)])).count();
         assert_eq!(notifications, 1);
@@ -203,7 +208,7 @@ mod tests {
     // afterwards.
     #[test]
     fn other_kinds_wait() {
-        let queue = Queue::new(FRAME_BYTES_MAX);
+        let queue = Queue::new(&Limits::REAL);
         queue.open(false);
         let early = Item { kind: Kind::Release, ..item(2, 5) };
         assert!(queue.push(vec![item(1, 25), early, item(3, 25)]));
@@ -221,7 +226,7 @@ mod tests {
     // Goal: behind a backlog, a repeated message waits only once. It can be sent again afterwards.
     #[test]
     fn repeats_do_not_pile_up() {
-        let queue = Queue::new(FRAME_BYTES_MAX);
+        let queue = Queue::new(&Limits::REAL);
         queue.open(false);
         for _ in 0..2 {
             queue.push(vec![item(1, 1 << 20), item(2, 25), item(3, 25), item(2, 25)]);
@@ -235,7 +240,7 @@ mod tests {
     // connection, no items are kept.
     #[test]
     fn waiting_bytes_are_bounded() {
-        let queue = Queue::new(FRAME_BYTES_MAX);
+        let queue = Queue::new(&Limits::REAL);
         assert!(!queue.push(vec![item(1, 1)]));
         queue.open(false);
         for group in 0..100 {

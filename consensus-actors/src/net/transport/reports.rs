@@ -30,6 +30,8 @@ pub(crate) struct Report {
     /// How many batches of its journal are durable.
     pub(crate) journal: u64,
     is_disk_full: bool,
+    /// Whether the node belongs to a cluster with keys, and hears too few nodes for a quorum.
+    lacks_quorum: bool,
 }
 
 /// What the last report of a peer says about its health.
@@ -38,6 +40,7 @@ pub(crate) struct PeerHealth {
     /// How far its wall clock is ahead of this node's.
     pub(crate) clock_offset_ms: i64,
     pub(crate) is_disk_full: bool,
+    pub(crate) lacks_quorum: bool,
 }
 
 impl Encode for Report {
@@ -45,7 +48,9 @@ impl Encode for Report {
         put_u64(out, self.clocks.wall.0);
         put_u64(out, self.clocks.steady.0);
         put_u64(out, self.journal);
-        out.extend(self.is_disk_full.then_some(1));
+        if self.is_disk_full || self.lacks_quorum {
+            out.extend([self.is_disk_full, self.lacks_quorum].map(u8::from));
+        }
     }
 }
 
@@ -54,9 +59,10 @@ impl Decode for Report {
     fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
         let (wall, steady) = (WallTime(take_u64(input)?), WallTime(take_u64(input)?));
         let journal = take_u64(input)?;
-        // The report ends here unless the disk is full.
+        // The report of a healthy node ends here.
         let is_disk_full = input.first() == Some(&1);
-        Ok(Self { clocks: ClockReading { wall, steady }, journal, is_disk_full })
+        let lacks_quorum = input.get(1) == Some(&1);
+        Ok(Self { clocks: ClockReading { wall, steady }, journal, is_disk_full, lacks_quorum })
     }
 }
 
@@ -101,7 +107,8 @@ impl Reports {
         let health = |(peer, (report, at)): (NodeId, (Report, Time))| {
             let own = wall.0.saturating_sub(now.since(at).as_millis() as u64);
             let clock_offset_ms = report.clocks.wall.0.wrapping_sub(own).cast_signed();
-            (peer, PeerHealth { clock_offset_ms, is_disk_full: report.is_disk_full })
+            let Report { is_disk_full, lacks_quorum, .. } = report;
+            (peer, PeerHealth { clock_offset_ms, is_disk_full, lacks_quorum })
         };
         self.peers().into_iter().map(health).collect()
     }
@@ -111,12 +118,17 @@ impl Reports {
         // Items that are already in a frame depend only on batches that are durable by now.
         let journal = self.0.journal.load(Ordering::Acquire);
         let is_disk_full = self.0.records.get().is_some_and(Records::is_disk_full);
-        Report { clocks: self.0.clock.reading(self.0.clock.now()), journal, is_disk_full }
+        Report {
+            clocks: self.0.clock.reading(self.0.clock.now()),
+            journal,
+            is_disk_full,
+            lacks_quorum: false,
+        }
     }
 
     /// Appends this node's report to a frame.
-    pub(super) fn append_to(&self, frame: &mut Vec<u8>) {
-        put_item(frame, NO_GROUP, Kind::Report, &self.own());
+    pub(super) fn append_to(&self, frame: &mut Vec<u8>, lacks_quorum: bool) {
+        put_item(frame, NO_GROUP, Kind::Report, &Report { lacks_quorum, ..self.own() });
     }
 
     /// Records the report of a peer.

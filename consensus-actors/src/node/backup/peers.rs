@@ -7,7 +7,7 @@ use std::{
 };
 
 use consensus_core::{
-    GroupId, NodeId,
+    GroupId, Members, NodeId,
     codec::DecodeError,
     decisions::{DECISIONS_MAX, Name},
     msgpack::read_value,
@@ -15,11 +15,11 @@ use consensus_core::{
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::mpsc,
-    time::{Instant, sleep, timeout},
+    time::{Instant, timeout_at},
 };
 
 use crate::{
-    base::sync::lock,
+    base::{known_bugs::KnownBug, sync::lock},
     group::write_pause::{PAUSE_DEFAULT, PAUSE_MAX, WritePause},
     net::transport::{Feature, GroupReceiver, Identity, Item, Kind, Links},
     node::AcceptorSets,
@@ -28,7 +28,9 @@ use crate::{
 /// The names of decisions in one message. They fit into a frame.
 const NAMES_MAX: usize = 4_096;
 
+/// How long peers may take to list what they have, and how often they are asked meanwhile.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+const ASK_EVERY: Duration = Duration::from_millis(500);
 
 #[derive(Serialize, Deserialize)]
 enum Message {
@@ -41,11 +43,14 @@ enum Message {
 }
 
 /// What the nodes of a cluster have.
+#[derive(Default)]
 pub(crate) struct Inventory {
     pub(crate) groups: BTreeSet<GroupId>,
     pub(crate) decisions: BTreeSet<Name>,
     /// The peers that are up and have not answered.
     pub(crate) silent: BTreeSet<NodeId>,
+    /// Whether so few acceptors have answered that `decisions` may be incomplete.
+    pub(crate) lacks_acceptors: bool,
 }
 
 pub(crate) struct BackupPeers {
@@ -97,40 +102,47 @@ impl BackupPeers {
         self.present().for_each(|peer| self.send(peer, &Message::Resume));
     }
 
-    pub(crate) async fn inventory(&self) -> Inventory {
-        // A node that has just started gets the names of earlier decisions from the directory.
-        let until = Instant::now() + ANSWER_TIMEOUT;
-        while self.decisions.names().is_none() && Instant::now() < until {
-            sleep(Duration::from_millis(50)).await;
-        }
-        let own = self.decisions.names();
-        let mut all = Inventory {
-            groups: BTreeSet::new(),
-            decisions: own.iter().flatten().cloned().collect(),
-            silent: self.present().collect(),
-        };
-        let (sender, mut answers) =
-            mpsc::channel((all.silent.len() + 1) * (DECISIONS_MAX / NAMES_MAX + 1));
+    /// Asks all peers that are up what they have. Each decision is known to a majority of the
+    /// `acceptors`, so the list has all of them if such a majority answers.
+    pub(crate) async fn inventory(&self, acceptors: &Members) -> Inventory {
+        let own_id = self.identity.node;
+        let peers = self.identity.features.peers().count();
+        let (sender, mut answers) = mpsc::channel((peers + 1) * (DECISIONS_MAX / NAMES_MAX + 1));
         *lock(&self.answers) = Some(sender);
-        all.silent.iter().for_each(|peer| self.send(*peer, &Message::List));
-        let collect = async {
-            while !all.silent.is_empty()
-                && let Some((peer, answer)) = answers.recv().await
+
+        let mut all = Inventory::default();
+        let mut answered = BTreeSet::new();
+        let until = Instant::now() + ANSWER_TIMEOUT;
+        let mut ask_at = Instant::now();
+        loop {
+            if !answered.contains(&own_id)
+                && let Some(names) = self.decisions.names()
             {
-                match answer {
-                    Message::Decisions(names) if all.decisions.len() < DECISIONS_MAX => {
-                        all.decisions.extend(names)
-                    }
-                    Message::Groups(groups) if all.silent.remove(&peer) => {
-                        all.groups.extend(groups)
-                    }
-                    _ => {}
-                }
+                all.decisions.extend(names);
+                answered.insert(own_id);
             }
-        };
-        timeout(ANSWER_TIMEOUT, collect).await.ok();
-        all.silent.extend(own.is_none().then_some(self.identity.node));
-        all
+            all.silent =
+                self.present().chain([own_id]).filter(|node| !answered.contains(node)).collect();
+            let answering = acceptors.voters().filter(|node| answered.contains(node)).count();
+            all.lacks_acceptors = answering < acceptors.majority();
+            if all.silent.is_empty() && !all.lacks_acceptors || Instant::now() >= until {
+                return all;
+            }
+            if Instant::now() >= ask_at {
+                ask_at = Instant::now() + ASK_EVERY;
+                let peers = all.silent.iter().filter(|node| **node != own_id);
+                peers.for_each(|peer| self.send(*peer, &Message::List));
+            }
+            match timeout_at(ask_at, answers.recv()).await.ok().flatten() {
+                Some((_, Message::Decisions(names))) if all.decisions.len() < DECISIONS_MAX => {
+                    all.decisions.extend(names)
+                }
+                Some((peer, Message::Groups(groups))) if answered.insert(peer) => {
+                    all.groups.extend(groups)
+                }
+                Some(_) | None => {}
+            }
+        }
     }
 
     fn present(&self) -> impl Iterator<Item = NodeId> {
@@ -153,7 +165,10 @@ impl BackupPeers {
             Message::Pause(limit) => self.pause.begin(limit.min(self.pause_max())),
             Message::Resume => self.pause.end(),
             Message::List => {
-                for names in self.decisions.names().unwrap_or_default().chunks(NAMES_MAX) {
+                // A node that has just started must hear from the directory first. It is asked again.
+                let too_early = KnownBug::DecisionsListedEarly.is_back().then(Vec::new);
+                let Some(all_names) = self.decisions.names().or(too_early) else { return };
+                for names in all_names.chunks(NAMES_MAX) {
                     self.send(from, &Message::Decisions(names.to_vec()));
                 }
                 self.send(from, &Message::Groups(self.identity.peer_table.groups()));

@@ -18,7 +18,7 @@ use consensus_core::{
     paxos,
     pbft::ByzantineConfig,
     ranges::Ownership,
-    regions::ReplicaId,
+    regions::{RegionMap, ReplicaId},
     replica::{Body, Envelope, Replica},
     snapshot::{self, Manifest, Store},
     sorted::SortedMap,
@@ -253,6 +253,8 @@ impl Survivor {
 pub(crate) struct Recovery {
     pub(crate) survivors: Vec<Survivor>,
     pub(crate) spans: Spans,
+    /// The newest state of the directory that the disks have.
+    directory: Directory,
 }
 
 impl Recovery {
@@ -263,8 +265,12 @@ impl Recovery {
             return Err(io::Error::other("these directories belong to different clusters"));
         }
         fill_gaps(&mut survivors);
-        let spans = spans(&survivors)?;
-        Ok(Self { survivors, spans })
+        let directory = newest_directory(&survivors)?;
+        let spans = match KnownBug::RecoverIgnoresDirectory.is_back() {
+            true => spans(&survivors, &RegionMap::default())?,
+            false => spans(&survivors, directory.regions())?,
+        };
+        Ok(Self { survivors, spans, directory })
     }
 
     /// Returns the names of all groups that any disk knows of.
@@ -286,7 +292,7 @@ impl Recovery {
 
     /// Writes the seed of the new cluster into `data`.
     pub(crate) fn write_seed(self, surroundings: &Surroundings, data: &DiskPath) -> io::Result<()> {
-        write_seed(&self.survivors, self.spans, surroundings, data)
+        write_seed(&self.survivors, self.spans, &self.directory, surroundings, data)
     }
 }
 
@@ -301,7 +307,7 @@ fn region_names(path: &DiskPath, regions: &RegionFile) -> io::Result<Vec<String>
 }
 
 /// Gives each key of a sharded family to the copy that has owned it last.
-fn spans(survivors: &[Survivor]) -> io::Result<Spans> {
+fn spans(survivors: &[Survivor], map: &RegionMap) -> io::Result<Spans> {
     let (chosen, mut known, mut claims) =
         (choose(survivors), RegionFile::default(), BTreeMap::new());
     for survivor in survivors {
@@ -318,11 +324,6 @@ fn spans(survivors: &[Survivor]) -> io::Result<Spans> {
             *claim = copy.ownership(GroupId::named(name))?.into();
         }
     }
-    let directory = match KnownBug::RecoverIgnoresDirectory.is_back() {
-        true => Directory::default(),
-        false => newest_directory(survivors)?,
-    };
-    let map = directory.regions();
     known.splits.add(&Splits { last_id: map.last_id, ..Splits::default() });
     Ok(Spans::new(&known.families, &known.splits, claims, map))
 }
@@ -435,6 +436,7 @@ pub(crate) fn choose(survivors: &[Survivor]) -> SortedMap<GroupId, Option<&Group
 fn write_seed(
     survivors: &[Survivor],
     Spans { sharded, splits, .. }: Spans,
+    directory: &Directory,
     surroundings: &Surroundings,
     data: &DiskPath,
 ) -> io::Result<()> {
@@ -454,7 +456,7 @@ fn write_seed(
         header.key_epoch = survivor.keys.as_ref().map(|keys| keys.keyring.epoch());
     }
     Seed::create(surroundings, data, &header, |seed| {
-        seed.decisions = decisions(survivors)?;
+        seed.decisions = decisions(survivors, directory)?;
         let id = seed.id;
         chosen.iter().try_for_each(|(group, copy)| match copy {
             Some(copy) => seed.add_group(*group, |out| copy.write(id, &additions[group], out)),
@@ -483,8 +485,7 @@ fn eventual_data(survivors: &[Survivor], group: GroupId) -> io::Result<Vec<Bytes
 }
 
 /// Returns each value that may be decided, as far as the disks show it.
-fn decisions(survivors: &[Survivor]) -> io::Result<BTreeMap<String, Bytes>> {
-    let directory = newest_directory(survivors)?;
+fn decisions(survivors: &[Survivor], directory: &Directory) -> io::Result<BTreeMap<String, Bytes>> {
     let (acceptors, mut values) = (directory.acceptors(), BTreeMap::new());
     let last_set = survivors.iter().map(|it| it.identity.first_open_set).max().unwrap_or_default();
     for set in acceptors.number()..=last_set {

@@ -260,9 +260,11 @@ impl Shared {
                 || status.last.0 == 0
                 || !status.membership.is_member(self.id)
         };
+        // A program may call its sharded family before it has hosted all groups.
+        let is_needed_early =
+            directory.regions.has_families() && (directory.is_new || self.seed.is_some());
         !directory.is_founded()
-// A program may call its sharded family before it has hosted all groups.
-&& (!self.is_starting() || directory.regions.has_families() && (directory.is_new || self.seed.is_some()))
+            && (!self.is_starting() || is_needed_early)
             && self.check_membership().is_ok()
             && self.groups.on_all_nodes().values().all(is_current)
     }
@@ -334,6 +336,19 @@ impl Shared {
         let state = self.directory.as_ref()?.state()?;
         (state.lacks_acceptors() && !self.hears_awaited_acceptor(&state))
             .then(|| state.acceptors().number())
+    }
+
+    /// Returns whether calls must fail because too few acceptors are left.
+    ///
+    /// A replica that is behind passes through states in which an acceptor that has left since has
+    /// not reported yet. So the loss is confirmed with the directory's current state.
+    pub(crate) async fn confirm_lost_acceptors(&self) -> bool {
+        let Some(directory) = &self.directory else { return false };
+        if self.lost_acceptors().is_none() {
+            return false;
+        }
+        let current = timeout(ANSWER_TIMEOUT, directory.current_state()).await;
+        matches!(current, Ok(Ok(state)) if state.lacks_acceptors())
     }
 
     /// Replaces a set of acceptors with the votes of those that are left.

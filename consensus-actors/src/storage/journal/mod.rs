@@ -45,7 +45,7 @@ use consensus_core::{
 };
 pub(crate) use files::{FileDisk, disk_error, list_files};
 pub(crate) use records::Records;
-pub(crate) use released::with_room;
+pub(crate) use released::{is_full, with_room};
 use writer::SharedJournal;
 
 use crate::{base::abort::AbortOnPanic, config::constants::directory_id, surroundings::Thread};

@@ -33,9 +33,14 @@ pub(crate) fn with_room<T>(mut write: impl FnMut() -> io::Result<T>) -> io::Resu
     write().or_else(|error| if free_space_if_full(&error) { write() } else { Err(error) })
 }
 
+/// Returns whether the error means a full disk.
+pub(crate) fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
 /// Returns whether the error means a full disk, and then deletes the released files.
 pub(super) fn free_space_if_full(error: &io::Error) -> bool {
-    let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+    let is_full = is_full(error);
     if is_full {
         lock(&DIRECTORIES).iter().for_each(|directory| delete_in(directory));
     }

@@ -112,8 +112,7 @@ fn link_keeps_the_order() {
             Arc::<NoClients>::default(),
         ));
         let peer = NodeId::new(2).expect("positive");
-        let (to, queue) =
-            ((peer, address(2).to_string()), Arc::new(Queue::new(Limits::REAL.frame_bytes)));
+        let (to, queue) = ((peer, address(2).to_string()), Arc::new(Queue::new(&Limits::REAL)));
         let link = Link::launch(
             Dialer::new(network.of(from), None),
             identity(1, 2),

@@ -80,6 +80,10 @@ use self::{
 };
 use crate::config::protocols::Protocol;
 
+/// Simulated nodes never wait, so a large part of their time goes into allocations.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// How many clusters are run with random faults under Raft.
 const SEEDS: u64 = 100;
 

@@ -17,6 +17,7 @@ use tokio::{
 use super::{
     CommitProtocol,
     branch_host::{Begin, BranchHost, Forget, Prepared},
+    with_voter,
 };
 use crate::{
     base::error::{Code, Error, Result},
@@ -215,6 +216,7 @@ impl Attempt<'_> {
                 return Err(NotPrepared::Failed(stopping()));
             };
             let expires = peers.wall_time() + left;
+            let home = with_voter(home, peers.node());
             let prepared = timeout(left, prepare(BranchInfo { id, home, expires })).await;
             let (vote, answered) = vote_of_service(&name, prepared.ok());
             match (vote, answered) {

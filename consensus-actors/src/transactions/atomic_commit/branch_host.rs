@@ -2,7 +2,7 @@
 //! node. It votes for prepared branches, and carries out the decisions.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -18,12 +18,15 @@ use tokio::{sync::oneshot, time::sleep};
 
 use super::roles::RoleRequests;
 use crate::{
-    base::{abort::AbortOnPanic, clock::NodeClock},
+    base::{abort::AbortOnPanic, clock::NodeClock, known_bugs::KnownBug},
     transactions::{participant::BranchInfo, services::TransactionServices},
 };
 
 /// The pause before a decision is carried out again.
 const PAUSE: Duration = Duration::from_millis(200);
+
+/// How many transactions that were given up are remembered. Each is needed only until its timeout.
+const GIVEN_UP_MAX: usize = 4_096;
 
 /// Votes for the branches of a node. There is one for each protocol.
 pub(crate) struct BranchHost {
@@ -32,6 +35,8 @@ pub(crate) struct BranchHost {
     pub(crate) services: Weak<TransactionServices>,
     /// The services that have prepared a branch, and for which the node has not voted.
     pub(crate) prepared: BTreeMap<TransactionId, BTreeSet<String>>,
+    /// The latest transactions of which this node may have aborted a branch, the newest first.
+    pub(crate) given_up: VecDeque<TransactionId>,
     pub(crate) waiting: BTreeMap<Ticket, oneshot::Sender<Option<Decision>>>,
     pub(crate) last_ticket: u64,
 }
@@ -88,7 +93,10 @@ impl Handler<Prepared> for BranchHost {
     type Result = ();
 
     fn handle(&mut self, Prepared { id, service }: Prepared, _: &mut Self::Context) {
-        self.prepared.entry(id).or_default().insert(service);
+        // A slow service lists a branch as prepared before it answers the request to prepare it.
+        if !self.given_up.contains(&id) || KnownBug::AbortedBranchVotesYes.is_back() {
+            self.prepared.entry(id).or_default().insert(service);
+        }
     }
 }
 
@@ -120,6 +128,10 @@ impl Handler<Resolve> for BranchHost {
         }
         // From now on the node votes to abort.
         self.prepared.remove(&branch.id);
+        if !self.given_up.contains(&branch.id) {
+            self.given_up.truncate(GIVEN_UP_MAX - 1);
+            self.given_up.push_front(branch.id);
+        }
         let ticket = self.wait(answer);
         self.roles.request(HostControl::Resolve { id: branch.id, ticket });
     }

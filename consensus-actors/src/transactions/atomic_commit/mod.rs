@@ -9,11 +9,13 @@
 mod attempt;
 mod branch_host;
 mod roles;
+mod voter_mark;
 
 pub(crate) use attempt::commit;
 pub(crate) use branch_host::{BranchHost, Forget, Prepared, Resolve};
 use consensus_core::GroupId;
 pub(crate) use roles::{CommitRoles, RoleEffectSink, RoleInput, RoleRequests};
+pub(crate) use voter_mark::{with_voter, without_voter};
 
 /// How a transaction decides whether it is committed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

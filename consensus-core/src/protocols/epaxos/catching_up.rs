@@ -1,5 +1,7 @@
 //! How a replica fetches the commits that it has missed, or a snapshot if its peers dropped them.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use super::{
@@ -8,13 +10,15 @@ use super::{
     state::{Out, State},
 };
 use crate::{
-    base::time::Time,
+    base::{patience::Patience, time::Time},
     contract::{log::Index, process::Effect},
     storage::snapshot::{Order, Saved, SnapshotId},
 };
 
-/// The most instances and bytes in the answer to one request. They leave room on the link.
-const FETCHED_MAX: (usize, usize) = (4_096, 4 << 20);
+/// The most instances in the answer to one request, and the most bytes as a multiple of
+/// `append_bytes_max`. They leave room on the link.
+const FETCHED_INSTANCES_MAX: usize = 4_096;
+const FETCHED_APPENDS_MAX: usize = 4;
 
 /// After so many timeouts without a new part, another peer is asked for a snapshot.
 const DOWNLOAD_TIMEOUTS: u32 = 4;
@@ -27,6 +31,10 @@ pub(super) struct CatchUp {
     peer: Rank,
     before: Vector,
     until: Time,
+    /// Whether a request for commits is unanswered, and whether one was ever repeated for that reason.
+    is_asking: bool,
+    has_repeated: bool,
+    patience: Patience,
     download: Option<Download>,
     lag: Lag,
 }
@@ -57,9 +65,10 @@ impl State {
         let latest =
             self.heartbeats().fold(Vector::default(), |all, (_, it)| all.union(it.committed));
         self.measure_lag(latest);
+        let download_limit = self.config.timeout() * DOWNLOAD_TIMEOUTS + self.extra_wait();
         let own = &mut self.catch_up;
         own.goals = [own.goals[1], latest];
-        own.download.take_if(|it| self.now >= it.since + self.config.timeout() * DOWNLOAD_TIMEOUTS);
+        own.download.take_if(|download| self.now >= download.since + download_limit);
         if self.now < own.until || self.is_full || self.is_behind && !self.snapshots.is_lost {
             return;
         }
@@ -70,6 +79,11 @@ impl State {
             }
             None => self.fetch(out),
         }
+    }
+
+    /// Returns how much longer than usual an answer may take, because the link is slow.
+    fn extra_wait(&self) -> Duration {
+        self.catch_up.patience.extra(self.config.log.heartbeat)
     }
 
     fn measure_lag(&mut self, latest: Vector) {
@@ -100,11 +114,20 @@ impl State {
         let choices = ahead.map(|(node, it)| {
             (is_lost || !own.covers_all(it.floor), node <= self.catch_up.peer, node)
         });
-        let Some((needs_snapshot, _, peer)) = choices.min() else { return };
+        let Some((needs_snapshot, _, peer)) = choices.min() else {
+            // On a slow link, heartbeats are late too. Their absence does not end the catching up.
+            if self.heartbeats().next().is_some() && !self.is_catching_up() {
+                self.catch_up.patience = Patience::default();
+                self.catch_up.has_repeated = false;
+            }
+            return;
+        };
         self.catch_up = CatchUp {
             peer,
             before: own,
-            until: self.now + self.config.timeout(),
+            until: self.now + self.config.timeout() + self.extra_wait(),
+            is_asking: !needs_snapshot,
+            has_repeated: self.catch_up.has_repeated || self.catch_up.is_asking,
             download: None,
             ..self.catch_up
         };
@@ -118,10 +141,13 @@ impl State {
     pub(super) fn on_fetch(&self, from: Rank, after: Vector, upto: Vector, out: &mut Out) {
         // The instances of one owner alone could not be executed.
         let share = |limit| limit / usize::from(self.config.count());
+        let bytes_max = share(self.config.log.append_bytes_max.saturating_mul(FETCHED_APPENDS_MAX));
         for end in after.ends() {
             let mut bytes = 0;
-            for (id, slot) in self.instances.slots.range(end.later()).take(share(FETCHED_MAX.0)) {
-                if !upto.covers(*id) || bytes > share(FETCHED_MAX.1) {
+            for (id, slot) in
+                self.instances.slots.range(end.later()).take(share(FETCHED_INSTANCES_MAX))
+            {
+                if !upto.covers(*id) || bytes > bytes_max {
                     break;
                 }
                 bytes += slot.batch.as_ref().map_or(0, Batch::bytes);
@@ -132,11 +158,19 @@ impl State {
     }
 
     pub(super) fn on_fetch_reply(&mut self, out: &mut Out) {
-        if self.catch_up.download.is_none() {
-            self.catch_up.until = self.now;
-            if self.instances.committed.prefix != self.catch_up.before {
-                self.fetch(out);
-            }
+        let own = &mut self.catch_up;
+        if own.download.is_some() {
+            return;
+        }
+        let has_brought_commits = self.instances.committed.prefix != own.before;
+        // If each answer to a repeat led to a new request, their number would never fall again.
+        if own.has_repeated && !has_brought_commits {
+            return own.patience.on_late_answer();
+        }
+        own.is_asking = false;
+        own.until = self.now;
+        if has_brought_commits {
+            self.fetch(out);
         }
     }
 
@@ -166,7 +200,7 @@ impl State {
     /// This node has executed all commands of a snapshot. So the instances that it lacks are Nops.
     fn commit_nops(&mut self, covered: Vector, out: &mut Out) {
         for Id { owner, counter } in self.executed.prefix.ends() {
-            for counter in (counter + 1..=covered.end(owner).counter).take(FETCHED_MAX.0) {
+            for counter in (counter + 1..=covered.end(owner).counter).take(FETCHED_INSTANCES_MAX) {
                 if !self.executed.contains(Id { owner, counter }) {
                     self.on_commit(Id { owner, counter }, None, None, out);
                 }
@@ -178,20 +212,24 @@ impl State {
         let Some(it) = &mut self.catch_up.download else { return };
         let end = it.parts.min(it.stored.saturating_add(self.config.log.snapshot_window));
         let (id, first) = (it.id, std::mem::replace(&mut it.requested, end).max(it.stored));
-        self.catch_up.until = self.now + self.config.timeout();
+        self.catch_up.until = self.now + self.config.timeout() + self.extra_wait();
         (first..end).for_each(|part| self.send(self.catch_up.peer, Body::FetchPart(id, part), out));
     }
 
     pub(super) fn on_fetch_part_reply(
-        &self,
+        &mut self,
         from: Rank,
         snapshot: SnapshotId,
         part: u32,
         bytes: Bytes,
         out: &mut Out,
     ) {
+        let download = self.catch_up.download.as_ref().filter(|download| download.id == snapshot);
+        if download.is_none_or(|download| part < download.stored) {
+            self.catch_up.patience.on_late_answer();
+        }
         if let Some(from) = self.config.node(from)
-            && self.catch_up.download.as_ref().is_some_and(|it| it.id == snapshot)
+            && download.is_some()
         {
             out.push(Effect::Snapshot(Order::Store { from, snapshot, part, bytes }));
         }

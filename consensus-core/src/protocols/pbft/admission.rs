@@ -99,6 +99,7 @@ impl State {
                 }
                 Some(
                     GroupCommand::Advance { .. }
+                    | GroupCommand::DemandDecision { .. }
                     | GroupCommand::PassOver { .. }
                     | GroupCommand::HandOver(_),
                 ) => false,

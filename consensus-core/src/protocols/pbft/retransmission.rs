@@ -12,7 +12,7 @@ use super::{
     state::State,
 };
 use crate::{
-    base::time::Time,
+    base::{patience::Patience, time::Time},
     contract::{membership::voters::NodeId, process::Effects},
 };
 
@@ -30,6 +30,9 @@ pub(super) struct RetryTimer {
     executed: Sequence,
     /// When requests may be sent again.
     requests_due: Time,
+    /// When a replica that catches up has last asked all others, and how long it waits for them.
+    asked_at: Time,
+    pub(super) patience: Patience,
 }
 
 impl State {
@@ -47,13 +50,28 @@ impl State {
         let waits =
             !self.pool.is_empty() || self.slots.range(next..).any(|(_, it)| it.accepted.is_some());
         let lags = !self.has_begun() || self.executed < self.watermark.sequence();
-        if waits && is_stalled || lags || self.retry.count.is_multiple_of(IDLE_RETRIES) {
-            self.send_all(&Message::Progress(self.progress()), out);
+        if !self.awaits_slow_answers() {
+            self.retry.asked_at = self.now;
+            let is_idle_turn = self.retry.count.is_multiple_of(IDLE_RETRIES);
+            if waits && is_stalled || lags || is_idle_turn {
+                self.send_all(&Message::Progress(self.progress()), out);
+            }
+            self.fetch_missing_batch(next, out);
+            self.retry_transfer(is_stalled, out);
         }
         self.retry.count += 1;
-        self.fetch_missing_batch(next, out);
-        self.retry_transfer(is_stalled, out);
         self.repeat_requests(out);
+    }
+
+    /// Returns whether this replica catches up over a slow link, and must not ask again yet. A
+    /// faulty replica can pretend such a link, which delays the repeat of a lost request by seconds.
+    fn awaits_slow_answers(&mut self) -> bool {
+        let is_far_behind =
+            self.executed < self.watermark.sequence().max(self.checkpoints.latest.sequence());
+        if !is_far_behind {
+            self.retry.patience = Patience::default();
+        }
+        self.now < self.retry.asked_at + self.retry.patience.extra(self.config.log.heartbeat)
     }
 
     pub(super) fn fetch_missing_batch(&self, sequence: Sequence, out: &mut Effects<Pbft>) {
@@ -160,7 +178,7 @@ impl State {
     ) {
         let (mut decisions, mut bytes) = (Vec::new(), 0);
         while decisions.len() < DECISIONS_MAX
-            && bytes < REQUEST_BYTES_MAX
+            && bytes < REQUEST_BYTES_MAX.min(self.config.log.append_bytes_max)
             && let Some(proof) = self.decisions.get(&after.next())
         {
             after = after.next();
@@ -192,7 +210,9 @@ impl State {
             batch.into_iter().for_each(|batch| self.on_batch(sequence, batch, out));
         }
         self.execute(out);
-        if self.executed > before && self.executed < self.watermark.sequence() {
+        if self.executed == before {
+            self.retry.patience.on_late_answer();
+        } else if self.executed < self.watermark.sequence() {
             self.send(from, Message::FetchDecisions(self.executed), out);
         }
     }

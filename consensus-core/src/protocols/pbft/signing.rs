@@ -65,6 +65,14 @@ impl Verifier {
         Self { cache: (0..CACHE_SLOTS).map(|_| AtomicU64::new(0)).collect(), ..self }
     }
 
+    /// Shares the cache of `other`, which may belong to another group or cluster.
+    #[cfg(feature = "mutants")]
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_cache_of(self, other: &Self) -> Self {
+        Self { cache: Arc::clone(&other.cache), ..self }
+    }
+
     /// Returns the keys.
     pub fn keyring(&self) -> &Keyring {
         &self.keyring

@@ -90,7 +90,7 @@ impl State {
     pub(super) fn on_state_part(&mut self, from: NodeId, sent: StatePart, out: &mut Effects<Pbft>) {
         let StatePart { part, bytes, rest } = sent;
         let Some((snapshot, _)) = self.next_part().filter(|(_, next)| *next == part) else {
-            return;
+            return self.retry.patience.on_late_answer();
         };
         if self.transfer.digests.last() != Some(&part_digest(&bytes, rest))
             && !self.config.has_bug(Mutant::StateUnchecked)

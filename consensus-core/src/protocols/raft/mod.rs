@@ -96,6 +96,7 @@ mod read_state;
 mod record;
 mod recovery;
 mod refusals;
+mod repeat_delay;
 mod replicating;
 mod retained_records;
 mod sending;

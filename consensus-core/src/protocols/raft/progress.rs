@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::snapshot_transfer::SnapshotProgress;
+use super::{repeat_delay::RepeatDelay, snapshot_transfer::SnapshotProgress};
 use crate::{
     contract::log::Index,
     storage::snapshot::{Manifest, Saved, SnapshotId},
@@ -28,6 +28,7 @@ pub struct Progress {
     /// For how many heartbeat intervals the follower has left an Append unanswered, up to
     /// [`LOST_AFTER`].
     age: u8,
+    repeat_delay: RepeatDelay,
     /// The latest read round that the follower answered.
     round: u64,
 }
@@ -71,6 +72,7 @@ impl Progress {
             next: last.next(),
             mode: ReplicationMode::Probe { sent: false },
             age: 0,
+            repeat_delay: RepeatDelay::default(),
             round: 0,
         }
     }
@@ -134,6 +136,7 @@ impl Progress {
 
     /// Notes that the follower's log agrees up to `index`.
     pub(super) fn on_matched(&mut self, index: Index) {
+        self.repeat_delay.on_answer(index > self.matched);
         if index > self.matched {
             self.matched = index;
         }
@@ -147,6 +150,9 @@ impl Progress {
                 self.next = self.next.max(self.matched.next());
                 in_flight.retain(|(last, _)| *last > index);
                 *bytes = in_flight.iter().map(|(_, size)| size).sum();
+                if in_flight.is_empty() {
+                    self.repeat_delay = RepeatDelay::default();
+                }
             }
             ReplicationMode::Snapshot(_) => self.next = self.next.max(self.matched.next()),
         }
@@ -172,6 +178,9 @@ impl Progress {
 
     /// Notes that a heartbeat interval has passed.
     pub(super) fn on_interval(&mut self) {
+        if !self.repeat_delay.on_interval() {
+            return;
+        }
         if let ReplicationMode::Snapshot(snapshot_progress) = &mut self.mode {
             snapshot_progress.on_interval();
         }
@@ -189,9 +198,14 @@ impl Progress {
             ReplicationMode::Replicate { .. } if self.age >= LOST_AFTER => {
                 self.on_conflict(self.matched);
             }
-            ReplicationMode::Probe { .. } | ReplicationMode::Replicate { .. } => {}
-            ReplicationMode::Snapshot(snapshot_progress) => snapshot_progress.on_heartbeat(),
+            ReplicationMode::Snapshot(snapshot_progress) if snapshot_progress.is_overdue() => {
+                snapshot_progress.send_again();
+            }
+            ReplicationMode::Probe { .. }
+            | ReplicationMode::Replicate { .. }
+            | ReplicationMode::Snapshot(_) => return,
         }
+        self.repeat_delay.on_repeat();
     }
 
     /// Notes that the follower cannot be reached. Requests in flight are lost, and no more are sent
@@ -252,9 +266,9 @@ impl Progress {
     /// Notes that the follower has the parts of a snapshot before `next`. Once it has all parts,
     /// entries follow.
     pub(super) fn on_stored(&mut self, snapshot: SnapshotId, next: u32) {
-        if let ReplicationMode::Snapshot(snapshot_progress) = &mut self.mode
-            && snapshot_progress.on_stored(snapshot, next)
-        {
+        let ReplicationMode::Snapshot(snapshot_progress) = &mut self.mode else { return };
+        self.repeat_delay.on_answer(next != snapshot_progress.stored());
+        if snapshot_progress.on_stored(snapshot, next) {
             self.next = self.matched.max(snapshot.index).next();
             self.mode = ReplicationMode::Probe { sent: false };
         }

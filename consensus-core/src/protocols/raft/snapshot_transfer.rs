@@ -142,6 +142,11 @@ impl SnapshotProgress {
         self.id
     }
 
+    /// Returns the first part that the follower lacks.
+    pub(super) fn stored(&self) -> u32 {
+        self.stored
+    }
+
     /// Tells whether the follower requested the snapshot, regardless of its log.
     pub(super) fn is_wanted(&self) -> bool {
         self.wanted
@@ -175,13 +180,16 @@ impl SnapshotProgress {
         self.age = LOST_AFTER.min(self.age + 1);
     }
 
-    /// Notes an answered heartbeat. The follower is alive, so parts that it has left unanswered for
-    /// long were lost.
-    pub(super) fn on_heartbeat(&mut self) {
-        if self.age >= LOST_AFTER {
-            // If the follower has all parts, the last one is sent again, since the answer to it was
-            // lost.
-            (self.sent, self.age) = (self.stored.min(self.parts - 1), 0);
-        }
+    /// Tells whether parts have been unanswered for long. If the follower is alive, they were lost.
+    pub(super) fn is_overdue(&self) -> bool {
+        self.age >= LOST_AFTER
+    }
+
+    /// Goes back to the first part that the follower lacks.
+    pub(super) fn send_again(&mut self) {
+        // If the follower has all parts, the last one is sent again, since the answer to it was
+        // lost.
+        self.sent = self.stored.min(self.parts - 1);
+        self.age = 0;
     }
 }

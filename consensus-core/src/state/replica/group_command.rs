@@ -21,7 +21,7 @@ use crate::{
         effects::EffectCommand,
         ranges::Step,
         replica::{Batch, EnvelopeRef, Versions},
-        transaction::TransactionCommand,
+        transaction::{TransactionCommand, TransactionId},
     },
 };
 
@@ -63,6 +63,14 @@ pub enum GroupCommand {
     /// An entry that moves keys between two regions.
     #[doc(hidden)]
     HandOver(Step),
+    /// A group that holds locks asks the home for the decision. Unlike after
+    /// [`TransactionCommand::Resolve`], the home then gives the transaction up within seconds.
+    DemandDecision {
+        /// The transaction.
+        id: TransactionId,
+        /// The expiry of the transaction, as in the prepared branch.
+        expires: WallTime,
+    },
 }
 
 impl GroupCommand {
@@ -121,6 +129,11 @@ impl Encode for GroupCommand {
                 out.push(4);
                 command.encode(out);
             }
+            Self::DemandDecision { id, expires } => {
+                out.push(10);
+                id.encode(out);
+                put_u64(out, expires.0);
+            }
         }
     }
 }
@@ -142,6 +155,10 @@ impl Decode for GroupCommand {
             7 => Ok(Self::KeyLifetime(Duration::from_millis(take_u64(input)?))),
             EffectCommand::TAG => from_compact(&std::mem::take(input), "command").map(Self::Effect),
             Step::TAG => from_compact(&std::mem::take(input), "step").map(Self::HandOver),
+            10 => {
+                let id = TransactionId::decode(input)?;
+                Ok(Self::DemandDecision { id, expires: WallTime(take_u64(input)?) })
+            }
             tag => Err(DecodeError::UnknownTag { what: "command of the framework", tag }),
         }
     }

@@ -590,6 +590,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 self.expire_keys();
                 encode_reply(&mut self.scratch, &(), true)
             }
+            GroupCommand::DemandDecision { id, expires } => self.answer_demand(id, expires),
             GroupCommand::Effect(command) => self.execute_effect_command(command),
             GroupCommand::Transaction(command) => {
                 let reply = self.execute_transaction(command);

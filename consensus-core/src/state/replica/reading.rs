@@ -59,6 +59,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
             {
                 return Err("not all members of the group know key lifetimes yet".to_owned());
             }
+            Some(Ok(GroupCommand::DemandDecision { .. })) if !self.knows_demands() => {
+                return Err("not all members of the group know demands yet".to_owned());
+            }
             Some(Ok(GroupCommand::Transaction(transaction))) => {
                 return self.check_transaction(&transaction).map(|()| None);
             }
@@ -200,6 +203,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             }
             GroupCommand::KeyLifetime(_)
             | GroupCommand::Advance { .. }
+            | GroupCommand::DemandDecision { .. }
             | GroupCommand::Effect(_)
             | GroupCommand::Transaction(_) => {}
         }

@@ -268,7 +268,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         put_fields(out, fields);
         put_all(out, passed_over.iter(), |out, index| put_u64(out, index.0));
         if versions.framework >= TRANSACTIONS_FROM {
-            self.transactions.put(out);
+            self.transactions.put(versions.framework, out);
         }
         if versions.framework >= KEY_SETTINGS_FROM && !self.bugs.has(Mutant::KeyLifetimeNotSaved) {
             put_u64(out, self.key_lifetime.as_millis() as u64);
@@ -290,7 +290,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
             Ok(())
         })?;
         if self.versions.framework >= TRANSACTIONS_FROM && !input.is_empty() {
-            self.transactions.take(input, self.state_type, self.group, self.applied)?;
+            let framework = self.versions.framework;
+            self.transactions.take(input, self.state_type, self.group, self.applied, framework)?;
         }
         if self.versions.framework >= KEY_SETTINGS_FROM && !input.is_empty() {
             self.key_lifetime = Duration::from_millis(take_u64(input)?);

@@ -12,12 +12,13 @@ use crate::{
         bug_switch::Bugs,
         codec::{Decode, Encode},
         msgpack::{COMMAND_DEPTH_MAX, is_deeper},
+        time::WallTime,
     },
     state::{
         effects::EffectQuery,
         state_machine::operation_name,
         transaction::{
-            Answer, Blocked, Call, KeyHome, KeyState, Mutant, Parts, Position, Site,
+            Answer, Blocked, Call, DEMANDS_FROM, KeyHome, KeyState, Mutant, Parts, Position, Site,
             TransactionCommand, TransactionId, TransactionKey, TransactionQuery, Unfinished,
         },
     },
@@ -63,6 +64,19 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns whether all members of the group know transactions.
     pub fn knows_transactions(&self) -> bool {
         self.versions.framework >= TRANSACTIONS_FROM
+    }
+
+    /// Returns whether all members of the group know [`GroupCommand::DemandDecision`].
+    pub(super) fn knows_demands(&self) -> bool {
+        self.versions.framework >= DEMANDS_FROM
+    }
+
+    pub(super) fn answer_demand(&mut self, id: TransactionId, expires: WallTime) -> Reply {
+        // A snapshot of an earlier version could not keep the cutoff.
+        if !self.knows_demands() {
+            return Err(Rejection::Malformed);
+        }
+        Ok(self.transactions.demand(self.now, id, expires).encoded().into())
     }
 
     /// Returns whether a transaction has locked what a command uses.

@@ -26,7 +26,8 @@
 //!
 //! * A transaction is committed when its `Commit` entry is applied, and never otherwise.
 //! * After it has expired by the time in the home's log, it is never committed. So a participant in
-//!   doubt gets a definite answer. Until then it keeps its branch and its locks.
+//!   doubt gets a definite answer. Until then it keeps its branch and its locks. A group in
+//!   doubt can bring that time forward (`cutoffs.rs`).
 //! * Transactions are strictly serializable: what they use is locked from their first step to the
 //!   decision. What they only read is checked when everything else is locked.
 //! * Transactions never wait for each other in a cycle.
@@ -38,6 +39,7 @@ mod branch;
 mod calls;
 mod command;
 mod coordinator;
+mod cutoffs;
 mod id;
 mod key;
 mod lock_queue;
@@ -54,6 +56,7 @@ pub use command::{
     TransactionCommand, TransactionKey, TransactionQuery,
 };
 pub use coordinator::{Coordinator, Effect, Event, Role, Verdict, Vote};
+pub use cutoffs::DEMANDS_FROM;
 pub use id::{InvalidTransactionId, TransactionId};
 pub use key::KeyHome;
 pub(crate) use key::KeyState;

@@ -3,7 +3,7 @@
 crate::base::bug_switch::mutants! {
     pinned by test, "the test", seldom TrialEffectsKept
         | OverrideForgotten | UnreadableBranchSkipped
-        | FormerClaimReplaced | FormerHomeUnchecked;
+        | FormerClaimReplaced | FormerHomeUnchecked | CutoffIgnored | CutoffNotSaved;
 
     // The participant.
 
@@ -52,6 +52,12 @@ crate::base::bug_switch::mutants! {
     /// Snapshots do not contain the decisions.
     DecisionNotSaved = "transaction-decision-not-saved", "snapshot_contains_decisions",
         "a decision is kept until all participants have carried it out (TPC-P01)";
+    /// The home commits a transaction that it has given up after a demand for the decision.
+    CutoffIgnored = "transaction-cutoff-ignored", "demand_ends_a_transaction_early",
+        "a transaction that the home has called aborted is never committed";
+    /// Snapshots do not contain the transactions that the home has given up early.
+    CutoffNotSaved = "transaction-cutoff-not-saved", "demand_ends_a_transaction_early",
+        "the home remembers an early abort until the transaction has expired";
     /// An earlier attempt with the same idempotency key can still commit.
     AttemptNotFenced = "transaction-attempt-not-fenced", "later_attempt_supersedes_earlier_ones",
         "a transaction commits once for an idempotency key";

@@ -10,6 +10,7 @@ use super::{
     branch::{Branch, Override, Site, copied},
     calls::{Replies, carry_out},
     command::{Call, Decision, Participant, REGIONS_MAX, TransactionCommand, TransactionQuery},
+    cutoffs::{Cutoffs, DEMANDS_FROM},
     id::TransactionId,
     locks::{ChangeTable, LockTable, Parts},
     mutant::Mutant,
@@ -51,6 +52,7 @@ pub(crate) struct TransactionTable {
     locks: LockTable,
     committed: BTreeMap<TransactionId, Committed>,
     overrides: BTreeMap<TransactionId, Override>,
+    cutoffs: Cutoffs,
     /// It follows from the log since the last restore, and is not saved.
     changes: ChangeTable,
     /// The index of the entry that is being applied. After a hand-over, commands see a higher one.
@@ -313,7 +315,9 @@ impl TransactionTable {
     ) -> Result<Answer, Blocked> {
         let position = site.position;
         let has_expired = position.now > expires && !self.bugs.has(Mutant::ExpiredCommits);
-        if has_expired {
+        let is_cut_off =
+            self.cutoffs.has_passed(position.now, id) && !self.bugs.has(Mutant::CutoffIgnored);
+        if has_expired || is_cut_off {
             return Ok(Answer::Expired);
         }
         if self.committed.len() >= UNFINISHED_MAX && !participants.is_empty() {
@@ -411,7 +415,16 @@ impl TransactionTable {
             return Some(Decision::Commit);
         }
         let has_expired = now > expires || self.bugs.has(Mutant::AbortPresumedEarly);
-        has_expired.then_some(Decision::Abort)
+        (has_expired || self.cutoffs.has_passed(now, id)).then_some(Decision::Abort)
+    }
+
+    /// Answers a group that holds locks for a transaction, and makes sure of a decision soon.
+    pub(crate) fn demand(&mut self, now: WallTime, id: TransactionId, expires: WallTime) -> Answer {
+        let decision = self.decision(now, id, expires);
+        if decision.is_none() {
+            self.cutoffs.add(now, id, expires);
+        }
+        Answer::Decided(decision)
     }
 
     /// Answers the queries of a transaction that only reads this group.
@@ -465,7 +478,7 @@ impl TransactionTable {
     }
 
     /// Appends everything that a snapshot must contain.
-    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+    pub(crate) fn put(&self, framework: u32, out: &mut Vec<u8>) {
         let saved = |mutant| if self.bugs.has(mutant) { 0 } else { usize::MAX };
         let branches = self.branches.iter().take(saved(Mutant::BranchNotSaved));
         put_all(out, branches, |out, (id, branch)| {
@@ -482,6 +495,12 @@ impl TransactionTable {
             id.encode(out);
             overridden.encode(out);
         });
+        if framework >= DEMANDS_FROM {
+            match self.bugs.has(Mutant::CutoffNotSaved) {
+                true => Cutoffs::default().encode(out),
+                false => self.cutoffs.encode(out),
+            }
+        }
     }
 
     /// Reads what [`Self::put`] wrote for the state of `group` at `index`.
@@ -491,6 +510,7 @@ impl TransactionTable {
         state: &StateType,
         group: GroupId,
         index: Index,
+        framework: u32,
     ) -> Result<(), DecodeError> {
         self.changes = ChangeTable::new(index);
         take_all(input, |input| {
@@ -509,6 +529,10 @@ impl TransactionTable {
         take_all(input, |input| {
             self.overrides.insert(TransactionId::decode(input)?, Override::decode(input)?);
             Ok(())
-        })
+        })?;
+        if framework >= DEMANDS_FROM {
+            self.cutoffs = Cutoffs::decode(input)?;
+        }
+        Ok(())
     }
 }

@@ -20,6 +20,7 @@ pub(crate) const NOON: WallTime = WallTime(43_200_000);
 /// When the transactions of these tests expire.
 pub(crate) const EXPIRES: WallTime = WallTime(43_210_000);
 pub(crate) const LATER: WallTime = WallTime(43_210_001);
+pub(crate) const MUCH_LATER: WallTime = WallTime(50_000_000);
 pub(crate) const ID: TransactionId = TransactionId(7);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -186,6 +187,13 @@ impl Group {
             Answer::Decided(decision) => decision,
             other => panic!("{other:?} is no decision"),
         }
+    }
+
+    /// Demands the decision, as a group with locks does.
+    pub(crate) fn demand(&mut self, id: TransactionId) -> Result<Answer, Rejection> {
+        let demand = GroupCommand::DemandDecision { id, expires: MUCH_LATER };
+        let reply = self.apply(demand.encoded().into())?;
+        Ok(Answer::decode_all(reply).expect("an answer"))
     }
 
     pub(crate) fn ask(&self, query: &TransactionQuery) -> Result<Answer, Rejection> {

@@ -8,7 +8,7 @@ use consensus_core::{
     },
 };
 
-use super::harness::{EXPIRES, Group, ID, LATER, balances, commit, deposit, withdraw};
+use super::harness::{EXPIRES, Group, ID, LATER, MUCH_LATER, balances, commit, deposit, withdraw};
 
 fn others() -> Vec<Participant> {
     vec![Participant::Group(GroupId(1)), Participant::Service("bank".to_owned())]
@@ -50,6 +50,40 @@ pub(crate) fn snapshot_contains_decisions() {
     assert_eq!(home.resolve(ID), Some(Decision::Commit));
     home.transact(TransactionCommand::Forget { ids: vec![ID] });
     assert!(home.replica.has_finished_all());
+}
+
+// Goal: after a demand, a transaction whose expiry is hours away can be committed for ten seconds
+// only. The home then calls it aborted, and keeps its word after a restart.
+#[test]
+pub(crate) fn demand_ends_a_transaction_early() {
+    let commit_with_late_expiry = |id| {
+        let mut command = commit(id, vec![deposit("a", 1)], others());
+        if let TransactionCommand::Commit { expires, .. } = &mut command {
+            *expires = MUCH_LATER;
+        }
+        command
+    };
+    let in_time = TransactionId(8);
+    let mut home = Group::new(9);
+    assert_eq!(home.demand(ID), Ok(Answer::Decided(None)));
+    assert_eq!(home.demand(in_time), Ok(Answer::Decided(None)));
+
+    home.now.0 += 10_000;
+    assert_eq!(home.demand(ID), Ok(Answer::Decided(None)));
+    home.transact(commit_with_late_expiry(in_time));
+
+    home.now.0 += 1;
+    assert_eq!(home.demand(in_time), Ok(Answer::Decided(Some(Decision::Commit))));
+    assert_eq!(home.demand(ID), Ok(Answer::Decided(Some(Decision::Abort))));
+    home.restore();
+    assert_eq!(home.transact(commit_with_late_expiry(ID)), Answer::Expired);
+    assert_eq!(home.read("a"), Ok(101));
+}
+
+// Goal: a group with members of the previous release stores no cutoff.
+#[test]
+fn demand_needs_all_members_updated() {
+    assert!(Group::of_framework(9, 5).demand(ID).is_err());
 }
 
 /// Commits an attempt with an idempotency key.

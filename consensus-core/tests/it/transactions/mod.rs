@@ -30,8 +30,9 @@ pub(crate) use self::{
         snapshot_contains_prepared_branches, unreadable_branch_stops_the_replica,
     },
     homes::{
-        abort_is_presumed_after_expiry_only, expired_transaction_never_commits,
-        later_attempt_supersedes_earlier_ones, snapshot_contains_decisions,
+        abort_is_presumed_after_expiry_only, demand_ends_a_transaction_early,
+        expired_transaction_never_commits, later_attempt_supersedes_earlier_ones,
+        snapshot_contains_decisions,
     },
     keys::{former_homes_are_checked_for_a_day, key_stays_at_the_home_where_it_began},
 };

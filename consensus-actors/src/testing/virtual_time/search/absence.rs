@@ -31,6 +31,8 @@ pub(super) enum Missed {
     NewVoters,
     /// A learner is added. Then all voters fail.
     Learner,
+    /// The node returns, but its disk fills up before it has caught up.
+    Room,
 }
 
 /// Ends all other faults, and plays an absence. Its faults are still there when this returns.
@@ -70,6 +72,12 @@ pub(super) async fn play(
             operator.add(MemberRole::Voter).await;
             sleep(Duration::from_secs(3)).await;
             crash(service, &former_nodes);
+        }
+        Missed::Room => {
+            service.restart(absent).await;
+            sleep(Duration::from_millis(random.between(10, 500))).await;
+            tracing::info!(target: "fault", "node {absent} has returned, and its disk is full");
+            return service.machines.disk(absent).set_full(true);
         }
         Missed::Learner => {
             operator.add(MemberRole::Learner).await;

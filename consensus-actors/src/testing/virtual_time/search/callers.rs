@@ -3,11 +3,15 @@
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 
-use consensus_actors::{Call, Family, Result, eventual::Level};
+use consensus_actors::{Call, Family, Result, eventual::Level, transaction::CommitProtocol};
 use consensus_core::Outcome;
-use tokio::{task::JoinHandle, time::sleep};
+use tokio::{
+    task::JoinHandle,
+    time::{sleep, timeout},
+};
 
 use super::{
+    desks::Desks,
     model::{Effect, Key},
     operator,
     plan::{COMMAND_BYTES, LONG_KEY_BYTES},
@@ -40,6 +44,12 @@ pub(super) enum Work {
     /// A command that nearly reaches the limit.
     LargeCommand,
     Transfer,
+    /// A transaction that only reads, and sums up the money.
+    Audit,
+    /// A transaction with services, under any of the commit protocols.
+    Booking,
+    /// A watched query, and a read from the local replica after a token.
+    Watch,
     Message,
     Mail,
     Timer,
@@ -48,18 +58,21 @@ pub(super) enum Work {
     Decision,
     /// A command to the eventual family.
     Visit,
-    /// Commands and queries of a client from `connect`.
+    /// Commands, queries, transactions, scans and watches of a client from `connect`.
     Connect,
 }
 
 impl Work {
-    pub(super) const ALL: [Self; 14] = [
+    pub(super) const ALL: [Self; 17] = [
         Self::Note,
         Self::Read,
         Self::NoteOnce,
         Self::NewCommand,
         Self::LargeCommand,
         Self::Transfer,
+        Self::Audit,
+        Self::Booking,
+        Self::Watch,
         Self::Message,
         Self::Mail,
         Self::Timer,
@@ -71,7 +84,8 @@ impl Work {
     ];
 
     pub(super) fn is_possible_under(self, protocol: Protocol) -> bool {
-        let needs_trust = matches!(self, Self::Message | Self::Mail | Self::Saga | Self::Connect);
+        let needs_trust =
+            matches!(self, Self::Message | Self::Mail | Self::Saga | Self::Connect | Self::Booking);
         !(needs_trust && protocol == Protocol::Pbft)
     }
 }
@@ -181,9 +195,12 @@ impl Caller {
             };
             let key = Key { family: 0, ..self.random.pick(&service.keys()) };
             let account = connected.at(service.text_of(key));
-            let done = match self.random.chance(500) {
-                true => write(&service, key, Effect::None, |id| account.note(id)).await.map(drop),
-                false => read(&service, &account, key).await,
+            let done = match self.random.between(0, 9) {
+                0 => transfer(&service, std::slice::from_ref(connected), &mut self.random).await,
+                1 => scan(&service, std::slice::from_ref(connected), 0, &mut self.random).await,
+                2 => watch(&service, &account, key).await,
+                3..=6 => write(&service, key, Effect::None, |id| account.note(id)).await.map(drop),
+                _ => read(&service, &account, key).await,
             };
             if done.is_ok() {
                 service.machines.count("call of an external client");
@@ -228,8 +245,15 @@ async fn call(
             send(Effect::Timer, "timer", &|id| account.remind(id, after)).await
         }
         Work::Read => read(&service, &account, key).await.map(|()| "query"),
-        Work::Transfer => transfer(&service, &handles, &mut random).await.map(|()| "transaction"),
-        Work::Scan => scan(&service, &handles, key.family, &mut random).await.map(|()| "scan"),
+        Work::Transfer => {
+            transfer(&service, &handles.families, &mut random).await.map(|()| "transaction")
+        }
+        Work::Audit => audit(&service, &handles.families).await.map(|()| "transaction that reads"),
+        Work::Booking => book(&service, &handles, &mut random).await,
+        Work::Watch => watch(&service, &account, key).await.map(|()| "watch"),
+        Work::Scan => {
+            scan(&service, &handles.families, key.family, &mut random).await.map(|()| "scan")
+        }
         Work::Saga => {
             let id = service.model.borrow_mut().new_id();
             let errands = handles.errands.expect("the plan has sagas only where they are hosted");
@@ -286,19 +310,80 @@ async fn read(service: &Service, account: &AccountClient, key: Key) -> Result {
     Ok(())
 }
 
-async fn transfer(service: &Service, handles: &Handles, random: &mut Random) -> Result {
+/// Watches an account, and changes it. The watch must bring no older state than one that is known,
+/// and a read after a later token must see the command.
+async fn watch(service: &Service, account: &AccountClient, key: Key) -> Result {
+    let mut length_seen = service.model.borrow().length(key);
+    let mut answers = account.end().watch().await?;
+    let (_, receipt) = write(service, key, Effect::None, |id| account.touch(id)).await?;
+    while length_seen < receipt.position {
+        let Ok(next) = timeout(Duration::from_secs(2), answers.try_next()).await else { break };
+        let Some(end) = next? else { break };
+        service.model.borrow_mut().on_read(key, length_seen, end);
+        length_seen = end.0;
+    }
+    let (_, token) = account.end().token().await?;
+    let end = account.end().after(token).await?;
+    service.model.borrow_mut().on_read(key, receipt.position, end);
+    Ok(())
+}
+
+/// Reads all accounts that have money in one transaction. Their sum must be zero at any time.
+pub(super) async fn audit(service: &Service, families: &[Family<Account>]) -> Result {
+    let keys = service.keys().into_iter().filter(|key| key.is_transactional());
+    let queries = keys.map(|key| account(service, families, key).statement());
+    let (statements,) = families[0].transaction().calls(queries).commit().await?;
+    let cents: i64 = statements.iter().map(|(_, cents)| cents).sum();
+    let is_right = cents == 0 || !service.model.borrow().is_money_constant();
+    assert!(is_right, "a transaction sees {cents} cents in all accounts together");
+    Ok(())
+}
+
+/// Books an operation at both desks. Under two-phase commit, an account notes it too.
+async fn book(service: &Service, handles: &Handles, random: &mut Random) -> Result<&'static str> {
+    let (protocol, counted) = random.pick(&[
+        (CommitProtocol::TwoPhaseCommit, "transaction with services"),
+        (CommitProtocol::PaxosCommit, "Paxos Commit"),
+        (CommitProtocol::ThreePhaseCommit, "three-phase commit"),
+    ]);
+    let has_group = protocol == CommitProtocol::TwoPhaseCommit;
+    let key = Key { number: 1, ..random.pick(&service.keys()) };
+    let id = match has_group {
+        true => service.model.borrow_mut().begin(key, Effect::None),
+        false => service.model.borrow_mut().new_id(),
+    };
+    service.model.borrow_mut().bookings.insert(id, Outcome::Unknown);
+    tracing::debug!(target: "caller", "operation {id} begins with {protocol:?}");
+    let [front, back] = Desks::branches(&handles.node, id);
+    let transaction = handles.node.transaction().protocol(protocol).branch(front).branch(back);
+    let result = if has_group {
+        let note = account(service, &handles.families, key).change(id, 0);
+        transaction.call(note).commit().await.map(drop)
+    } else {
+        transaction.commit().await.map(drop)
+    };
+    let outcome = result.as_ref().map_or_else(|error| error.outcome(), |()| Outcome::Applied);
+    service.model.borrow_mut().bookings.insert(id, outcome);
+    result.map(|()| counted)
+}
+
+/// Moves money between two random accounts of these families.
+pub(super) async fn transfer(
+    service: &Service,
+    families: &[Family<Account>],
+    random: &mut Random,
+) -> Result {
     let mut keys = service.keys();
-    keys.retain(|key| key.is_transactional());
+    keys.retain(|key| key.is_transactional() && key.family < families.len());
     random.shuffle(&mut keys);
     let [from, to] = [keys[0], keys[1]];
     let lengths_before = [from, to].map(|key| service.model.borrow().length(key));
     let id = service.model.borrow_mut().begin(from, Effect::Transfer(to));
     let cents = random.between(1, 100) as i64;
-    let mut transaction = handles
-        .node
+    let mut transaction = families[0]
         .transaction()
-        .call(account(service, &handles.families, from).change(id, -cents))
-        .call(account(service, &handles.families, to).change(id, cents));
+        .call(account(service, families, from).change(id, -cents))
+        .call(account(service, families, to).change(id, cents));
     if service.plan.idempotency_keys_max > 1_000 && random.chance(300) {
         transaction = transaction.key(id.to_string());
     }
@@ -313,10 +398,15 @@ async fn transfer(service: &Service, handles: &Handles, random: &mut Random) -> 
 }
 
 /// Scans a family in pages. Each key that had a state before must be listed once.
-async fn scan(service: &Service, handles: &Handles, family: usize, random: &mut Random) -> Result {
+async fn scan(
+    service: &Service,
+    families: &[Family<Account>],
+    family: usize,
+    random: &mut Random,
+) -> Result {
     let lengths_before = service.model.borrow().lengths();
     let mut listed = Vec::new();
-    let mut scan = handles.families[family].scan();
+    let mut scan = families[family].scan();
     loop {
         let page = scan.limit(random.between(1, 6) as usize).query(|account| account.end()).await?;
         for (text, end) in page.items {
@@ -326,7 +416,7 @@ async fn scan(service: &Service, handles: &Handles, family: usize, random: &mut 
             listed.push(key);
         }
         let Some(next) = page.next else { break };
-        scan = handles.families[family].scan().after(next);
+        scan = families[family].scan().after(next);
     }
     assert!(listed.is_sorted_by(|one, next| one < next), "a scan lists {listed:?}");
     for (key, length) in lengths_before {

@@ -26,6 +26,12 @@ pub(super) fn all() -> impl Iterator<Item = KnownBug> {
         KnownBug::NoDetours,
         KnownBug::StreamTrustsReplica,
         KnownBug::NewMemberRefused,
+        KnownBug::AnyNodeAbortsBranch,
+        KnownBug::AbortedBranchVotesYes,
+        KnownBug::CutOffPeersCount,
+        KnownBug::DecisionsListedEarly,
+        KnownBug::LocksOutlastWrongClock,
+        KnownBug::LogTimeUnknown,
     ];
     of_this_crate.into_iter().chain(NodeMutant::ALL.iter().copied().map(KnownBug::OfCore))
 }
@@ -60,10 +66,23 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::RegionsOnlyFromOwnDirectory => misses(Missed::Split) && plan.nodes >= 6,
         KnownBug::RepeatsQueued => misses(Missed::Growth),
         KnownBug::HandOverNeedsDirectory => misses(Missed::Split),
-        KnownBug::NoReserve => is_sharded && plan.nodes >= 4 && freezes(Fault::FullDisk),
+        KnownBug::NoReserve => misses(Missed::Room),
         KnownBug::NoDetours => freezes(Fault::OneLink) && !plan.begins_outdated,
         KnownBug::StreamTrustsReplica => freezes(Fault::FullDisk),
         KnownBug::NewMemberRefused => plan.protocol == Protocol::Raft && misses(Missed::NewVoters),
+        KnownBug::LocksOutlastWrongClock => {
+            plan.has_wrong_clocks() && plan.work.contains(&Work::Transfer)
+        }
+        KnownBug::LogTimeUnknown => plan.has_wrong_clocks() && is_sharded && plan.nodes > 3,
+        KnownBug::DecisionsListedEarly => {
+            misses(Missed::Learner)
+                && plan.ending == Ending::Restore
+                && plan.work.contains(&Work::Decision)
+        }
+        KnownBug::AnyNodeAbortsBranch | KnownBug::AbortedBranchVotesYes => {
+            plan.work.contains(&Work::Booking)
+        }
+        KnownBug::CutOffPeersCount => plan.protocol == Protocol::Pbft && freezes(Fault::OneLink),
         KnownBug::OfCore(mutant) => match mutant {
             NodeMutant::FullNodeKept => plan.has_small_node && plan.large_states > 0,
             NodeMutant::FullKeyTableKept | NodeMutant::MovedKeysKept => fills_key_table,
@@ -75,6 +94,12 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
             }
             NodeMutant::SnapshotRestarted => {
                 plan.protocol == Protocol::Zab && misses(Missed::Growth)
+            }
+            NodeMutant::LearnerImpatient => {
+                plan.protocol == Protocol::MultiPaxos && misses(Missed::Growth)
+            }
+            NodeMutant::FullLeaderStays => {
+                plan.protocol == Protocol::MultiPaxos && freezes(Fault::FullDisk)
             }
             NodeMutant::LaggingNodeServes => {
                 plan.protocol == Protocol::EPaxos && misses(Missed::Growth)

@@ -17,6 +17,7 @@
 mod absence;
 mod callers;
 mod coverage;
+mod desks;
 mod known_bugs;
 mod model;
 mod new_cluster;
@@ -27,6 +28,7 @@ mod program;
 mod progress;
 mod rest;
 mod runner;
+mod scenarios;
 mod service;
 mod subscribers;
 mod tests;
@@ -37,13 +39,12 @@ use std::{rc::Rc, time::Duration};
 use self::{
     callers::Callers,
     operator::Operator,
-    plan::{Ending, Finale, Plan},
+    plan::{Ending, Finale},
     service::Service,
     subscribers::Subscribers,
 };
 use super::{
     faults::{Faults, end_all_faults},
-    machines::Machines,
     platform::spawn,
     random::Random,
 };
@@ -53,10 +54,8 @@ use crate::config::protocols::Protocol;
 const FIRST_STORM: Duration = Duration::from_secs(16);
 const SECOND_STORM: Duration = Duration::from_secs(6);
 
-/// Runs all phases of a plan. Panics if a check fails.
-async fn run(plan: Plan, machines: Rc<Machines>, mut random: Random) {
-    let mut service = Service::found(plan, machines);
-    rest::await_service(&service).await;
+/// Runs all phases on a new cluster. Panics if a check fails.
+async fn run(mut service: Rc<Service>, mut random: Random) {
     callers::prepare_keys(&service, random.fork()).await;
     let mut operator = storm(&service, FIRST_STORM, &mut random).await;
 
@@ -81,7 +80,7 @@ async fn run(plan: Plan, machines: Rc<Machines>, mut random: Random) {
     tracing::info!(target: "phase", "all faults end");
     end_all_faults(&service).await;
     operator.finish().await;
-    rest::check(&service).await;
+    rest::check(&service, &mut random).await;
 }
 
 /// Lets faults come and go, freezes them, and checks the progress under those that remain.

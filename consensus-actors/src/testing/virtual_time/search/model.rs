@@ -9,7 +9,12 @@ use std::{
     fmt,
 };
 
-use super::program::{ARRIVED, FAMILIES, FIRED, Outside, Receipt};
+use consensus_core::Outcome;
+
+use super::{
+    desks::Desks,
+    program::{ARRIVED, FAMILIES, FIRED, Outside, Receipt},
+};
 
 /// An account.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,6 +82,8 @@ pub(super) struct Model {
     decisions: BTreeMap<String, u64>,
     /// The sagas of the present cluster whose start was acknowledged.
     pub(super) errands: BTreeSet<u64>,
+    /// The transactions with the present cluster's desks, and what their callers were told.
+    pub(super) bookings: BTreeMap<u64, Outcome>,
     /// The visits to the present cluster's page that were acknowledged, and that were attempted.
     pub(super) visits_acknowledged: i64,
     pub(super) visits_attempted: i64,
@@ -183,6 +190,7 @@ impl Model {
         }
         self.decisions = decisions;
         self.errands.clear();
+        self.bookings.clear();
         self.visits_acknowledged = 0;
         self.visits_attempted = 0;
     }
@@ -221,10 +229,35 @@ impl Model {
             return Err(format!("the saga {errand} has not run"));
         }
         let cents: i64 = statements.values().map(|(_, cents)| cents).sum();
-        if cents != 0 && !self.operations.values().any(|operation| operation.is_doubtful) {
+        if cents != 0 && self.is_money_constant() {
             return Err(format!("the accounts have {cents} cents together"));
         }
         self.check_order_of_messages(statements);
+        self.check_bookings(statements, &outside.desks)
+    }
+
+    /// Returns whether no `recover` has lost a part of a transaction.
+    pub(super) fn is_money_constant(&self) -> bool {
+        !self.operations.values().any(|operation| operation.is_doubtful)
+    }
+
+    /// Checks that both desks, the account and the caller agree on each booking that has ended.
+    fn check_bookings(&self, statements: &Statements, desks: &Desks) -> Result<(), String> {
+        let open = BTreeSet::from_iter(desks.prepared().into_iter().map(|(_, id)| id));
+        for (id, outcome) in self.bookings.iter().filter(|(id, _)| !open.contains(id)) {
+            let mut views = Vec::from_iter(desks.0.iter().map(|desk| desk.has_booked(*id)));
+            if let Some(operation) = self.operations.get(id) {
+                views.push(statements[&operation.key].0.contains(id));
+            }
+            if *outcome != Outcome::Unknown {
+                views.push(*outcome == Outcome::Applied);
+            }
+            if views.contains(&true) && views.contains(&false) {
+                return Err(format!(
+                    "booking {id} is {outcome:?}, and has taken effect in part: {views:?}"
+                ));
+            }
+        }
         Ok(())
     }
 

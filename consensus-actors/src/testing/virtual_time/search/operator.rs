@@ -11,7 +11,7 @@ use tokio::{
 
 use super::{
     model::{Key, Lengths},
-    program::FAMILIES,
+    program::{FAMILIES, LEDGER},
     rest::eventually,
     service::{Host, Service, Setup, node_id},
 };
@@ -48,10 +48,12 @@ pub(super) enum Action {
     /// The nodes are restarted in turn with the current release.
     Update,
     Backup,
+    /// The operator looks at the cluster as the console does, and has a snapshot taken.
+    Inspect,
 }
 
 impl Action {
-    pub(super) const ALL: [Self; 12] = [
+    pub(super) const ALL: [Self; 13] = [
         Self::Add,
         Self::Remove,
         Self::Replace,
@@ -64,6 +66,7 @@ impl Action {
         Self::DropFamily,
         Self::Update,
         Self::Backup,
+        Self::Inspect,
     ];
 }
 
@@ -133,6 +136,7 @@ impl Operator {
             Action::DropFamily => self.toggle_family(node).await,
             Action::Update => self.update_next_node().await,
             Action::Backup => drop(self.save_backup().await),
+            Action::Inspect => self.inspect(node).await,
         }
     }
 
@@ -153,6 +157,28 @@ impl Operator {
             tracing::info!(target: "operator", "{what} fails: {error}");
         }
         result
+    }
+
+    /// Only reads, apart from the snapshot. None of this may panic, whatever the faults are.
+    async fn inspect(&mut self, other: u64) {
+        let request = async move |shared: Arc<Shared>| {
+            node::members::describe_members(&shared).await;
+            shared.overview(LEDGER, true).await;
+            shared.open_transactions(None).await;
+            node::diagnosis::with_placement(&shared).await;
+            let removal = MembershipRequest::Remove { node: node_id(other) };
+            member_changes::preview(&shared, &removal, None).await.ok();
+            shared.group(LEDGER)?.take_snapshot().await
+        };
+        if self.request("status, and a snapshot".to_owned(), request).await.is_ok() {
+            self.service.machines.count("inspection");
+        }
+    }
+
+    /// Makes a change of members in a cluster without faults.
+    pub(super) async fn change_members(&mut self, change: MembershipRequest) {
+        self.change = Some(change);
+        eventually("a change of members", async || self.continue_change().await).await;
     }
 
     fn is_sharded(&self) -> bool {
@@ -186,7 +212,7 @@ impl Operator {
                     && !self.is_sharded()
                     && !service.plan.actions.contains(&Action::Convert);
                 let role = match self.random.between(0, 5) {
-                    0 if has_witnesses && self.non_voters.is_empty() => MemberRole::Witness,
+                    3.. if has_witnesses && self.non_voters.is_empty() => MemberRole::Witness,
                     1 | 2 => MemberRole::Learner,
                     _ => MemberRole::Voter,
                 };
@@ -211,7 +237,7 @@ impl Operator {
     }
 
     /// Starts a new node, and returns the request that adds it.
-    fn start_joining(&mut self, setup: Setup, role: MemberRole) -> MembershipRequest {
+    pub(super) fn start_joining(&mut self, setup: Setup, role: MemberRole) -> MembershipRequest {
         let new = self.service.start_new_node(setup);
         self.non_voters.extend((role != MemberRole::Voter).then_some(new));
         MembershipRequest::Add { node: node_id(new), address: address(new).to_string(), role }
@@ -292,7 +318,7 @@ impl Operator {
         self.request(format!("drain {node} --cancel"), request).await.map(drop)
     }
 
-    async fn pause_driver(&mut self, is_on: bool) -> Result {
+    pub(super) async fn pause_driver(&mut self, is_on: bool) -> Result {
         let request = async move |shared: Arc<Shared>| shared.pause_driver(is_on).await;
         self.request(format!("regions pause: {is_on}"), request).await
     }

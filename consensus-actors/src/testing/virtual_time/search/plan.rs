@@ -55,6 +55,7 @@ impl Finale {
         finales.extend([Self::RollingRestarts, Self::Absence(Missed::Growth)]);
         if is_sharded && nodes > 3 {
             finales.extend([Self::Absence(Missed::Split); 2]);
+            finales.push(Self::Absence(Missed::Room));
         }
         if can_grow && nodes == 3 {
             finales.push(Self::Absence(Missed::NewVoters));
@@ -133,8 +134,7 @@ impl Plan {
         }
     }
 
-    /// Returns whether clocks may be wrong. The locks of a transaction whose coordinator has failed
-    /// may then last until all clocks have passed the wrong time, as `docs/clocks.md` says.
+    /// Returns whether clocks may be wrong.
     pub(super) fn has_wrong_clocks(&self) -> bool {
         [Fault::ClockJump, Fault::AllClocksAhead].iter().any(|fault| self.faults.contains(fault))
     }
@@ -154,6 +154,39 @@ impl Plan {
     /// Returns the length of a journal's files. A record of PBFT has many commands.
     pub(super) fn segment_bytes(&self) -> u64 {
         COMMAND_BYTES as u64 * if self.protocol == Protocol::Pbft { 64 } else { 8 }
+    }
+
+    /// Returns a plan without faults and actions, for a test that has a script of its own.
+    pub(super) fn calm(nodes: u64) -> Self {
+        const NEVER: Duration = Duration::from_secs(3_600);
+        Self {
+            protocol: Protocol::Raft,
+            decisions: DecisionProtocol::Paxos,
+            sharding: Sharding::Fixed,
+            nodes,
+            groups: 1,
+            threads: 1,
+            has_zones: false,
+            has_small_node: false,
+            lacks_memory: false,
+            has_eventual_family: false,
+            begins_outdated: false,
+            keys: 6,
+            has_long_keys: false,
+            has_many_regions: false,
+            large_states: 0,
+            large_bytes: 0,
+            split_bytes: 1 << 30,
+            merge_after: NEVER,
+            dead_after: NEVER,
+            snapshot_every: 50,
+            idempotency_keys_max: 100_000,
+            work: vec![Work::Transfer],
+            faults: Vec::new(),
+            actions: Vec::new(),
+            finale: Finale::Frozen,
+            ending: Ending::None,
+        }
     }
 
     pub(super) fn new(seed: u64, random: &mut Random) -> Self {

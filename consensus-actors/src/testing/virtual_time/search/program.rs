@@ -20,6 +20,7 @@ use consensus_core::{
     replica::{Program, StateType},
 };
 
+use super::desks::Desks;
 use crate::{
     base::sync::lock,
     config::{protocols::Protocol, sharding::Sharding},
@@ -212,6 +213,7 @@ impl Errand {
 pub(super) struct Outside {
     pub(super) mails: BTreeSet<u64>,
     pub(super) errands: BTreeSet<u64>,
+    pub(super) desks: Desks,
     /// The fencing tokens with which the singleton has run.
     tokens: BTreeSet<u64>,
     /// The highest token in the clusters before the present one.
@@ -223,6 +225,7 @@ pub(super) type SharedOutside = Arc<Mutex<Outside>>;
 impl Outside {
     pub(super) fn begin_new_cluster(&mut self) {
         self.earlier_token = self.tokens.last().copied().unwrap_or_default();
+        self.desks = Desks::default();
     }
 
     fn add_token(&mut self, token: u64) {
@@ -277,6 +280,7 @@ pub(super) async fn host(node: Node, release: Release, outside: SharedOutside) -
         _ => Some(node.sagas("errands").with(Arc::clone(&outside)).register::<Errand>().await?),
     };
 
+    lock(&outside).desks.add_to(&node)?;
     let post_office = Arc::clone(&outside);
     node.sink(MAIL, async move |mail| {
         lock(&post_office).mails.insert(mail.value);

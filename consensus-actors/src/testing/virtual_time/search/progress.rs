@@ -160,13 +160,15 @@ impl Frozen {
         let reaches_leaders =
             self.leaders(&owner).into_iter().all(|leader| self.has_route(host.id, leader));
         let is_covered = |group: &String| !self.quorum(group).is_empty();
+        // A transaction keeps its locks while one of its groups has no quorum.
+        let may_be_locked = || key.is_transactional() && !self.groups().iter().all(is_covered);
         reaches_quorum
- && reaches_leaders           && self.is_member(host)
+            && reaches_leaders
+            && self.is_member(host)
             && key.family < host.handles.families.len()
             && (is_healthy(service, host.id) || host.is_ready())
             && self.partners(&owner).iter().all(is_covered)
-            // A transaction keeps its locks while one of its groups has no quorum.
-            && (!key.is_transactional() || self.groups().iter().all(is_covered) && !service.plan.has_wrong_clocks())
+            && !may_be_locked()
     }
 
     /// Returns whether a node is a running member that is fast enough to serve at all.
@@ -410,9 +412,6 @@ async fn check_timer_under_restarts(
     service.level_clocks();
     operator.finish().await;
     await_service(service).await;
-    if service.plan.protocol != Protocol::Pbft {
-        service.nodes().into_iter().for_each(|node| service.machines.set_wall(node, 0));
-    }
     let key = Key { number: 0, ..random.pick(&service.keys()) };
     let host = service.hosts().swap_remove(0);
     let Some((id, _)) = set_timer(service, &host, key, AFTER).await else { return };

@@ -1,21 +1,22 @@
 //! Checks of a cluster without faults: it serves, finishes all work, and comes to rest.
 
-use std::{rc::Rc, time::Duration};
+use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
-use consensus_actors::eventual::Level;
+use consensus_actors::{eventual::Level, transaction::CommitProtocol};
 use consensus_core::{GroupId, regions::ReplicaId};
 use tokio::time::{Instant, sleep};
 
 use super::{
-    callers::{account, write},
+    callers::{account, transfer, write},
     model::{Effect, Statements},
-    service::{Host, Service},
+    service::{Host, Service, zone_of},
 };
 use crate::{
     api::findings::{Findings, cluster::Cluster as Diagnosed},
     base::sync::lock,
-    node::diagnosis,
-    testing::virtual_time::{faults::Cluster, machines::DATA},
+    node::{diagnosis, id_in_set},
+    testing::virtual_time::{faults::Cluster, machines::DATA, random::Random},
+    transactions::atomic_commit::with_voter,
 };
 
 /// How long a cluster without faults may take for anything.
@@ -59,12 +60,14 @@ pub(super) async fn await_service(service: &Rc<Service>) {
     }
 }
 
-pub(super) async fn check(service: &Rc<Service>) {
+pub(super) async fn check(service: &Rc<Service>, random: &mut Random) {
     service.level_clocks();
     await_service(service).await;
     let host = service.hosts().swap_remove(0);
     check_idempotency_keys(service, &host).await;
+    check_transactions(service, random).await;
     eventually("the end of all work", async || {
+        check_desks(service, &host)?;
         let statements = read_statements(service, &host).await?;
         service.model.borrow().check(&statements, &lock(&service.outside))
     })
@@ -72,7 +75,10 @@ pub(super) async fn check(service: &Rc<Service>) {
     check_decisions(service, &host).await;
     check_visits(service).await;
     eventually("the placement of regions", async || check_placement(service, &host)).await;
-    eventually("a report of `doctor` without findings", async || check_doctor(&host).await).await;
+    eventually("a report of `doctor` without findings", async || {
+        check_doctor(service, &host).await
+    })
+    .await;
     service.nodes().into_iter().for_each(|node| check_disk(service, node));
 }
 
@@ -106,6 +112,45 @@ async fn check_idempotency_keys(service: &Rc<Service>, host: &Host) {
         })
         .await;
     }
+}
+
+/// Each node must be able to commit a transaction, also on groups of which it has no replica.
+async fn check_transactions(service: &Rc<Service>, random: &mut Random) {
+    for host in service.hosts() {
+        let seed = random.next();
+        eventually(&format!("a transaction on node {}", host.id), async || {
+            let service = Rc::clone(service);
+            let handles = host.handles.clone();
+            // Each attempt uses the same keys.
+            let probe =
+                async move { transfer(&service, &handles.families, &mut Random::new(seed)).await };
+            let result = host.process.run(probe).await.expect("the node runs");
+            result.map_err(|error| error.to_string())
+        })
+        .await;
+    }
+}
+
+/// No branch may stay in doubt at a service, apart from the cases that the manual names.
+fn check_desks(service: &Service, host: &Host) -> Result<(), String> {
+    let members = host.shared().known_members();
+    let has_removed_nodes = members.retired().next().is_some();
+    let all_nodes = || members.members().chain(members.retired());
+    let directory =
+        host.shared().directory.as_ref().and_then(|own| own.state()).unwrap_or_default();
+    let present_set = id_in_set(CommitProtocol::PaxosCommit.home(), directory.acceptors().number());
+    let soon = service.machines.wall(host.id) + Duration::from_secs(60);
+    for (branch, id) in lock(&service.outside).desks.prepared() {
+        let had_clock_ahead = branch.expires > soon;
+        let is_of = |home, voter| branch.home == with_voter(home, voter);
+        let may_lack_majority = has_removed_nodes
+            && all_nodes().any(|node| is_of(CommitProtocol::ThreePhaseCommit.home(), node));
+        let is_of_removed_learner = members.retired().any(|node| is_of(present_set, node));
+        if !(had_clock_ahead || may_lack_majority || is_of_removed_learner) {
+            return Err(format!("booking {id} is in doubt: {branch:?}"));
+        }
+    }
+    Ok(())
 }
 
 async fn check_decisions(service: &Service, host: &Host) {
@@ -195,13 +240,20 @@ pub(super) fn leftover_replicas(
     Ok(())
 }
 
-async fn check_doctor(host: &Host) -> Result<(), String> {
+async fn check_doctor(service: &Service, host: &Host) -> Result<(), String> {
     let shared = host.shared();
     let diagnosed = host.process.run(async move { diagnosis::with_placement(&shared).await });
     let diagnoses = diagnosed.await.expect("the node runs");
     let mut findings = Findings::default();
     Diagnosed::new(&diagnoses).check(&mut findings);
-    let is_true = |problem: &str| TRUE_FINDINGS.iter().any(|words| problem.contains(words));
+    // The operator may have removed the last voter of a zone.
+    let members = host.shared().known_members();
+    let zones = BTreeSet::from_iter(members.voters().voters().map(|voter| zone_of(voter.number())));
+    let lacks_zone = service.plan.has_zones && zones.len() < 3;
+    let is_true = |problem: &str| {
+        TRUE_FINDINGS.iter().any(|words| problem.contains(words))
+            || lacks_zone && problem.contains("the loss of one zone")
+    };
     match findings.0.into_iter().find(|finding| !is_true(&finding.problem)) {
         Some(finding) => Err(finding.problem),
         None => Ok(()),

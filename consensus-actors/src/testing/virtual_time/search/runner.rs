@@ -8,6 +8,8 @@ use tracing::Level;
 
 use super::{
     plan::Plan,
+    rest::await_service,
+    service::Service,
     timeline::{Line, Timeline, readable},
 };
 use crate::{
@@ -44,17 +46,37 @@ pub(super) struct Report {
 }
 
 pub(super) fn run_seed(seed: u64, bug: Option<KnownBug>, level: Level) -> Report {
-    KnownBug::put_back(bug);
-    record_panics();
-    let began = processor_time();
     let mut random = Random::new(seed);
     let plan = Plan::new(seed, &mut random);
+    KnownBug::put_back(bug);
+    let report = run_script(plan, random, level, super::run);
+    KnownBug::put_back(None);
+    report
+}
+
+/// Founds the cluster of a plan, and runs `script` once that cluster serves.
+pub(super) fn run_script(
+    plan: Plan,
+    mut random: Random,
+    level: Level,
+    script: impl AsyncFnOnce(Rc<Service>, Random) + 'static,
+) -> Report {
+    record_panics();
+    let began = processor_time();
     let _contained = abort::contain_panics();
     let mut report = paused(async {
         let timeline = Timeline::new(level);
         let _subscribed = tracing::subscriber::set_default(timeline.clone());
         let machines = Rc::new(Machines::new(random.fork()));
-        let run = spawn(super::run(plan.clone(), Rc::clone(&machines), random));
+        let run = spawn({
+            let plan = plan.clone();
+            let machines = Rc::clone(&machines);
+            async move {
+                let service = Service::found(plan, machines);
+                await_service(&service).await;
+                script(service, random).await;
+            }
+        });
         while !run.is_finished() && FAILURE.with_borrow(Option::is_none) {
             sleep(Duration::from_millis(100)).await;
             if machines.moment() > RUN_TIME_MAX.as_millis() as u64 {
@@ -72,7 +94,6 @@ pub(super) fn run_seed(seed: u64, bug: Option<KnownBug>, level: Level) -> Report
     });
     report.failure = report.failure.or_else(|| FAILURE.take());
     FAILURE.take();
-    KnownBug::put_back(None);
     report.processor_time = processor_time() - began;
     report
 }

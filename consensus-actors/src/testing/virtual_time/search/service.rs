@@ -193,7 +193,12 @@ impl Service {
             return;
         };
         let hosting = program::host(process.node.clone(), setup.release, Arc::clone(&self.outside));
-        let hosted = process.run(hosting);
+        // A program that joins does some work of its own first, so its node answers before it hosts.
+        let delay = if setup.join.is_empty() { Duration::ZERO } else { Duration::from_millis(300) };
+        let hosted = process.run(async move {
+            tokio::time::sleep(delay).await;
+            hosting.await
+        });
         let service = Rc::clone(self);
         spawn(async move {
             match hosted.await {
@@ -229,7 +234,7 @@ impl Service {
             builder = builder.join(setup.join.iter().map(|peer| address(*peer).to_string()));
         }
         if plan.has_zones {
-            builder = builder.set(&table::ZONE, format!("zone-{}", node % 3));
+            builder = builder.set(&table::ZONE, zone_of(node));
         }
         if plan.protocol == Protocol::MultiPaxos && node.is_multiple_of(3) {
             builder = builder.placement(Placement::Apart);
@@ -259,9 +264,11 @@ impl Service {
             .set_unchecked(&table::REGIONS_LINGER, Duration::from_secs(12))
     }
 
-    /// Sets all clocks to the same time, which no clock has passed before.
+    /// Sets all clocks to the same time, as an operator would after a fault of the clocks.
     pub(super) fn level_clocks(&self) {
-        let offset = if self.plan.has_wrong_clocks() { CLOCK_ERROR_MAX as i64 } else { 0 };
+        // Under PBFT, the time in the log stands still until the clocks have caught up with it.
+        let must_catch_up = self.plan.has_wrong_clocks() && self.plan.protocol == Protocol::Pbft;
+        let offset = if must_catch_up { CLOCK_ERROR_MAX as i64 } else { 0 };
         self.nodes().into_iter().for_each(|node| self.machines.set_wall(node, offset));
     }
 
@@ -291,7 +298,7 @@ impl Service {
     /// Returns the text of a key. Long keys differ only at their end.
     pub(super) fn text_of(&self, key: Key) -> String {
         let width = if self.plan.has_long_keys { LONG_KEY_BYTES } else { 3 };
-        format!("{:k>width$}", format!("{:02}", key.number))
+        format!("{}{:02}", "k".repeat(width - 2), key.number)
     }
 
     /// Returns the key of a family that has this text.
@@ -299,6 +306,11 @@ impl Service {
         let number = text.trim_start_matches('k').parse().expect("the program has no other keys");
         Key { family, number }
     }
+}
+
+/// Returns the zone of a node, for plans with zones.
+pub(super) fn zone_of(node: u64) -> String {
+    format!("zone-{}", node % 3)
 }
 
 pub(super) fn node_id(node: u64) -> NodeId {

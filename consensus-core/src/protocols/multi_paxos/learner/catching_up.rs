@@ -1,9 +1,11 @@
 //! Catching up: a learner that lacks chosen values requests them from other learners. They answer
 //! with the values, or with a snapshot if they have discarded them.
 
+use std::time::Duration;
+
 use super::Learner;
 use crate::{
-    base::time::Time,
+    base::{node_mutant::Mutant as NodeMutant, patience::Patience, time::Time},
     contract::{
         log::Index,
         membership::voters::NodeId,
@@ -21,6 +23,7 @@ pub(super) struct CatchUp {
     ask_at: Option<Time>,
     /// The number of requests in a row without a useful answer.
     unanswered_asks: usize,
+    pub(super) patience: Patience,
 }
 
 impl CatchUp {
@@ -44,6 +47,7 @@ impl Learner {
         let lacks = lacks || self.has_lost_leader(now);
         if !lacks || self.behind {
             self.catch_up.ask_at = None;
+            self.catch_up.patience = Patience::default();
             return;
         }
         if self.is_fetching(now) {
@@ -54,11 +58,19 @@ impl Learner {
         if now < due {
             return;
         }
-        self.catch_up.ask_at = Some(now + pause);
+        self.catch_up.ask_at = Some(now + pause + self.extra_wait());
         if let Some(other) = self.next_to_ask() {
             self.ask(other, out);
         }
         self.catch_up.unanswered_asks += 1;
+    }
+
+    /// Returns how much longer than usual an answer may take, because the link is slow.
+    pub(super) fn extra_wait(&self) -> Duration {
+        if self.config.node_bugs.has(NodeMutant::LearnerImpatient) {
+            return Duration::ZERO;
+        }
+        self.catch_up.patience.extra(self.config.heartbeat())
     }
 
     /// Returns whether this node is not a voter and receives nothing from a leader. Perhaps it has
@@ -138,6 +150,9 @@ impl Learner {
             return;
         }
         let before = self.chosen;
+        if first <= before && !values.is_empty() {
+            self.catch_up.patience.on_late_answer();
+        }
         self.learn(now, first, values, out);
         // The values themselves are certain. `chosen` is only a claim, and leads to more requests.
         if chosen.0 < u64::MAX {
@@ -145,7 +160,7 @@ impl Learner {
         }
         if self.chosen > before {
             if chosen > self.chosen && from != self.config.id() {
-                self.catch_up.ask_at = Some(now + self.config.heartbeat());
+                self.catch_up.ask_at = Some(now + self.config.heartbeat() + self.extra_wait());
                 self.ask(from, out);
             } else {
                 self.report_progress(out);

@@ -24,6 +24,8 @@ pub(super) struct Fetching {
     next_part: u32,
     /// When the last part was stored.
     last_progress: Time,
+    /// Whether the stored parts were lost once.
+    has_restarted: bool,
 }
 
 impl Fetching {
@@ -35,9 +37,9 @@ impl Fetching {
 
 impl Learner {
     /// Returns whether a snapshot is being fetched. A fetch without progress for an election
-    /// timeout is given up.
+    /// timeout is given up, or later on a slow link.
     pub(super) fn is_fetching(&mut self, now: Time) -> bool {
-        let time_limit = self.config.election_timeout();
+        let time_limit = self.config.election_timeout() + self.extra_wait();
         self.fetching.take_if(|fetching| now >= fetching.last_progress + time_limit);
         self.fetching.is_some()
     }
@@ -67,7 +69,13 @@ impl Learner {
         if !helps || self.is_fetching(now) || snapshot.index.0 == u64::MAX {
             return;
         }
-        self.fetching = Some(Fetching { from, snapshot, next_part: 0, last_progress: now });
+        self.fetching = Some(Fetching {
+            from,
+            snapshot,
+            next_part: 0,
+            last_progress: now,
+            has_restarted: false,
+        });
         self.fetch(0, out);
     }
 
@@ -126,9 +134,14 @@ impl Learner {
         bytes: Option<Bytes>,
         out: &mut Effects<Role>,
     ) {
-        let awaited = |it: &Fetching| (it.from, it.snapshot) == (from, snapshot);
-        if !self.fetching.as_ref().is_some_and(awaited) {
-            return;
+        let is_awaited =
+            |fetching: &&Fetching| fetching.from == from && fetching.snapshot == snapshot;
+        let Some(fetching) = self.fetching.as_ref().filter(is_awaited) else {
+            return self.catch_up.patience.on_late_answer();
+        };
+        let first_awaited = fetching.next_part.saturating_sub(self.config.snapshot_window());
+        if part < first_awaited {
+            self.catch_up.patience.on_late_answer();
         }
         match bytes {
             Some(bytes) => {
@@ -151,11 +164,15 @@ impl Learner {
         if (fetching.from, fetching.snapshot) != (from, snapshot) {
             return;
         }
-        fetching.last_progress = now;
         if next < fetching.next_part.saturating_sub(self.config.snapshot_window()) {
-            // The stored parts were damaged, so the fetch starts again.
+            // The stored parts were damaged, so the fetch starts again. On a full disk that would
+            // go on without a pause, so the second time the fetch is left to time out.
+            if std::mem::replace(&mut fetching.has_restarted, true) {
+                return;
+            }
             fetching.next_part = next;
         }
+        fetching.last_progress = now;
         self.fetch(next, out);
     }
 }

@@ -7,13 +7,13 @@
 
 use super::{leading::Leading, state::State};
 use crate::{
-    base::time::Time,
+    base::{node_mutant::Mutant as NodeMutant, time::Time},
     contract::{
         error::{SubmitError, TransferError},
         membership::{change::ChangeError, voters::NodeId},
         process::{Effect, Effects, Ticket},
     },
-    protocols::multi_paxos::{Ballot, Message, Role},
+    protocols::multi_paxos::{Ballot, Message, Role, Value},
 };
 
 /// For how many election timeouts after a failed transfer a leader starts none by itself.
@@ -183,8 +183,11 @@ impl Leading {
         let since = *self.full_since.get_or_insert(now);
         let may_leave = now >= self.no_transfer_until.max(since + state.config.election_timeout());
         let is_free = state.transfer.is_none() && self.next_configuration.is_none();
-        if !may_leave || !is_free || !self.others_take_commands(state, now) {
+        if !may_leave || !is_free {
             return;
+        }
+        if !self.others_take_commands(state, now) {
+            return self.probe_acceptors(state, now, out);
         }
         if self.begin_transfer(state, now, None).is_ok() {
             let to = state.transfers_to();
@@ -193,6 +196,17 @@ impl Leading {
                 self.send_campaign_now(state, out);
             }
         }
+    }
+
+    /// Proposes a no-op, with which the other acceptors can show that they have room. One that has
+    /// missed the last slot could not show it otherwise, because this leader takes no commands.
+    fn probe_acceptors(&mut self, state: &State, now: Time, out: &mut Effects<Role>) {
+        if !self.batches.is_empty() || state.config.node_bugs.has(NodeMutant::FullLeaderStays) {
+            return;
+        }
+        self.no_transfer_until = now + state.config.election_timeout();
+        self.batches.push(vec![Value::NoOp], state.config.accept_bytes_max());
+        self.propose(state, out);
     }
 
     /// Gives up a transfer that takes too long. Until then it repeats the message to the target,

@@ -165,8 +165,7 @@ impl Round<'_> {
                 if self.nodes[place].bytes <= capacity || row.bytes == 0 {
                     break;
                 }
-                let is_healthy = row.nodes.iter().all(|member| self.nodes[*member].hosts(row));
-                if row.is_steady() && is_healthy {
+                if self.may_move_freely(row) {
                     self.mend(at, need);
                 }
             }
@@ -230,8 +229,12 @@ impl Round<'_> {
     fn may_balance(&self, row: &Row<'_>, from: NodeAt, zone: usize) -> bool {
         let crowd = |zone| self.in_zone(row, zone, Some(self.nodes[from].id));
         (crowd(zone) <= crowd(self.nodes[from].zone) || self.map.bugs.has(Mutant::ZonesIgnored))
-            && row.is_steady()
-            && row.nodes.iter().all(|it| self.nodes[*it].hosts(row))
+            && self.may_move_freely(row)
+    }
+
+    /// Returns whether a region is steady, and all of its replicas run.
+    fn may_move_freely(&self, row: &Row<'_>) -> bool {
+        row.is_steady() && row.nodes.iter().all(|member| self.nodes[*member].hosts(row))
     }
 
     /// Returns how many replicas of a region are in a zone, apart from one.

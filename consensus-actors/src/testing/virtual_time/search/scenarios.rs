@@ -1,0 +1,169 @@
+//! Fixed sequences of an operator's actions, which the random search is too short to reach. They
+//! use its cluster, its callers and its checks.
+
+use std::{collections::BTreeSet, rc::Rc, time::Duration};
+
+use tracing::Level;
+
+use super::{
+    callers::{Callers, Work, audit},
+    operator::Operator,
+    plan::Plan,
+    rest::{self, eventually},
+    runner::run_script,
+    service::{Service, node_id, zone_of},
+};
+use crate::{
+    answers::RegionList,
+    config::sharding::Sharding,
+    node::{MemberRole, MembershipRequest, member_changes},
+    testing::virtual_time::{faults::Cluster, network::address, random::Random},
+};
+
+/// What a scenario works with.
+struct Stage {
+    service: Rc<Service>,
+    operator: Operator,
+    random: Random,
+}
+
+/// Runs a scenario while callers work, and then makes the checks with which each search ends.
+fn play(plan: Plan, scenario: impl AsyncFnOnce(&mut Stage) + 'static) {
+    let report = run_script(plan, Random::new(0), Level::INFO, async |service, mut random| {
+        let callers = Callers::start(&service, random.fork());
+        let operator = Operator::new(&service, random.fork());
+        let mut stage = Stage { service, operator, random };
+        scenario(&mut stage).await;
+        callers.stop().await;
+        rest::check(&stage.service, &mut stage.random).await;
+    });
+    if let Some(failure) = &report.failure {
+        panic!("{}{failure}", report.timeline(false));
+    }
+}
+
+impl Stage {
+    async fn add_voter(&mut self) {
+        let setup = self.service.setup(self.service.nodes()[0]);
+        let change = self.operator.start_joining(setup, MemberRole::Voter);
+        self.operator.change_members(change).await;
+    }
+
+    async fn remove(&mut self, node: u64) {
+        self.operator.change_members(MembershipRequest::Remove { node: node_id(node) }).await;
+    }
+
+    async fn crash_and_restart_any(&mut self) {
+        let node = self.random.pick(&self.service.nodes());
+        self.service.machines.crash(node, false);
+        self.service.restart(node).await;
+    }
+
+    async fn pause_driver(&mut self, is_on: bool) {
+        eventually("a pause or its end", async || {
+            self.operator.pause_driver(is_on).await.map_err(|error| error.to_string())
+        })
+        .await;
+    }
+
+    /// Waits until each region rests on three running nodes, and the list `is_wanted`.
+    async fn await_regions(&self, is_wanted: impl Fn(&RegionList) -> bool) {
+        eventually("the placement of regions", async || {
+            let host = self.service.hosts().pop().ok_or("no node runs")?;
+            let list = host.shared().describe_regions(None);
+            let are_whole = list.regions.iter().all(|region| {
+                let all_run = region.nodes.iter().all(|node| self.service.host(*node).is_some());
+                all_run
+                    && region.nodes.len() == 3
+                    && region.leader.is_some()
+                    && region.moving.is_none()
+            });
+            if are_whole && !list.regions.is_empty() && is_wanted(&list) {
+                return Ok(());
+            }
+            Err(serde_json::to_string(&list.nodes).expect("it has plain values"))
+        })
+        .await;
+    }
+
+    async fn check_money(&self) {
+        let host = self.service.hosts().swap_remove(0);
+        eventually("a transaction over all accounts", async || {
+            audit(&self.service, &host.handles.families).await.map_err(|error| error.to_string())
+        })
+        .await;
+    }
+}
+
+// Goal: regions and leaders spread evenly over new nodes and over zones, survive the loss of a zone,
+// leave a dead node, and return to three nodes. No transfer is lost or doubled meanwhile.
+// Method: a node crashes after each change of members.
+#[test]
+fn cluster_grows_to_nine_nodes_and_shrinks_again() {
+    const REGIONS: usize = 64;
+    let plan = Plan {
+        sharding: Sharding::Hash,
+        groups: REGIONS as u64 / 2,
+        has_zones: true,
+        dead_after: Duration::from_secs(8),
+        ..Plan::calm(3)
+    };
+    let is_spread = |list: &RegionList| {
+        let share_max = 1.25 * REGIONS as f64 / 9.0;
+        let is_even = list.nodes.iter().all(|node| {
+            node.replicas as f64 / 3.0 <= share_max && node.leaders as f64 <= share_max
+        });
+        let zones = |nodes: &[u64]| BTreeSet::from_iter(nodes.iter().copied().map(zone_of)).len();
+        is_even && list.regions.iter().all(|region| zones(&region.nodes) == 3)
+    };
+    play(plan, async move |stage| {
+        for _ in 4..=9 {
+            stage.add_voter().await;
+            stage.crash_and_restart_any().await;
+        }
+        stage.await_regions(is_spread).await;
+
+        stage.pause_driver(true).await;
+        for node in [3, 6, 9] {
+            stage.service.machines.crash(node, false);
+        }
+        stage.check_money().await;
+        stage.service.restart(3).await;
+        stage.service.restart(6).await;
+        stage.pause_driver(false).await;
+        stage.await_regions(|_| true).await;
+
+        stage.remove(9).await;
+        for node in 1..=5 {
+            stage.operator.drain(node).await.ok();
+            stage.crash_and_restart_any().await;
+            stage.remove(node).await;
+        }
+        stage.await_regions(|_| true).await;
+    });
+}
+
+// Goal: a node can be added as soon as it has started, and decisions outlive the only acceptor.
+// Method: the request is made before the new node has hosted anything, and is not repeated.
+#[test]
+fn only_node_is_replaced_by_one_that_still_starts() {
+    play(Plan { work: vec![Work::Decision], ..Plan::calm(1) }, async |stage| {
+        let service = Rc::clone(&stage.service);
+        eventually("a decision", async || {
+            service.model.borrow().decisions().pop_first().ok_or_else(|| "none is made".to_owned())
+        })
+        .await;
+        let first = service.hosts().swap_remove(0);
+        let new = service.start_new_node(service.setup(1));
+        let address = address(new).to_string();
+        let change = MembershipRequest::Replace { dead: node_id(1), new: node_id(new), address };
+        let shared = first.shared();
+        let replace = async move {
+            member_changes::carry_out(&shared, &change, None, Duration::from_secs(30)).await
+        };
+        assert!(first.process.run(replace).await.unwrap().unwrap().done);
+        service.give_up(1);
+        stage.add_voter().await;
+        stage.add_voter().await;
+    });
+}
