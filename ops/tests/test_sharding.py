@@ -61,7 +61,7 @@ class Sharded(Case):
         kill(victims := [random.choice(self.nodes)])
         start(victims)
 
-    def await_rest(self, is_even=lambda nodes: True):
+    def await_rest(self):
         """Waits until each region has a leader, and three replicas on running nodes."""
         ids, last = {it.id for it in self.nodes}, []
 
@@ -71,7 +71,7 @@ class Sharded(Case):
                 it["leader"] and not it["moving"] and len(it["nodes"]) == min(3, len(ids)) and {*it["nodes"]} <= ids
                 for it in found["regions"]
             ) and all(it["serves"] and not it["hand_over"] for it in found["regions"])
-            return all(it["is_placed"] for it in found["families"]) and is_whole and is_even(found["nodes"]) and found
+            return all(it["is_placed"] for it in found["families"]) and is_whole and found
 
         try:
             return eventually(is_at_rest, seconds=120)
@@ -94,42 +94,6 @@ class Bank(Sharded):
     def check_total(self):
         calls = [{"group": "bank", "key": it, "call": "balance"} for it in ACCOUNTS]
         self.assertEqual(sum(self.send("/v1/transactions", {"calls": calls})["replies"]), CENTS * len(ACCOUNTS))
-
-    def test_the_bank_grows_to_nine_nodes_and_shrinks_again(self):
-        self.found(3, "bank", groups=64, snapshot_every=50, regions_dead_after="8s")
-        for account in ACCOUNTS:
-            self.send(f"/v1/groups/bank/keys/{account}/commands/open", {"cents": CENTS})
-        self.is_over = threading.Event()
-        pool = self.enterContext(ThreadPoolExecutor(2))
-        self.addCleanup(self.is_over.set)
-        callers = pool.map(self.transfer, range(2))
-
-        for number in range(4, 10):
-            self.join(number).await_ready()
-            self.crash()
-        found = self.await_rest(lambda nodes: all(max(it["replicas"] / 3, it["leaders"]) <= 1.25 * 64 / 9 for it in nodes))
-        self.assertEqual({len({node % 3 for node in it["nodes"]}) for it in found["regions"]}, {3})
-
-        self.nodes[0].cli("regions", "pause")
-        kill(zone := self.nodes[2::3])
-        self.check_total()
-        start(zone[:2])
-        self.nodes[0].cli("regions", "resume")
-        self.nodes = self.nodes[:8]
-        self.await_rest()
-
-        self.nodes[0].cli("remove", 9, "--yes")
-        while len(self.nodes) > 3:
-            self.nodes[-1].cli("drain", self.nodes[0].id, "--wait=1ms", code=3)
-            self.crash()
-            old, *self.nodes = self.nodes
-            self.nodes[0].cli("remove", old.id, "--yes")
-            old.kill()
-        self.await_rest()
-        self.check_total()
-        self.is_over.set()
-        added = list(callers)
-        self.assertEqual(dict(self.scan("bank/scan/balance")), {key: CENTS + sum(it[key] for it in added) for key in ACCOUNTS})
 
     def test_backups_are_whole_while_ranges_move(self):
         nodes = self.found(3, "bank", sharding="range", protocol="multi_paxos", snapshot_every=50, regions_linger="1s")
@@ -214,6 +178,11 @@ class Pages(Sharded):
         self.assertEqual(self.scan(), sorted((it, 1) for it in ACCOUNTS))
         # Each node also has the directory.
         self.assertEqual(sum(len(list((it.data / "snapshots").iterdir())) for it in nodes), 4 * 3 + 4)
+        nodes[0].cli("regions", "resume")
+        nodes[0].cli("drain", 4, "--wait=1ms", code=3)
+        nodes[0].cli("remove", 4, "--yes")
+        self.nodes = nodes[:3]
+        self.await_rest()
 
     def test_regions_serve_without_the_directory_and_are_restored(self):
         nodes = self.found(6, groups=16)

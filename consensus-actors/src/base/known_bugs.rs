@@ -47,6 +47,8 @@ pub(crate) enum KnownBug {
     AbortedBranchVotesYes,
     /// A PBFT node is ready although its peers do not hear each other.
     CutOffPeersCount,
+    /// `resume` misses a region that is being split off, whose timers then never fire.
+    ResumeMissesSplit,
     /// A bug in `consensus-core`.
     #[cfg(test)]
     OfCore(NodeMutant),

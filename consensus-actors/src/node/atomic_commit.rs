@@ -48,7 +48,7 @@ impl NodeActor {
             roles: Arc::clone(&slot) as Arc<dyn RoleRequests>,
             services: Arc::downgrade(&self.transactions),
             prepared: BTreeMap::new(),
-            given_up: VecDeque::new(),
+            found_in_doubt: VecDeque::new(),
             waiting: BTreeMap::new(),
             last_ticket: 0,
         };

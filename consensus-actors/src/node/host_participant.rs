@@ -123,8 +123,8 @@ async fn find_decision(node: &Shared, branch: BranchInfo) -> Result<Option<Decis
     }
 }
 
-/// Returns the decision for a branch whose node was removed. The removal of a voter replaces the
-/// acceptors of Paxos Commit, and the directory then decides all their open transactions.
+/// Returns the decision for a branch whose node was removed. If that node was an acceptor of Paxos
+/// Commit, the directory has replaced the acceptors, and has decided all their open transactions.
 fn decision_without_voter(node: &Shared, voter: NodeId, branch: BranchInfo) -> Result<Decision> {
     let directory = node.directory.as_ref().and_then(|own| own.state()).unwrap_or_default();
     let acceptors = directory.acceptors();

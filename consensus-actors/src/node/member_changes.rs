@@ -341,12 +341,17 @@ fn warn_of_loss(change_request: &MembershipRequest, affected: &[AffectedGroup]) 
 }
 
 /// Checks that the new node can be reached, has the expected id, waits to be added, and hosts the
-/// groups that it is to join. A member that does not work would weaken the quorum. The node gets
-/// the time `patience` to finish its start.
-async fn check_new_node(node: &Shared, id: NodeId, address: &str, patience: Duration) -> Result {
+/// groups that it is to join. A member that does not work would weaken the quorum. The node may
+/// take `hosting_time` to host its groups.
+async fn check_new_node(
+    node: &Shared,
+    id: NodeId,
+    address: &str,
+    hosting_time: Duration,
+) -> Result {
     let number = id.number();
     let refused = |reason: String| Err(Error::new(Code::CannotJoin, reason));
-    let info = match query_new_node(node, address, patience).await {
+    let info = match query_new_node(node, address, hosting_time).await {
         Ok(NodeInfo { node, .. }) if node != id => {
             return refused(format!(
                 "{node} listens at {address}, not {id}; use the id {node}, or the address of {id}"
@@ -441,24 +446,30 @@ pub(crate) async fn unfit_to_join(node: &Shared) -> consensus_core::sorted::Sort
     runtime::join_all(checks).await.into_iter().flatten().collect()
 }
 
-/// Asks which node listens on `address`. Asks again for up to `patience` while the answer may be that
-/// of a node that has just started.
+/// Asks which node listens on `address`. Asks again for some time while the answer may be that of
+/// a node that has just started.
 async fn query_new_node(
     node: &Shared,
     address: &str,
-    patience: Duration,
+    hosting_time: Duration,
 ) -> std::io::Result<NodeInfo> {
-    let until = Instant::now() + patience;
+    let began = Instant::now();
     let is_restored = node.identity.seed_id.get().is_some();
     loop {
         let answer = query_address(&node.network, &node.identity, address).await;
         let may_be_starting = match &answer {
             // A node announces itself before its program has hosted all groups.
-            Ok(info) => check_hosted(node, info, address).is_err(),
+            Ok(info) => {
+                check_hosted(node, info, address).is_err() && began.elapsed() < hosting_time
+            }
             // It refuses a restored cluster until it has asked the member that it joins.
-            Err(error) => is_restored && PeerRejection::find(error).is_some(),
+            Err(error) => {
+                is_restored
+                    && PeerRejection::find(error).is_some()
+                    && began.elapsed() < START_TIMEOUT
+            }
         };
-        if !may_be_starting || Instant::now() >= until {
+        if !may_be_starting {
             return answer;
         }
         tokio::time::sleep(START_POLL).await;

@@ -1,24 +1,107 @@
 //! Lets the timers, sinks and singletons of a restored cluster go on.
+//!
+//! A region that is split off inherits the suspension of its source. So the regions of a family are
+//! resumed again and again, until each key was in a region that was resumed while it had that key.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use consensus_core::effects::{EffectCommand, EffectQuery};
+use consensus_core::{
+    Outcome,
+    effects::{EffectCommand, EffectQuery},
+    ranges::{Ownership, Phase, Span},
+    regions::root_of,
+    sorted::SortedMap,
+};
+use tokio::time::{Instant, sleep};
 
 use crate::{
-    base::error::Result,
+    answers::Affected,
+    base::{
+        error::{Code, Error, Result},
+        known_bugs::KnownBug,
+    },
     group::{calls::call::Call, hosted::Group},
 };
 
-/// Resumes those of the groups that are suspended, and returns their number.
-pub(crate) async fn resume(groups: &[Arc<Group>]) -> Result<u64> {
-    let mut resumed = 0;
-    for group in groups.iter().filter(|group| !group.is_eventual() && group.is_routed()) {
-        // Only a suspended group has no fencing tokens.
-        let query = EffectQuery::Token(String::new());
-        let token = Call::<Option<u64>>::of_effect_query(group.sink(), &query).await?;
-        if token.is_none() {
-            resumed += Call::<u64>::of_effect_command(group.sink(), &EffectCommand::Resume).await?;
+/// For how long further rounds begin while keys move, and the pause between two rounds.
+const MOVES_TIMEOUT: Duration = Duration::from_secs(4);
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// Resumes the suspended groups among those that `list_groups` returns. With `has_whole_families`,
+/// that list has all regions of its families.
+pub(crate) async fn resume(
+    list_groups: impl Fn() -> Result<Vec<Arc<Group>>>,
+    has_whole_families: bool,
+) -> Result<Affected> {
+    let until = Instant::now() + MOVES_TIMEOUT;
+    let mut changed = 0;
+    loop {
+        let groups = list_groups()?;
+        let mut resumed_spans = SortedMap::<&str, Vec<Span>>::new();
+        for group in groups.iter().filter(|group| !group.is_eventual() && group.is_routed()) {
+            let before = settled_span(group).await?;
+            changed += resume_group(group).await?;
+            let after = settled_span(group).await?;
+            let spans = resumed_spans.entry(root_name(group)).or_default();
+            if before == after {
+                spans.extend(after.map(|(span, _)| span));
+            }
         }
+        let is_done = !has_whole_families || resumed_spans.into_values().all(covers_all_keys);
+        if is_done || KnownBug::ResumeMissesSplit.is_back() {
+            let unchanged = (groups.len() as u64).saturating_sub(changed);
+            return Ok(Affected { changed, unchanged });
+        }
+        if Instant::now() >= until {
+            let message = "regions are being split or merged, and may still be suspended; call \
+                           again, if necessary after `regions pause`";
+            return Err(Error::new(Code::Deadline, message).with_outcome(Outcome::Unknown));
+        }
+        sleep(PAUSE).await;
     }
-    Ok(resumed)
+}
+
+fn root_name(group: &Group) -> &str {
+    if group.is_placed() { root_of(&group.name).0 } else { &group.name }
+}
+
+/// Returns 1 if the group was suspended, and otherwise 0.
+async fn resume_group(group: &Group) -> Result<u64> {
+    // Only a suspended group has no fencing tokens.
+    let query = EffectQuery::Token(String::new());
+    let token = Call::<Option<u64>>::of_effect_query(group.sink(), &query).await?;
+    if token.is_some() {
+        return Ok(0);
+    }
+    Call::<u64>::of_effect_command(group.sink(), &EffectCommand::Resume).await
+}
+
+/// Returns the keys of a group, and the epoch since which it has them. Returns `None` if it has no
+/// keys, or has frozen some for a hand-over: their new owner may have copied the suspension.
+async fn settled_span(group: &Group) -> Result<Option<(Span, u64)>> {
+    let ownership: Option<Ownership> = match group.is_placed() {
+        true => {
+            Call::<Option<Ownership>>::of_effect_query(group.sink(), &EffectQuery::Ownership)
+                .await?
+        }
+        false => None,
+    };
+    Ok(match ownership {
+        None => Some((Span::default(), 0)),
+        Some(Ownership { phase: Phase::Frozen(_), .. }) => None,
+        Some(Ownership { span, epoch, .. }) => span.map(|span| (span, epoch)),
+    })
+}
+
+fn covers_all_keys(mut spans: Vec<Span>) -> bool {
+    spans.sort_unstable_by(|one, other| one.start.cmp(&other.start));
+    let mut covered_until = String::new();
+    for Span { start, end } in spans {
+        if start > covered_until {
+            return false;
+        }
+        let Some(end) = end else { return true };
+        covered_until = covered_until.max(end);
+    }
+    false
 }

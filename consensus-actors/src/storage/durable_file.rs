@@ -80,7 +80,14 @@ pub(crate) fn keep_reserve_for(data: &DiskPath, name: &str) {
     let grow = || -> io::Result<()> {
         let reserve = data.join(RESERVE).open_or_create()?;
         let missing = reserve.length()?..wanted;
-        missing.step_by(PIECE.len()).try_for_each(|offset| reserve.write_at(offset, &PIECE))
+        if missing.is_empty() {
+            return Ok(());
+        }
+        let mut offsets = missing.step_by(PIECE.len());
+        let written = offsets.try_for_each(|offset| reserve.write_at(offset, &PIECE));
+        // After a loss of power, the disk may be too full to make the reserve again.
+        reserve.sync()?;
+        data.sync_directory().and(written)
     };
     grow().ok();
 }

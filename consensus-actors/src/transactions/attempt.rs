@@ -7,7 +7,7 @@ use actix::Addr;
 use bytes::Bytes;
 use consensus_core::{
     Index, Outcome, WallTime,
-    transaction::{self, Effect, Event, KeyHome, Role, TransactionId, Verdict},
+    transaction::{self, DEMAND_GRACE, Effect, Event, KeyHome, Role, TransactionId, Verdict},
 };
 use tokio::{
     sync::{mpsc, oneshot},
@@ -58,9 +58,10 @@ impl Setbacks {
 
     /// A node without a replica does not see that the time in a region's log is ahead of the
     /// clocks. So each attempt that expires too early makes the next one expire later.
-    pub(super) fn on_expiry(&mut self) {
+    pub(super) fn on_expiry(&mut self, attempt_took: Duration) {
         self.attempts += 1;
-        if !KnownBug::LogTimeUnknown.is_back() {
+        // A long attempt may have been given up by its home, although all clocks are right.
+        if attempt_took < DEMAND_GRACE && !KnownBug::LogTimeUnknown.is_back() {
             self.time_ahead = (self.time_ahead * 4).clamp(Duration::from_secs(1), TIME_AHEAD_MAX);
         }
     }

@@ -181,6 +181,7 @@ async fn repeat(
         if pause.is_on() && timeout_at(deadline, pause.wait_for_end()).await.is_err() {
             return Err(Error::new(Code::Busy, "a backup has paused transactions; call again"));
         }
+        let began = Instant::now();
         let end = match plan.routed() {
             Err(error) if error.code() == Code::Moved => End::Moved(None, error),
             routed => run_once(services, routed?, setbacks, deadline, &coordinator).await?,
@@ -197,7 +198,7 @@ async fn repeat(
             }
             End::Moved(_, error) => return Err(error),
             End::Conflict if Instant::now() < deadline => setbacks.on_conflict(),
-            End::Expired if Instant::now() < deadline => setbacks.on_expiry(),
+            End::Expired if Instant::now() < deadline => setbacks.on_expiry(began.elapsed()),
             End::Expired => {
                 let message = "the transaction took longer than its timeout; allow more time";
                 return Err(Error::new(Code::Deadline, message));

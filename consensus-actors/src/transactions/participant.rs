@@ -19,7 +19,7 @@ pub type ParticipantFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>
 pub struct BranchInfo {
     /// The transaction.
     pub id: TransactionId,
-    /// The group that stores the decision. Without such a group, an id that only the nodes can read.
+    /// The group that stores the decision. Without such a group, it is an opaque id. Store it unchanged.
     pub home: GroupId,
     /// The time after which the home does not commit the transaction any more.
     pub expires: WallTime,

@@ -56,7 +56,17 @@ pub(crate) fn address() -> GroupId {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Request {
     /// Prepare a branch of a service.
-    Prepare { service: String, id: TransactionId, home: GroupId, expires: WallTime, request: Bytes },
+    Prepare {
+        service: String,
+        id: TransactionId,
+        home: GroupId,
+        expires: WallTime,
+        request: Bytes,
+        /// Whether the transaction has no home group, so that the peer must vote for the branch.
+        /// Earlier releases neither send nor read this.
+        #[serde(default, skip_serializing_if = "consensus_core::is_default")]
+        needs_vote: bool,
+    },
     /// Commit a branch of a service.
     Commit { service: String, id: TransactionId },
     /// Abort a branch of a service.
@@ -72,6 +82,8 @@ pub(super) enum Request {
 pub(super) enum Answer {
     /// The branch is prepared, with this reply.
     Prepared(Bytes),
+    /// The same, if the request had `needs_vote`. `process` differs after each restart of the node.
+    PreparedToVote { reply: Bytes, process: u64 },
     /// The service refuses the branch, for this reason.
     Refused(String),
     /// Another transaction is in the way.
@@ -88,9 +100,19 @@ pub(super) enum Answer {
     Failed(String),
 }
 
+/// Where a branch of a transaction without a home group was prepared.
+#[derive(Clone, Copy)]
+pub(super) struct Location {
+    pub(super) node: NodeId,
+    /// The process of that node, if it is a peer that tells.
+    pub(super) process: Option<u64>,
+}
+
 /// Sends requests to peers, and receives theirs.
 pub(crate) struct PeerRequests {
     node: NodeId,
+    /// A number that no other process of this node has had.
+    process: u64,
     clock: NodeClock,
     requests: Requests,
     features: Features,
@@ -99,7 +121,7 @@ pub(crate) struct PeerRequests {
     /// The node that had each participant last.
     locations: Mutex<BTreeMap<String, NodeId>>,
     /// The nodes that have prepared branches of transactions without a home group.
-    prepared_at: Mutex<BTreeMap<(TransactionId, String), NodeId>>,
+    prepared_at: Mutex<BTreeMap<(TransactionId, String), Location>>,
 }
 
 impl PeerRequests {
@@ -117,6 +139,7 @@ impl PeerRequests {
         let responder = Responder { services: Arc::downgrade(services) };
         let peers = Arc::new(Self {
             node,
+            process: first_number,
             clock,
             requests: Requests::new(address(), links, first_number),
             features,
@@ -140,7 +163,7 @@ impl PeerRequests {
     }
 
     /// Returns which peer has prepared a branch; `None` if this node has.
-    pub(super) fn take_location(&self, id: TransactionId, service: &str) -> Option<NodeId> {
+    pub(super) fn take_location(&self, id: TransactionId, service: &str) -> Option<Location> {
         lock(&self.prepared_at).remove(&(id, service.to_owned()))
     }
 
@@ -157,15 +180,17 @@ impl PeerRequests {
         let needs_vote = services.branch_host(unmarked).is_some();
         let home = if needs_vote { unmarked } else { home };
         let name = service.to_owned();
-        let request = Request::Prepare { service: name.clone(), id, home, expires, request };
-        let answer = self.send(service, &request).await?;
-        let location = lock(&self.locations).get(service).copied();
-        if let (Answer::Prepared(_), Some(peer)) = (&answer, location)
-            && needs_vote
-        {
-            lock(&self.prepared_at).insert((id, name), peer);
+        let request =
+            Request::Prepare { service: name.clone(), id, home, expires, request, needs_vote };
+        let (reply, process) = match self.send(service, &request).await? {
+            Answer::Prepared(reply) => (reply, None),
+            Answer::PreparedToVote { reply, process } => (reply, Some(process)),
+            refusal => return Ok(refusal),
+        };
+        if let Some(node) = lock(&self.locations).get(service).copied().filter(|_| needs_vote) {
+            lock(&self.prepared_at).insert((id, name), Location { node, process });
         }
-        Ok(answer)
+        Ok(Answer::Prepared(reply))
     }
 
     /// Returns the peers that may have a participant: the one that had it last, then the others.
@@ -279,10 +304,10 @@ impl Handler<Requested> for Responder {
 
 async fn carry_out(services: &TransactionServices, request: Request) -> Answer {
     let result = match request {
-        Request::Prepare { service: name, id, home, expires, request } => {
+        Request::Prepare { service: name, id, home, expires, request, needs_vote } => {
             let Some(service) = services.service(&name) else { return Answer::NotHere };
             let host = services.branch_host(home);
-            if host.is_none() && CommitProtocol::is_home(home) {
+            if host.is_none() && (needs_vote || CommitProtocol::is_home(home)) {
                 return Answer::Failed("it does not know the acceptors yet; call again".to_owned());
             }
             let voter = services.peers().map(PeerRequests::node).filter(|_| host.is_some());
@@ -292,7 +317,10 @@ async fn carry_out(services: &TransactionServices, request: Request) -> Answer {
                     if let Some(host) = host {
                         host.send(Prepared { id, service: name }).await.ok();
                     }
-                    Ok(Answer::Prepared(reply))
+                    Ok(match services.peers().filter(|_| needs_vote) {
+                        Some(own) => Answer::PreparedToVote { reply, process: own.process },
+                        None => Answer::Prepared(reply),
+                    })
                 }
                 Ok(Vote::No(reason)) => Ok(Answer::Refused(reason)),
                 Ok(Vote::Conflict) => Ok(Answer::Conflict),

@@ -28,6 +28,9 @@ crate::base::bug_switch::mutants! {
     /// A Multi-Paxos leader with a full disk stays if an acceptor has missed the last slot.
     FullLeaderStays = "node-full-leader-stays", "whole_nodes_show_known_bugs",
         "a leader with a full disk hands over to nodes with room";
+    /// PBFT replicas never follow one that has left their view alone.
+    LeftAlone = "node-left-alone", "whole_nodes_show_known_bugs",
+        "all correct PBFT replicas end up in one view";
     /// An EPaxos node takes calls and fires timers while it is far behind.
     #[cfg_attr(not(feature = "epaxos"), allow(dead_code))]
     LaggingNodeServes = "node-lagging-node-serves", "whole_nodes_show_known_bugs",

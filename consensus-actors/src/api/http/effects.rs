@@ -135,16 +135,15 @@ pub(super) async fn change(request: Request, (table, command): Change) -> Result
 }
 
 pub(super) async fn resume(request: Request) -> Result<HttpResponse> {
-    let groups = match parameters(&request)?.group {
-        Some(name) => groups(&request.node, &name)?,
-        None if request.node.is_starting() => {
-            return Err(Error::new(
-                Code::Starting,
-                "the node may host more groups soon; try again",
-            ));
-        }
-        None => request.node.groups.all().values().cloned().collect(),
+    let only = parameters(&request)?.group;
+    let node = &request.node;
+    if only.is_none() && node.is_starting() {
+        return Err(Error::new(Code::Starting, "the node may host more groups soon; try again"));
+    }
+    let list_groups = || match &only {
+        Some(name) => groups(node, name),
+        None => Ok(node.groups.all().into_values().collect()),
     };
-    let changed = node::resume(&groups).await?;
-    ok(&Affected { changed, unchanged: groups.len() as u64 - changed })
+    let has_whole_families = only.as_ref().is_none_or(|name| node.is_family(name));
+    ok(&node::resume(list_groups, has_whole_families).await?)
 }

@@ -87,6 +87,11 @@ impl Disks {
         Ok(())
     }
 
+    /// Returns the process of a peer whose greeting was accepted last.
+    pub(super) fn process_of(&self, peer: NodeId) -> Option<Process> {
+        lock(&self.0.peers).get(&peer)?.record.process()
+    }
+
     /// Records how many batches of a peer's journal are durable, as the peer reports.
     pub(super) fn record_report(&self, peer: NodeId, batches: u64) {
         let mut peers = lock(&self.0.peers);

@@ -40,7 +40,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use consensus_core::{GroupId, NodeId, identity::Impostor, msgpack::read_value};
+use consensus_core::{GroupId, NodeId, identity::Impostor, identity::Process, msgpack::read_value};
 use serde::{Deserialize, Serialize};
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt},
@@ -431,10 +431,17 @@ fn unexpected_answer() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "the answer does not match the greeting")
 }
 
+#[derive(Clone, Copy)]
+pub(super) struct AcceptedPeer {
+    pub(super) peer: NodeId,
+    pub(super) process: Option<Process>,
+    pub(super) is_relayed: bool,
+}
+
 /// The kinds of callers.
 pub(super) enum Caller {
     /// A peer, which has been accepted.
-    Peer { peer: NodeId, is_relayed: bool },
+    Peer(AcceptedPeer),
     /// A member that wants to be connected to `target`, and has not been answered.
     Detour { caller: NodeId, target: NodeId },
     /// A node that only wanted to look, and has been answered.
@@ -483,6 +490,7 @@ pub(super) async fn answer(stream: &mut Stream, identity: &Identity) -> io::Resu
     match wish {
         Wish::Link => {
             identity.features.record_features(peer, &named);
+            let process = identity.reports.disks().process_of(peer);
             let accepted = Welcome::Accepted {
                 incarnation: identity.incarnation,
                 peers: identity.peer_table.peers_to_report(),
@@ -490,7 +498,7 @@ pub(super) async fn answer(stream: &mut Stream, identity: &Identity) -> io::Resu
                 proof: identity.auth.as_ref().map(|auth| auth.proof(peer)),
             };
             send(&mut stream.write, &accepted).await?;
-            Ok(Caller::Peer { peer, is_relayed })
+            Ok(Caller::Peer(AcceptedPeer { peer, process, is_relayed }))
         }
         Wish::Relay(target) => Ok(Caller::Detour { caller: peer, target }),
         Wish::Look => {

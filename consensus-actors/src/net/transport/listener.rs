@@ -26,7 +26,7 @@ use super::{
     external_client::{CLIENTS_MAX, ClientAcceptor, ClientConnection},
     fragments::Fragments,
     frame, handshake,
-    handshake::{Caller, Identity},
+    handshake::{AcceptedPeer, Caller, Identity},
     peer_rejection::PeerRejection,
     stream::Stream,
     tls_stream,
@@ -169,9 +169,7 @@ impl Port {
             }
         };
         match caller {
-            Caller::Peer { peer, is_relayed } => {
-                self.serve_peer(stream, address, peer, is_relayed).await
-            }
+            Caller::Peer(accepted) => self.serve_peer(stream, address, accepted).await,
             Caller::Detour { caller, target } => {
                 drop(permit);
                 // The caller then asks another node.
@@ -189,13 +187,8 @@ impl Port {
     }
 
     /// Reads the frames of a peer until its connection ends.
-    async fn serve_peer(
-        &self,
-        mut stream: Stream,
-        address: SocketAddr,
-        peer: NodeId,
-        is_relayed: bool,
-    ) {
+    async fn serve_peer(&self, mut stream: Stream, address: SocketAddr, accepted: AcceptedPeer) {
+        let peer = accepted.peer;
         let node = self.identity.node;
         let replaced = self.latest.replace(peer);
         // The connection may be from a new process of the peer.
@@ -208,7 +201,7 @@ impl Port {
                 return;
             }
             error = distrusted => Err(io::Error::new(io::ErrorKind::InvalidData, error)),
-            ended = self.read_frames(&mut stream.read, peer, is_relayed) => ended,
+            ended = self.read_frames(&mut stream.read, accepted) => ended,
         };
         self.identity.failure_detector.record_disconnect(peer);
         match ended {
@@ -280,13 +273,17 @@ impl Port {
     async fn read_frames(
         &self,
         stream: &mut (impl AsyncRead + Unpin),
-        peer: NodeId,
-        is_relayed: bool,
+        AcceptedPeer { peer, process, is_relayed }: AcceptedPeer,
     ) -> io::Result<()> {
         let begun = Fragments::default();
         while let Some(body) = frame::read(stream, FRAME_BYTES_MAX).await? {
             if self.identity.disk_check.is_excluded() {
                 return Err(io::Error::other("this node is excluded from its cluster"));
+            }
+            // The late greeting of a process that has ended may have been accepted since. These
+            // frames would make it look alive, and their sender would count as a copy for ever.
+            if self.identity.reports.disks().process_of(peer) != process {
+                return Err(io::Error::other("another process of the peer has greeted"));
             }
             if !self.identity.failure_detector.record_frame(peer, is_relayed) {
                 continue;

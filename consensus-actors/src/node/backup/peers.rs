@@ -107,7 +107,9 @@ impl BackupPeers {
     pub(crate) async fn inventory(&self, acceptors: &Members) -> Inventory {
         let own_id = self.identity.node;
         let peers = self.identity.features.peers().count();
-        let (sender, mut answers) = mpsc::channel((peers + 1) * (DECISIONS_MAX / NAMES_MAX + 1));
+        let rounds = (ANSWER_TIMEOUT.as_millis() / ASK_EVERY.as_millis()) as usize;
+        let (sender, mut answers) =
+            mpsc::channel(rounds * (peers + 1) * (DECISIONS_MAX / NAMES_MAX + 1));
         *lock(&self.answers) = Some(sender);
 
         let mut all = Inventory::default();
@@ -153,10 +155,17 @@ impl BackupPeers {
     }
 
     fn send(&self, peer: NodeId, message: &Message) {
-        if self.identity.features.has(peer, Feature::Backups) == Some(true) {
+        self.send_together(peer, std::slice::from_ref(message));
+    }
+
+    /// Sends messages over one connection, so that none arrives without those before it.
+    fn send_together(&self, peer: NodeId, messages: &[Message]) {
+        let item = |message| {
             let bytes = rmp_serde::to_vec_named(message).expect("it has plain values").into();
-            self.links
-                .send(peer, vec![Item { group: Self::address(), kind: Kind::Message, bytes }]);
+            Item { group: Self::address(), kind: Kind::Message, bytes }
+        };
+        if self.identity.features.has(peer, Feature::Backups) == Some(true) {
+            self.links.send(peer, messages.iter().map(item).collect());
         }
     }
 
@@ -168,10 +177,10 @@ impl BackupPeers {
                 // A node that has just started must hear from the directory first. It is asked again.
                 let too_early = KnownBug::DecisionsListedEarly.is_back().then(Vec::new);
                 let Some(all_names) = self.decisions.names().or(too_early) else { return };
-                for names in all_names.chunks(NAMES_MAX) {
-                    self.send(from, &Message::Decisions(names.to_vec()));
-                }
-                self.send(from, &Message::Groups(self.identity.peer_table.groups()));
+                let decisions =
+                    all_names.chunks(NAMES_MAX).map(|names| Message::Decisions(names.to_vec()));
+                let groups = Message::Groups(self.identity.peer_table.groups());
+                self.send_together(from, &Vec::from_iter(decisions.chain([groups])));
             }
             Message::Decisions(_) | Message::Groups(_) => {
                 if let Some(answers) = &*lock(&self.answers) {

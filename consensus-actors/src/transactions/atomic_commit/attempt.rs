@@ -7,6 +7,7 @@ use bytes::Bytes;
 use consensus_core::{
     GroupId, Members, NodeId, Outcome,
     atomic_commit::Transaction,
+    sorted::SortedMap,
     transaction::{Decision, TransactionId, Vote},
 };
 use tokio::{
@@ -25,7 +26,7 @@ use crate::{
         attempt::Answered,
         branch::{PlannedCall, Prepare},
         participant::{BranchInfo, Participant},
-        peer_requests::PeerRequests,
+        peer_requests::{Location, PeerRequests},
         requests::vote_of_service,
         services::TransactionServices,
     },
@@ -40,7 +41,7 @@ struct Branch {
 }
 
 /// The result of preparing a branch: the reply and the node that has it, or the reason why not.
-type PreparedBranch = std::result::Result<(Bytes, NodeId), NotPrepared>;
+type PreparedBranch = std::result::Result<(Bytes, Location), NotPrepared>;
 
 enum NotPrepared {
     /// Another transaction was in the way.
@@ -135,13 +136,18 @@ impl Attempt<'_> {
     /// was in the way.
     async fn run(&self, branches: &[Branch], is_ordered: bool) -> Result<Option<Vec<Bytes>>> {
         let prepared = self.prepare_all(branches, is_ordered).await;
-        let (mut replies, mut nodes) = (Vec::new(), BTreeSet::new());
+        let mut replies = Vec::new();
+        let mut processes = SortedMap::new();
         let mut failure = None;
         for branch in prepared {
             match branch {
-                Ok((reply, node)) => {
+                Ok((reply, Location { node, process })) => {
                     replies.push(reply);
-                    nodes.insert(node);
+                    // A node that has restarted between two branches would vote without knowing the
+                    // first one. The transaction is then repeated, as after a conflict.
+                    if processes.insert(node, process).is_some_and(|earlier| earlier != process) {
+                        failure.get_or_insert(None);
+                    }
                 }
                 // An error says more than a conflict.
                 Err(NotPrepared::Conflict) => drop(failure.get_or_insert(None)),
@@ -156,7 +162,7 @@ impl Attempt<'_> {
             self.abort(branches).await;
             return failure.map_or(Ok(None), Err);
         }
-        match self.decide(nodes).await {
+        match self.decide(processes.into_keys().collect()).await {
             Ok(Decision::Commit) => Ok(Some(replies)),
             // The acceptors were replaced, so the participants may not have been asked to vote.
             Ok(Decision::Abort) if self.services.open_home(self.protocol) != Some(self.home) => {
@@ -222,12 +228,12 @@ impl Attempt<'_> {
             match (vote, answered) {
                 (Vote::Yes, Answered::Replies(mut replies, _)) => {
                     let reply = replies.pop().unwrap_or_default();
-                    if let Some(node) = peers.take_location(id, &name) {
-                        return Ok((reply, node));
+                    if let Some(location) = peers.take_location(id, &name) {
+                        return Ok((reply, location));
                     }
                     let prepared = Prepared { id, service: name };
                     host.send(prepared).await.map_err(|_| NotPrepared::Failed(stopping()))?;
-                    Ok((reply, peers.node()))
+                    Ok((reply, Location { node: peers.node(), process: None }))
                 }
                 (Vote::Conflict, _) => Err(NotPrepared::Conflict),
                 (_, Answered::Failed(error)) => Err(NotPrepared::Failed(error)),

@@ -25,8 +25,8 @@ use crate::{
 /// The pause before a decision is carried out again.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// How many transactions that were given up are remembered. Each is needed only until its timeout.
-const GIVEN_UP_MAX: usize = 4_096;
+/// How many transactions found in doubt are remembered. Each matters only until its timeout.
+const FOUND_IN_DOUBT_MAX: usize = 4_096;
 
 /// Votes for the branches of a node. There is one for each protocol.
 pub(crate) struct BranchHost {
@@ -35,8 +35,9 @@ pub(crate) struct BranchHost {
     pub(crate) services: Weak<TransactionServices>,
     /// The services that have prepared a branch, and for which the node has not voted.
     pub(crate) prepared: BTreeMap<TransactionId, BTreeSet<String>>,
-    /// The latest transactions of which this node may have aborted a branch, the newest first.
-    pub(crate) given_up: VecDeque<TransactionId>,
+    /// The latest transactions with a branch that was found in doubt, the newest first. That branch
+    /// may have been aborted, so the node casts no new vote to commit them.
+    pub(crate) found_in_doubt: VecDeque<TransactionId>,
     pub(crate) waiting: BTreeMap<Ticket, oneshot::Sender<Option<Decision>>>,
     pub(crate) last_ticket: u64,
 }
@@ -94,7 +95,7 @@ impl Handler<Prepared> for BranchHost {
 
     fn handle(&mut self, Prepared { id, service }: Prepared, _: &mut Self::Context) {
         // A slow service lists a branch as prepared before it answers the request to prepare it.
-        if !self.given_up.contains(&id) || KnownBug::AbortedBranchVotesYes.is_back() {
+        if !self.found_in_doubt.contains(&id) || KnownBug::AbortedBranchVotesYes.is_back() {
             self.prepared.entry(id).or_default().insert(service);
         }
     }
@@ -128,9 +129,9 @@ impl Handler<Resolve> for BranchHost {
         }
         // From now on the node votes to abort.
         self.prepared.remove(&branch.id);
-        if !self.given_up.contains(&branch.id) {
-            self.given_up.truncate(GIVEN_UP_MAX - 1);
-            self.given_up.push_front(branch.id);
+        if !self.found_in_doubt.contains(&branch.id) {
+            self.found_in_doubt.truncate(FOUND_IN_DOUBT_MAX - 1);
+            self.found_in_doubt.push_front(branch.id);
         }
         let ticket = self.wait(answer);
         self.roles.request(HostControl::Resolve { id: branch.id, ticket });

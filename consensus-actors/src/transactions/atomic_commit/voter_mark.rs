@@ -17,7 +17,7 @@ pub(crate) fn with_voter(home: GroupId, voter: NodeId) -> GroupId {
     GroupId(home.0 ^ GroupId::named(&format!("/voter/{}", voter.number())).0)
 }
 
-/// Undoes [`with_voter`]. If `marked` has another mark or none, the result is the id of nothing.
+/// Undoes [`with_voter`]. If `marked` has another mark or none, the result matches no home.
 pub(crate) fn without_voter(marked: GroupId, voter: NodeId) -> GroupId {
     with_voter(marked, voter)
 }

@@ -118,6 +118,7 @@ impl State {
             // On a slow link, heartbeats are late too. Their absence does not end the catching up.
             if self.heartbeats().next().is_some() && !self.is_catching_up() {
                 self.catch_up.patience = Patience::default();
+                self.catch_up.is_asking = false;
                 self.catch_up.has_repeated = false;
             }
             return;
@@ -163,7 +164,7 @@ impl State {
             return;
         }
         let has_brought_commits = self.instances.committed.prefix != own.before;
-        // If each answer to a repeat led to a new request, their number would never fall again.
+        // A new request for each answer to a repeat would keep the link as full as it is.
         if own.has_repeated && !has_brought_commits {
             return own.patience.on_late_answer();
         }

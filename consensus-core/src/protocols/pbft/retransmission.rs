@@ -30,8 +30,9 @@ pub(super) struct RetryTimer {
     executed: Sequence,
     /// When requests may be sent again.
     requests_due: Time,
-    /// When a replica that catches up has last asked all others, and how long it waits for them.
+    /// When a replica that catches up has last asked all others, and what it had executed then.
     asked_at: Time,
+    asked_after: Sequence,
     pub(super) patience: Patience,
 }
 
@@ -52,6 +53,7 @@ impl State {
         let lags = !self.has_begun() || self.executed < self.watermark.sequence();
         if !self.awaits_slow_answers() {
             self.retry.asked_at = self.now;
+            self.retry.asked_after = self.executed;
             let is_idle_turn = self.retry.count.is_multiple_of(IDLE_RETRIES);
             if waits && is_stalled || lags || is_idle_turn {
                 self.send_all(&Message::Progress(self.progress()), out);
@@ -198,6 +200,11 @@ impl State {
         decisions: Vec<Decision>,
         out: &mut Effects<Pbft>,
     ) {
+        // All peers answer each request. Only an answer to an earlier request shows a slow link.
+        let first = decisions.first().and_then(|decision| decision.proof.proposal());
+        if first.is_some_and(|first| first.sequence <= self.retry.asked_after) {
+            self.retry.patience.on_late_answer();
+        }
         let before = self.executed;
         for Decision { proof, batch } in decisions.into_iter().take(DECISIONS_MAX) {
             let Some(PrePrepare { sequence, .. }) = proof.proposal().copied() else { break };
@@ -210,9 +217,7 @@ impl State {
             batch.into_iter().for_each(|batch| self.on_batch(sequence, batch, out));
         }
         self.execute(out);
-        if self.executed == before {
-            self.retry.patience.on_late_answer();
-        } else if self.executed < self.watermark.sequence() {
+        if self.executed > before && self.executed < self.watermark.sequence() {
             self.send(from, Message::FetchDecisions(self.executed), out);
         }
     }

@@ -3,6 +3,9 @@
 //! A replica cannot return to a view that it has left. So a replica whose timer expires only tells
 //! the others, and still votes. It leaves once `f + 1` replicas want to, and passes their
 //! statements on, so that all correct replicas leave with it.
+//!
+//! These statements are not stored, so after a crash one replica may be the only one that has left.
+//! The others then follow it after some time.
 
 use std::time::Duration;
 
@@ -13,12 +16,18 @@ use super::{
     state::State,
 };
 use crate::{
-    base::{sorted::SortedMap, time::Time},
+    base::{node_mutant::Mutant as NodeMutant, sorted::SortedMap, time::Time},
     contract::{membership::voters::NodeId, process::Effects},
 };
 
 /// The longest timeout is the request timeout times two to this power: by default, 18 hours.
 const DOUBLINGS_MAX: u32 = 16;
+
+/// After so many request timeouts, a replica follows a peer that has left the view alone.
+const ALONE_TIMEOUTS: u32 = 20;
+
+/// A faulty replica may leave each view alone, so each peer is followed only once in this time.
+const FOLLOWED_ONCE_IN: Duration = Duration::from_secs(24 * 3_600);
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Suspicion {
@@ -30,6 +39,10 @@ pub(super) struct Suspicion {
     pub(super) failed_views: u32,
     /// The last view in which each primary proposed a time that is far from this replica's clock.
     wrong_times: SortedMap<NodeId, View>,
+    /// The peers that have left a view in which this replica still is, with that view and since when.
+    gone_ahead: SortedMap<NodeId, (View, Time)>,
+    /// The last view that this replica has wanted to leave for the sake of each peer, and when.
+    followed: SortedMap<NodeId, (View, Time)>,
 }
 
 impl Suspicion {
@@ -88,7 +101,28 @@ impl State {
         {
             self.pool.restart_timer(self.now);
         }
-        self.watch_primary(self.pool.overdue(self.now, self.view_timeout()).is_some(), out);
+        let is_late = self.pool.overdue(self.now, self.view_timeout()).is_some();
+        let follows_peer = self.follows_lone_peer();
+        self.watch_primary(is_late || follows_peer, out);
+    }
+
+    /// Returns whether to leave this view because a peer has long been waiting for a later one. That
+    /// peer does not vote until then, so the group tolerates one fault less.
+    fn follows_lone_peer(&mut self) -> bool {
+        if self.view_changes.is_empty() || self.config.log.node_bugs().has(NodeMutant::LeftAlone) {
+            return false;
+        }
+        let limit = self.config.request_timeout() * ALONE_TIMEOUTS;
+        let Suspicion { gone_ahead, followed, .. } = &mut self.suspicion;
+        gone_ahead.retain(|_, (view, _)| *view == self.view);
+        followed.retain(|_, (_, at)| self.now.since(*at) < FOLLOWED_ONCE_IN);
+        for change in self.view_changes.values().filter(|change| change.body.view > self.view) {
+            let (_, since) = *gone_ahead.entry(change.signer).or_insert((self.view, self.now));
+            if self.now.since(since) >= limit {
+                followed.entry(change.signer).or_insert((self.view, self.now));
+            }
+        }
+        followed.values().any(|(view, _)| *view == self.view)
     }
 
     /// Suspects the primary if it is late, unreachable, or proven to be faulty.

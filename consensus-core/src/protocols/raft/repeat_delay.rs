@@ -30,7 +30,7 @@ impl RepeatDelay {
         self.intervals_left = self.patience.extra_heartbeats();
     }
 
-    /// Notes that a heartbeat interval has passed. Returns whether the delay was over before.
+    /// Notes that a heartbeat interval has passed. Returns whether the requests age by it.
     pub(super) fn on_interval(&mut self) -> bool {
         let is_over = self.intervals_left == 0;
         self.intervals_left = self.intervals_left.saturating_sub(1);

@@ -20,7 +20,7 @@ pub const DEMANDS_FROM: u32 = 6;
 
 /// For how long a transaction can still be committed after the first demand for its decision. It
 /// is longer than the default timeout, so most transactions never get a cutoff.
-const GRACE: Duration = Duration::from_secs(10);
+pub const DEMAND_GRACE: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Cutoffs(BTreeMap<TransactionId, Cutoff>);
@@ -35,10 +35,11 @@ struct Cutoff {
 impl Cutoffs {
     /// Gives a transaction a cutoff, unless it has one or expires soon anyway.
     pub(super) fn add(&mut self, now: WallTime, id: TransactionId, expires: WallTime) {
-        let at = now + GRACE;
+        let at = now + DEMAND_GRACE;
         if expires <= at || self.0.contains_key(&id) {
             return;
         }
+        // The table grows only here, so this keeps it small.
         self.0.retain(|_, cutoff| now <= cutoff.needed_until);
         if self.0.len() < UNFINISHED_MAX {
             self.0.insert(id, Cutoff { at, needed_until: expires });

@@ -56,7 +56,7 @@ pub use command::{
     TransactionCommand, TransactionKey, TransactionQuery,
 };
 pub use coordinator::{Coordinator, Effect, Event, Role, Verdict, Vote};
-pub use cutoffs::DEMANDS_FROM;
+pub use cutoffs::{DEMAND_GRACE, DEMANDS_FROM};
 pub use id::{InvalidTransactionId, TransactionId};
 pub use key::KeyHome;
 pub(crate) use key::KeyState;

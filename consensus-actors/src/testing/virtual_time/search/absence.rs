@@ -62,7 +62,7 @@ pub(super) async fn play(
         Missed::Growth => {
             let host = service.any_host(random).expect("the other nodes run");
             callers::grow(service, &host, random.pick(&service.keys()), GROWTH_BYTES).await;
-            let rate_min = service.plan.link_rate_min();
+            let rate_min = service.plan.link_rate_min(host.shared().groups.all().len());
             let rate = random.between(rate_min, 3 * rate_min);
             tracing::info!(target: "fault", "slow link [{absent}]");
             service.machines.network.set_rate(absent, Some(rate));

@@ -26,6 +26,7 @@ pub(super) fn all() -> impl Iterator<Item = KnownBug> {
         KnownBug::NoDetours,
         KnownBug::StreamTrustsReplica,
         KnownBug::NewMemberRefused,
+        KnownBug::ResumeMissesSplit,
         KnownBug::AnyNodeAbortsBranch,
         KnownBug::AbortedBranchVotesYes,
         KnownBug::CutOffPeersCount,
@@ -83,6 +84,7 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
             plan.work.contains(&Work::Booking)
         }
         KnownBug::CutOffPeersCount => plan.protocol == Protocol::Pbft && freezes(Fault::OneLink),
+        KnownBug::ResumeMissesSplit => is_sharded && plan.ending != Ending::None,
         KnownBug::OfCore(mutant) => match mutant {
             NodeMutant::FullNodeKept => plan.has_small_node && plan.large_states > 0,
             NodeMutant::FullKeyTableKept | NodeMutant::MovedKeysKept => fills_key_table,
@@ -100,6 +102,9 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
             }
             NodeMutant::FullLeaderStays => {
                 plan.protocol == Protocol::MultiPaxos && freezes(Fault::FullDisk)
+            }
+            NodeMutant::LeftAlone => {
+                plan.protocol == Protocol::Pbft && plan.faults.contains(&Fault::OneWay)
             }
             NodeMutant::LaggingNodeServes => {
                 plan.protocol == Protocol::EPaxos && misses(Missed::Growth)

@@ -73,7 +73,7 @@ async fn run(mut service: Rc<Service>, mut random: Random) {
         service = successor;
         service.level_clocks();
         rest::await_service(&service).await;
-        operator::resume(&service).await;
+        operator::resume(&service, &mut random).await;
         operator = storm(&service, SECOND_STORM, &mut random).await;
     }
 

@@ -470,13 +470,22 @@ pub(super) async fn split_at(service: &Service, host: &Host, key: Key) {
     .await;
 }
 
-/// Lets the timers, sinks and singletons of a new cluster go on.
-pub(super) async fn resume(service: &Service) {
+/// Lets the timers, sinks and singletons of a new cluster go on, while a region is split or merged.
+pub(super) async fn resume(service: &Rc<Service>, random: &mut Random) {
+    let mut action = None;
+    if service.plan.sharding != Sharding::Fixed {
+        action = Some(Operator::new(service, random.fork()).begin_last_action());
+        sleep(Duration::from_millis(random.between(0, 1_500))).await;
+    }
     let host = service.hosts().swap_remove(0);
     eventually("resume", async || {
-        let groups = Vec::from_iter(host.shared().groups.all().into_values());
-        let resumed = host.process.run(async move { node::resume(&groups).await }).await;
+        let shared = host.shared();
+        let list_groups = move || Ok(shared.groups.all().into_values().collect());
+        let resumed = host.process.run(node::resume(list_groups, true)).await;
         resumed.expect("the node runs").map(drop).map_err(|error| error.to_string())
     })
     .await;
+    if let Some(action) = action {
+        action.await;
+    }
 }

@@ -146,9 +146,13 @@ impl Plan {
         (self.large_states * self.large_bytes + grown) as u64
     }
 
-    /// Returns the least rate of a link over which a node must catch up. Signed messages are longer.
-    pub(super) fn link_rate_min(&self) -> u64 {
-        SLOW_RATES.0 * if self.protocol == Protocol::Pbft { 8 } else { 1 }
+    /// Returns the least rate of a link over which a node with so many groups must catch up. The data
+    /// is scaled down, but heartbeats are not, and they must leave room. Signed messages are longer.
+    pub(super) fn link_rate_min(&self, groups: usize) -> u64 {
+        /// About twice what the heartbeats of a group take in a second.
+        const RATE_OF_A_GROUP: u64 = 2_000;
+        let rate = SLOW_RATES.0.max(groups as u64 * RATE_OF_A_GROUP);
+        rate * if self.protocol == Protocol::Pbft { 8 } else { 1 }
     }
 
     /// Returns the length of a journal's files. A record of PBFT has many commands.

@@ -332,8 +332,9 @@ impl Frozen {
                             .all(|other| service.machines.network.connects(node, *other))
                         && (node == host.id || is_healthy(service, node))
                 });
+            let is_too_slow = || rate < plan.link_rate_min(host.shared().groups.all().len());
             // With long keys, the nodes' reports alone can fill such a link.
-            if !is_only_fault || plan.has_long_keys || rate < plan.link_rate_min() {
+            if !is_only_fault || plan.has_long_keys || is_too_slow() {
                 continue;
             }
             let bytes = plan.large_bytes_in_all() + 100_000;
@@ -341,7 +342,13 @@ impl Frozen {
             within(
                 limit,
                 &format!("the readiness of node {} behind a slow link", host.id),
-                async || host.shared().unready_reason(None).map_or(Ok(()), Err),
+                // Splits may add groups meanwhile.
+                async || {
+                    host.shared()
+                        .unready_reason(None)
+                        .filter(|_| !is_too_slow())
+                        .map_or(Ok(()), Err)
+                },
             )
             .await;
             service.machines.count("node caught up over a slow link");

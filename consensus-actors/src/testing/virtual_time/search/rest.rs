@@ -250,9 +250,12 @@ async fn check_doctor(service: &Service, host: &Host) -> Result<(), String> {
     let members = host.shared().known_members();
     let zones = BTreeSet::from_iter(members.voters().voters().map(|voter| zone_of(voter.number())));
     let lacks_zone = service.plan.has_zones && zones.len() < 3;
+    // `check_desks` has accepted these branches.
+    let has_branches_in_doubt = !lock(&service.outside).desks.prepared().is_empty();
     let is_true = |problem: &str| {
         TRUE_FINDINGS.iter().any(|words| problem.contains(words))
             || lacks_zone && problem.contains("the loss of one zone")
+            || has_branches_in_doubt && problem.contains("has branches in doubt")
     };
     match findings.0.into_iter().find(|finding| !is_true(&finding.problem)) {
         Some(finding) => Err(finding.problem),

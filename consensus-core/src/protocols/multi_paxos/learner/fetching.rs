@@ -37,7 +37,7 @@ impl Fetching {
 
 impl Learner {
     /// Returns whether a snapshot is being fetched. A fetch without progress for an election
-    /// timeout is given up, or later on a slow link.
+    /// timeout is given up. A slow link gets more time.
     pub(super) fn is_fetching(&mut self, now: Time) -> bool {
         let time_limit = self.config.election_timeout() + self.extra_wait();
         self.fetching.take_if(|fetching| now >= fetching.last_progress + time_limit);
