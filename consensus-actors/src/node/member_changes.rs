@@ -446,6 +446,19 @@ pub(crate) async fn unfit_to_join(node: &Shared) -> consensus_core::sorted::Sort
     runtime::join_all(checks).await.into_iter().flatten().collect()
 }
 
+/// Returns the address that a new node has reported. A node that has just started reports it soon.
+pub(crate) async fn await_address(node: &Shared, new: NodeId) -> Option<String> {
+    let began = Instant::now();
+    loop {
+        let reported = node.identity.peer_table.waiting().remove(&new);
+        let address = reported.or_else(|| node.identity.addresses().remove(&new));
+        if address.is_some() || began.elapsed() >= START_TIMEOUT {
+            return address;
+        }
+        tokio::time::sleep(START_POLL).await;
+    }
+}
+
 /// Asks which node listens on `address`. Asks again for some time while the answer may be that of
 /// a node that has just started.
 async fn query_new_node(

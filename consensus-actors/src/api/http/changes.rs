@@ -70,15 +70,15 @@ impl ChangeArguments {
 
     /// Returns the id and address of the new node. A node that waits to be added has reported its
     /// address.
-    fn new_node(&self, node: &Shared) -> Result<(NodeId, String)> {
+    async fn new_node(&self, node: &Shared) -> Result<(NodeId, String)> {
         let id = self.id.ok_or_else(|| {
             let message = "the id of the new node is missing; choose one that was never used";
             Error::new(Code::InvalidArgument, message)
         })?;
-        let known = || node.identity.addresses().remove(&id);
-        let address =
-            self.address.clone().or_else(|| node.identity.peer_table.waiting().remove(&id));
-        let address = address.or_else(known).ok_or_else(|| {
+        if let Some(address) = &self.address {
+            return Ok((id, address.clone()));
+        }
+        let address = member_changes::await_address(node, id).await.ok_or_else(|| {
             let message = format!(
                 "the address of {id} is unknown; give the address, or start the node first, with \
                  --join"
@@ -100,7 +100,7 @@ pub(super) fn parse_member_id(text: &str) -> Result<NodeId> {
 pub(super) async fn add(request: Request) -> Result<HttpResponse> {
     let Request { node, http, body, .. } = request;
     let arguments = ChangeArguments::read(&http, &body)?;
-    let (id, address) = arguments.new_node(&node)?;
+    let (id, address) = arguments.new_node(&node).await?;
     let role = arguments.r#as.unwrap_or_default();
     let change_request = MembershipRequest::Add { node: id, address, role };
     carry_out(&node, change_request, arguments, &http).await
@@ -131,7 +131,7 @@ async fn change_member(
 pub(super) async fn replace(request: Request) -> Result<HttpResponse> {
     let Request { node, http, path: [dead, ..], body, .. } = request;
     let arguments = ChangeArguments::read(&http, &body)?;
-    let (new, address) = arguments.new_node(&node)?;
+    let (new, address) = arguments.new_node(&node).await?;
     carry_out(
         &node,
         MembershipRequest::Replace { dead: parse_member_id(&dead)?, new, address },

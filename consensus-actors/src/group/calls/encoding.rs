@@ -61,8 +61,8 @@ pub(crate) fn check_size(bytes: usize) -> Result {
         return Ok(());
     }
     let message = format!(
-        "the arguments take {bytes} bytes, but the limit is {COMMAND_BYTES_MAX}; split them into \
-         several commands"
+        "the arguments take {bytes} bytes, but the limit is {COMMAND_BYTES_MAX}; send less in \
+         one call, or a reference to the data"
     );
     Err(Error::new(Code::TooLarge, message))
 }
