@@ -365,10 +365,17 @@ async fn optional_arguments_need_not_be_known() {
 async fn calls_are_bounded() {
     let (node, address, _data) = single().await;
     let hits = CounterClient::connect([address], "hits").await.expect("the node is there");
+    // A node that keeps up with the calls would never let the window fill, so its thread is held.
+    let (release, released) = mpsc::channel::<()>();
+    node.arbiter().spawn_fn(move || released.recv().unwrap_or_default());
     let mut calls = Vec::new();
     for _ in 0..20_000 {
         calls.push(actix::spawn(hits.add(1).deadline("60s").into_future()));
     }
+    while !calls.last().is_some_and(|last| last.is_finished()) {
+        tokio::task::yield_now().await;
+    }
+    drop(release);
     let (mut added, mut busy) = (0, 0);
     for call in calls {
         match call.await.expect("the call ends") {

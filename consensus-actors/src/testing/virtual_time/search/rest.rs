@@ -9,11 +9,13 @@ use tokio::time::{Instant, sleep};
 use super::{
     callers::{account, transfer, write},
     model::{Effect, Statements},
+    plan::LONG_KEY_BYTES,
     service::{Host, Service, zone_of},
 };
 use crate::{
     api::findings::{Findings, cluster::Cluster as Diagnosed},
     base::sync::lock,
+    config::sharding::Sharding,
     node::{diagnosis, id_in_set},
     testing::virtual_time::{faults::Cluster, machines::DATA, random::Random},
     transactions::atomic_commit::with_voter,
@@ -79,7 +81,9 @@ pub(super) async fn check(service: &Rc<Service>, random: &mut Random) {
         check_doctor(service, &host).await
     })
     .await;
-    service.nodes().into_iter().for_each(|node| check_disk(service, node));
+    for host in service.hosts() {
+        check_disk(service, &host).await;
+    }
 }
 
 async fn read_statements(service: &Service, host: &Host) -> Result<Statements, String> {
@@ -269,10 +273,24 @@ const TRUE_FINDINGS: [&str; 3] =
     ["idempotency keys", "% of its capacity", "is too large or too busy"];
 
 /// The journal and the snapshots must not grow with the number of calls.
-fn check_disk(service: &Service, node: u64) {
+async fn check_disk(service: &Service, host: &Host) {
     let plan = &service.plan;
-    let states = plan.large_bytes_in_all() + 200_000;
+    let node = host.id;
+    let mut states = plan.large_bytes_in_all() + 200_000;
+    // Under `range`, each idempotency key is stored together with the whole key of its state.
+    if plan.sharding == Sharding::Range && plan.has_long_keys {
+        states += count_idempotency_keys(host).await * LONG_KEY_BYTES as u64;
+    }
     let limit = 30 * plan.segment_bytes() + 6 * states;
     let used = service.machines.disk(node).used_bytes();
     assert!(used <= limit, "the disk of node {node} has {used} bytes, and {limit} should suffice");
+}
+
+async fn count_idempotency_keys(host: &Host) -> u64 {
+    let mut count = 0;
+    for group in host.shared().groups.all().values().filter(|group| group.router.is_some()) {
+        let usage = group.log.replica().ask(|host| host.replica().key_usage(host.replica().now()));
+        count += usage.await.map_or(0, |usage| usage.kept as u64);
+    }
+    count
 }
