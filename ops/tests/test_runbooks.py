@@ -31,7 +31,7 @@ class Runbooks(Case):
               ip link add port$i up master switch type veth peer eth0 netns n$i
               ssh n$i "ip address add 10.0.0.$i/24 dev eth0; ip link set eth0 up; ip link set lo up"
             done""")
-        self.addCleanup(self.shell, "kill -9 $(cat n?/pid) || true; umount /etc/hosts")
+        self.addCleanup(self.shell, "kill -9 $(cat n?/pid) || true; umount --lazy /etc/hosts")
 
     def shell(self, script, **options):
         return run("bash", "-ec", self.definitions + script, env=self.env, **options)

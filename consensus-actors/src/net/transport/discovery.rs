@@ -131,7 +131,12 @@ pub(crate) async fn discover_peers(
         let asked: BTreeSet<String> = addresses.iter().cloned().chain(known).collect();
         for address in &asked {
             match query_address(&network, &identity, address).await {
-                Ok(info) => {
+                Ok(mut info) => {
+                    // A new node may listen at the address of the dead one that it is to replace.
+                    // If it became a peer here, it would never be listed as waiting to be added.
+                    if !info.is_member {
+                        info.peers.retain(|peer| peer.node != info.node);
+                    }
                     peer_table.record_join_refusal(None);
                     peer_table.add_possible_address(info.node, address.clone());
                     peer_table.add_reported_peers(info.peers);
