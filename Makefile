@@ -20,7 +20,7 @@ verify:
 
 # Two halves of about equal time run beside each other, each in a network of its own.
 OPS_TESTS := $(basename $(notdir $(wildcard ops/tests/test_*.py)))
-OPS_HALF := test_backup test_directory test_operators test_protocols test_sharding
+OPS_HALF := test_backup test_clients test_directory test_operators test_protocols test_sharding
 
 verify-ops:
 	ops/tests/run $(filter-out $(OPS_HALF),$(OPS_TESTS))

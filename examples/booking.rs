@@ -98,7 +98,7 @@ enum Refused {
 }
 
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
-#[replica(keyed = String, events = (u32, Status), outbox)]
+#[replica(keyed = String, version = 2, events = (u32, Status), outbox)]
 struct Show {
     seats: BTreeMap<u32, (String, Status)>,
 }
@@ -130,7 +130,7 @@ impl Show {
     }
 
     /// Sells a seat to the guest who holds it.
-    #[command(tx)]
+    #[command(tx, atomic(since = 2))]
     fn sell(&mut self, seat: u32, guest: String, cx: &mut Cx<Self>) -> Result<(), Refused> {
         let held = self.seats.get_mut(&seat).filter(|it| it.0 == guest && it.1 == Status::Held);
         held.ok_or(Refused::NotHeld)?.1 = Status::Paid;
@@ -141,7 +141,7 @@ impl Show {
     }
 
     /// Refunds the seats, and deletes the show.
-    #[command]
+    #[command(atomic(since = 2))]
     fn cancel(&mut self, cx: &mut Cx<Self>) {
         for (guest, _) in self.seats.values().filter(|it| it.1 == Status::Paid) {
             cx.send(WALLETS.at(guest), wallet::Deposit { cents: PRICE });

@@ -115,6 +115,13 @@ groups:
         annotations:
           summary: "{{ $labels.group }} fires its timers late, or waits for resume"
           runbook: docs/effects.md#operating
+      - alert: LogTimeAhead
+        expr: consensus_log_time_ahead_seconds > 60 and consensus_log_time_slowdown_ratio > 0.01
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "the timers of {{ $labels.group }} are slow, because its time is ahead of the clocks"
+          runbook: docs/clocks.md#after-the-clocks-were-ahead
       - alert: MessagesWaiting
         expr: consensus_outbox_age_seconds > 5
         for: 5m

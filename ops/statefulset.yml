@@ -42,7 +42,12 @@ spec:
       labels: { app: counter }
     spec:
       enableServiceLinks: false
-      securityContext: { runAsNonRoot: true, runAsUser: 10001, fsGroup: 10001 }
+      # This and the container's context meet the Pod Security level `restricted`.
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        fsGroup: 10001
+        seccompProfile: { type: RuntimeDefault }
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -86,7 +91,10 @@ spec:
             httpGet: { path: /livez, port: https, scheme: HTTPS }
           readinessProbe:
             httpGet: { path: /readyz, port: https, scheme: HTTPS }
-          securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true }
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: data, mountPath: /var/lib/counter }
             # A subPath would not follow changes of a secret.

@@ -224,6 +224,9 @@ pub(crate) struct Probe {
 pub(crate) struct EffectReport {
     pub(crate) timers: usize,
     pub(crate) timer_overdue_ms: u64,
+    /// How far the time in the log is ahead of the clocks, and how much that slows it.
+    pub(crate) log_time_ahead_ms: u64,
+    pub(crate) slowdown_percent: u8,
     pub(crate) events: usize,
     pub(crate) streams: usize,
     pub(crate) messages: usize,
@@ -338,9 +341,18 @@ pub(crate) struct NodeOverview {
     pub(crate) cut_from: Vec<u64>,
     pub(crate) leads: usize,
     pub(crate) activity: Activity,
+    /// The memory of the process, and the file system of its data directory.
+    pub(crate) memory: Option<Usage>,
+    pub(crate) disk: Option<Usage>,
     pub(crate) groups: Vec<GroupState>,
     /// Those of the requested group.
     pub(crate) snapshots: Vec<SnapshotFile>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Usage {
+    pub(crate) used_bytes: u64,
+    pub(crate) free_bytes: u64,
 }
 
 /// Sums since the node has started. Only a sample of the commits is counted.
@@ -467,6 +479,9 @@ pub(crate) struct Member {
     pub(crate) answers_here: bool,
     pub(crate) up: bool,
     pub(crate) heard_ms_ago: Option<u64>,
+    /// Whether it is refused because its settings do not fit those of the answering node.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_misconfigured: bool,
     pub(crate) refusal: Option<String>,
     pub(crate) groups: Vec<MemberInGroup>,
 }
@@ -666,6 +681,15 @@ pub(crate) struct SagaRow {
     pub(crate) saga: String,
     pub(crate) records: u64,
     pub(crate) standing: String,
+    /// When it was started, unless an earlier release did that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) started_ms: Option<u64>,
+    /// The time from then until its end, or until now.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) duration_ms: Option<u64>,
+    /// Why the last attempt of a step that is being repeated has failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) last_error: Option<String>,
     /// The key that it waits for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) r#for: Option<String>,

@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 
 use crate::ports::free_address;
 
+mod atomic;
 mod leaderless;
 mod splits;
 

@@ -155,6 +155,9 @@ pub fn derive_deterministic(item: TokenStream) -> TokenStream {
 ///   until the group uses that version.
 /// * `trust = "why"`, of a command: switches off the search for code that behaves differently on
 ///   different replicas.
+/// * `atomic`, of a command: if the method returns an `Err` or panics, the state is as before, and
+///   the command has no effects. Each call copies the state. For a command that was released
+///   without it, write `atomic(since = 2)` with the next version of the state.
 /// * `internal`, of a command: only timers and messages call it, by way of a `Cx<Self>`.
 /// * `tx`, of a command: it can be part of a transaction. If it returns a `Result`, an error
 ///   refuses the transaction, which then changes nothing. Write the type as `Result<..>`, not as an

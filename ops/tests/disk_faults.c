@@ -1,4 +1,4 @@
-// Preloaded into a node. Its disk is slow or full, or its clock is behind, while a file in its directory says so.
+// Preloaded into a node. Its disk is slow or full, or its clock is wrong, while a file in its directory says so.
 #include <errno.h>
 #include <sys/syscall.h>
 #include <time.h>
@@ -19,6 +19,9 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
     int result = syscall(SYS_clock_gettime, clock, time), error = errno;
     if (result == 0 && clock == CLOCK_REALTIME && access("clock-is-behind", F_OK) == 0) {
         time->tv_sec -= 60;
+    }
+    if (result == 0 && clock == CLOCK_REALTIME && access("clock-is-ahead", F_OK) == 0) {
+        time->tv_sec += 3600;
     }
     errno = error;
     return result;

@@ -12,7 +12,7 @@ use std::{
 use consensus_actors::{
     Error, Role,
     effects::{Sink, Target},
-    http::{Caller, web},
+    http::{Caller, HttpRequest, HttpResponse, server_sent_events, web},
     metrics,
     prelude::*,
     saga::{Guard, Guarded, LockKeys, Outcome, Request, SagaCx, Sagas},
@@ -35,7 +35,10 @@ async fn main(node: Node) -> consensus_actors::Result {
         node.host::<Shop>(name).await?;
     }
     if env::var_os("POST").is_some() {
-        node.host::<Post>("post").await?;
+        let post = web::Data::new(node.host::<Post>("post").await?);
+        node.routes(move |config| {
+            config.app_data(post.clone()).route("/news", Role::Read, web::get().to(news));
+        })?;
         node.family::<Tag>("tags").groups(2).sharding(consensus_actors::Sharding::Hash).await?;
     }
     let sagas = node.sagas("orders").register::<Purchase>().await?;
@@ -112,6 +115,10 @@ enum Refusal {
 
 async fn who(caller: Option<Caller>) -> web::Json<Option<String>> {
     web::Json(caller.and_then(|it| it.name))
+}
+
+async fn news(post: web::Data<PostClient>, request: HttpRequest) -> Result<HttpResponse, Error> {
+    server_sent_events(&request, post.client().events()).await
 }
 
 /// Adds a number after so many milliseconds. A negative one panics.
@@ -219,7 +226,7 @@ impl Purchase {
 }
 
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
-#[replica(outbox)]
+#[replica(outbox, events = u8)]
 struct Post {
     is_open: bool,
 }
@@ -241,6 +248,11 @@ impl Post {
     #[command]
     fn open(&mut self) {
         self.is_open = true;
+    }
+
+    #[command]
+    fn time(&mut self, cx: &mut Cx) -> WallTime {
+        cx.time()
     }
 
     /// Sets a timer that is always late.

@@ -129,6 +129,45 @@ class Console(BrowserCase):
         expect(page.get_by_text("serves")).to_have_count(2)
         self.look(page, "groups")
 
+    def test_actions_reach_what_they_name(self):
+        [node] = start(self.cluster(1, program="booking"))
+        for key, time in ("first", "1h"), ("second\u200b", "2h"), ("third", "3h"):
+            node.call("hold", f"shows/keys/{quote(key)}", seat=1, guest="ada", time=time)
+        page = self.open(f"http://{node.http}/console#/actors/shows/timers")
+        button(page.get_by_role("row", name="second"), "Cancel timer").focus()
+        node.get("/v1/groups/shows/timers?key=first&name=hold-1", method="DELETE")
+        expect(button(page, "Cancel timer")).to_have_count(2)
+        page.keyboard.press("Enter")
+        expect(page.get_by_role("dialog")).to_contain_text(r'of the key "second\u{200b}"')
+        button(page.get_by_role("dialog"), "Cancel timer").click()
+        expect(page.get_by_role("row")).to_have_text([re.compile("Key"), re.compile("third")])
+
+        follow(page, "wallets")
+        expect(call(page, "deposit", cents=1)).to_contain_text("Enter the key")
+        page.get_by_label("The key to call").press_sequentially("alice\n")
+        expect(call(page, "deposit", cents=1)).to_have_text("null")
+        page.get_by_label("The key to call").clear()
+        expect(call(page, "deposit", cents=1)).to_contain_text("Enter the key")
+        self.assertEqual(node.get("/v1/groups/wallets/keys")["keys"], ["alice"])
+        follow(page, "Cluster")
+        expect(page.get_by_role("cell", name=re.compile(r"iB\sfree"))).to_have_count(2)
+
+    def test_a_waiting_saga_shows_its_age_and_last_error(self):
+        nodes = start(self.cluster(program="mixed"))
+        page = self.open(f"http://{nodes[0].http}/console#/sagas")
+        nodes[0].tell("other")
+        # The saga's steps call the diary, which loses its only voter.
+        for node in 1, 2:
+            nodes[2].cli("demote", node, "--group=diary", "--yes")
+        nodes[2].cli("transfer-leader", "trips", 2)
+        nodes[2].kill()
+        self.assertEqual(nodes[0].tell("trip-17"), "started")
+        page.get_by_label("Find by start key").fill("trip-17")
+        expect(page.get_by_role("row")).to_have_text([re.compile("Started.*Last error"), re.compile(r"\d\ssunder way")])
+        page.get_by_role("row").get_by_role("link").click()
+        expect(page.get_by_role("alert")).to_contain_text("The last attempt has failed")
+        expect(page.get_by_text(re.compile(r"Open for [\d.]+\ss"))).to_be_visible()
+
     def test_a_stuck_saga_is_retried(self):
         answers = {
             "take": [(200, 2)],
@@ -215,7 +254,12 @@ class Console(BrowserCase):
 
         foreign = {"Authorization": f"Bearer {token}", "Origin": other, "Host": own.removeprefix("https://")}
         self.assertEqual(node.request("/v1/groups/shop/commands/add", {"by": 1}, headers=foreign)[0], 403)
+        local_page = {"Origin": "http://localhost:3000"}
+        status, refusal = node.request("/v1/groups/shop/commands/add", {"by": 1}, headers=local_page)
+        self.assertEqual(status, 403)
+        self.assertIn('the host "localhost"', refusal["detail"])
         self.assertEqual([node.request(f"/v1/dev/{it}", method="POST")[0] for it in ("cut", "kill")], [409, 409])
         node.kill()
-        node.start(console="false")
+        node.start(console="false", http_hosts="localhost")
         eventually(lambda: [node.request(it)[0] for it in ("/", "/console", "/console/main.js")] == [404] * 3)
+        node.get("/v1/status", headers=local_page)

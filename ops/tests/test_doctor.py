@@ -69,6 +69,38 @@ class Doctor(Case):
         self.assertNotIn("`add 3", said)
         self.assertNotIn("`recover", other_protocol.cli("doctor", code=1))
 
+    def test_founders_with_different_protocols(self):
+        first, _, third = nodes = self.cluster(program="counter")
+        third.settings["protocol"] = "multi_paxos"
+        for node in nodes:
+            node.start()
+        for node in first, third:
+            said = await_finding(node, "raft on node 1, raft on node 2, multi_paxos on node 3")
+            self.assertNotRegex(said, "cannot be reached|`recover")
+
+    def test_config_check_refuses_what_the_start_refuses(self):
+        peers = "--peers=" + ",".join(f"{number}=127.0.0.1:{4800 + number}" for number in range(1, 5))
+        refused = {
+            "--protocol=pbft": "keys",
+            "--protocol=epaxos --sharding=hash": "sharding",
+            "--groups=100000": "groups",
+            "--tls-dir=missing": "missing",
+        }
+        for number, (flags, reason) in enumerate(refused.items()):
+            settings = ["--cluster=test", "--id=1", f"--data={number}", peers, *flags.split()]
+            for verb in ["config", "check"], ["serve"]:
+                self.assertIn(reason, run(EXAMPLES / "pages", *verb, *settings, code=2))
+
+    def test_no_advice_needs_new_members_where_they_are_fixed(self):
+        self.assertIn("no node can join", run(*self.node(5, protocol="pbft", join="127.0.0.1:1", listen="127.0.0.1:2").command(), code=2))
+        first, *_ = nodes = start(self.cluster(program="counter", protocol="epaxos"))
+        first.call("add", "hits", by=1)
+        kill(nodes)
+        shutil.rmtree(first.data / "journal")
+        said = run(*first.command(), code=None)
+        self.assertIn("epaxos.md#a-node-has-lost-its-disk", said)
+        self.assertNotIn("replace", said)
+
     def test_one_group_with_too_few_voters(self):
         first = start(self.cluster())[0]
         first.cli("demote", 3, "--group=shop", "--yes")

@@ -37,7 +37,7 @@ class Kubernetes(Case):
               ip -n counter-$i address add 10.0.1.$i/24 dev eth0
               ip -n counter-$i link set eth0 up && ip -n counter-$i link set lo up
             done""")
-        self.addCleanup(shell, "umount /etc/hosts")
+        self.addCleanup(shell, "umount --lazy /etc/hosts")
         for pod in PODS:
             self.addCleanup(kubectl.stop, pod, signal.SIGKILL)
         shell(SET_UP)
@@ -85,6 +85,18 @@ class Kubernetes(Case):
         homes = {*unit, IMAGE["WORKDIR"], IMAGE["VOLUME"], os.path.dirname(env["CONSENSUS_DATA"])}
         self.assertEqual(homes, {mounts["data"]})
         self.assertTrue(shutil.which(Path(IMAGE["COPY"].split()[1]).name, path=EXAMPLES))
+
+    def test_pods_meet_the_security_level_restricted(self):
+        pod = kubectl.SPEC["template"]["spec"]
+        context = pod["securityContext"] | CONTAINER["securityContext"]
+        required = {
+            "runAsNonRoot": True,
+            "allowPrivilegeEscalation": False,
+            "seccompProfile": {"type": "RuntimeDefault"},
+            "capabilities": {"drop": ["ALL"]},
+        }
+        self.assertEqual({name: context.get(name) for name in required}, required)
+        self.assertTrue(all("secret" in volume for volume in pod["volumes"]))
 
     def test_images_have_full_names(self):
         for name in re.findall(r"^FROM (\S+)", (OPS / "Containerfile").read_text(), re.MULTILINE):

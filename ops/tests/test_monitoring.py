@@ -6,6 +6,7 @@ import json
 import shutil
 import subprocess
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.parse import quote
@@ -84,6 +85,13 @@ class Monitoring(Case):
         (second.home / "clock-is-behind").touch()
         expect("ClocksApart", first, "the clock of node 2")
         (second.home / "clock-is-behind").unlink()
+
+        for node in nodes:
+            (node.home / "clock-is-ahead").touch()
+        eventually(lambda: first.call("time", "post") > 1000 * (time.time() + 3000))
+        for node in nodes:
+            (node.home / "clock-is-ahead").unlink()
+        expect("LogTimeAhead", first, "clock_slew = 0")
 
         cli("tls", "node", "tls", 2, "--days=9")
         expect("CertificateExpiring", second, "tls renew")

@@ -1,9 +1,13 @@
-"""Clients that are generated from /openapi.json call a node."""
+"""/openapi.json describes the real answers, and clients that are generated from it call a node."""
 
+import contextlib
+import http.client
 import json
 import shutil
 from pathlib import Path
+from urllib.parse import urlencode
 
+import jsonschema
 from cluster import TOOLS, Case, eventually, run, start
 
 PYTHON = """
@@ -69,3 +73,48 @@ class OpenApi(Case):
         Path("main.ts").write_text(program)
         run("tsc", "--strict", "--skipLibCheck", "--target", "es2022", "--module", "nodenext", "main.ts")
         self.assertEqual(run("node", "main.js"), "4 CX150 7\n")
+
+
+# Values for the parameters and arguments with these names.
+SAMPLES = {"key": "1", "name": "names", "text": "t", "id": "2", "order": "forget", "reason": "a test"}
+
+
+class Answers(Case):
+    def check(self, node, method, template, query="", headers=(), **values):
+        """Calls a route, compares the answer with the document, and returns its status."""
+        operation = self.document["paths"][template][method]
+        values = SAMPLES | values
+        body = None
+        for media_type, content in operation.get("requestBody", {}).get("content", {}).items():
+            arguments = {name: values.get(name) for name in content["schema"].get("required", [])}
+            body = json.dumps(arguments) if media_type == "application/json" else urlencode(arguments)
+        with contextlib.closing(http.client.HTTPConnection(node.http, timeout=30)) as connection:
+            connection.request(method.upper(), template.format(**values) + query, body, dict(headers))
+            answer = connection.getresponse()
+            media_type = answer.getheader("Content-Type").split(";")[0]
+            described = operation["responses"].get(str(answer.status), operation["responses"]["default"])["content"]
+            self.assertIn(media_type, described, f"{method} {template}: {answer.status}")
+            if "json" in media_type:
+                schema = described[media_type]["schema"] | {"components": self.document["components"]}
+                jsonschema.Draft202012Validator(schema).validate(json.load(answer))
+        return answer.status
+
+    def test_each_route_answers_as_described(self):
+        first, second = start(self.cluster(2, program="mixed"))
+        self.document = first.get("/openapi.json")
+        routes = [(method, template) for template, methods in self.document["paths"].items() for method in methods]
+        calls = [{"group": "bank", "key": "1", "call": "book", "arguments": {"name": "n"}}]
+        for method, template in routes:
+            parameters = [parameter["name"] for parameter in self.document["paths"][template][method]["parameters"]]
+            query = "?preview=true" if "preview" in parameters else ""
+            for group in ["diary", "bank", "trips"] if "{group}" in template else [None]:
+                status = self.check(first, method, template, query, group=group, calls=calls)
+            if "{group}" not in template and ("/scan/" in template or "/queries/" in template):
+                self.assertEqual(status, 200, template)
+
+        third = self.node(3, "mixed")
+        third.start(join=first.peer, listen=third.peer)
+        eventually(lambda: third.request("/v1/sagas/trips")[0] != 404)
+        self.assertEqual(self.check(third, "get", "/readyz"), 503)
+        (second.home / "disk-is-slow").touch()
+        self.assertEqual(self.check(first, "post", "/v1/members", "?id=3", {"Consensus-Deadline": "50ms"}), 202)

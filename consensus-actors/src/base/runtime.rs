@@ -64,4 +64,23 @@ pub(crate) async fn join_all<F: Future>(futures: impl Iterator<Item = F>) -> Vec
     all.into_iter().filter_map(|(_, result)| result).collect()
 }
 
+/// Does what [`join_all`] does, but gives up at the first error.
+pub(crate) async fn try_join_all<T, E>(
+    futures: Vec<impl Future<Output = Result<T, E>>>,
+) -> Result<Vec<T>, E> {
+    let mut all = Vec::from_iter(futures.into_iter().map(|future| (Box::pin(future), None)));
+    poll_fn(|cx| {
+        let mut poll = Poll::Ready(Ok(()));
+        for (future, result) in all.iter_mut().filter(|(_, result)| result.is_none()) {
+            match future.as_mut().poll(cx)? {
+                Poll::Ready(value) => *result = Some(value),
+                Poll::Pending => poll = Poll::Pending,
+            }
+        }
+        poll
+    })
+    .await?;
+    Ok(all.into_iter().filter_map(|(_, result)| result).collect())
+}
+
 pub(crate) type LocalFuture<T> = Pin<Box<dyn Future<Output = T>>>;

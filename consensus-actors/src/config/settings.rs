@@ -16,13 +16,13 @@ use super::{
     layers::{Layers, Origin, Selector, Sourced},
     rules,
     table::{
-        ACCESS, ADVERTISE, CLUSTER, DATA, HTTP, HTTP_TLS, ID, JOIN, LISTEN, PEERS, PROTOCOL,
+        ACCESS, ADVERTISE, CLUSTER, DATA, HTTP, HTTP_TLS, ID, JOIN, KEYS, LISTEN, PEERS, PROTOCOL,
         TLS_DIR, TLS_MODE,
     },
 };
 use crate::{
     base::error::{Code, Error, Result},
-    config::choices::TlsMode,
+    config::{choices::TlsMode, protocols::Protocol},
     surroundings::{DiskPath, Surroundings},
 };
 
@@ -103,9 +103,7 @@ impl Settings {
             ));
         }
         if !join.is_empty() && !has_joined(&surroundings.path(&data)) {
-            for protocol in layers.protocols() {
-                protocol.check(Capability::MemberChanges).map_err(config_error)?;
-            }
+            check_can_join(&layers, selector)?;
         }
         let http = find(&layers, &HTTP, selector);
         let http = http.map(|http| resolve(&http.value.0, &http.origin, "HTTP")).transpose()?;
@@ -206,6 +204,23 @@ impl Settings {
         Ok(())
     }
 
+    /// Returns a protocol that keeps the cluster from changing its members. One that the program's
+    /// code chooses counts only after its group was hosted.
+    pub(crate) fn protocol_with_fixed_members(&self) -> Option<Protocol> {
+        if self.find(&KEYS).is_some() {
+            return Some(Protocol::Pbft);
+        }
+        self.layers
+            .protocols()
+            .into_iter()
+            .find(|protocol| !protocol.has(Capability::MemberChanges))
+    }
+
+    /// Returns the groups and families that have settings of their own.
+    pub(crate) fn named_groups(&self) -> Vec<String> {
+        Vec::from_iter(self.layers.groups())
+    }
+
     /// Returns whether `dev` has started the node.
     pub(crate) fn is_dev(&self) -> bool {
         self.layers.is_dev
@@ -223,7 +238,7 @@ impl Settings {
 
 impl Layers {
     /// Returns the default protocol, and those that are set for single groups.
-    pub(crate) fn protocols(&self) -> Vec<crate::config::protocols::Protocol> {
+    pub(crate) fn protocols(&self) -> Vec<Protocol> {
         let groups = self.groups();
         let groups = groups.iter().map(|group| Some(group.as_str())).chain([None]);
         groups
@@ -258,6 +273,20 @@ fn find<T: Typed>(
     let Sourced { value, origin } = layers.find(&setting.key, selector)?;
     let value = T::from_value(value).expect("a value is of its setting's kind");
     Some(Sourced { value, origin })
+}
+
+/// Checks that the protocols of a new node let it join a cluster.
+fn check_can_join(layers: &Layers, selector: Selector<'_>) -> Result {
+    for protocol in layers.protocols() {
+        if protocol.is_byzantine() || find(layers, &KEYS, selector).is_some() {
+            return Err(config_error(
+                "no node can join a cluster with pbft or `keys`, since its members never change; \
+                 see docs/protocols/pbft.md#members",
+            ));
+        }
+        protocol.check(Capability::MemberChanges).map_err(config_error)?;
+    }
+    Ok(())
 }
 
 fn require<T: Typed>(

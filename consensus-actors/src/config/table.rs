@@ -61,7 +61,8 @@ settings! {
 
     /// The host names under which a reverse proxy forwards requests, separated by commas:
     /// `counter.example`. Requests that name another machine are refused, because any web page can
-    /// make a browser send them. Name only hosts for which the proxy checks who is calling.
+    /// make a browser send them. Name only hosts for which the proxy checks who is calling. Over TLS,
+    /// these are the hosts whose pages may call the node, besides the node's own.
     HTTP_HOSTS: String = Key::node("http_hosts").check(not_empty);
 
     /// Whether the node serves the web console at `/console`.
@@ -219,6 +220,10 @@ settings! {
     /// Leases are shorter by this share. On Linux and macOS, a machine may be suspended. A virtual
     /// machine whose clocks stop while its host pauses it exceeds any limit.
     CLOCK_DRIFT: u64 = Key::group("clock_drift").default("10").check(clock_drift);
+
+    /// How much slower the time in the log advances while it is ahead of the clocks, in percent,
+    /// from 0 to 50. With 0, timers run at normal speed, and the time stays ahead. pbft ignores it.
+    CLOCK_SLEW: u64 = Key::group("clock_slew").default("50").check(clock_slew);
 
     /// How far the time of a proposal may be from a backup's clock, with pbft. A faulty primary can
     /// move the time that commands see by this much. A node whose clock is further off counts as
@@ -397,6 +402,13 @@ fn clock_drift(value: &Value) -> Result<(), String> {
     match value {
         Value::Count(1..=50) => Ok(()),
         _ => Err("it must be from 1 to 50 percent; 10 is usual".to_owned()),
+    }
+}
+
+fn clock_slew(value: &Value) -> Result<(), String> {
+    match value {
+        Value::Count(0..=50) => Ok(()),
+        _ => Err("it must be from 0 to 50 percent".to_owned()),
     }
 }
 

@@ -270,8 +270,13 @@ pub trait RefusesIfError {
 
 impl<R: Serialize> RefusesIfError for ReplyOfOtherType<'_, R> {
     fn refuses(self) -> bool {
-        self.0.serialize(OnlyErrors).is_ok()
+        is_error(self.0)
     }
+}
+
+/// Returns whether a reply is the `Err` of a `Result`, however its type is written.
+pub fn is_error<R: Serialize>(reply: &R) -> bool {
+    reply.serialize(OnlyErrors).is_ok()
 }
 
 /// Returns the protocol that an attribute names. The macros have checked that it exists.

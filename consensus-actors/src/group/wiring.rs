@@ -1,7 +1,12 @@
 //! The connections between a group's actors and the node: the destinations of the roles' effects,
 //! and the way in which messages, ticks, the disk and the replica reach the slot.
 
-use std::{any::Any, sync::Arc, vec::Drain};
+use std::{
+    any::Any,
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    vec::Drain,
+};
 
 use actix::Addr;
 use consensus_core::{
@@ -184,6 +189,28 @@ pub(crate) struct GroupInput<C> {
     pub(crate) clock: NodeClock,
     pub(crate) replica: ReplicaHandle,
     pub(crate) group_status: Arc<GroupStatus>,
+    /// How many messages each peer has sent that this group's protocol cannot read.
+    pub(crate) unreadable_peers: Mutex<BTreeMap<NodeId, u32>>,
+}
+
+impl<C> GroupInput<C> {
+    /// Closes the connection at a peer's first few unreadable messages, and drops later ones. A peer
+    /// with another protocol sends them all the time, and other groups need the connection.
+    #[cold]
+    fn on_unreadable(&self, peer: NodeId) -> Result<(), DecodeError> {
+        const CLOSED_MAX: u32 = 4;
+        let mut counts = lock(&self.unreadable_peers);
+        let count = counts.entry(peer).or_default();
+        *count = count.saturating_add(1);
+        if *count <= CLOSED_MAX {
+            let what = "message of a group; do all nodes use the same `protocol`?";
+            return Err(DecodeError::Invalid(what));
+        }
+        if count.is_power_of_two() {
+            tracing::warn!(%peer, count, "unreadable messages of a group are dropped; run `doctor`");
+        }
+        Ok(())
+    }
 }
 
 impl<C: InputSink<Process: HostedLog>> GroupReceiver for GroupInput<C> {
@@ -198,13 +225,10 @@ impl<C: InputSink<Process: HostedLog>> GroupReceiver for GroupInput<C> {
                             .then_some(from),
                     };
                     let Some(from) = sender else { continue };
-                    let message = <C::Process as Process>::Message::decode_all(item.bytes)
-                        .map_err(|_| {
-                            DecodeError::Invalid(
-                                "message of a group; do all nodes use the same `protocol`?",
-                            )
-                        })?;
-                    inputs.push(Input::Receive { from, message });
+                    match <C::Process as Process>::Message::decode_all(item.bytes) {
+                        Ok(message) => inputs.push(Input::Receive { from, message }),
+                        Err(_) => self.on_unreadable(from)?,
+                    }
                 }
                 // This node would sign the request as its own, or believe the response.
                 Kind::Request | Kind::Response if C::Process::BYZANTINE => {}

@@ -226,7 +226,11 @@ fn check_seed(seed: Option<&Seed>, found: Option<&IdentityFile>, settings: &Sett
 }
 
 /// Checks that a directory is that of the node that is to use it.
-fn check_settings(path: &DiskPath, identity_file: &IdentityFile, settings: &Settings) -> Result {
+pub(super) fn check_settings(
+    path: &DiskPath,
+    identity_file: &IdentityFile,
+    settings: &Settings,
+) -> Result {
     let (cluster, node, path) = (&settings.cluster, settings.id, path.display());
     if identity_file.cluster != *cluster {
         let message = format!(

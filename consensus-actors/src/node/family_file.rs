@@ -22,6 +22,14 @@ use crate::{
 /// The maximum number of groups of a family. Each has a leader, a log, and timers.
 const GROUPS_MAX: u64 = 1_024;
 
+/// Checks the setting `groups`. The error is a sentence about a family, without its subject.
+pub(super) fn check_group_count(groups: u64) -> Result<(), String> {
+    if groups > GROUPS_MAX {
+        return Err(format!("is configured with {groups} groups, but the limit is {GROUPS_MAX}"));
+    }
+    Ok(())
+}
+
 pub(crate) const FILE: &str = "families.json";
 
 impl Shared {
@@ -53,13 +61,8 @@ impl Shared {
             )
         };
         let configured = if protocol == Protocol::Eventual { 0 } else { configured };
-        if configured > GROUPS_MAX {
-            let message = format!(
-                "the family {name:?} is configured with {configured} groups, but the limit is \
-                 {GROUPS_MAX}"
-            );
-            return Err(Error::new(Code::Config, message));
-        }
+        check_group_count(configured)
+            .map_err(|reason| Error::new(Code::Config, format!("the family {name:?} {reason}")))?;
         let is_volatile = matches!(self.records, Records::Volatile);
         let disk_error = |error: io::Error| {
             let message = format!("cannot read or write {FILE} in {}: {error}", data.display());

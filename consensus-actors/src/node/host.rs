@@ -12,7 +12,7 @@ use consensus_core::{
 };
 use tokio::sync::oneshot;
 
-use super::{AcceptorSets, Shared, directory::LocalDirectory, start_group::NewGroup};
+use super::{AcceptorSets, Shared, directory::LocalDirectory, group_config, start_group::NewGroup};
 use crate::{
     base::{
         abort::AbortOnPanic,
@@ -24,10 +24,7 @@ use crate::{
         placement::Placement,
         protocols::{Protocol, with_protocol},
         table::{
-            APPEND_BYTES_MAX, APPEND_WINDOW, APPEND_WINDOW_BYTES, CATCH_UP_SLACK, CHECK_QUORUM,
-            CLOCK_DRIFT, CLOCK_ERROR_MAX, DEADLINE, ELECTION_TIMEOUT, HEARTBEAT,
-            IDEMPOTENCY_KEY_LIFETIME, LEASE, OWN_THREAD, PHASE1, PHASE2, PLACEMENT, PRE_VOTE,
-            PRIORITY, PROPOSALS_BYTES_MAX, PROPOSALS_MAX, PROTOCOL, REST, SNAPSHOT_BYTES,
+            CLOCK_ERROR_MAX, DEADLINE, IDEMPOTENCY_KEY_LIFETIME, OWN_THREAD, PLACEMENT, PROTOCOL,
             SNAPSHOT_EVERY, SNAPSHOT_STANDBY,
         },
     },
@@ -220,11 +217,6 @@ impl HostingPlan {
     }
 }
 
-/// Converts a limit. A limit beyond the machine's address space becomes the largest possible one.
-fn to_usize(bound: u64) -> usize {
-    usize::try_from(bound).unwrap_or(usize::MAX)
-}
-
 /// The actor that starts the actors of groups and connects them.
 pub(crate) struct NodeActor {
     pub(super) settings: Settings,
@@ -330,6 +322,7 @@ impl Handler<Host> for NodeActor {
         if new.family.is_some() {
             return self.start_region(new);
         }
+        self.postpone_if_unfit(&name, group);
         let mut config = self.log_config(
             &name,
             self.settings.id,
@@ -376,6 +369,18 @@ impl NodeActor {
         }
     }
 
+    /// Lets a group wait if it has never run here, and its settings do not fit the first members that
+    /// the directory has chosen. An error would keep the node's other groups from starting.
+    fn postpone_if_unfit(&self, name: &str, group: GroupId) {
+        if let Some(directory) = &self.directory
+            && !self.recovered.records.contains_key(&group)
+        {
+            directory.forget_origin_if(group, |first| {
+                group_config::check_members(&self.settings, name, self.settings.id, first).is_err()
+            });
+        }
+    }
+
     /// Returns the membership with which this node starts a group; `None` if it must wait for it.
     pub(super) fn first_members(&self, group: GroupId) -> Option<Membership> {
         match &self.directory {
@@ -391,28 +396,9 @@ impl NodeActor {
         member: NodeId,
         first: Membership,
     ) -> Result<LogConfig> {
-        let mut config = LogConfig::new(member, GroupId::named(name), first);
+        let mut config = group_config::log_config(&self.settings, name, member, first);
         config.reads_from = self.draw()? >> 1;
-        let settings = self.settings.group(name);
-        config.election_timeout = settings.get(&ELECTION_TIMEOUT);
-        config.heartbeat = settings.get(&HEARTBEAT);
-        config.pre_vote = settings.get(&PRE_VOTE);
-        config.check_quorum = settings.get(&CHECK_QUORUM);
-        config.lease = settings.get(&LEASE);
-        config.clock_drift = u8::try_from(settings.get(&CLOCK_DRIFT)).unwrap_or(u8::MAX);
-        config.rests = settings.get(&REST);
-        config.priority = u8::try_from(settings.get(&PRIORITY)).unwrap_or(u8::MAX);
-        config.phase1 = settings.find(&PHASE1).map(to_usize);
-        config.phase2 = settings.find(&PHASE2).map(to_usize);
-        config.append_bytes_max = to_usize(settings.get(&APPEND_BYTES_MAX).0);
-        config.append_window = to_usize(settings.get(&APPEND_WINDOW));
-        config.append_window_bytes = to_usize(settings.get(&APPEND_WINDOW_BYTES).0);
-        config.proposals_max = to_usize(settings.get(&PROPOSALS_MAX));
-        config.proposals_bytes_max = to_usize(settings.get(&PROPOSALS_BYTES_MAX).0);
-        config.catch_up_slack = settings.get(&CATCH_UP_SLACK);
         config.tail_bytes = self.surroundings.limits.tail_bytes;
-        config.snapshot_entries = settings.get(&SNAPSHOT_EVERY);
-        config.snapshot_bytes = to_usize(settings.get(&SNAPSHOT_BYTES).0);
         #[cfg(test)]
         {
             let mutant = crate::base::known_bugs::KnownBug::of_core();
@@ -433,10 +419,7 @@ impl NodeActor {
         if !protocol.is_byzantine() {
             return Ok(None);
         }
-        let keys = self.keys.as_ref().ok_or(
-            "pbft needs keys; run `keys generate DIR` and start four nodes or more with `--keys \
-             DIR`, or try it with `dev --protocol pbft`",
-        )?;
+        let keys = self.keys.as_ref().ok_or(group_config::KEYS_MISSING)?;
         protocol.check_group(self.founders.len() as u64, kind.trusted_field)?;
         let mut config =
             ByzantineConfig::of_type(kind.state, keys.signer(&self.settings.cluster, group));

@@ -284,6 +284,14 @@ fn affected_groups(
         if change_request.new_node().is_none() && all.iter().any(|(_, group)| knows(group)) {
             all.retain(|(_, group)| knows(group));
         }
+        // A group with fixed members may have waited for this very change, and begun with its result.
+        let can_change = |group: &Arc<Group>| group.protocol.has(Capability::MemberChanges);
+        if node.has_placed_family() || all.iter().any(|(_, group)| can_change(group)) {
+            let change = change_request.change();
+            all.retain(|(_, group)| {
+                can_change(group) || !change.is_done(&group.status().1.membership)
+            });
+        }
         return Ok(all);
     };
     if node.group_or_family(only)?.is_placed() || removed.is_some() && node.has_placed_family() {

@@ -71,6 +71,7 @@ fn describe(node: &Shared, groups: &[GroupView]) -> Members {
             up: is_here || failure_detector.is_present(*member),
             heard_ms_ago: last_frame_age.map(|age| age.as_millis() as u64),
             refusal: refusals.get(member).map(|refusal| refusal.reason.to_string()),
+            is_misconfigured: refusals.get(member).is_some_and(|refusal| refusal.is_mistaken()),
             groups: parts,
         }
     };

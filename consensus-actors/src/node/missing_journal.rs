@@ -7,6 +7,7 @@ use super::identity_file::{IdentityFile, SavedPeer};
 use crate::{
     base::error::{Code, Error},
     config::Settings,
+    net::transport::lost_disk_remedy,
     surroundings::DiskPath,
 };
 
@@ -18,17 +19,26 @@ pub(crate) fn is_empty(directory: &DiskPath) -> io::Result<bool> {
     Ok(directory.list()?.iter().all(|name| name == LOST_AND_FOUND))
 }
 
+/// Says what to do about lost data, if the settings show that `replace` would be refused.
+pub(super) fn remedy_with_fixed_members(settings: &Settings) -> Option<String> {
+    let protocol = settings.protocol_with_fixed_members()?.name();
+    Some(format!(
+        "run `backup save` on another node and restore the whole cluster, since {protocol} cannot \
+         change its members: docs/protocols/{protocol}.md#a-node-has-lost-its-disk"
+    ))
+}
+
 /// Returns the error of a node that must not start, since it may have forgotten what it had
 /// acknowledged.
 pub(super) fn create_error(identity_file: &IdentityFile, settings: &Settings, what: &str) -> Error {
-    let (path, id) = (settings.data.join("journal"), identity_file.node.number());
-    let instead = if identity_file.peers.is_empty() {
-        "restore a backup of the data directory".to_owned()
-    } else {
-        format!(
-            "replace the node: start another with an empty --data, a new --id and --join, and run \
-             `replace {id} NEW ADDRESS`"
-        )
+    let path = settings.data.join("journal");
+    let instead = match remedy_with_fixed_members(settings) {
+        _ if identity_file.peers.is_empty() => "restore a backup of the data directory".to_owned(),
+        Some(remedy) => remedy,
+        None => {
+            let successor = "another with an empty --data, a new --id";
+            format!("replace the node: {}", lost_disk_remedy(identity_file.node, false, successor))
+        }
     };
     let message = format!(
         "the journal in {} is missing ({what}), with everything that this node had acknowledged; \

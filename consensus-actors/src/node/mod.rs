@@ -12,6 +12,7 @@ pub(crate) mod decisions;
 pub(crate) mod diagnosis;
 mod directory;
 mod family_file;
+mod group_config;
 pub(crate) mod host_family;
 pub(crate) mod host_participant;
 pub(crate) mod request_roles;
@@ -31,9 +32,11 @@ mod open_transactions;
 mod overview;
 mod peer_disk_file;
 mod peer_questions;
+pub(crate) mod preflight;
 mod readiness;
 pub(crate) mod regions;
 mod resume;
+pub(crate) mod saga_errors;
 pub(crate) mod security;
 mod seeding;
 mod shutdown;
@@ -141,7 +144,7 @@ pub(crate) struct Shared {
     pub(crate) groups: Arc<Groups>,
     /// The hosted sagas, by the names of the groups that keep their logs. Only `saga` knows their
     /// type.
-    pub(crate) sagas: Mutex<SortedMap<String, Box<dyn std::any::Any + Send>>>,
+    pub(crate) sagas: Mutex<SortedMap<String, Box<dyn saga_errors::HostedSagas>>>,
     pub(crate) transactions: Arc<TransactionServices>,
     /// The functions that add the program's routes. Only `api` knows their type.
     pub(crate) routes: Mutex<Vec<Box<dyn std::any::Any + Send>>>,

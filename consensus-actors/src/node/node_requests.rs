@@ -76,6 +76,26 @@ fn authorize(
     node.authorize(caller, &group.name, name, is_command)
 }
 
+/// Checks that a caller may follow a topic. Returns what a reader on this node must read for it.
+fn part_to_read(
+    node: &Shared,
+    caller: &Principal,
+    group: &Group,
+    topic: Topic,
+) -> Result<(Part, Topic)> {
+    let query = if let Topic::Answers(query) = &topic { Some(&**query) } else { None };
+    authorize(node, caller, group, query, false)?;
+    let layout = group.family.as_ref().map(|family| family.layout).unwrap_or_default();
+    // The client has its own router, and has chosen this region.
+    let sink =
+        if group.router.is_some() { Arc::clone(&group.log.inbox) as _ } else { group.sink() };
+    let (topic, span) = match topic {
+        Topic::Within(span) => (Topic::Events(None), span),
+        other => (other, Default::default()),
+    };
+    Ok((Part::of_group(sink, layout, span), topic))
+}
+
 async fn answer(
     node: &Shared,
     caller: &Principal,
@@ -84,23 +104,14 @@ async fn answer(
 ) -> Result<Bytes> {
     match request {
         NodeRequest::Next { topic, after, last_answer } => {
-            let query = if let Topic::Answers(query) = &topic { Some(&**query) } else { None };
-            authorize(node, caller, group, query, false)?;
-            let layout = group.family.as_ref().map(|it| it.layout).unwrap_or_default();
-            let sink = if group.router.is_some() {
-                Arc::clone(&group.log.inbox) as _
-            } else {
-                group.sink()
-            };
-            let (topic, span) = match topic {
-                Topic::Within(span) => (Topic::Events(None), span),
-                other => (other, Default::default()),
-            };
-            Ok(compact(
-                &Reader::next_page(Part::of_group(sink, layout, span), topic, after, last_answer)
-                    .await?,
-            ))
+            let (part, topic) = part_to_read(node, caller, group, topic)?;
+            Ok(compact(&Reader::next_page(part, topic, after, last_answer).await?))
         }
+        NodeRequest::NextIfShort { topic, after } => {
+            let (part, topic) = part_to_read(node, caller, group, topic)?;
+            Ok(compact(&Reader::next_short_page(part, topic, after).await?))
+        }
+        NodeRequest::FrameworkVersion => Ok(compact(&group.log.status.versions().framework)),
         NodeRequest::Routes(region) => {
             let router = group.router.as_ref().ok_or_else(unknown)?;
             router.refresh(region.as_deref(), 0).await;

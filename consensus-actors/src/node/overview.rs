@@ -15,7 +15,7 @@ use super::{
     status::{describe_snapshot, describe_status},
 };
 use crate::{
-    answers::{Activity, ActorRow, NodeOverview, Overview, numbers},
+    answers::{Activity, ActorRow, NodeOverview, Overview, Usage, numbers},
     config::{sharding::family_of, table::ZONE},
 };
 
@@ -85,7 +85,12 @@ impl Shared {
                 || it.family.is_none() && (wanted.is_empty() || family_of(name) == Some(wanted))
         });
         let ([commits, commit_us], [syncs, sync_us]) = (totals.commits.read(), totals.syncs.read());
+        let memory = self.surroundings.platform.memory().used_and_free();
+        let disk = self.surroundings.path(&self.settings().data).used_and_free();
+        let usage = |(used_bytes, free_bytes)| Usage { used_bytes, free_bytes };
         NodeOverview {
+            memory: memory.map(usage),
+            disk: disk.map(usage),
             id: self.id.number(),
             address: self.identity.address.as_deref().map(Into::into),
             zone: self.settings().find(&ZONE),

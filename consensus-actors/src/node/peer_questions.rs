@@ -6,7 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use consensus_core::{GroupId, NodeId, codec::DecodeError, decisions::Name};
+use consensus_core::{GroupId, NodeId, codec::DecodeError, decisions::Name, saga::SagaId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{sync::Semaphore, time::timeout};
 
@@ -36,6 +36,8 @@ pub(crate) enum Question {
     /// Answered with the index and the newest state of the directory. Only for peers that report
     /// such an index.
     Directory,
+    /// Answered with the last error of each saga. Only for peers with [`Feature::SagaErrors`].
+    SagaErrors { group: String, sagas: Vec<SagaId> },
 }
 
 /// Returns the id under which the questions are sent. No group has this name.
@@ -88,6 +90,9 @@ impl Shared {
                 if let Some((index, state)) = self.directory.as_ref().and_then(|own| own.newest()) {
                     reply_to.send(&(index, &*state));
                 }
+            }
+            Question::SagaErrors { group, sagas } => {
+                reply_to.send(&self.own_saga_errors(&group, sagas).await);
             }
             Question::Diagnosis => send_json(reply_to, &super::diagnosis::of_node(&self).await),
             Question::Overview(group) => send_json(reply_to, &self.own_overview(&group)),

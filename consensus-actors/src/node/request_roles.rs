@@ -79,7 +79,9 @@ fn query_names(interface: Interface, query: &[u8]) -> Option<Vec<(&'static str, 
         Some(EffectQuery::Scan(range)) => {
             [Some(("scan", false))].into_iter().chain(range.query.as_deref().map(named)).collect()
         }
-        Some(EffectQuery::Events { .. }) => Some(vec![("events", false)]),
+        Some(EffectQuery::Events { .. } | EffectQuery::FormerBounds) => {
+            Some(vec![("events", false)])
+        }
         Some(EffectQuery::WithCursor(query)) => Some(vec![named(&query)?]),
         Some(_) | None => Some(vec![named(query)?]),
     }

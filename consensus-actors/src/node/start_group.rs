@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use actix::Arbiter;
 use consensus_core::{
-    Capability, GroupId, LogConfig, LogProtocol, Membership, RecoverError, Token, client::Attempt,
+    GroupId, LogConfig, LogProtocol, Membership, RecoverError, Token, client::Attempt,
     codec::Decode, multi_paxos::MultiPaxos, pbft::Signer, regions::ReplicaId, replica::AnyReplica,
     server, snapshot::Cut,
 };
@@ -20,7 +20,7 @@ use crate::{
         protocols::Protocol,
         sharding::{is_split_off, root_id},
         table::{
-            DEADLINE, DIGEST_EVERY, ELECTION_TIMEOUT, HEARTBEAT, HEURISTIC_AFTER,
+            CLOCK_SLEW, DEADLINE, DIGEST_EVERY, ELECTION_TIMEOUT, HEARTBEAT, HEURISTIC_AFTER,
             HEURISTIC_DECISION, IDEMPOTENCY_KEY_LIFETIME, IDEMPOTENCY_KEYS_MAX, INTERFERENCE,
             OWN_THREAD, PROTOCOL, SNAPSHOT_KEEP, SNAPSHOT_STANDBY, THREADS, VERSION_MAX,
         },
@@ -82,7 +82,7 @@ fn has_digest(kind: &HostedType) -> bool {
 pub(super) fn damaged_journal_error(group: &str, reason: impl std::fmt::Display) -> Error {
     let message = format!(
         "the journal's records of group {group:?} are damaged: {reason}; keep the data directory, \
-         and replace this node with a new one"
+         and replace this node with a new one (under epaxos or pbft, restore a backup)"
     );
     Error::new(Code::JournalCorrupt, message)
 }
@@ -103,8 +103,8 @@ fn configure<P: LogProtocol>(config: &LogConfig, name: &str) -> Result<P::Config
         .map_err(|error| Error::new(Code::Config, format!("group {name:?}: {error}")))
 }
 
-/// Returns the configuration of a group that has waited for its first members, if it has. If the
-/// settings do not fit these members, the node starts without a membership, and never leads.
+/// Returns the configuration of a group that has waited for its first members, if it has. The group
+/// has waited until its settings fit these members.
 fn configure_late<P: LogProtocol>(
     mut config: LogConfig,
     first: Option<Membership>,
@@ -297,6 +297,7 @@ impl NodeActor {
         config.root = new.family.as_ref().map(|it| (root_id(&new.name), it.layout));
         config.deadline = settings.get(&DEADLINE);
         config.heartbeat = settings.get(&HEARTBEAT);
+        config.clock_slew = settings.get(&CLOCK_SLEW) as u8;
         config.version_max = version_max(settings.find(&VERSION_MAX));
         config.key_lifetime = settings.get(&IDEMPOTENCY_KEY_LIFETIME);
         if !new.kind.keeps_sagas || !settings.is_default(&IDEMPOTENCY_KEYS_MAX) {
@@ -425,8 +426,7 @@ impl NodeActor {
             return self.groups.connect(group, receiver);
         };
         self.peer_table.update_membership(group, &Membership::default());
-        let has_witnesses = self.settings.group(name).get(&PROTOCOL).has(Capability::Witnesses);
-        let first = directory.wait(group, has_witnesses);
+        let first = directory.wait(name, &self.settings);
         let directory = Arc::downgrade(directory);
         let groups = Arc::clone(&self.groups);
         groups
@@ -518,6 +518,7 @@ impl NodeActor {
             clock: self.time.clone(),
             replica: log.replica().clone(),
             group_status: Arc::clone(&log.status),
+            unreadable_peers: Default::default(),
         });
         let running = Running {
             name: name.into(),

@@ -31,6 +31,9 @@ use crate::{
 /// A page ends early if its keys and answers are this long.
 const PAGE_BYTES: usize = 4 << 20;
 
+/// How many groups a scan asks at a time. Each answers with up to 1 MiB, or with one reply.
+const GROUPS_AT_ONCE: usize = 16;
+
 /// A scan of a family that has not been sent: `bank.scan().prefix("eu/").keys().await?`.
 ///
 /// Keys come in the order of their bytes. Each group answers linearizably, at a moment of its own.
@@ -166,7 +169,9 @@ impl ScanPlan {
                 }
                 match page.next {
                     None => return Ok(Page { items, next: None }),
-                    Some(_) if range.limit == 0 => return Ok(with_next(items)),
+                    Some(_) if range.limit == 0 || bytes >= PAGE_BYTES => {
+                        return Ok(with_next(items));
+                    }
                     Some(next) => range.start = next,
                 }
             }
@@ -181,40 +186,60 @@ async fn read_page(roots: &[Arc<dyn CallSink>], range: &KeyRange) -> Result<KeyP
         Layout::Range => Span::at(range.first().to_owned()),
     };
     let mut repeats = 0;
-    'routes: loop {
-        let (mut parts, mut pages) = (Vec::new(), Vec::new());
+    loop {
+        let mut parts = Vec::new();
         for root in roots {
-            parts.extend(
-                Part::find(root, &span)
-                    .await?
-                    .into_iter()
-                    .map(|it| if it.layout == Layout::Range { it.widened() } else { it }),
-            );
-        }
-        // Twice its share is nearly always enough from each group.
-        let limit = range.limit.min(2 * range.limit / parts.len() + 8);
-        let query = EffectQuery::Scan(KeyRange { limit, ..range.clone() });
-        let calls = Vec::from_iter(parts.iter().map(|it| {
-            Call::<KeyPage>::of_effect_query(Arc::clone(&it.sink), &query.clone().within(&it.span))
-                .into_future()
-        }));
-        for (page, part) in join_all(calls.into_iter()).await.into_iter().zip(parts) {
-            match page {
-                Ok(KeyPage { entries, next }) => {
-                    let end = part
-                        .span
-                        .end
-                        .filter(|it| part.layout == Layout::Range && range.reaches(it));
-                    pages.push(KeyPage { entries, next: next.or(end) });
-                }
-                Err(error) => {
-                    part.recover(error, repeats).await?;
-                    repeats += 1;
-                    continue 'routes;
-                }
+            for part in Part::find(root, &span).await? {
+                parts.push(if part.layout == Layout::Range { part.widened() } else { part });
             }
         }
-        return Ok(KeyPage::merge(pages, range.limit));
+        match read_parts(&parts, range).await {
+            Ok(page) => return Ok(page),
+            Err((part, error)) => part.recover(error, repeats).await?,
+        }
+        repeats += 1;
+    }
+}
+
+/// Merges the first keys of all parts. It asks a few parts at a time and keeps only one page, so its
+/// memory does not depend on their number.
+async fn read_parts<'a>(parts: &'a [Part], range: &KeyRange) -> Result<KeyPage, (&'a Part, Error)> {
+    // Twice its share is nearly always enough from each group.
+    let limit = range.limit.min(2 * range.limit / parts.len() + 8);
+    let mut merged = KeyPage::default();
+    for some_parts in parts.chunks(GROUPS_AT_ONCE) {
+        // Later keys can no longer get into the page, so the remaining parts need not send them.
+        let end = merged.next.clone().or_else(|| range.end.clone());
+        let query = EffectQuery::Scan(KeyRange { limit, end, ..range.clone() });
+        let calls = Vec::from_iter(some_parts.iter().map(|part| {
+            let query = query.clone().within(&part.span);
+            Call::<KeyPage>::of_effect_query(Arc::clone(&part.sink), &query).into_future()
+        }));
+        let mut pages = vec![merged];
+        for (page, part) in join_all(calls.into_iter()).await.into_iter().zip(some_parts) {
+            let mut page = page.map_err(|error| (part, error))?;
+            if page.next.is_none() && part.layout == Layout::Range {
+                // The scan goes on in the next region.
+                page.next = part.span.end.clone().filter(|end| range.reaches(end));
+            }
+            pages.push(page);
+        }
+        merged = KeyPage::merge(pages, range.limit);
+        cut_to_size(&mut merged);
+    }
+    Ok(merged)
+}
+
+/// Drops the entries that begin after [`PAGE_BYTES`].
+fn cut_to_size(page: &mut KeyPage) {
+    let mut bytes = 0;
+    let first_surplus = page.entries.iter().position(|(key, answer)| {
+        let is_full = bytes >= PAGE_BYTES;
+        bytes += key.len() + answer.len();
+        is_full
+    });
+    if let Some(first_surplus) = first_surplus {
+        page.next = page.entries.drain(first_surplus..).next().map(|(key, _)| key);
     }
 }
 

@@ -116,13 +116,19 @@ pub(super) struct ReadLiveState {
     pub(super) to: oneshot::Sender<LiveState>,
 }
 
+/// An operator reads why sagas repeat their steps. Only the executor answers.
+pub(super) struct ReadLastErrors {
+    pub(super) sagas: Vec<SagaId>,
+    pub(super) to: oneshot::Sender<Vec<Option<String>>>,
+}
+
 macro_rules! messages {
     ($($message:ty),* $(,)?) => { $(impl Message for $message { type Result = (); })* };
 }
 
 messages! {
     LeaderChanged, Applied, Claimed, Written, Replied, NewsReceived, WaitForSaga, WaitForCommand,
-    ReadLiveState
+    ReadLiveState, ReadLastErrors
 }
 
 impl Coordinator {
@@ -493,5 +499,16 @@ impl Handler<ReadLiveState> for Coordinator {
         let in_charge = self.leader().map(NodeId::number);
         // The caller may have stopped waiting.
         to.send(LiveState { in_charge, under_way }).ok();
+    }
+}
+
+impl Handler<ReadLastErrors> for Coordinator {
+    type Result = ();
+
+    fn handle(&mut self, ReadLastErrors { sagas, to }: ReadLastErrors, _: &mut Self::Context) {
+        let _guard = AbortOnPanic("saga coordinator");
+        if let Role::Executing(executor, _) = &self.role {
+            to.send(sagas.into_iter().map(|saga| executor.last_error(saga)).collect()).ok();
+        }
     }
 }

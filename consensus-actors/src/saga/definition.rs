@@ -228,6 +228,10 @@ impl Definitions {
         Ok(())
     }
 
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.values().map(|registered| registered.graph().name())
+    }
+
     pub(super) fn find(&self, digest: u128) -> Option<&Registered> {
         self.0.get(&digest)
     }

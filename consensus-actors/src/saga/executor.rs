@@ -74,6 +74,7 @@ use super::{
     cx::{Common, SagaCx},
     definition::{Definitions, Registered},
     early_write::written_upto,
+    listed::text,
     notes::{ending_of, restored_note, stuck_note},
     store::{Claimed, Ending, Fact, News, Note, OperatorCommand, ReadPosition},
     unknown::Reasons,
@@ -387,6 +388,20 @@ impl ExecutorState {
     pub(super) fn under_way(&self, id: SagaId) -> (Vec<UnderWay>, Reasons) {
         let held = self.held.get(&id);
         held.map(|held| (held.saga.under_way().collect(), held.unknown.clone())).unwrap_or_default()
+    }
+
+    /// Returns a step that is being repeated, and why its last attempt has failed.
+    pub(super) fn last_error(&self, id: SagaId) -> Option<String> {
+        let held = self.held.get(&id)?;
+        held.saga.under_way().find_map(|UnderWay { step, attempts, .. }| {
+            let unknown = held.unknown.get(&step).cloned();
+            let rejected = held.saga.state().step(step).cause.as_ref().map(text);
+            let unanswered = (attempts > 1).then(|| "no result in time".to_owned());
+            let reason = unknown.or(rejected).or(unanswered)?;
+            let name = &held.saga.graph().step(step)?.name;
+            // The errors of a whole list of sagas must fit into one message.
+            Some(format!("{name}: {reason:.200}"))
+        })
     }
 
     /// Returns the requests that are to be sent.

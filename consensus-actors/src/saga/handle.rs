@@ -1,6 +1,6 @@
 //! The API for callers and operators of sagas.
 
-use std::{marker::PhantomData, sync::Arc};
+use std::{collections::BTreeSet, marker::PhantomData, sync::Arc};
 
 use actix::Addr;
 use bytes::Bytes;
@@ -12,14 +12,14 @@ use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
 use super::{
-    coordinator::{Coordinator, ReadLiveState, WaitForCommand, WaitForSaga},
+    coordinator::{Coordinator, ReadLastErrors, ReadLiveState, WaitForCommand, WaitForSaga},
     definition::{Definitions, SagaDefinition},
     early_write::IdleEpoch,
     listed::{Listed, Saga},
     outcome::PAYLOAD_BYTES_MAX,
     store::{
         ACTIVE_MAX, Answer, Begin, Command, Ending, OperatorCommand, Query, Refusal, Reply, Row,
-        SagaStore, Standing, random_id,
+        SagaStore, Standing, Times, random_id,
     },
     tree::Shown,
     waiters::unknown_saga,
@@ -30,6 +30,7 @@ use crate::{
         call::{Call, await_answer},
         encoding::{decode, encode},
     },
+    node::saga_errors::HostedSagas,
     replicated::client::Client,
     surroundings::Platform,
 };
@@ -96,9 +97,7 @@ impl Sagas {
     /// As [`Sagas::start`], and [`Code::KeyReused`] if the key was used with another input. Also
     /// [`Code::Busy`] if the number of kept keys has reached the setting `idempotency_keys_max`.
     pub async fn start_once<S: SagaDefinition>(&self, key: &str, input: S) -> Result<Run<S>> {
-        let name = S::graph().name().to_owned();
-        let text = format!("{}{name:?}{key}", self.salt);
-        self.begin(SagaId(twox_hash::XxHash3_128::oneshot(text.as_bytes())), &input, None).await
+        self.begin(self.id_of_key(S::graph().name(), key), &input, None).await
     }
 
     /// Returns a saga that was started earlier, by its id.
@@ -289,6 +288,35 @@ impl Sagas {
         rows.into_iter().flatten().map(|row| self.listed(row)).collect()
     }
 
+    fn id_of_key(&self, definition: &str, key: &str) -> SagaId {
+        let text = format!("{}{definition:?}{key}", self.salt);
+        SagaId(twox_hash::XxHash3_128::oneshot(text.as_bytes()))
+    }
+
+    /// Returns the sagas that `start_once` has started with this key: at most one of each type.
+    pub(crate) async fn with_key(&self, key: &str) -> Result<Vec<Listed>> {
+        let mut found = Vec::new();
+        for definition in BTreeSet::from_iter(self.definitions.names()) {
+            match self.client.answer(&Query::Look(self.id_of_key(definition, key))).await? {
+                Answer::Row(row) => found.extend(row.map(|row| self.listed(row))),
+                other => return Err(unexpected_answer(&other)),
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns when each of these sagas was started and has ended, by this node's replica.
+    pub(crate) async fn times(
+        replica: &crate::group::replica::ReplicaHandle,
+        sagas: Vec<SagaId>,
+    ) -> Vec<Option<Times>> {
+        let times = replica.ask(move |host| {
+            let store = host.replica().machine().typed::<SagaStore>();
+            sagas.into_iter().map(|saga| store.times(saga)).collect()
+        });
+        times.await.unwrap_or_default()
+    }
+
     async fn rows(&self, after: Option<SagaId>, stuck: bool) -> Result<Vec<Listed>> {
         match self.client.answer(&Query::List { after, stuck }).await? {
             Answer::Rows(rows) => Ok(rows.into_iter().map(|row| self.listed(row)).collect()),
@@ -298,6 +326,14 @@ impl Sagas {
 
     fn listed(&self, Row { saga, definition, records, standing, waits }: Row) -> Listed {
         Listed { id: saga, definition, records, standing: result_of(saga, standing), waits }
+    }
+}
+
+impl HostedSagas for Sagas {
+    fn last_errors(&self, sagas: Vec<SagaId>) -> oneshot::Receiver<Vec<Option<String>>> {
+        let (to, answer) = oneshot::channel();
+        self.coordinator.do_send(ReadLastErrors { sagas, to });
+        answer
     }
 }
 

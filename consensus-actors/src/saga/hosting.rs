@@ -1,6 +1,6 @@
 //! Hosting sagas: the group of their logs, their definitions, and the coordinator.
 
-use std::{future::IntoFuture, pin::Pin, sync::Arc};
+use std::{any::Any, future::IntoFuture, pin::Pin, sync::Arc};
 
 use actix::ArbiterHandle;
 use consensus_core::saga::CoordinatorId;
@@ -161,7 +161,8 @@ impl Shared {
 
     /// Returns the sagas whose logs this group keeps.
     pub(crate) fn sagas(&self, group: &str) -> Result<Sagas> {
-        if let Some(sagas) = lock(&self.sagas).get(group).and_then(|it| it.downcast_ref::<Sagas>())
+        if let Some(hosted) = lock(&self.sagas).get(group)
+            && let Some(sagas) = (&**hosted as &dyn Any).downcast_ref::<Sagas>()
         {
             return Ok(sagas.clone());
         }

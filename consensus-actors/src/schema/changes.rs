@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::{
     file::Section,
-    shape::{Key, Lines, OPTIONAL, find_reachable_types},
+    shape::{Key, Lines, OPTIONAL, SINCE, find_reachable_types},
 };
 
 /// The program that is compared with the file.
@@ -91,6 +91,7 @@ impl fmt::Display for DisplayKey<'_> {
             Key::Argument(command, name) => write!(f, "argument `{name}` of `{command}`"),
             Key::Default(command, name) => write!(f, "default of `{name}` of `{command}`"),
             Key::Body(name) => write!(f, "body of `{name}`"),
+            Key::Atomic(name) => write!(f, "option `atomic` of `{name}`"),
             Key::State => f.write_str("state"),
             Key::Events => f.write_str("type of events"),
             Key::Option(name) => write!(f, "option `{name}`"),
@@ -155,7 +156,7 @@ impl<'a> Comparison<'a> {
     fn is_part_of_larger_change(&self, key: &Key) -> bool {
         let lines = [&self.former, &self.program.lines];
         match key {
-            Key::Argument(command, _) | Key::Body(command) => {
+            Key::Argument(command, _) | Key::Body(command) | Key::Atomic(command) => {
                 let command = Key::Command(command.clone());
                 !lines.iter().all(|lines| lines.contains_key(&command))
             }
@@ -186,6 +187,7 @@ impl<'a> Comparison<'a> {
         }
         match key {
             Key::Command(name) => self.judge_added_command(name),
+            Key::Atomic(_) => self.judge_added_atomic(new),
             Key::Events => (
                 SafeIf,
                 format!(
@@ -228,6 +230,17 @@ impl<'a> Comparison<'a> {
         let all: Vec<String> = self.suggest_raise().into_iter().chain([mark]).collect();
         let why = "members that run an earlier release do not know it";
         (SafeIf, format!("{why}: {}", all.join(", and ")))
+    }
+
+    /// Judges `atomic` on a command that was released without it.
+    fn judge_added_atomic(&self, line: &str) -> (Verdict, String) {
+        let since = line.strip_prefix(SINCE).and_then(|since| since.parse().ok()).unwrap_or(1);
+        if since > self.locked.version {
+            return (Safe, format!("it applies once the group uses version {since}"));
+        }
+        let mark = format!("write `atomic(since = {})`", self.next_version);
+        let steps = Vec::from_iter(self.suggest_raise().into_iter().chain([mark]));
+        (Unsafe, format!("{FAILURES_DIFFER}: {}", steps.join(", and ")))
     }
 
     fn judge_added_field(&self, of: &str, new: &str) -> (Verdict, String) {
@@ -306,6 +319,7 @@ impl<'a> Comparison<'a> {
             Key::Default(..) | Key::Body(_) => {
                 return (Safe, "the lock file will no longer record it".to_owned());
             }
+            Key::Atomic(_) => format!("{FAILURES_DIFFER}: keep it"),
             Key::Events => EVENTS_ARE_STORED.to_owned(),
             Key::Option(_) => return judge_option(),
             Key::State | Key::Type(_) => return self.judge_type(key),
@@ -316,7 +330,9 @@ impl<'a> Comparison<'a> {
     fn judge_changed(&self, key: &Key, old: &str, new: &str) -> (Verdict, String) {
         match key {
             Key::Command(_) => (Safe, String::new()),
-Key::Events => (Unsafe, EVENTS_ARE_STORED.to_owned()), Key::Option(_) => judge_option(),
+            Key::Atomic(_) => (Unsafe, format!("{FAILURES_DIFFER}: undo this change")),
+            Key::Events => (Unsafe, EVENTS_ARE_STORED.to_owned()),
+            Key::Option(_) => judge_option(),
             Key::Body(name) => {
                 let next = self.next_version;
                 let keep = format!(
@@ -435,6 +451,9 @@ Key::Events => (Unsafe, EVENTS_ARE_STORED.to_owned()), Key::Option(_) => judge_o
         alike.next().filter(|_| alike.next().is_none())
     }
 }
+
+const FAILURES_DIFFER: &str =
+    "after a failed call, the replicas of the two releases would have different states";
 
 const EVENTS_ARE_STORED: &str =
     "subscribers must read the retained events: keep their type, and add variants to it";

@@ -140,7 +140,7 @@ impl Key {
         match self {
             Self::Command(_) | Self::Argument(..) => 0,
             Self::Default(..) => 1,
-            Self::Body(_) => 2,
+            Self::Body(_) | Self::Atomic(_) => 2,
             Self::Events | Self::Option(_) | Self::State => 3,
             Self::Type(_) | Self::Variant(..) | Self::Field(..) => 4,
         }
@@ -154,6 +154,7 @@ impl fmt::Display for Key {
             Self::Argument(command, name) => write!(f, "command {command}.{name}"),
             Self::Default(command, name) => write!(f, "default {command}.{name}"),
             Self::Body(name) => write!(f, "body {name}"),
+            Self::Atomic(name) => write!(f, "atomic {name}"),
             Self::State => f.write_str("state"),
             Self::Events => f.write_str("events"),
             Self::Option(name) => write!(f, "option {name}"),
@@ -182,6 +183,9 @@ impl FromStr for Key {
         }
         if let Some(name) = text.strip_prefix("body ") {
             return Ok(Self::Body(name.to_owned()));
+        }
+        if let Some(name) = text.strip_prefix("atomic ") {
+            return Ok(Self::Atomic(name.to_owned()));
         }
         if let Some(name) = text.strip_prefix("type ") {
             return Ok(Self::Type(name.to_owned()));

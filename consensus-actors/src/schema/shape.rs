@@ -25,6 +25,8 @@ pub(super) enum Key {
     Default(String, String),
     /// What a command does: a number computed from its method's body.
     Body(String),
+    /// The version from which a command is atomic.
+    Atomic(String),
     /// The state.
     State,
     /// The type of the events.
@@ -44,6 +46,9 @@ pub(super) type Lines = SortedMap<Key, String>;
 
 /// The end of the format of an argument or a field that may be missing.
 pub(super) const OPTIONAL: &str = ", optional";
+
+/// What stands before the version in the line of an atomic command.
+pub(super) const SINCE: &str = "since ";
 
 /// The type of a state's events.
 #[derive(Clone, Copy)]
@@ -75,6 +80,9 @@ pub(super) fn describe<S: StateMachine>(
     shape.add_types();
     let bodies = bodies.iter().map(|(name, body)| (Key::Body(escape(name)), (*body).to_owned()));
     shape.lines.extend(bodies);
+    for (command, since) in S::ATOMIC_COMMANDS {
+        shape.lines.insert(Key::Atomic(escape(command)), format!("{SINCE}{since}"));
+    }
     let defaults = defaults.into_iter();
     let defaults = defaults.map(|(of, name, text)| (Key::Default(escape(of), escape(name)), text));
     shape.lines.extend(defaults);
@@ -232,6 +240,7 @@ impl Key {
             | Self::Argument(..)
             | Self::Default(..)
             | Self::Body(_)
+            | Self::Atomic(_)
             | Self::Events
             | Self::Option(_)
             | Self::State => None,
@@ -252,6 +261,7 @@ impl Key {
             | Self::Argument(..)
             | Self::Default(..)
             | Self::Body(_)
+            | Self::Atomic(_)
             | Self::Events
             | Self::Option(_)
             | Self::State => self.clone(),

@@ -342,8 +342,13 @@ fn program(version: u32, form: u32, text: &str) -> Program {
 fn each_change_is_judged() {
     const OLD: &str = "command add; command add.by = u32; command add.of = Item; body add = 1; \
         default add.of = \"A\"; state = Kv; Kv.a = u64; Kv.b = text, optional; Kv.i = Item; Item.n = u8; Kv.k = Kind; \
-        Kind::Old = nothing";
+        Kind::Old = nothing; command pay; atomic pay = since 1";
     let cases = [
+        (1, 1, "; atomic add = since 1", "", Verdict::Unsafe, "`atomic(since = 2)`"),
+        (2, 1, "; atomic add = since 1", "", Verdict::Unsafe, "`atomic(since = 2)`"),
+        (2, 1, "; atomic add = since 2", "", Verdict::Safe, "once the group uses version 2"),
+        (2, 1, "", "; atomic pay = since 1", Verdict::Unsafe, "keep it"),
+        (2, 1, "; atomic pay = since 2", "; atomic pay = since 1", Verdict::Unsafe, "undo"),
         (1, 1, "; command late", "", Verdict::SafeIf, "`#[command(since = 2)]`"),
         (1, 1, "; command late", "", Verdict::SafeIf, "`#[replica(version = 2)]`"),
         (2, 1, "; command late", "", Verdict::Safe, "once the group uses version 2"),

@@ -50,6 +50,11 @@ impl Memory {
         Self { used: own("RssAnon:") + own("VmSwap:"), free }
     }
 
+    /// Returns the bytes in use and those that are left, if the system reports them.
+    pub(crate) fn used_and_free(self) -> Option<(u64, u64)> {
+        (self.free < u64::MAX).then_some((self.used, self.free))
+    }
+
     /// Returns whether any state can be copied. The size of a state in memory is unknown, but all
     /// states together are no larger than the process. A quarter is added for new commands.
     pub(crate) fn has_room_for_copy(self) -> bool {

@@ -262,9 +262,13 @@ impl Attempt {
             }
             Verdict::Expired => End::Expired,
             Verdict::Unknown => {
+                let advice = match self.plan.key_home {
+                    Some(_) => "repeat it with the same idempotency key to learn its result",
+                    None => "read the state before you repeat it",
+                };
                 let message = format!(
                     "the deadline passed while {:?} committed the transaction {}; it may have been \
-                     applied: read the state before you repeat it, or use an idempotency key",
+                     applied: {advice}",
                     self.home.info.name, self.id
                 );
                 let error = Error::new(Code::Deadline, message).with_outcome(Outcome::Unknown);

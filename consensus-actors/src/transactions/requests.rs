@@ -264,7 +264,7 @@ fn vote(at: usize, answer: Result<(Answer, Index)>, positions: &[usize]) -> Rece
         Ok((Answer::Locked { .. }, _)) => (Vote::Conflict, Answered::Nothing),
         Ok((Answer::Expired, _)) => (Vote::Expired, Answered::Nothing),
         Ok((answer, _)) => (Vote::No, Answered::Failed(describe(&answer, positions))),
-        Err(error) => (Vote::Lost, Answered::Failed(without_effect(error))),
+        Err(error) => (Vote::Lost, Answered::Failed(error.of_aborted_transaction())),
     };
     (Event::Voted(at, vote), Some(at), answered)
 }
@@ -283,15 +283,9 @@ pub(super) fn vote_of_service(
             (Vote::No, Answered::Failed(Error::new(Code::Refused, message)))
         }
         Some(Ok(participant::Vote::Conflict)) => (Vote::Conflict, Answered::Nothing),
-        Some(Err(error)) => (Vote::Lost, Answered::Failed(without_effect(error))),
+        Some(Err(error)) => (Vote::Lost, Answered::Failed(error.of_aborted_transaction())),
         None => (Vote::Lost, Answered::Nothing),
     }
-}
-
-/// Returns the error of a call that may have been applied, for a transaction that is aborted
-/// because of it.
-fn without_effect(error: Error) -> Error {
-    error.with_outcome(Outcome::NotApplied)
 }
 
 /// Returns the error of a transaction whose attempt could not begin.
@@ -299,7 +293,7 @@ fn of_begin(error: Error) -> Error {
     match error.outcome() {
         // Only the replies of a committed transaction are long enough to be dropped.
         Outcome::Applied => replies::missing(),
-        Outcome::NotApplied | Outcome::Unknown => without_effect(error),
+        Outcome::NotApplied | Outcome::Unknown => error.of_unbegun_transaction(),
     }
 }
 

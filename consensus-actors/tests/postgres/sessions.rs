@@ -191,3 +191,54 @@ async fn connection_strings_choose_the_checks_of_tls() {
         }
     }
 }
+
+// Goal: certificates like those of PostgreSQL's manual work for the server and for the client. They
+// have only a common name, and version 1 before OpenSSL 3.2. A wrong name or authority is refused.
+#[tokio::test]
+async fn version_1_certificates_are_accepted() {
+    let Some(server) = Server::start() else { return };
+    let temporary = tempfile::tempdir().unwrap();
+    let directory = temporary.path().display();
+    for arguments in [
+        "req -x509 -new -nodes -subj /CN=root.test -keyout root.key -out root.crt",
+        "req -x509 -new -nodes -subj /CN=root.test -keyout impostor.key -out impostor.crt",
+        "req -new -nodes -subj /CN=db.test -keyout db.key -out db.csr",
+        "x509 -req -in db.csr -CA root.crt -CAkey root.key -CAcreateserial -out db.crt",
+    ] {
+        let mut openssl = std::process::Command::new("openssl");
+        let output = openssl.args(arguments.split(' ')).current_dir(&temporary).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
+    let read = |file: &str| std::fs::read_to_string(format!("{directory}/{file}")).unwrap();
+    let port = free_port();
+    let settings = format!(
+        "ssl = on\nssl_ca_file = 'root.crt'\nlisten_addresses = '127.0.0.1'\nport = {port}"
+    );
+    server.restart_with(&[
+        ("root.crt", &read("root.crt")),
+        ("server.crt", &read("db.crt")),
+        ("server.key", &read("db.key")),
+        ("pg_hba.conf", "hostssl all all 127.0.0.1/32 trust clientcert=verify-ca"),
+        ("postgresql.auto.conf", &settings),
+    ]);
+    let cluster = MemoryCluster::start(1).unwrap();
+    let cases = [
+        ("host=other.test sslmode=require", None, None),
+        ("host=other.test sslmode=verify-ca", Some("root"), None),
+        ("host=db.test sslmode=verify-full", Some("root"), None),
+        ("host=other.test sslmode=verify-full", Some("root"), Some("only the common name")),
+        ("host=db.test sslmode=verify-full", Some("impostor"), Some("certificate")),
+    ];
+    for (number, (options, authority, refusal)) in cases.into_iter().enumerate() {
+        let mut config = format!(
+            "hostaddr=127.0.0.1 port={port} user=postgres {options} sslcert='{directory}/db.crt' \
+             sslkey='{directory}/db.key'"
+        );
+        config.extend(authority.map(|name| format!(" sslrootcert='{directory}/{name}.crt'")));
+        match (cluster.nodes()[0].postgres(number.to_string(), config).await, refusal) {
+            (Ok(_), None) => {}
+            (Err(error), Some(part)) if error.message().contains(part) => {}
+            (connected, _) => panic!("{options} {authority:?}: {connected:?}"),
+        }
+    }
+}

@@ -31,6 +31,15 @@ crate::base::bug_switch::mutants! {
     /// PBFT replicas never follow one that has left their view alone.
     LeftAlone = "node-left-alone", "whole_nodes_show_known_bugs",
         "all correct PBFT replicas end up in one view";
+    /// An atomic command that fails keeps its changes to the state.
+    FailedCommandChangesState = "node-failed-command-changes-state", "whole_nodes_show_known_bugs",
+        "an atomic command that fails leaves the state as it was";
+    /// An atomic command that fails keeps its timers, events and messages.
+    FailedCommandHasEffects = "node-failed-command-has-effects", "whole_nodes_show_known_bugs",
+        "an atomic command that fails has no effects";
+    /// The target of a merge does not record the bound that the merge removes.
+    FormerBoundForgotten = "node-former-bound-forgotten", "whole_nodes_show_known_bugs",
+        "a cursor stays valid when regions merge";
     /// An EPaxos node takes calls and fires timers while it is far behind.
     #[cfg_attr(not(feature = "epaxos"), allow(dead_code))]
     LaggingNodeServes = "node-lagging-node-serves", "whole_nodes_show_known_bugs",

@@ -48,6 +48,8 @@ pub struct Config {
     pub deadline: Duration,
     /// How often peers report their clocks.
     pub heartbeat: Duration,
+    /// How much slower the time in the log advances while it is ahead of the clocks, in percent.
+    pub clock_slew: u8,
     /// The highest version of its program to which the group is raised.
     pub version_max: u32,
     /// The number of idempotency keys at which the leader refuses new ones.
@@ -93,6 +95,7 @@ impl Config {
             first_attempt: Attempt(1),
             deadline: timeout * 10,
             heartbeat: timeout / 10,
+            clock_slew: crate::state::replica::VoterClocks::DEFAULT_SLEW,
             version_max: u32::MAX,
             keys_max: KEYS_MAX,
             key_lifetime: KEY_LIFETIME,

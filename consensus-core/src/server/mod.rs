@@ -150,7 +150,9 @@ impl<C, R> Server<C, R> {
             admission: Admission::new(config.keys_max),
             reads: Reads::default(),
             stamps: Stamps::new(
-                VoterClocks::new(config.node).with_bugs(replica.bugs()),
+                VoterClocks::new(config.node)
+                    .with_slew(config.clock_slew)
+                    .with_bugs(replica.bugs()),
                 config.heartbeat,
             ),
             releases: MemberReleases::new(&config, &replica),
@@ -744,6 +746,7 @@ impl<C, R> Server<C, R> {
                 Output::Route { leader } => self.on_route(now, leader, out),
                 // Members with the previous release could not read it, so the log is kept instead.
                 Output::TakeSnapshot(_) if !self.replica.is_saveable() => {
+                    self.releases.on_skipped_snapshot(now, &self.replica);
                     out.push(Effect::SkipSnapshot)
                 }
                 Output::TakeSnapshot(cut) => {

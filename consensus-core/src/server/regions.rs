@@ -30,7 +30,8 @@ pub(super) struct RegionWork {
     called: Vec<String>,
     requests: u64,
     thinned: u32,
-    largest: Option<String>,
+    /// Whether the states were measured for the next report of the size.
+    are_states_measured: bool,
 }
 
 impl RegionWork {
@@ -81,15 +82,31 @@ impl<C, R> Server<C, R> {
         self.region.calls > 0
     }
 
+    /// Does a short part of the work of [`Self::measure`]. Returns whether all of it is done.
+    ///
+    /// A host calls this with pauses, so that a large region does not keep its callers waiting.
+    pub fn prepare_measurement(&mut self) -> bool {
+        let is_done = !matches!(self.state, State::Present) || self.replica.measure_states();
+        self.region.are_states_measured = is_done;
+        is_done
+    }
+
+    /// Frees the memory that makes repeated measurements cheap.
+    pub fn end_measurements(&mut self) {
+        self.replica.forget_sizes();
+    }
+
     /// Returns the size of a region, and its load since the last time.
     pub fn measure(&mut self, now: Time) -> Option<Size> {
+        while !self.region.are_states_measured {
+            self.prepare_measurement();
+        }
         let work = &mut self.region;
+        work.are_states_measured = false;
         let millis = now.since(mem::replace(&mut work.since, now)).as_millis() as u64;
         let (calls, called) = (mem::take(&mut work.calls), mem::take(&mut work.called));
         work.thinned = 0;
-        let size = matches!(self.state, State::Present)
-            .then(|| self.replica.size(&called, work.largest.as_deref()))??;
-        work.largest = size.largest.as_ref().map(|it| it.0.clone());
+        let size = matches!(self.state, State::Present).then(|| self.replica.size(&called))??;
         let key_percent = (self.replica.key_usage(self.stamps.latest() + self.stamps.age(now)).kept
             * 100
             / self.config.keys_max.max(1)) as u64;

@@ -20,6 +20,7 @@ pub(super) struct MemberReleases {
     node: NodeId,
     known: Releases,
     key_lifetime: Duration,
+    election_timeout: Duration,
     /// When the leader must check next whether it has to act.
     review_at: Option<Time>,
     /// The group's versions that the host knows of.
@@ -37,6 +38,7 @@ impl MemberReleases {
             node: config.node,
             known,
             key_lifetime: config.key_lifetime,
+            election_timeout: config.timeouts.retry_after,
             review_at: None,
             reported: Versions::FIRST,
         }
@@ -48,12 +50,25 @@ impl MemberReleases {
 
     /// Notes the release of a peer. Returns whether it is new.
     pub(super) fn hear(&mut self, peer: NodeId, release: Release) -> bool {
+        self.known.check_absence(|member| member == peer);
         let is_new = self.known.of(peer) != Some(&release);
         if is_new {
             self.known.hear(peer, release);
             self.review_soon();
         }
         is_new
+    }
+
+    /// Notes that a snapshot was skipped, because the group is not raised yet.
+    pub(super) fn on_skipped_snapshot(&mut self, now: Now<'_>, replica: &AnyReplica) {
+        self.known.on_skipped_snapshot(
+            replica,
+            (self.node, &now.node.possible_members()),
+            now.time,
+            self.election_timeout,
+            |peer| now.node.is_present(peer),
+        );
+        self.review_at.get_or_insert(now.time);
     }
 
     /// Notes whether this replica has stopped. Returns whether that has changed.
@@ -88,6 +103,7 @@ impl MemberReleases {
     /// Returns what the leader must do. If there is something, it is reviewed again later.
     pub(super) fn duty(&mut self, now: Now<'_>, replica: &AnyReplica) -> Option<Duty> {
         let is_present = |peer| now.node.is_present(peer);
+        self.known.check_absence(is_present);
         let duty = self.known.duty(replica, (self.node, &now.node.possible_members()), is_present);
         // A member with another key lifetime may go down, which no input reports.
         if duty.is_some() || replica.key_lifetime() != self.key_lifetime {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Now;
+use super::{Now, Server};
 use crate::{
     base::time::{Time, WallTime},
     state::replica::{AnyReplica, VoterClocks},
@@ -86,5 +86,19 @@ impl Stamps {
             return None;
         }
         self.clocks.advance(now.time, now.node.clocks(now.time), replica.now())
+    }
+}
+
+impl<C, R> Server<C, R> {
+    /// Returns how far the time in the log is ahead of the clocks of a majority of the voters.
+    pub fn log_time_lead(&self, now: Time) -> Duration {
+        let Some(walls) = self.stamps.clocks.walls_behind_log() else { return Duration::ZERO };
+        self.replica.now().since(walls + self.stamps.age(now))
+    }
+
+    /// Returns by how many percent the time in the log is slowed while it is ahead.
+    pub fn log_time_slowdown(&self) -> u8 {
+        // Under PBFT, an entry must have about the time of the clocks, so the log's time stands still.
+        if self.config.faulty_max.is_some() { 100 } else { self.config.clock_slew }
     }
 }

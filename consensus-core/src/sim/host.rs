@@ -149,6 +149,8 @@ pub(super) struct Host<P: LogProtocol> {
     /// of its releases knew.
     pub(super) edition: Edition,
     pub(super) known_versions: Versions,
+    /// How many snapshots its peers have skipped while they did not reach it.
+    pub(super) snapshots_skipped_without: u32,
     pub(super) release_reports: ReleaseReports,
     /// What the node knows of the clocks of other nodes, in runs where some run ahead by days.
     pub(super) peer_clocks: Option<PeerClocks>,
@@ -230,6 +232,7 @@ impl<P: LogProtocol> Host<P> {
             server: Server::new(server, settings.replica(), &mut Vec::new()),
             edition: Edition::Former,
             known_versions: Versions::FIRST,
+            snapshots_skipped_without: 0,
             release_reports: ReleaseReports::default(),
             peer_clocks: None,
             peer_disks: None,

@@ -84,14 +84,14 @@ impl<P: LogProtocol> World<'_, P> {
     pub(super) fn is_changing_members(&self) -> bool {
         let membership = self.judge.membership();
         // Multi-Paxos needs snapshots for a change. A release that converts the state takes none
-        // while a lost member holds the version back. The operator must then return to the earlier
-        // release (docs/upgrades.md).
+        // until the group is raised. That needs all members if a lost one may run the first release
+        // of the framework, which has no versions (docs/upgrades.md).
         let can_save = |(node, host): (&NodeId, &Host<P>)| {
             !self.must_have_state(*node) || host.server.replica().is_saveable()
         };
         membership.is_joint()
             || membership.joining().any(|(node, _)| self.must_serve(node))
-                && self.hosts.iter().all(can_save)
+                && (self.versions.framework > 0 || self.hosts.iter().all(can_save))
     }
 
     /// Tells whether each half of a membership has a majority of reliable voters that store

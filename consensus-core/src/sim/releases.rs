@@ -27,7 +27,7 @@ use crate::{
     },
     server::Input,
     state::{
-        releases::Release,
+        releases::{Release, absent::SKIPPED_SNAPSHOTS_MAX},
         replica::{GroupCommand, Program, StopReason, Stopped, Versions},
         state_machine::operation_name,
     },
@@ -171,8 +171,20 @@ impl<P: LogProtocol> World<'_, P> {
         Err(self.engine.failure(Flaw::Divergence, what))
     }
 
+    /// Counts a snapshot that a node skips, for each peer that it does not reach.
+    pub(super) fn count_skipped_snapshot(&mut self, node: NodeId) {
+        let now = self.engine.now;
+        let timeout = self.script.environment.election_timeout;
+        for peer in Vec::from_iter(self.hosts.keys().copied()) {
+            if peer != node && !self.host(node).presence.is_reached(peer, now, timeout) {
+                self.host(peer).snapshots_skipped_without += 1;
+            }
+        }
+    }
+
     /// Checks an entry that raises the group's version, when it is applied for the first time.
-    /// Every member with a state must have run a release that knows the new version.
+    /// Every member with a state must have run a release that knows the new version. Only one
+    /// that was down while the group needed snapshots may lack the program's version.
     pub(super) fn check_raise(&mut self, decided: &Decided) -> Result<(), Failure> {
         let raise = decided.command.as_deref().and_then(GroupCommand::in_entry);
         let Some(GroupCommand::Raise { to, .. }) = raise else { return Ok(()) };
@@ -183,8 +195,12 @@ impl<P: LogProtocol> World<'_, P> {
                 .hosts
                 .get(node)
                 .filter(|host| host.is_checked() && self.script.rollout.is_some());
-            host.is_some_and(|host| to.and(host.known_versions) != to)
-                && !membership.is_witness(*node)
+            let is_too_old = |host: &Host<P>| {
+                let may_be_left_out = host.snapshots_skipped_without >= SKIPPED_SNAPSHOTS_MAX;
+                to.framework > host.known_versions.framework
+                    || to.program > host.known_versions.program && !may_be_left_out
+            };
+            host.is_some_and(is_too_old) && !membership.is_witness(*node)
         };
         if let Some(node) = membership.members().find(lacks) {
             let what = format!(

@@ -361,7 +361,10 @@ impl<P: LogProtocol> World<'_, P> {
             Effect::Deliver(delivery) => self.deliver(node, *delivery),
             Effect::ComputeDigest => self.compute_digest(node)?,
             Effect::TakeSnapshot(cut) => self.take_snapshot(node, *cut),
-            Effect::SkipSnapshot => self.queue_snapshot_job(node, SnapshotJob::Skip),
+            Effect::SkipSnapshot => {
+                self.count_skipped_snapshot(node);
+                self.queue_snapshot_job(node, SnapshotJob::Skip)
+            }
             Effect::RestoreSnapshot(snapshot) => self.restore(node, snapshot)?,
             Effect::DiscardState => {
                 self.step(node, process::Input::Snapshot(snapshot::Report::Lost))?

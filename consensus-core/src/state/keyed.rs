@@ -76,6 +76,7 @@ impl<S: StateMachine> StateMachine for Keyed<S> {
     const FIELDS: &'static [&'static str] = S::FIELDS;
     const IS_FAMILY: bool = true;
     const EFFECTS: Options = S::EFFECTS;
+    const ATOMIC_COMMANDS: &'static [(&'static str, u32)] = S::ATOMIC_COMMANDS;
 
     fn delete_state(&mut self, key: &str) {
         self.states.remove(key);

@@ -1,5 +1,6 @@
 //! The user's state machine, and the replica that applies a log to it.
 
+mod atomic;
 pub mod divergence;
 pub(crate) mod dot;
 pub mod effects;

@@ -8,7 +8,10 @@ pub use rmp_serde::decode::Error as StateError;
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
-    base::{interface::Interface, msgpack::read_stream, time::WallTime},
+    base::{
+        bug_switch::Bugs, interface::Interface, msgpack::read_stream,
+        node_mutant::Mutant as NodeMutant, time::WallTime,
+    },
     contract::{log::Index, process::GroupId, read::ReadLevel},
     state::{
         dot::{Dot, Writer},
@@ -214,6 +217,10 @@ pub trait StateMachine: Clone + Default + Serialize + DeserializeOwned + Send + 
     #[doc(hidden)]
     const EFFECTS: Options = Options::NONE;
 
+    /// The commands that are marked `atomic`, each with the version from which that applies.
+    #[doc(hidden)]
+    const ATOMIC_COMMANDS: &'static [(&'static str, u32)] = &[];
+
     /// Deletes the state with this key, or the only state.
     #[doc(hidden)]
     fn delete_state(&mut self, key: &str) {
@@ -323,13 +330,14 @@ pub struct Cx<S = ()> {
     version: u32,
     rng: Option<ChaCha12Rng>,
     /// The last dot that names a change of this command.
-    last_dot: Dot,
+    pub(super) last_dot: Dot,
     is_eventual: bool,
     /// Whether the command has asked a mergeable field to remove what it has.
     has_removed: bool,
     pub(crate) collected: Collected,
     /// Whether this is a `Cx<Self>`.
     is_typed: bool,
+    pub(super) bugs: Bugs<NodeMutant>,
     state: PhantomData<fn() -> S>,
 }
 
@@ -408,6 +416,7 @@ impl Cx {
             has_removed: false,
             collected: Collected::default(),
             is_typed: false,
+            bugs: Bugs::default(),
             state: PhantomData,
         }
     }
@@ -446,6 +455,7 @@ impl Cx {
             collected,
             rng: None,
             is_typed: true,
+            bugs: self.bugs,
             state: PhantomData,
         }
     }

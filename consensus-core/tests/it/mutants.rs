@@ -262,6 +262,7 @@ fn test(bug: Bug) -> fn() {
                 older_program_stops_where_the_group_is_raised,
                 behaviour_changes_at_one_entry,
                 group_is_raised_when_all_members_know_the_version,
+                conversion_ends_without_a_lost_member,
                 command_unknown_to_a_member_is_refused,
                 snapshot_is_taken_when_all_members_can_read_it,
             }

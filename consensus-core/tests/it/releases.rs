@@ -193,6 +193,29 @@ pub(crate) fn group_is_raised_when_all_members_know_the_version() {
     assert!(admit(&[(2, later), (3, later)]));
 }
 
+// Goal: a leader that cannot take snapshots stops waiting for a member with the earlier release, but
+// only if that member is down, and only after many snapshots and some time.
+#[test]
+pub(crate) fn conversion_ends_without_a_lost_member() {
+    let later = Program::of::<Store>();
+    let replica = replica(later);
+    let (here, membership) = here();
+    let timeout = std::time::Duration::from_secs(1);
+    let is_raised = |snapshots: u32, timeouts_between: u32, is_up: bool| {
+        let mut releases = releases(&[(2, later), (3, former())]);
+        for snapshot in 0..snapshots {
+            let now = consensus_core::Time::ZERO + timeout * timeouts_between * snapshot;
+            let is_reached = |node| is_up || node != id(3);
+            releases.on_skipped_snapshot(&replica, (here, &membership), now, timeout, is_reached);
+        }
+        releases.admit(&replica, (here, || membership.clone()), &entry(Index(1), raise(2))).is_ok()
+    };
+    assert!(is_raised(10, 4, false));
+    assert!(!is_raised(9, 4, false), "too few snapshots");
+    assert!(!is_raised(10, 3, false), "too little time");
+    assert!(!is_raised(100, 4, true), "the member is up");
+}
+
 // Goal: a command that a member does not know is refused by the node that receives it and by the
 // leader, even if the version was not raised. A leader whose replica has stopped accepts no
 // commands.

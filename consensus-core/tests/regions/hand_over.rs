@@ -303,9 +303,9 @@ fn an_emptied_group_keeps_its_decisions() {
             },
         );
         pair.finish();
-        assert!(!pair.groups.get(NAMES[1]).size(&[], None).unwrap().is_finished);
+        assert!(!pair.groups.get(NAMES[1]).size(&[]).unwrap().is_finished);
         pair.transact(1, TransactionCommand::Forget { ids: vec![id] });
-        assert!(pair.groups.get(NAMES[1]).size(&[], None).unwrap().is_finished);
+        assert!(pair.groups.get(NAMES[1]).size(&[]).unwrap().is_finished);
     });
 }
 

@@ -72,6 +72,8 @@ pub(crate) struct Operation<'a> {
     pub(crate) transactional: bool,
     /// Whether only timers and messages may call the command.
     pub(crate) internal: bool,
+    /// If a failure undoes the command: the version of the state from which it does.
+    pub(crate) atomic_since: Option<LitInt>,
 }
 
 impl Operation<'_> {

@@ -68,6 +68,8 @@ pub(crate) struct Mark<'a> {
     pub(crate) transactional: bool,
     /// Whether only timers and messages may call the command.
     pub(crate) internal: bool,
+    /// If a failure undoes the command: the version of the state from which it does.
+    pub(crate) atomic_since: Option<LitInt>,
 }
 
 impl<'a> Mark<'a> {
@@ -88,6 +90,7 @@ impl<'a> Mark<'a> {
             since: None,
             transactional: false,
             internal: false,
+            atomic_since: None,
         };
         let tokens = match &attribute.meta {
             Meta::Path(_) => return mark,
@@ -102,7 +105,7 @@ impl<'a> Mark<'a> {
             }
         };
         let known: &[&str] = match kind {
-            Kind::Command => &["name", "since", "trust", "tx", "internal"],
+            Kind::Command => &["name", "since", "trust", "tx", "internal", "atomic"],
             Kind::Query => &["name", "read"],
         };
         for entry in Entry::parse_all(tokens, errors) {
@@ -118,6 +121,7 @@ impl<'a> Mark<'a> {
                 }
                 ("tx", Kind::Command) => mark.transactional = errors.take(entry.flag()).is_some(),
                 ("internal", Kind::Command) => mark.internal = errors.take(entry.flag()).is_some(),
+                ("atomic", Kind::Command) => mark.atomic_since = atomic_since(&entry, errors),
                 ("tx", Kind::Query) => errors.at_with_help(
                     &entry.key,
                     "`tx` is an option of commands: every query can be part of a transaction",
@@ -138,6 +142,24 @@ impl<'a> Mark<'a> {
         }
         mark
     }
+}
+
+/// Reads `atomic` or `atomic(since = 2)`. Returns the version from which the command is atomic.
+fn atomic_since(atomic: &Entry, errors: &mut Errors) -> Option<LitInt> {
+    let from_the_start = LitInt::new("1", atomic.key.span());
+    if !atomic.is_list() {
+        errors.take(atomic.flag())?;
+        return Some(from_the_start);
+    }
+    let mut since = Some(from_the_start);
+    for entry in Entry::parse_all(errors.take(atomic.list())?, errors) {
+        if entry.key == "since" {
+            since = errors.take(entry.version().and_then(|_| entry.number()));
+        } else {
+            errors.push(entry.unknown(&["since"]));
+        }
+    }
+    since
 }
 
 /// Returns whether an attribute marks a command or a query, if it is one of the two.

@@ -87,10 +87,20 @@ impl<'a> Context<'a> {
 
     /// Returns the call of an operation's method with the fields of `message`.
     pub(crate) fn call(&self, operation: &Operation<'_>) -> TokenStream {
+        let Some(since) = &operation.atomic_since else {
+            return self.call_on(&quote!(self), operation);
+        };
+        let private = &self.private;
+        let call = self.call_on(&quote!(__state), operation);
+        let cx = if operation.takes_cx { quote!(cx) } else { quote!(_) };
+        quote!(cx.atomically(self, #since, |__state, #cx| #call, #private::is_error))
+    }
+
+    fn call_on(&self, receiver: &TokenStream, operation: &Operation<'_>) -> TokenStream {
         let (state, method) = (&self.state, operation.method());
         let fields = operation.arguments.iter().map(|argument| argument.ident);
         let cx = operation.takes_cx.then(|| quote!(cx));
-        let call = quote!(<#state>::#method(self, #(message.#fields,)* #cx));
+        let call = quote!(<#state>::#method(#receiver, #(message.#fields,)* #cx));
         if operation.has_effects() { quote!(cx.typed::<#state, _>(|cx| #call)) } else { call }
     }
 

@@ -98,6 +98,7 @@ fn state_machine(context: &Context<'_>) -> TokenStream {
     let (generics, types, clause) = context.generics.split_for_impl();
     let declared = declared(context);
     let (levels, since, optional) = (levels(context), since(context), optional(context));
+    let atomic = atomic_commands(context);
     let (transactions, batches) = (transactions::methods(context), batches(context, &command));
     quote_spanned! {located(block.ident.span())=>
         #[automatically_derived]
@@ -112,6 +113,7 @@ fn state_machine(context: &Context<'_>) -> TokenStream {
             const FORM: u32 = #declared::FORM;
             const FIELDS: &'static [&'static str] = #declared::FIELDS;
             const EFFECTS: #private::effects::Options = #effects;
+            #atomic
 
             fn apply(&mut self, cx: &mut #private::Cx, message: Self::Command) -> Self::Reply {
                 #apply
@@ -171,6 +173,17 @@ fn effects(context: &Context<'_>) -> TokenStream {
     }
 }
 
+/// Returns the constant that lists the atomic commands for the lock file, if there are any.
+fn atomic_commands(context: &Context<'_>) -> Option<TokenStream> {
+    let commands = Vec::from_iter(context.block.of(Kind::Command).filter_map(|operation| {
+        let Operation { name, atomic_since: Some(since), .. } = operation else { return None };
+        let cfgs = operation.cfgs();
+        Some(quote!(#(#cfgs)* (#name, #since)))
+    }));
+    (!commands.is_empty())
+        .then(|| quote!(const ATOMIC_COMMANDS: &'static [(&'static str, u32)] = &[#(#commands),*];))
+}
+
 /// Returns the `match` from a query's name to its read level.
 fn levels(context: &Context<'_>) -> TokenStream {
     let private = &context.private;
@@ -209,12 +222,17 @@ fn since_checks(context: &Context<'_>) -> TokenStream {
     if !context.generics.params.is_empty() {
         return TokenStream::new();
     }
-    let checks = since_of(context).map(|(operation, since)| {
+    let new = since_of(context).map(|(operation, since)| (operation, "new in", since));
+    let atomic = context
+        .block
+        .of(Kind::Command)
+        .filter_map(|operation| Some((operation, "atomic from", operation.atomic_since.as_ref()?)));
+    let checks = new.chain(atomic).map(|(operation, change, since)| {
         let (cfgs, name) = (operation.cfgs(), &operation.name);
         let declared = declared(context);
         let message = format!(
-            "the command `{name}` is new in version {since}, but the state has an earlier version: \
-             write `#[replica(version = {since})]`"
+            "the command `{name}` is {change} version {since}, but the state has an earlier \
+             version: write `#[replica(version = {since})]`"
         );
         quote_spanned! {located(since.span())=>
             #(#cfgs)*

@@ -147,6 +147,7 @@ fn operation<'a>(
         trusted: mark.trusted,
         transactional: mark.transactional,
         internal: mark.internal,
+        atomic_since: mark.atomic_since.clone(),
     })
 }
 

@@ -20,6 +20,7 @@ use crate::{
         table::ID,
         toml_string,
     },
+    node::preflight,
 };
 
 /// Shows or checks the configuration. If it is invalid, prints all errors and returns exit code 2.
@@ -51,12 +52,16 @@ fn verify(layers: &Layers) -> Result<(), Vec<Error>> {
     if layers.id().is_some() || ids.is_empty() {
         ids = layers.id().into_iter().collect();
     }
+    // The files of other nodes are on other machines.
+    let is_this_node = layers.id().is_some();
     let check = |id: Option<u64>| {
         let mut layers = layers.clone();
         if let Some(id) = id {
             layers.set_default(&ID, id);
         }
-        serve::complete(layers).map(drop)
+        let settings = serve::complete(layers)?;
+        preflight::check_groups(&settings)?;
+        if is_this_node { preflight::check_files(&settings) } else { Ok(()) }
     };
     let mut problems: Vec<Error> = match &ids[..] {
         [] => check(None).err().into_iter().collect(),

@@ -15,6 +15,9 @@ use crate::{
 /// How long a node may take to answer. It is longer than the node's own limit for a call.
 pub(super) const TIME_LIMIT: Duration = Duration::from_secs(15);
 
+/// The status with which a node of an earlier release refuses a form.
+pub(super) const WITHOUT_FORMS: u16 = 405;
+
 /// A node's answer: its HTTP status and the JSON body.
 pub(super) type Answer = (u16, Value);
 
@@ -110,7 +113,36 @@ pub(super) fn read(
 ) -> Result<Answer> {
     let request = addr.agent(time_limit).get(addr.url(path));
     let request = query.iter().fold(request, |request, (name, value)| request.query(name, value));
-    let response = with_headers(request, headers).call().map_err(|error| {
+    answer_to_read(addr, with_headers(request, headers).call())
+}
+
+/// Returns whether a node and any usual proxy accept these parameters in a URL.
+pub(super) fn fits_url(parameters: &[(String, String)]) -> bool {
+    // Each byte may take three, and nginx allows 8 KiB.
+    parameters.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() <= 2 << 10
+}
+
+/// Reads from a route that also takes its parameters as a form.
+pub(super) fn get_or_post(
+    addr: &Endpoint,
+    path: &str,
+    form: &[(String, String)],
+) -> Result<Answer> {
+    if !fits_url(form) {
+        let request = addr.agent(TIME_LIMIT).post(addr.url(path));
+        let answer = answer_to_read(addr, request.send_form(form.iter().cloned()))?;
+        if answer.0 != WITHOUT_FORMS {
+            return Ok(answer);
+        }
+    }
+    get(addr, path, form)
+}
+
+fn answer_to_read(
+    addr: &Endpoint,
+    sent: Result<ureq::http::Response<ureq::Body>, ureq::Error>,
+) -> Result<Answer> {
+    let response = sent.map_err(|error| {
         let unreachable = || Error::new(Code::Unreachable, no_node_message(addr, &error));
         error_before_sending(addr, &error).unwrap_or_else(unreachable)
     })?;

@@ -152,9 +152,16 @@ pub fn warn(line: impl std::fmt::Display) {
     writeln!(std::io::stderr(), "{line}").ok();
 }
 
-/// Returns a user's text for a terminal: in quotes if it is empty or has control characters.
+/// Returns a user's text for a terminal: in quotes if it is empty or has invisible characters.
 fn shown(text: &str) -> String {
-    if text.is_empty() || text.contains(char::is_control) {
+    // These are control characters, and others that a terminal shows as nothing or as a space.
+    let is_invisible = |character: char| {
+        character.is_control()
+            || character.is_whitespace() && character != ' '
+            || matches!(character, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}')
+            || matches!(character, '\u{2060}'..='\u{206f}' | '\u{feff}')
+    };
+    if text.is_empty() || text.trim() != text || text.contains(is_invisible) {
         format!("{text:?}")
     } else {
         text.to_owned()

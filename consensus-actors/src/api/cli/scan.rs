@@ -55,7 +55,7 @@ pub(super) fn scan(options: Scan) -> Result<ExitCode> {
     ]);
     fixed.extend(arguments.into_iter().map(|(name, value)| (format!("arg.{name}"), value)));
     loop {
-        let (status, body) = http::get(
+        let (status, body) = http::get_or_post(
             &target.address()?,
             &path,
             &[fixed.clone(), http::parameters(&[("after", after)])].concat(),

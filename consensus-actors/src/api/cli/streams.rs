@@ -3,18 +3,24 @@
 use std::{
     io::{BufRead, BufReader, Write},
     process::ExitCode,
+    time::Duration,
 };
 
 use clap::Args;
 use serde_json::Value;
+use ureq::{Body, RequestBuilder, http::Response};
 
 use super::{
     call::print_error,
+    endpoint::Endpoint,
     http,
     options::{Output, Target, argument},
     shown,
 };
 use crate::base::error::{Code, Error, Result};
+
+/// A node sends a notice of progress every 5 s. While it waits for a leader, it may be silent for 15 s.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
 pub(super) struct Events {
@@ -60,6 +66,33 @@ pub(super) fn watch(Watch { group, query, arguments, stream }: &Watch) -> Result
     stream.print(group, &["queries", query, "watch"], arguments)
 }
 
+fn open(
+    addr: &Endpoint,
+    url: &str,
+    parameters: &[(String, String)],
+) -> Result<Response<Body>, ureq::Error> {
+    let agent = addr.agent(http::TIME_LIMIT);
+    // Only the cursor of a family's events can be this long.
+    if url.ends_with("/events") && !http::fits_url(parameters) {
+        let response = without_end(agent.post(url)).send_form(parameters.iter().cloned())?;
+        if response.status() != http::WITHOUT_FORMS {
+            return Ok(response);
+        }
+    }
+    without_end(agent.get(url)).query_pairs(parameters.iter().cloned()).call()
+}
+
+/// Lets a request last for as long as its node keeps sending.
+fn without_end<B>(request: RequestBuilder<B>) -> RequestBuilder<B> {
+    request
+        .config()
+        .timeout_global(None)
+        .timeout_connect(Some(http::TIME_LIMIT))
+        .timeout_per_read(Some(SILENCE_MAX))
+        .timeout_per_write(Some(SILENCE_MAX))
+        .build()
+}
+
 impl Stream {
     fn print(
         &self,
@@ -71,16 +104,10 @@ impl Stream {
             self.target.address()?,
             self.key.as_deref().map_or_else(Vec::new, |key| vec!["keys", key]),
         );
-        let request = addr
-            .agent(http::TIME_LIMIT)
-            .get(addr.url(&http::path(&[&["v1", "groups", group], &*key, rest].concat())));
-        let request =
-            request.config().timeout_global(None).timeout_connect(Some(http::TIME_LIMIT)).build();
-        let request =
-            parameters.iter().fold(request, |request, (name, value)| request.query(name, value));
+        let url = addr.url(&http::path(&[&["v1", "groups", group], &*key, rest].concat()));
         let unreachable =
             |error| Error::new(Code::Unreachable, http::no_node_message(&addr, &error));
-        let mut response = request.call().map_err(unreachable)?;
+        let mut response = open(&addr, &url, parameters).map_err(unreachable)?;
         if response.status() != 200 {
             return Ok(print_error(
                 &response.body_mut().read_json().map_err(unreachable)?,
@@ -119,7 +146,7 @@ impl Stream {
         let advice = cursor.map_or_else(String::new, |cursor| format!(" with --after {cursor}"));
         Err(Error::new(
             Code::Unreachable,
-            format!("the stream of {addr} has ended; go on at any node{advice}"),
+            format!("the stream of {addr} has ended, or gone silent; go on at any node{advice}"),
         ))
     }
 

@@ -7,7 +7,8 @@ use consensus_core::sorted::SortedMap;
 use super::Findings;
 use crate::{
     answers::{
-        Diagnoses, Diagnosis, GroupState, KeyReport, Member, NodeStatus, Peer, Probe, to_json,
+        Diagnoses, Diagnosis, EffectReport, GroupState, KeyReport, Member, NodeStatus, Peer, Probe,
+        to_json,
     },
     base::error::ACCEPTORS_LOST,
     net::tls::WARN_DAYS,
@@ -16,6 +17,7 @@ use crate::{
 /// The limits beyond which there is a finding. `ops/alerts.yml` has the same ones.
 const LAG_MAX: u64 = 1_000;
 const IN_DOUBT_MS_MAX: u64 = 10_000;
+const LOG_TIME_AHEAD_MS_MAX: u64 = 60_000;
 
 const SAME_RELEASE: &str = "`serve` with the same release on all nodes";
 
@@ -118,6 +120,42 @@ fn check_effects(node: &NodeStatus, group: &GroupState, out: &mut Findings) {
     }
 }
 
+/// Reports timers that are slow because the clocks were once ahead. That usually affects all groups,
+/// so they share one finding.
+fn check_log_time(nodes: &[&NodeStatus], out: &mut Findings) {
+    let is_slowed = |effects: &&EffectReport| {
+        effects.log_time_ahead_ms > LOG_TIME_AHEAD_MS_MAX && effects.slowdown_percent > 1
+    };
+    let mut slowed = Vec::new();
+    for node in nodes {
+        let hosted = node.groups.iter().chain(&diagnosis(node).regions);
+        for group in hosted.filter(|group| group.leader == Some(node.node)) {
+            let effects = probe(node, &group.name).and_then(|probe| probe.effects.as_ref());
+            slowed.extend(effects.filter(is_slowed).map(|effects| (group, effects)));
+        }
+    }
+    let worst = slowed.iter().max_by_key(|(_, effects)| effects.log_time_ahead_ms);
+    let Some((group, effects)) = worst else { return };
+    let lead = humantime::format_duration(Duration::from_secs(effects.log_time_ahead_ms / 1_000));
+    let mut problem = format!(
+        "the time in the log of {} is {lead} ahead of the clocks, so its timers run at {} % of \
+         their speed",
+        group.name,
+        100_u8.saturating_sub(effects.slowdown_percent)
+    );
+    if slowed.len() > 1 {
+        problem += &format!("; {} groups are slowed in all", slowed.len());
+    }
+    let fix = match group.pbft {
+        Some(_) => "see docs/clocks.md#after-the-clocks-were-ahead",
+        None => {
+            "check the clocks; if they are right, wait twice that time, or restart the nodes one at \
+             a time with `clock_slew = 0`: docs/clocks.md#after-the-clocks-were-ahead"
+        }
+    };
+    out.add(problem, fix);
+}
+
 impl<'a> Cluster<'a> {
     pub(crate) fn new(answer: &'a Diagnoses) -> Self {
         let called = &answer.nodes[0];
@@ -157,6 +195,7 @@ impl<'a> Cluster<'a> {
         super::regions::check(self.placement, out);
         self.check_regions(out);
         self.check_clocks(out);
+        check_log_time(&self.nodes, out);
         self.check_releases(out);
         if out.0.is_empty() {
             self.check_readiness(out);
@@ -321,7 +360,12 @@ impl<'a> Cluster<'a> {
             let id = &member.id;
             let reason = member.refusal.as_deref().map(|it| format!(": {it}")).unwrap_or_default();
             let is_up = |node: &&NodeStatus| members(node).any(|it| it.id == *id && it.up);
-            if !member.up && self.nodes.iter().any(is_up) {
+            if !member.up && member.is_misconfigured {
+                out.add(
+                    format!("node {} and node {id} refuse each other{reason}", node.node),
+                    "correct the settings of one of them, and restart it",
+                );
+            } else if !member.up && self.nodes.iter().any(is_up) {
                 out.add(
                     format!("node {id} cannot be reached from node {}{reason}", node.node),
                     "check the network and the addresses between them",
@@ -401,7 +445,16 @@ impl<'a> Cluster<'a> {
                 out.add(format!("node {member} does not host {name}"), SAME_RELEASE);
             }
         }
-        if is_pending(node, name) {
+        let obstacle = probe.and_then(|probe| probe.obstacle.as_ref());
+        if let Some(protocols) = self.differing_protocols(name) {
+            out.add(
+                format!("the nodes use different protocols for {name}: {protocols}"),
+                "set the same `protocol` on all nodes; a node that has stored data under the wrong \
+                 one must be replaced, or in a new cluster, all data directories emptied",
+            );
+        } else if let Some(obstacle) = obstacle.filter(|_| is_pending(node, name)) {
+            out.add(format!("{name} is new, and cannot begin"), obstacle);
+        } else if is_pending(node, name) {
             out.add(
                 format!("{name} has no leader, because it is new and has not begun"),
                 format!("{SAME_RELEASE}, and start or replace those that are down"),
@@ -422,7 +475,7 @@ impl<'a> Cluster<'a> {
             out.add(format!("{name} has no leader"), self.leaderless_fix(name, group));
         } else if group.leader.is_none() {
             out.add(format!("node {id} does not know the leader of {name}"), "check its network");
-        } else if let Some(obstacle) = probe.and_then(|it| it.obstacle.as_ref()) {
+        } else if let Some(obstacle) = obstacle {
             out.add(obstacle, "mend the other findings");
         } else if probe.is_some_and(|it| it.answers == Some(false)) && group.stopped.is_none() {
             out.add(
@@ -432,6 +485,16 @@ impl<'a> Cluster<'a> {
         }
     }
 
+    /// Lists the protocol of a group on each node, unless all use the same.
+    fn differing_protocols(&self, name: &str) -> Option<String> {
+        let hosted =
+            self.nodes.iter().filter_map(|node| Some((node.node, find_group(node, name)?)));
+        let protocols: SortedMap<_, _> = hosted.map(|(id, group)| (id, &group.protocol)).collect();
+        let first = protocols.values().next()?;
+        let listed = protocols.iter().map(|(id, protocol)| format!("{protocol} on node {id}"));
+        protocols.values().any(|other| other != first).then(|| Vec::from_iter(listed).join(", "))
+    }
+
     /// Advises a recovery only if no node that is up may see a leader, or may elect one.
     fn leaderless_fix(&self, name: &str, group: &GroupState) -> String {
         let mut up = self.nodes.iter().flat_map(|it| members(it)).filter(|it| it.up);
@@ -439,6 +502,10 @@ impl<'a> Cluster<'a> {
             return "start the missing nodes, and run `doctor` on the others".to_owned();
         }
         let voters = voters(self.nodes[0], name);
+        // A node that is refused runs, and may only have other settings.
+        if voters.clone().any(|member| !member.up && member.is_misconfigured) {
+            return "correct the settings of the nodes that are refused".to_owned();
+        }
         let down = voters.clone().filter(|member| !member.up).count() as u64;
         let tolerated = group.pbft.as_ref().map(|it| it.faulty_max as u64);
         if down <= tolerated.unwrap_or_else(|| (voters.count() as u64).saturating_sub(1) / 2) {

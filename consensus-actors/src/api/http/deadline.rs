@@ -10,10 +10,13 @@ use std::{
     time::Duration,
 };
 
+use bytes::{Buf, Bytes};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     time::{Instant, Sleep, sleep},
 };
+
+use super::bare_refusals;
 
 /// How long a client may send nothing while its request is incomplete.
 pub(super) const READ_TIME_LIMIT: Duration = Duration::from_secs(10);
@@ -29,6 +32,8 @@ pub(super) struct ReadDeadline {
     time_limit: Duration,
     at: Cell<Instant>,
     answers: Cell<usize>,
+    /// Whether the library may still hold bytes of an answer that a handler has made.
+    has_unsent_answer: Cell<bool>,
 }
 
 impl ReadDeadline {
@@ -48,6 +53,7 @@ pub(super) struct Answering(Rc<ReadDeadline>);
 impl Answering {
     pub(super) fn begin(deadline: &Rc<ReadDeadline>) -> Self {
         deadline.answers.update(|count| count + 1);
+        deadline.has_unsent_answer.set(true);
         Self(Rc::clone(deadline))
     }
 }
@@ -74,14 +80,52 @@ pub(super) struct TimedStream {
     read_timer: Pin<Box<Sleep>>,
     /// `Some` while a write waits for the client.
     write_timer: Option<Pin<Box<Sleep>>>,
+    /// The bytes that were read since the last write.
+    request_bytes: usize,
+    /// The rest of what is written in place of a [bare refusal](bare_refusals).
+    explanation: Option<Bytes>,
 }
 
 impl TimedStream {
     pub(super) fn new(stream: Pin<Box<dyn Stream>>, time_limit: Duration) -> Self {
         let read_timer = Box::pin(sleep(time_limit));
         let at = Cell::new(read_timer.deadline());
-        let deadline = Rc::new(ReadDeadline { time_limit, at, answers: Cell::new(0) });
-        Self { stream, deadline, data: Cell::default(), read_timer, write_timer: None }
+        let deadline = Rc::new(ReadDeadline {
+            time_limit,
+            at,
+            answers: Cell::new(0),
+            has_unsent_answer: Cell::new(false),
+        });
+        Self {
+            stream,
+            deadline,
+            data: Cell::default(),
+            read_timer,
+            write_timer: None,
+            request_bytes: 0,
+            explanation: None,
+        }
+    }
+
+    fn write_or_explain(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let request_bytes = std::mem::take(&mut self.request_bytes);
+        if !self.deadline.has_unsent_answer.get() && self.explanation.is_none() {
+            self.explanation = bare_refusals::explain(bytes, request_bytes);
+        }
+        let Some(explanation) = &mut self.explanation else {
+            let written = ready!(self.stream.as_mut().poll_write(cx, bytes))?;
+            if written == bytes.len() && self.deadline.answers.get() == 0 {
+                self.deadline.has_unsent_answer.set(false);
+            }
+            return Poll::Ready(Ok(written));
+        };
+        while !explanation.is_empty() {
+            match ready!(self.stream.as_mut().poll_write(cx, explanation))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => explanation.advance(written),
+            }
+        }
+        Poll::Ready(Ok(bytes.len()))
     }
 
     fn limit_write<T>(
@@ -104,10 +148,12 @@ impl AsyncRead for TimedStream {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Self { stream, deadline, read_timer, write_timer, .. } = self.get_mut();
+        let Self { stream, deadline, read_timer, write_timer, request_bytes, .. } = self.get_mut();
         let before = buffer.filled().len();
         if let Poll::Ready(read) = stream.as_mut().poll_read(cx, buffer) {
-            deadline.on_read(buffer.filled().len() - before);
+            let bytes = buffer.filled().len() - before;
+            *request_bytes += bytes;
+            deadline.on_read(bytes);
             return Poll::Ready(read);
         }
         loop {
@@ -129,7 +175,7 @@ impl AsyncWrite for TimedStream {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let written = self.stream.as_mut().poll_write(cx, bytes);
+        let written = self.write_or_explain(cx, bytes);
         // A refusal before the body is an answer, too.
         self.deadline.renew();
         self.limit_write(written, cx)

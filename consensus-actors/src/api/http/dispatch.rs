@@ -11,7 +11,10 @@ use actix_web::{
     FromRequest, HttpRequest, HttpResponse, ResponseError,
     body::{BodySize, BoxBody, MessageBody},
     dev::{Payload, ServiceRequest, ServiceResponse},
-    http::header::{ACCESS_CONTROL_ALLOW_ORIGIN, ALLOW, CONNECTION, HeaderValue},
+    http::{
+        ConnectionType, Version,
+        header::{ACCESS_CONTROL_ALLOW_ORIGIN, ALLOW, CONNECTION, HeaderValue},
+    },
     web,
 };
 use consensus_core::Outcome;
@@ -21,7 +24,7 @@ use super::{
     auth::{self, Audit},
     connections,
     deadline::Answering,
-    encoding, origin, routes,
+    encoding, origin, routes, streams,
 };
 use crate::{
     base::error::{Code, Error, Result},
@@ -94,7 +97,17 @@ impl Exchange {
         Ok(body)
     }
 
-    pub(super) fn end(mut self, mut response: HttpResponse) -> HttpResponse {
+    pub(super) fn end(mut self, request: &HttpRequest, mut response: HttpResponse) -> HttpResponse {
+        if !response.status().is_success() {
+            response = streams::keep_event_source_trying(request, response);
+        }
+        // HTTP/1.0 has no chunks, so the end of the connection ends the body.
+        if request.version() < Version::HTTP_11 && response.body().size() == BodySize::Stream {
+            response.head_mut().no_chunking(true);
+            response.head_mut().set_connection_type(ConnectionType::Close);
+        }
+        // A refusal counts too, or the connection would take it for an answer of the HTTP library.
+        self.answering = self.answering.or_else(|| request.conn_data().map(Answering::begin));
         if self.closes_connection {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
@@ -164,7 +177,8 @@ pub(super) async fn dispatch(
     if let Some(origin) = origin {
         response.headers_mut().insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
     }
-    Ok(ServiceResponse::new(http, exchange.end(response)))
+    let response = exchange.end(&http, response);
+    Ok(ServiceResponse::new(http, response))
 }
 
 fn without_route(node: &Shared, request: &HttpRequest) -> HttpResponse {

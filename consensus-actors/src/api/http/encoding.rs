@@ -19,7 +19,7 @@ pub(super) fn refuse_invalid_utf8(request: &HttpRequest) -> Result {
 }
 
 /// Returns whether a part of a URL is valid UTF-8 after decoding.
-fn is_utf8(encoded: &str) -> bool {
+pub(super) fn is_utf8(encoded: &str) -> bool {
     percent_decode_str(encoded).decode_utf8().is_ok()
 }
 

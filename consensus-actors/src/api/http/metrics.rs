@@ -229,6 +229,16 @@ fn read_effects(it: &EffectReport, gauges: &Gauges<'_>) {
         "How late the next timer is.",
         it.timer_overdue_ms as f64 / 1e3,
     );
+    gauges.set(
+        "log_time_ahead_seconds",
+        "How far the time in the log is ahead of the clocks.",
+        it.log_time_ahead_ms as f64 / 1e3,
+    );
+    gauges.set(
+        "log_time_slowdown_ratio",
+        "How much slower that time advances while it is ahead.",
+        f64::from(it.slowdown_percent) / 100.0,
+    );
     gauges.set("events_retained", "Events that subscribers can read.", it.events as f64);
     gauges.set("streams", "Open streams of events or answers.", it.streams as f64);
     gauges.set("outbox_messages", "Messages that have not arrived.", it.messages as f64);

@@ -19,6 +19,7 @@
 mod admin;
 mod auth;
 mod backup;
+mod bare_refusals;
 mod calls;
 mod changes;
 mod connections;
@@ -80,6 +81,19 @@ struct Request {
 impl Request {
     fn caller(&self) -> &Principal {
         self.caller.as_ref().expect("the route needs a role")
+    }
+
+    /// Returns the parameters of the URL, and those of a form in the body.
+    fn parameters(&self) -> Result<Vec<(String, String)>> {
+        let text = str::from_utf8(&self.body).ok().filter(|text| encoding::is_utf8(text));
+        // JSON would be read as one parameter with a strange name.
+        let text = text.filter(|text| !text.trim_start().starts_with('{'));
+        let form = text.and_then(|text| {
+            web::Query::<Vec<_>>::from_query(text.trim_end_matches(['\r', '\n'])).ok()
+        });
+        let message = "the body is not a form in UTF-8; write name=value&name=value, as in a URL";
+        let form = form.ok_or_else(|| Error::new(Code::MalformedBody, message))?;
+        Ok([url_arguments(&self.http)?, form.into_inner()].concat())
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use actix_web::{HttpResponse, web};
-use consensus_core::{Operation, sorted::SortedMap};
+use consensus_core::{Operation, effects::PAGE_KEYS_MAX, sorted::SortedMap};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
@@ -91,7 +91,6 @@ impl Document {
     }
 
     fn add_group(&mut self, name: &str, is_family: bool, group: &Group) {
-        const ENCODED: AsciiSet = NON_ALPHANUMERIC.remove(b'_').remove(b'-');
         (group.kind.add_schemas)(&mut self.arguments, &mut self.replies);
         let (interface, key) =
             (group.kind.state.interface, if is_family { "/keys/{key}" } else { "" });
@@ -121,9 +120,45 @@ impl Document {
                         watch,
                     );
                 }
+                if method == "GET" && is_family {
+                    self.add_scan(name, operation, &described);
+                }
                 self.add(method, &path, format!("{name}_{}", operation.name), described);
             }
         }
+        self.add_events(name, is_family, group);
+    }
+
+    /// Adds the scan of a family with a query. `call` describes that query for one key.
+    fn add_scan(&mut self, family: &str, query: &Operation, call: &Value) {
+        let mut parameters = Vec::from(RANGE_PARAMETERS.map(|name| parameter(name, "query")));
+        let limit = parameters.last_mut().expect("the list is not empty");
+        limit["schema"] = json!({ "type": "integer", "minimum": 1, "maximum": PAGE_KEYS_MAX });
+        let of_call = call["parameters"].as_array().into_iter().flatten();
+        for mut argument in of_call.filter(|parameter| parameter["in"] == "query").cloned() {
+            if let Some(name) = RANGE_PARAMETERS.iter().find(|name| argument["name"] == **name) {
+                argument["name"] = format!("arg.{name}").into();
+            }
+            parameters.push(argument);
+        }
+        let reply = &call["responses"]["200"]["content"][JSON]["schema"]["properties"]["reply"];
+        let page = object(json!({
+            "keys": { "type": "array", "items": text() },
+            "replies": { "type": "array", "items": reply },
+            "next": { "type": ["string", "null"] },
+        }));
+        let mut scan =
+            json!({ "description": query.doc, "tags": [family], "parameters": parameters });
+        scan["responses"]["200"] =
+            json!({ "description": "A page.", "content": content(JSON, page) });
+        let path =
+            format!("/v1/groups/{family}/scan/{}", utf8_percent_encode(query.name, &ENCODED));
+        let id = format!("{family}_{}_scan", query.name);
+        self.add("POST", &path, format!("{id}_by_form"), with_form(scan.clone()));
+        self.add("GET", &path, id, scan);
+    }
+
+    fn add_events(&mut self, name: &str, is_family: bool, group: &Group) {
         if let Some(events) = group.kind.event_type {
             let event = object(
                 json!({ "key": text(), "time": { "type": "integer" }, "value": self.replies.of_events(events) }),
@@ -134,7 +169,7 @@ impl Document {
             if is_family {
                 self.add(
                     "GET",
-                    &format!("/v1/groups/{name}{key}/events"),
+                    &format!("/v1/groups/{name}/keys/{{key}}/events"),
                     format!("{name}_key_events"),
                     described.clone(),
                 );
@@ -210,7 +245,7 @@ fn describe_route(route: &RouteInfo) -> Value {
         route.parameters.iter().map(|name| parameter(name, "query")).collect();
     let answer = match route.name {
         "livez" | "readyz" | "metrics" => content("text/plain", text()),
-        "events" | "events_for_key" => content(EVENTS, text()),
+        "events" | "events_by_form" | "events_for_key" => content(EVENTS, text()),
         "backup" => {
             content("application/octet-stream", json!({ "type": "string", "format": "binary" }))
         }
@@ -218,6 +253,14 @@ fn describe_route(route: &RouteInfo) -> Value {
     };
     let mut described = json!({ "summary": route.summary, "tags": ["cluster"] });
     described["responses"]["200"] = json!({ "description": "The answer.", "content": answer });
+    if SLOW_ROUTES.contains(&route.name) {
+        described["responses"]["202"] =
+            json!({ "description": "The change is under way.", "content": answer });
+    }
+    if route.name == "readyz" {
+        described["responses"]["503"] =
+            json!({ "description": "Why the node is not ready.", "content": answer });
+    }
     match route.role {
         Some(role) => described["description"] = format!("Needs the role {role}.").into(),
         None => described["security"] = json!([]),
@@ -243,9 +286,46 @@ fn describe_route(route: &RouteInfo) -> Value {
     if route.name.starts_with("delete_") {
         add_levels(&mut described, true);
     }
-    described
+    if route.name.ends_with("_by_form") { with_form(described) } else { described }
 }
 
+/// Moves the parameters of an operation from its URL to a form in its body.
+fn with_form(mut operation: Value) -> Value {
+    let parameters = std::mem::replace(&mut operation["parameters"], json!([]));
+    let mut form = json!({ "type": "object" });
+    let mut required = Vec::new();
+    for parameter in parameters.as_array().into_iter().flatten() {
+        let name = parameter["name"].as_str().unwrap_or_default();
+        form["properties"][name] = parameter["schema"].clone();
+        if parameter["required"] == true {
+            required.push(name);
+        }
+    }
+    form["required"] = required.into();
+    operation["requestBody"] = json!({ "required": true, "content": content(FORM, form) });
+    operation
+}
+
+/// The routes that answer 202 while their work goes on.
+const SLOW_ROUTES: [&str; 9] = [
+    "add_member",
+    "remove_member",
+    "promote_member",
+    "demote_member",
+    "replace_member",
+    "drain_member",
+    "move_replica",
+    "split_region",
+    "merge_region",
+];
+
+/// The parameters with which a scan chooses its keys.
+const RANGE_PARAMETERS: [&str; 5] = ["prefix", "start", "after", "end", "limit"];
+
+/// The characters that are escaped in the name of an operation.
+const ENCODED: AsciiSet = NON_ALPHANUMERIC.remove(b'_').remove(b'-');
+
+const FORM: &str = "application/x-www-form-urlencoded";
 const JSON: &str = "application/json";
 const EVENTS: &str = "text/event-stream";
 const PROBLEM: &str = "#/components/schemas/Problem";

@@ -3,6 +3,9 @@
 //! Plain HTTP is for loopback only. But a browser on the same machine can reach it, and any web
 //! page can make the browser send requests. Such a request has an `Origin` of another machine. If
 //! the page's host name resolves to this machine, the request has a `Host` of another machine.
+//!
+//! Over TLS, the browser is usually on another machine, and sends its client certificate for any
+//! page. A page of `localhost` is then one from the browser's machine, which the node must not trust.
 
 use std::sync::Arc;
 
@@ -17,20 +20,31 @@ use crate::base::error::{Code, Error, Result};
 pub(super) struct Hosts(pub(super) Vec<String>);
 
 pub(super) fn refuse_foreign(request: &HttpRequest) -> Result {
-    for header in [ORIGIN, HOST] {
-        // With TLS, a browser has checked the host. It may still send a certificate for any page.
-        let is_checked =
-            super::server::is_secure(request) && (header == HOST || is_own_page(request));
-        if !is_checked && !is_local(request, &header) {
-            let message = format!(
-                "the header {header} names another machine; a node answers programs on its own \
-                 machine, not web pages from elsewhere: call it as 127.0.0.1 or localhost, or, behind \
-                 a reverse proxy, name the host in `http_hosts`"
-            );
-            return Err(Error::new(Code::ForeignOrigin, message));
+    if super::server::is_secure(request) {
+        // The browser has checked `Host` against the node's certificate.
+        if is_own_page(request)
+            || host_in(request, &ORIGIN).is_none_or(|host| is_listed(request, host))
+        {
+            return Ok(());
         }
+        let advice = "over TLS, a node answers only its own pages; to allow pages of that host, \
+                      name it in `http_hosts`";
+        return Err(refusal(request, &ORIGIN, advice));
     }
-    Ok(())
+    let advice = "a node answers programs on its own machine, not web pages from elsewhere: call it \
+                  as 127.0.0.1 or localhost, or, behind a reverse proxy, name the host in `http_hosts`";
+    match [ORIGIN, HOST].iter().find(|header| !is_local(request, header)) {
+        Some(header) => Err(refusal(request, header, advice)),
+        None => Ok(()),
+    }
+}
+
+fn refusal(request: &HttpRequest, header: &HeaderName, advice: &str) -> Error {
+    let host = host_in(request, header).unwrap_or_default();
+    Error::new(
+        Code::ForeignOrigin,
+        format!("the header {header} names the host {host:?}; {advice}"),
+    )
 }
 
 /// Returns whether a request over TLS comes from a page that this node has served.
@@ -43,18 +57,26 @@ fn is_own_page(request: &HttpRequest) -> bool {
 
 /// Returns whether a header is missing, or names this machine or a host of the reverse proxy.
 fn is_local(request: &HttpRequest, header: &HeaderName) -> bool {
-    let Some(value) = request.headers().get(header) else { return true };
-    let Ok(value) = value.to_str() else { return false };
-    let authority = value.split_once("://").map_or(value, |(_, authority)| authority);
-    let host = match authority.strip_prefix('[') {
-        Some(v6) => v6.split(']').next().unwrap_or_default(),
-        None => authority.split(':').next().unwrap_or_default(),
-    };
-    let proxied = request.app_data::<Arc<Hosts>>();
-    let is_proxied = |hosts: &Arc<Hosts>| hosts.0.contains(&host.to_lowercase());
+    let Some(host) = host_in(request, header) else { return true };
     host.eq_ignore_ascii_case("localhost")
-        || !host.is_empty() && proxied.is_some_and(is_proxied)
         || host.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback())
+        || is_listed(request, host)
+}
+
+/// Returns whether the setting `http_hosts` has a host.
+fn is_listed(request: &HttpRequest, host: &str) -> bool {
+    let hosts = request.app_data::<Arc<Hosts>>();
+    !host.is_empty() && hosts.is_some_and(|hosts| hosts.0.contains(&host.to_lowercase()))
+}
+
+/// Returns the host in a header, without a scheme or a port. It is empty if the header is no text.
+fn host_in<'a>(request: &'a HttpRequest, header: &HeaderName) -> Option<&'a str> {
+    let value = request.headers().get(header)?.to_str().unwrap_or_default();
+    let authority = value.split_once("://").map_or(value, |(_, authority)| authority);
+    match authority.strip_prefix('[') {
+        Some(v6) => v6.split(']').next(),
+        None => authority.split(':').next(),
+    }
 }
 
 #[cfg(test)]

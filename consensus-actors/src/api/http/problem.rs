@@ -92,16 +92,21 @@ impl ResponseError for Error {
         if status == StatusCode::UNAUTHORIZED {
             response.insert_header(("WWW-Authenticate", "Bearer"));
         }
-        let problem = Problem {
-            r#type: "about:blank".into(),
-            title: status.canonical_reason().unwrap_or_default().into(),
-            status: status.as_u16(),
-            code: self.code().as_str().into(),
-            outcome: Some(self.outcome()),
-            detail: self.message().into(),
-            call: self.refused_call().map(|call| call + 1),
-            reply: self.refused_call().map(|_| self.refusal_json()),
-        };
-        response.content_type("application/problem+json").body(to_json(&problem).to_string())
+        response.content_type("application/problem+json").body(document(self, status))
     }
+}
+
+/// Returns the body of the answer with an error.
+pub(super) fn document(error: &Error, status: StatusCode) -> String {
+    let problem = Problem {
+        r#type: "about:blank".into(),
+        title: status.canonical_reason().unwrap_or_default().into(),
+        status: status.as_u16(),
+        code: error.code().as_str().into(),
+        outcome: Some(error.outcome()),
+        detail: error.message().into(),
+        call: error.refused_call().map(|call| call + 1),
+        reply: error.refused_call().map(|_| error.refusal_json()),
+    };
+    to_json(&problem).to_string()
 }

@@ -131,8 +131,17 @@ routes! {
     /// Lists the keys of a family, each with its answer to a query.
     scan("prefix", "start", "after", "end", "limit"): GET "/v1/groups/{group}/scan/{name}",
         Some(Read) => scan::scan;
+    /// Lists keys, with the parameters as a form in the body.
+    list_keys_by_form("prefix", "start", "after", "end", "limit"): POST "/v1/groups/{group}/keys",
+        Some(Read) => scan::scan;
+    /// Lists keys with their answers, with the parameters as a form in the body.
+    scan_by_form("prefix", "start", "after", "end", "limit"): POST "/v1/groups/{group}/scan/{name}",
+        Some(Read) => scan::scan;
     /// Streams the events of a group or a family.
     events("after"): GET "/v1/groups/{group}/events",
+        Some(Read) => streams::events(PLAIN);
+    /// Streams these events, with the cursor as a form in the body.
+    events_by_form("after"): POST "/v1/groups/{group}/events",
         Some(Read) => streams::events(PLAIN);
     /// Streams the events of a state of a family.
     events_for_key("after"): GET "/v1/groups/{group}/keys/{key}/events",
@@ -193,8 +202,9 @@ routes! {
     decide(): PUT "/v1/decisions/{name}", Some(Write) => decisions::decide;
     /// Replaces the acceptors of decisions and Paxos Commit, although too few of them are left.
     accept_loss("preview"): POST "/v1/acceptors/accept-loss", Some(Operate) => changes::accept_loss;
-    /// Lists the sagas that have not ended, or the last 100 that have.
-    list_sagas("stuck", "after", "ended"): GET "/v1/sagas/{group}", Some(Read) => sagas::list;
+    /// Lists the sagas that have not ended, the last 100 that have, or those with a start key.
+    list_sagas("stuck", "after", "ended", "key"):
+        GET "/v1/sagas/{group}", Some(Read) => sagas::list;
     /// Shows a saga.
     show_saga(): GET "/v1/sagas/{group}/{id}", Some(Read) => sagas::show;
     /// Carries out an order: cancel, retry, skip or abandon.

@@ -1,5 +1,7 @@
 //! `/v1/sagas/{group}`: shows sagas, and accepts operators' requests about them.
 
+use std::sync::Arc;
+
 use actix_web::HttpResponse;
 use serde::Deserialize;
 
@@ -7,7 +9,8 @@ use super::{Request, ok, read_parameters};
 use crate::{
     answers::{Done, SagaRow, Sagas},
     base::error::{Code, Error, Result},
-    saga::json,
+    node::Shared,
+    saga::{self, json},
 };
 
 /// The length of the list of ended sagas.
@@ -22,6 +25,8 @@ struct ListArguments {
     #[serde(default)]
     ended: bool,
     after: Option<String>,
+    /// The key that was given to `start_once`.
+    key: Option<String>,
 }
 
 /// The arguments of an operator's request.
@@ -37,18 +42,40 @@ struct OrderArguments {
 pub(super) async fn list(request: Request) -> Result<HttpResponse> {
     let Request { node, http, path: [group, ..], .. } = request;
     let sagas = node.sagas(&group)?;
-    let ListArguments { stuck, ended, after } = read_parameters(&http, "?stuck=true&after=ID")?;
+    let ListArguments { stuck, ended, after, key } =
+        read_parameters(&http, "?stuck=true&after=ID")?;
     let after = after.as_deref().map(json::read_id).transpose()?;
-    let listed = if ended {
+    let listed = if let Some(key) = key {
+        sagas.with_key(&key).await?
+    } else if ended {
         sagas.last_ended(node.group(&group)?.log.replica(), ENDED_MAX).await
     } else if stuck {
         sagas.stuck(after).await?
     } else {
         sagas.list(after).await?
     };
-    let listed: Vec<_> =
-        listed.iter().map(|it| SagaRow { output: None, ..json::row(it) }).collect();
-    ok(&Sagas { sagas: listed })
+    let mut rows =
+        Vec::from_iter(listed.iter().map(|saga| SagaRow { output: None, ..json::row(saga) }));
+    add_times_and_errors(&node, &group, &mut rows).await?;
+    ok(&Sagas { sagas: rows })
+}
+
+async fn add_times_and_errors(node: &Arc<Shared>, name: &str, rows: &mut [SagaRow]) -> Result {
+    let ids: Vec<_> = rows.iter().map(|row| json::read_id(&row.id)).collect::<Result<_>>()?;
+    let group = node.group(name)?;
+    let all_times = saga::Sagas::times(group.log.replica(), ids.clone()).await;
+    let now = group.log.status.voter_time().0;
+    for (row, times) in rows.iter_mut().zip(all_times) {
+        let Some(times) = times else { continue };
+        row.started_ms = Some(times.started_at);
+        row.duration_ms = Some(times.ended_at.unwrap_or(now).saturating_sub(times.started_at));
+    }
+    if rows.iter().any(|row| row.standing == "under_way") {
+        for (row, error) in rows.iter_mut().zip(node.last_saga_errors(name, ids).await) {
+            row.last_error = error;
+        }
+    }
+    Ok(())
 }
 
 /// Returns the state of a saga and its steps, the requests in progress, and its log.
@@ -56,7 +83,9 @@ pub(super) async fn show(request: Request) -> Result<HttpResponse> {
     let Request { node, path: [group, id, ..], .. } = request;
     let sagas = node.sagas(&group)?;
     let shown = sagas.show(json::read_id(&id)?).await?;
-    ok(&json::shown(&shown, sagas.graph_of(&shown.log)))
+    let mut details = json::shown(&shown, sagas.graph_of(&shown.log));
+    add_times_and_errors(&node, &group, std::slice::from_mut(&mut details.row)).await?;
+    ok(&details)
 }
 
 /// Carries out an operator's request.

@@ -5,7 +5,7 @@ use std::ops::Bound;
 use actix_web::HttpResponse;
 use bytes::Bytes;
 
-use super::{Request, admin::roots, ok, url_arguments};
+use super::{Request, admin::roots, ok};
 use crate::{
     answers::Keys,
     base::{
@@ -22,7 +22,7 @@ const EMPTY_KEY_BYTES: usize = 2;
 /// Other parameters than those of the range are arguments of the query. `arg.limit` is the argument
 /// `limit`.
 pub(super) async fn scan(request: Request) -> Result<HttpResponse> {
-    let Request { node, http, path: [family, name, _], .. } = &request;
+    let Request { node, path: [family, name, _], .. } = &request;
     node.authorize(request.caller(), family, "scan", false)?;
     let groups = roots(node, family)?;
     if !groups[0].kind.has_keys {
@@ -33,7 +33,7 @@ pub(super) async fn scan(request: Request) -> Result<HttpResponse> {
     }
     let (mut plan, mut arguments) =
         (ScanPlan::new(groups.iter().map(|it| it.sink()).collect()), Vec::new());
-    for (parameter, value) in url_arguments(http)? {
+    for (parameter, value) in request.parameters()? {
         match &*parameter {
             "prefix" => plan.range.prefix = value,
             "start" => plan.begin_at(Bound::Included(&value)),

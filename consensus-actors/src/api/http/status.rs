@@ -21,10 +21,11 @@ pub(super) async fn readyz(request: Request) -> Result<HttpResponse> {
     let Request { node, http, .. } = request;
     let arguments = super::url_arguments(&http).unwrap_or_default();
     let only = arguments.iter().find(|(name, _)| name == "group").map(|(_, group)| group.as_str());
-    Ok(match node.unready_reason(only) {
-        None => HttpResponse::Ok().body("ok\n"),
-        Some(reason) => HttpResponse::ServiceUnavailable().body(format!("not ready: {reason}\n")),
-    })
+    let (mut response, text) = match node.unready_reason(only) {
+        None => (HttpResponse::Ok(), "ok\n".to_owned()),
+        Some(reason) => (HttpResponse::ServiceUnavailable(), format!("not ready: {reason}\n")),
+    };
+    Ok(response.content_type("text/plain; charset=utf-8").body(text))
 }
 
 /// Returns the state of the node and each of its groups. With `?diagnose=true`, `nodes` has the

@@ -8,15 +8,18 @@ use std::{
 };
 
 use actix_web::{
-    HttpRequest, HttpResponse,
+    HttpRequest, HttpResponse, HttpResponseBuilder,
     body::{BodySize, MessageBody},
+    http::{StatusCode, header::CONTENT_TYPE},
 };
 use bytes::Bytes;
 use consensus_core::effects::{Item, Kind, Start};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{Request, admin::roots, auth, calls, header, read_parameters, url_arguments};
+use super::{
+    Request, admin::roots, auth, calls, header, read_parameters, url_arguments, user_routes,
+};
 use crate::{
     base::{
         arguments::{Arguments, to_json},
@@ -24,7 +27,7 @@ use crate::{
     },
     group::{
         named_call::NamedCall,
-        streams::{Plan, Subscription, Topic},
+        streams::{Plan, Subscription, Topic, without_streams},
     },
     replicated::streams::{Subscribing, watch_plan},
 };
@@ -35,12 +38,16 @@ const CHUNK_BYTES: usize = 16 << 10;
 /// How often a stream checks that its caller may still read it.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 
+/// Tells a browser to connect again a second after a stream has ended.
+const RETRY: &str = "retry: 1000\n";
+
 type Check = Box<dyn Fn() -> Result>;
 
 /// Answers a request to one of the program's routes with a stream for a browser's `EventSource`:
 /// `server_sent_events(&request, shows.at("hamlet").events()).await`.
 ///
-/// The header `Last-Event-ID`, or else the parameter `after`, overrides where `events` begin.
+/// The header `Last-Event-ID`, or else the parameter `after`, overrides where `events` begin. The
+/// stream ends within ten seconds if the caller loses the role of the route.
 ///
 /// # Errors
 /// Those of the subscription, and [`Code::ForeignToken`] for an invalid cursor.
@@ -48,7 +55,11 @@ pub async fn server_sent_events<T>(
     request: &HttpRequest,
     events: Subscribing<T>,
 ) -> Result<HttpResponse> {
-    respond(request, events.0, Box::new(|| Ok(()))).await
+    let mut plan = events.0;
+    let After { after } = read_parameters(request, "?after=CURSOR")?;
+    begin_after(&mut plan, request, after.as_deref())?;
+    let admitted = request.clone();
+    respond(request, plan, Box::new(move || user_routes::check_role_again(&admitted))).await
 }
 
 pub(super) async fn events(request: Request, is_for_key: bool) -> Result<HttpResponse> {
@@ -59,21 +70,25 @@ pub(super) async fn events(request: Request, is_for_key: bool) -> Result<HttpRes
     } else {
         roots(&request.node, name)?
     };
+    if groups[0].is_eventual() {
+        return Err(without_streams());
+    }
     if groups[0].kind.state.effects.events.is_none() {
         let message = format!("{name:?} has no events; its type needs `#[replica(events = ..)]`");
         return Err(Error::new(Code::UnknownOperation, message));
     }
-    if let Some((other, _)) = url_arguments(&request.http)?.iter().find(|(name, _)| name != "after")
-    {
+    let parameters = request.parameters()?;
+    if let Some((other, _)) = parameters.iter().find(|(name, _)| name != "after") {
         return Err(Error::new(
             Code::InvalidArgument,
             format!("{other:?} is not a parameter; write ?after=CURSOR"),
         ));
     }
-    let plan = Plan::new(
+    let mut plan = Plan::new(
         groups.iter().map(|it| it.sink()).collect(),
         Topic::Events(key.map(str::to_owned)),
     );
+    begin_after(&mut plan, &request.http, parameters.last().map(|(_, cursor)| &**cursor))?;
     respond(&request.http, plan, check).await
 }
 
@@ -103,37 +118,69 @@ struct After {
     after: Option<String>,
 }
 
-async fn respond(request: &HttpRequest, mut plan: Plan, check: Check) -> Result<HttpResponse> {
-    let is_watch = matches!(plan.topic, Topic::Answers(_));
-    if !is_watch {
-        let After { after } = read_parameters(request, "?after=CURSOR")?;
-        match header(request, "Last-Event-ID", Code::ForeignToken)?
-            .filter(|it| !it.is_empty())
-            .or(after.as_deref())
-        {
-            Some("oldest") => (plan.cursor, plan.start) = (None, Start::Oldest),
-            Some(cursor) => plan.cursor = Some(cursor.parse()?),
-            None => {}
-        }
+/// Lets events begin after the cursor in the header `Last-Event-ID`, or else after `parameter`.
+fn begin_after(plan: &mut Plan, request: &HttpRequest, parameter: Option<&str>) -> Result {
+    match last_event_id(request)?.or(parameter) {
+        Some("oldest") => (plan.cursor, plan.start) = (None, Start::Oldest),
+        Some(cursor) => plan.cursor = Some(cursor.parse()?),
+        None => {}
     }
+    Ok(())
+}
+
+fn last_event_id(request: &HttpRequest) -> Result<Option<&str>> {
+    Ok(header(request, "Last-Event-ID", Code::ForeignToken)?.filter(|id| !id.is_empty()))
+}
+
+async fn respond(request: &HttpRequest, plan: Plan, check: Check) -> Result<HttpResponse> {
+    let is_watch = matches!(plan.topic, Topic::Answers(_));
     let mut body = EventBody {
         stream: Some(plan.open().await?),
         is_watch,
         check,
         checked_at: Instant::now(),
-        chunk: "retry: 1000\n".to_owned(),
+        chunk: RETRY.to_owned(),
     };
     // A subscriber that loses its connection before the first event needs a cursor, too.
     body.add(None)?;
     if request.method() == "HEAD" {
         body.stream = None;
     }
+    Ok(stream_head().body(body))
+}
+
+fn stream_head() -> HttpResponseBuilder {
     let mut response = HttpResponse::Ok();
     response
         .content_type("text/event-stream")
         .insert_header(("Cache-Control", "no-store"))
         .insert_header(("X-Accel-Buffering", "no"));
-    Ok(response.body(body))
+    response
+}
+
+/// Turns an error that will pass into a stream with one `problem`, if an `EventSource` has asked.
+///
+/// A browser connects again after a stream has ended, but gives up for good at any status but 200.
+pub(super) fn keep_event_source_trying(request: &HttpRequest, error: HttpResponse) -> HttpResponse {
+    let will_pass = matches!(
+        error.status(),
+        StatusCode::TOO_MANY_REQUESTS
+            | StatusCode::SERVICE_UNAVAILABLE
+            | StatusCode::GATEWAY_TIMEOUT
+    );
+    let is_problem =
+        error.headers().get(CONTENT_TYPE).is_some_and(|kind| kind == "application/problem+json");
+    let is_event_source = request.method() == "GET"
+        && request.headers().get("Accept").is_some_and(|accepted| accepted == "text/event-stream");
+    if !(will_pass && is_problem && is_event_source) {
+        return error;
+    }
+    let body = error.into_body().try_into_bytes().unwrap_or_default();
+    // A program's own document may have line breaks. They would end the event.
+    let problem = String::from_utf8_lossy(&body).replace(['\r', '\n'], " ");
+    // By the standard, an event without an id would make the browser forget its cursor.
+    let cursor = last_event_id(request).ok().flatten().unwrap_or_default();
+    stream_head().body(format!("{RETRY}id: {cursor}\nevent: problem\ndata: {problem}\n\n"))
 }
 
 struct EventBody {

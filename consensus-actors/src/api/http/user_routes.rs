@@ -18,7 +18,7 @@ use actix_service::{
     fn_service,
 };
 use actix_web::{
-    App, FromRequest, HttpRequest, HttpResponse, Resource, ResponseError, Route,
+    App, FromRequest, HttpMessage, HttpRequest, HttpResponse, Resource, ResponseError, Route,
     body::BoxBody,
     dev::{AppConfig, Payload, ResourceDef, ServiceRequest, ServiceResponse},
     http::Method,
@@ -226,8 +226,23 @@ impl FromRequest for Caller {
 
     fn from_request(request: &HttpRequest, _: &mut Payload) -> Self::Future {
         let principal = node_of(request).and_then(|node| auth::authenticate(node, request));
+        // The handler may grant more than the route does, because of this role.
+        if let Ok(principal) = &principal {
+            request.extensions_mut().insert(AdmittedAs(principal.role));
+        }
         ready(principal.map(|it| Self { name: it.name, role: it.role }))
     }
+}
+
+/// The role that the caller of a request must keep for as long as the answer is streamed.
+struct AdmittedAs(Role);
+
+/// Checks that the caller of one of the program's routes still has the role that has admitted it.
+pub(super) fn check_role_again(request: &HttpRequest) -> Result {
+    let Some(role) = request.extensions().get::<AdmittedAs>().map(|admitted| admitted.0) else {
+        return Ok(());
+    };
+    auth::authenticate(node_of(request)?, request)?.require(role)
 }
 
 fn node_of(request: &HttpRequest) -> Result<&Arc<Shared>> {
@@ -249,12 +264,16 @@ async fn check_and_call(
     let needs = Needs { role, is_call: true, reads_body: true, logs_body: false };
     let response = match exchange.begin(node_of(&http)?, &http, &mut payload, needs).await {
         Ok(body) => {
+            if let Some(role) = role {
+                http.extensions_mut().insert(AdmittedAs(role));
+            }
             in_span(&path, &http, call(next, ServiceRequest::from_parts(http.clone(), body.into())))
                 .await
         }
         Err(error) => error.error_response(),
     };
-    Ok(ServiceResponse::new(http, exchange.end(response)))
+    let response = exchange.end(&http, response);
+    Ok(ServiceResponse::new(http, response))
 }
 
 async fn call(next: Next<BoxBody>, request: ServiceRequest) -> HttpResponse {

@@ -118,8 +118,8 @@ impl Error {
                 let leader = leader.map_or_else(|| "none known".to_owned(), |id| id.to_string());
                 let message = format!(
                     "the deadline passed before the command was answered (leader of {group:?}: \
-                     {leader}); it may have been applied: read the state before you repeat it, or \
-                     use an idempotency key: `.key(\"order-17\")`"
+                     {leader}); it may have been applied: repeat it if it has an idempotency key, \
+                     and otherwise read the state first"
                 );
                 (Code::Deadline, message)
             }
@@ -139,7 +139,7 @@ impl Error {
             ),
             CallError::Moved(_) => (Code::Moved, format!("keys have moved from {group:?} to a region that this node cannot reach yet; \
                      call the family again, or see `regions list`")),
-CallError::StorageFull => (
+            CallError::StorageFull => (
                 Code::StorageFull,
                 format!(
                     "the disk of the leader of {group:?} is full; free space there, then call again"
@@ -214,8 +214,8 @@ CallError::StorageFull => (
             Rejection::Panicked => (
                 Code::Panicked,
                 "the command panicked, or its reply cannot be decoded to the same value, on every \
-                 replica; its changes up to that point remain: see the log of a node, and check \
-                 all conditions before the command changes the state",
+                 replica; see the log of a node. Its changes up to that point remain, unless it \
+                 panicked and is marked `#[command(atomic)]`",
             ),
             Rejection::Malformed => (
                 Code::InvalidArgument,

@@ -30,10 +30,43 @@ impl Error {
 
     /// Returns the error for a transaction with a call that has no reply.
     pub(crate) fn of_failed_call(call: usize, rejection: Rejection) -> Self {
-        let (code, reason) = Self::describe_rejection(rejection);
+        let (code, mut reason) = Self::describe_rejection(rejection);
+        // The usual texts go on to say that the command has changed the state.
+        if matches!(rejection, Rejection::Panicked | Rejection::ReplyTooLarge) {
+            reason = match rejection == Rejection::Panicked {
+                true => "it panicked, or its reply cannot be decoded; see the log of a node".into(),
+                false => "the replies are too large; let the calls return less".into(),
+            };
+        }
         let message =
             format!("the transaction is aborted, because of its call {}: {reason}", call + 1);
         Self::new(code, message).with_outcome(Outcome::NotApplied)
+    }
+
+    /// Turns the error of a request into that of the transaction which is aborted because of it.
+    pub(crate) fn of_aborted_transaction(self) -> Self {
+        self.without_effect("the transaction is aborted", "call again, or allow more time")
+    }
+
+    /// Does the same for the first request, which also looks for an earlier call with the same key.
+    pub(crate) fn of_unbegun_transaction(self) -> Self {
+        let advice = "call again unchanged; if this was a repetition, the result of the earlier \
+                      call is still unknown";
+        self.without_effect("this call has not begun the transaction", advice)
+    }
+
+    /// An unanswered request may have been applied, but its transaction takes no effect. So the
+    /// advice for the request, which follows the first semicolon, would be wrong.
+    fn without_effect(self, result: &str, advice: &str) -> Self {
+        let is_unanswered = matches!(self.code(), Code::Deadline | Code::SessionExpired);
+        if !is_unanswered || self.outcome() == Outcome::NotApplied {
+            return self.with_outcome(Outcome::NotApplied);
+        }
+        let cause = self.message().split("; ").next().unwrap_or_default();
+        Self::new(
+            self.code(),
+            format!("{result}, because a request got no answer: {cause}; {advice}"),
+        )
     }
 
     /// Returns which call has refused the transaction: 0 for the first.
@@ -61,5 +94,28 @@ impl Error {
     pub(crate) fn refusal_json(&self) -> serde_json::Value {
         let reply = self.refusal.as_deref().map(|(_, reply)| arguments::to_json(reply));
         reply.and_then(Result::ok).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use consensus_core::client::CallError;
+
+    use super::*;
+
+    // Goal: the error of an aborted transaction never says that it may have changed something.
+    #[test]
+    fn aborted_transaction_does_not_claim_an_effect() {
+        let late = CallError::Deadline { leader: None, outcome: Outcome::Unknown };
+        let unanswered = [late, CallError::SessionExpired]
+            .map(|error| Error::of_call(&error, "bank").of_aborted_transaction());
+        let failed = [Rejection::Panicked, Rejection::ReplyTooLarge]
+            .map(|rejection| Error::of_failed_call(0, rejection));
+        for error in unanswered.into_iter().chain(failed) {
+            assert_eq!(error.outcome(), Outcome::NotApplied);
+            for claim in ["applied", "remain", "idempotency key"] {
+                assert!(!error.message().contains(claim), "{error}");
+            }
+        }
     }
 }

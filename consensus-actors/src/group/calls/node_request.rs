@@ -24,6 +24,10 @@ pub(crate) enum NodeRequest {
     Transaction { calls: Vec<RemoteCall>, key: Option<Bytes>, timeout: Duration },
     /// Returns the routes of a root, after asking the region that has answered `Moved`.
     Routes(Option<String>),
+    /// Waits for events as `Next` does. If they are long, the answer says only that there are some.
+    NextIfShort { topic: Topic, after: u64 },
+    /// Returns the version of the framework that the group uses.
+    FrameworkVersion,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -390,6 +390,16 @@ impl Part {
         Self { span: span.unwrap_or_default(), ..self }
     }
 
+    /// Fails as if the keys had moved, unless the group is called directly.
+    pub(crate) fn report_as_moved(&self) -> Result {
+        self.router.as_ref().map_or(Ok(()), |router| Err(router.moved()))
+    }
+
+    /// Returns whether the routes say that a region begins where this part does.
+    pub(crate) fn begins_region(&self) -> bool {
+        self.clone().widened().span.start == self.span.start
+    }
+
     /// Fails if the group is known to have no keys any more.
     pub(crate) async fn check(&self) -> Result {
         let Some(router) = &self.router else { return Ok(()) };

@@ -456,6 +456,8 @@ impl ReplicaHost {
         EffectReport {
             timers: tables.timers().len(),
             timer_overdue_ms,
+            log_time_ahead_ms: self.server.log_time_lead(self.now()).as_millis() as u64,
+            slowdown_percent: self.server.log_time_slowdown(),
             events: tables.events().len(),
             streams: status.feed.followers(),
             messages: tables.outbox().len(),

@@ -10,6 +10,7 @@ use consensus_core::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::short_places::{self, ShortPlaces};
 use crate::{
     base::error::{Code, Error, Result},
     group::calls::{
@@ -27,13 +28,49 @@ pub struct Cursor {
     first: u32,
     /// Tells that group from its namesake in another cluster; 0 if it is not known.
     origin: u32,
-    /// The last revision that was read of each group, or of each span of a root.
-    pub(super) revisions: Vec<SpanMap<u64>>,
+    pub(super) places: Places,
+}
+
+/// The last revision that was read of each group, or of each span of a root.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Places {
+    /// The bounds between spans are spelled out. All releases read this form.
+    Long(Vec<SpanMap<u64>>),
+    Short(Vec<ShortPlaces>),
+}
+
+impl Places {
+    fn roots(&self) -> usize {
+        match self {
+            Self::Long(roots) => roots.len(),
+            Self::Short(roots) => roots.len(),
+        }
+    }
+
+    /// Returns whether some root has several spans.
+    pub(super) fn has_bounds(&self) -> bool {
+        match self {
+            Self::Long(roots) => roots.iter().any(|root| root.only().is_none()),
+            Self::Short(roots) => roots.iter().any(ShortPlaces::has_bounds),
+        }
+    }
+
+    /// Returns the revisions of the root with this number.
+    pub(super) async fn of_root(
+        &self,
+        number: usize,
+        root: &Arc<dyn CallSink>,
+    ) -> Result<SpanMap<u64>> {
+        match self {
+            Self::Long(roots) => Ok(roots[number].clone()),
+            Self::Short(roots) => roots[number].expand(root).await,
+        }
+    }
 }
 
 impl Cursor {
-    pub(super) fn new(first: GroupId, origin: u32, revisions: Vec<SpanMap<u64>>) -> Self {
-        Self { first: first.0 as u32, origin, revisions }
+    pub(super) fn new(first: GroupId, origin: u32, places: Places) -> Self {
+        Self { first: first.0 as u32, origin, places }
     }
 
     pub(super) fn has_other_origin(&self, origin: u32) -> bool {
@@ -45,9 +82,8 @@ impl Cursor {
         let first = GroupId::named(groups[0].name());
         let mut ids = key.map(|it| key_id(first, it)).into_iter().chain([first]);
         ids.any(|it| it.0 as u32 == self.first)
-            && self.revisions.len() == groups.len()
-            && (key.is_none() && groups[0].router().is_some()
-                || self.revisions.iter().all(|it| it.only().is_some()))
+            && self.places.roots() == groups.len()
+            && (key.is_none() && groups[0].router().is_some() || !self.places.has_bounds())
     }
 }
 
@@ -78,14 +114,18 @@ pub(crate) async fn with_cursor<R, K>(query: Call<R, K>) -> Result<(Answer, Curs
     let (origin, revision, reply) = decode(&answer.reply)?;
     let group = answer.token.ok_or_else(Error::without_token)?.group();
     let first = root.map_or(group, |(root, key)| stream_id(&*root, Some(&key)));
-    let cursor = Cursor::new(first, origin, vec![SpanMap::new(revision)]);
+    let cursor = Cursor::new(first, origin, Places::Long(vec![SpanMap::new(revision)]));
     Ok((Answer { reply, ..answer }, cursor))
 }
 
 impl fmt::Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:08x}{:08x}", self.origin, self.first)?;
-        for (span, revision) in self.revisions.iter().flat_map(SpanMap::parts) {
+        let roots = match &self.places {
+            Places::Long(roots) => roots,
+            Places::Short(roots) => return write!(f, "_{}", short_places::to_text(roots)),
+        };
+        for (span, revision) in roots.iter().flat_map(SpanMap::parts) {
             if span.start.is_empty() {
                 write!(f, ".{revision}")?;
             } else {
@@ -118,14 +158,19 @@ impl FromStr for Cursor {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let (first, revisions) = text.trim().split_once('.').ok_or_else(foreign_cursor)?;
-        match (u64::from_str_radix(first, 16), revisions.split('.').map(parse_revisions).collect())
-        {
-            (Ok(first), Some(revisions)) => {
-                Ok(Self::new(GroupId(first), (first >> 32) as u32, revisions))
+        let text = text.trim();
+        let (ids, places) = match text.split_once('.') {
+            Some((ids, long)) => {
+                let roots: Option<_> = long.split('.').map(parse_revisions).collect();
+                (ids, roots.map(Places::Long))
             }
-            _ => Err(foreign_cursor()),
-        }
+            None => {
+                let (ids, short) = text.split_once('_').ok_or_else(foreign_cursor)?;
+                (ids, short_places::from_text(short).map(Places::Short))
+            }
+        };
+        let ids = u64::from_str_radix(ids, 16).map_err(|_| foreign_cursor())?;
+        Ok(Self::new(GroupId(ids), (ids >> 32) as u32, places.ok_or_else(foreign_cursor)?))
     }
 }
 
@@ -157,18 +202,22 @@ mod tests {
             let cursor = Cursor::new(
                 GroupId(random.any()),
                 random.any() as u32,
-                (0..=random.below(5))
-                    .map(|_| {
-                        let mut revisions = SpanMap::new(random.any() >> random.below(64));
-                        for _ in 0..random.below(3) {
-                            revisions.set(
-                                &Span::at((*random.pick(&["8", "a.~-", "é\n"]).unwrap()).into()),
-                                random.any(),
-                            );
-                        }
-                        revisions
-                    })
-                    .collect(),
+                Places::Long(
+                    (0..=random.below(5))
+                        .map(|_| {
+                            let mut revisions = SpanMap::new(random.any() >> random.below(64));
+                            for _ in 0..random.below(3) {
+                                revisions.set(
+                                    &Span::at(
+                                        (*random.pick(&["8", "a.~-", "é\n"]).unwrap()).into(),
+                                    ),
+                                    random.any(),
+                                );
+                            }
+                            revisions
+                        })
+                        .collect(),
+                ),
             );
             let mut text = cursor.to_string();
             assert_eq!(text.parse(), Ok(cursor));

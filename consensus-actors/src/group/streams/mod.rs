@@ -6,9 +6,11 @@
 //! reader of a remote client asks the connected node, which runs a reader for it. When keys move, their
 //! reader is replaced by readers of the new owners, which go on at its place.
 
+mod budget;
 pub(crate) mod cursor;
 pub(crate) mod feed;
 pub(crate) mod reader;
+pub(crate) mod short_places;
 pub(super) mod watches;
 
 use std::{
@@ -18,17 +20,22 @@ use std::{
 
 use bytes::Bytes;
 use consensus_core::{
-    effects::{Item, Start},
+    effects::{FORMER_BOUNDS_FROM, Item, Start},
     ranges::{Span, SpanMap},
     replica::with_key_of,
 };
 use serde::{Deserialize, Serialize};
 
-use self::{cursor::Cursor, reader::Reader};
-use super::calls::pending_call::CallSink;
+use self::{
+    budget::{Budget, HELD_BYTES_MAX, PAGES_AT_ONCE},
+    cursor::{Cursor, Places},
+    reader::Reader,
+    short_places::ShortPlaces,
+};
+use super::calls::{node_request::NodeRequest, pending_call::CallSink};
 use crate::base::{
     error::{Code, Error, Result},
-    runtime::join_all,
+    runtime::try_join_all,
 };
 
 /// What a stream follows in a group.
@@ -59,11 +66,13 @@ pub(crate) struct Plan {
     pub(crate) cursor: Option<Cursor>,
     /// Where it begins without a cursor.
     pub(crate) start: Start,
+    /// How many bytes of items the stream may hold. Only simulations lower it.
+    pub(crate) held_bytes_max: usize,
 }
 
 impl Plan {
     pub(crate) fn new(groups: Vec<Arc<dyn CallSink>>, topic: Topic) -> Self {
-        Self { groups, topic, cursor: None, start: Start::Now }
+        Self { groups, topic, cursor: None, start: Start::Now, held_bytes_max: HELD_BYTES_MAX }
     }
 
     /// The future is boxed here, so that a program does not compile it again.
@@ -71,43 +80,80 @@ impl Plan {
     pub(crate) fn open(
         self,
     ) -> std::pin::Pin<Box<dyn Future<Output = Result<Subscription>> + Send>> {
-        Box::pin(async move {
-            let Self { groups, topic, cursor, start } = self;
-            let (key, mut opening, mut readers) = (topic.key(), Vec::new(), Vec::new());
-            if !groups
-                .first()
-                .is_some_and(|it| it.group().is_some() || it.remote().is_some_and(|it| !it.has_key))
-            {
-                return Err(without_streams());
-            }
-            if cursor.as_ref().is_some_and(|it| !it.fits(&groups, key.as_deref())) {
-                return Err(cursor::foreign_cursor());
-            }
-            for (root, group) in groups.iter().enumerate() {
-                let starts = match &cursor {
-                    Some(it) => it.revisions[root]
-                        .parts()
-                        .map(|(span, it)| (span, Start::After(*it)))
-                        .collect(),
-                    None => vec![(Span::default(), start)],
-                };
-                for (span, start) in starts {
-                    let opened = Reader::open_all(Arc::clone(group), topic.clone(), span, start);
-                    opening.push(async move { (root, opened.await) });
+        Box::pin(self.subscribe())
+    }
+
+    async fn subscribe(self) -> Result<Subscription> {
+        let key = self.topic.key();
+        let has_streams = |sink: &Arc<dyn CallSink>| {
+            sink.group().is_some() || sink.remote().is_some_and(|remote| !remote.has_key)
+        };
+        if !self.groups.first().is_some_and(has_streams) {
+            return Err(without_streams());
+        }
+        if self.cursor.as_ref().is_some_and(|cursor| !cursor.fits(&self.groups, key.as_deref())) {
+            return Err(cursor::foreign_cursor());
+        }
+        let budget = Budget::new(self.held_bytes_max);
+        let readers = self.open_readers(&budget).await?;
+        let remote_version = self.remote_version().await;
+        let Self { groups, topic, cursor, .. } = self;
+        if cursor.as_ref().is_some_and(|cursor| cursor.has_other_origin(readers[0].reader.origin)) {
+            return Err(cursor::foreign_cursor());
+        }
+        let mut stream = Subscription {
+            groups,
+            topic,
+            key,
+            readers,
+            turn: 0,
+            has_failed: false,
+            budget,
+            remote_version,
+            has_short_cursors: false,
+        };
+        match cursor.map(|cursor| cursor.places) {
+            Some(Places::Short(_)) => stream.has_short_cursors = true,
+            // An earlier release has not recorded its merges, so no region may know these bounds.
+            Some(long) if long.has_bounds() => stream.shorten_cursors_if_possible(),
+            Some(Places::Long(_)) | None => stream.has_short_cursors = stream.are_bounds_recorded(),
+        }
+        Ok(stream)
+    }
+
+    /// Opens a reader for each span that lies in one region and has one place in the cursor.
+    async fn open_readers(&self, budget: &Arc<Budget>) -> Result<Vec<Slot>> {
+        let mut openings = Vec::new();
+        for (root, group) in self.groups.iter().enumerate() {
+            let starts = match &self.cursor {
+                Some(cursor) => {
+                    let places = cursor.places.of_root(root, group).await?;
+                    places.parts().map(|(span, place)| (span, Start::After(*place))).collect()
                 }
+                None => vec![(Span::default(), self.start)],
+            };
+            for (span, start) in starts {
+                let topic = self.topic.clone();
+                let opening =
+                    Reader::open_all(Arc::clone(group), topic, span, start, Arc::clone(budget));
+                openings.push(async move { Ok((root, opening.await?)) });
             }
-            for (root, opened) in join_all(opening.into_iter()).await {
-                readers.extend(opened?.into_iter().map(|reader| Slot {
-                    root,
-                    reader,
-                    successors: None,
-                }));
-            }
-            if cursor.is_some_and(|it| it.has_other_origin(readers[0].reader.origin)) {
-                return Err(cursor::foreign_cursor());
-            }
-            Ok(Subscription { groups, topic, key, readers, turn: 0, has_failed: false })
-        })
+        }
+        let mut slots = Vec::new();
+        for (root, readers) in try_join_all::<_, Error>(openings).await? {
+            slots.extend(readers.into_iter().map(|reader| Slot { root, reader, successors: None }));
+        }
+        Ok(slots)
+    }
+
+    /// Asks the node of a remote client for a family's version of the framework. Returns 0 for any
+    /// other stream, and if the node is too old to know the question.
+    async fn remote_version(&self) -> u32 {
+        let first = &self.groups[0];
+        if first.remote().is_none() || !matches!(self.topic, Topic::Events(None)) {
+            return 0;
+        }
+        NodeRequest::FrameworkVersion.call(Arc::clone(first)).await.unwrap_or(0)
     }
 }
 
@@ -126,6 +172,11 @@ pub(crate) struct Subscription {
     /// The reader that was polled last. They take turns.
     turn: usize,
     has_failed: bool,
+    budget: Arc<Budget>,
+    /// In a remote client: the version of the framework that the family used when the stream began.
+    remote_version: u32,
+    /// Whether every node can read a short cursor of this stream, and can find its bounds.
+    has_short_cursors: bool,
 }
 
 struct Slot {
@@ -141,19 +192,53 @@ type Successors = std::pin::Pin<Box<dyn Future<Output = Result<Vec<Reader>>> + S
 impl Subscription {
     /// Returns the place after the last item that was returned.
     pub(crate) fn cursor(&self) -> Cursor {
-        let mut places = vec![SpanMap::new(0); self.groups.len()];
-        self.readers.iter().for_each(|it| it.reader.note_places(&mut places[it.root]));
-        Cursor::new(
-            cursor::stream_id(&*self.groups[0], self.key.as_deref()),
-            self.readers[0].reader.origin,
-            places,
-        )
+        let id = cursor::stream_id(&*self.groups[0], self.key.as_deref());
+        Cursor::new(id, self.readers[0].reader.origin, self.places())
+    }
+
+    fn places(&self) -> Places {
+        // A place between two events of one revision needs a bound that no region has recorded.
+        let is_within_revision = |slot: &Slot| slot.reader.next_of_revision().is_some();
+        if self.readers.len() > 1
+            && self.has_short_cursors
+            && !self.readers.iter().any(is_within_revision)
+        {
+            let mut roots = vec![ShortPlaces::default(); self.groups.len()];
+            for Slot { root, reader, .. } in &self.readers {
+                roots[*root].push(&reader.part.span.start, reader.place());
+            }
+            return Places::Short(roots);
+        }
+        let mut roots = vec![SpanMap::new(0); self.groups.len()];
+        self.readers.iter().for_each(|slot| slot.reader.note_places(&mut roots[slot.root]));
+        Places::Long(roots)
+    }
+
+    /// Returns whether all regions record the bounds that merges remove. They do so only when all
+    /// members run a release that reads short cursors.
+    fn are_bounds_recorded(&self) -> bool {
+        self.readers.iter().all(|slot| {
+            let hosted = slot.reader.part.sink.group();
+            let version =
+                hosted.map_or(self.remote_version, |group| group.status.versions().framework);
+            version >= FORMER_BOUNDS_FROM
+        })
+    }
+
+    fn shorten_cursors_if_possible(&mut self) {
+        if !self.has_short_cursors && self.are_bounds_recorded() {
+            self.has_short_cursors =
+                self.readers.iter().all(|slot| slot.reader.part.begins_region());
+        }
     }
 
     /// Polls the reader whose turn it is.
     fn poll_reader(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Item>>> {
         loop {
+            let has_many = self.readers.len() > PAGES_AT_ONCE;
             let Slot { root, reader, successors } = &mut self.readers[self.turn];
+            // The release that records former bounds is also the first to give short answers.
+            reader.wants_short_answers = has_many && self.remote_version >= FORMER_BOUNDS_FROM;
             if let Some(successors) = successors {
                 let (root, mut new) = (*root, ready!(successors.as_mut().poll(cx))?);
                 new.iter_mut().for_each(|it| it.last_answer = reader.last_answer);
@@ -175,6 +260,7 @@ impl Subscription {
                 self.topic.clone(),
                 part.span.clone(),
                 Start::After(reader.place()),
+                Arc::clone(&self.budget),
             );
             *successors = Some(Box::pin(async move {
                 part.recover(error, 0).await?;
@@ -188,6 +274,7 @@ impl Subscription {
         if self.has_failed {
             return Poll::Ready(None);
         }
+        let was_spent = self.budget.is_spent();
         for _ in 0..self.readers.len() {
             self.turn = (self.turn + 1) % self.readers.len();
             while let Poll::Ready(next) = self.poll_reader(cx) {
@@ -200,10 +287,15 @@ impl Subscription {
                                 && next.successors.is_none()
                                 && it.reader.join(&next.reader)
                         });
+                        self.shorten_cursors_if_possible();
                     }
                     return Poll::Ready(Some(next));
                 }
             }
+        }
+        // Readers that were opening have dropped pages. Those that waited for room can go on.
+        if was_spent && !self.budget.is_spent() {
+            cx.waker().wake_by_ref();
         }
         Poll::Pending
     }

@@ -18,6 +18,7 @@ use consensus_core::{
 
 use super::{
     Topic,
+    budget::{Budget, Charge, HELD_BYTES_MAX},
     cursor::foreign_cursor,
     feed::{Follower, News, PROGRESS_EVERY},
     watches::{SPACING, answer_item},
@@ -26,13 +27,19 @@ use crate::{
     base::{
         error::{Code, Error, Result},
         known_bugs::KnownBug,
-        runtime::join_all,
+        runtime::try_join_all,
     },
     group::calls::{call::Call, node_request::NodeRequest, pending_call::CallSink, router::Part},
 };
 
 /// How long a stream waits for a leader.
-const DEADLINE: Duration = Duration::from_secs(10);
+pub(super) const DEADLINE: Duration = Duration::from_secs(10);
+
+/// An idle reader keeps room for so many items.
+const SPARE_SLOTS: usize = 64;
+
+/// The limit for the events in an answer to [`NodeRequest::NextIfShort`].
+const SHORT_ANSWER_BYTES: usize = 8 << 10;
 
 type PageFuture = Pin<Box<dyn Future<Output = Result<EventPage>> + Send>>;
 
@@ -48,7 +55,12 @@ pub(crate) struct Reader {
     /// The items from there up to the place `upto`.
     items: VecDeque<Item>,
     upto: u64,
-    /// The request that is sent when they are used up.
+    budget: Arc<Budget>,
+    /// The part of the budget that the items take.
+    charge: Option<Charge>,
+    /// Whether a remote client waits for so many regions that each answer must be short.
+    pub(super) wants_short_answers: bool,
+    /// The request that is sent when `items` is empty.
     request: Option<PageFuture>,
     /// The hash of the last answer of a watch.
     pub(super) last_answer: Option<u64>,
@@ -63,6 +75,7 @@ impl Reader {
         topic: Topic,
         span: Span,
         start: Start,
+        budget: Arc<Budget>,
     ) -> Result<Vec<Self>> {
         let (key, mut left, mut readers) = (topic.key(), vec![(span, 0)], Vec::new());
         while let Some((span, repeats)) = left.pop() {
@@ -70,21 +83,22 @@ impl Reader {
                 key.as_ref().map_or_else(|| span.clone(), |it| Span::at(layout.position(it)))
             };
             let parts = Part::find(&root, &span).await?;
-            let opening =
-                Vec::from_iter(parts.iter().map(|it| Self::open(it.clone(), topic.clone(), start)));
-            for (opened, part) in join_all(opening.into_iter()).await.into_iter().zip(parts) {
+            // Readers take turns. Without a leader, each turn would last until its deadline, so the
+            // first error that new routes cannot mend ends all openings.
+            let openings = Vec::from_iter(parts.iter().map(|part| async {
+                match Self::open(part.clone(), topic.clone(), start, &budget).await {
+                    Ok(reader) => Ok(Some(reader)),
+                    Err(error) => part.recover(error, repeats).await.map(|()| None),
+                }
+            }));
+            for (opened, part) in try_join_all(openings).await?.into_iter().zip(parts) {
                 match opened {
-                    Ok(Self { divide_at: Some(at), .. }) => left.extend(
-                        [part.span.below(&at), part.span.from(&at)]
-                            .into_iter()
-                            .flatten()
-                            .map(|it| (it, 0)),
-                    ),
-                    Ok(reader) => readers.push(reader),
-                    Err(error) => {
-                        part.recover(error, repeats).await?;
-                        left.push((part.span, repeats + 1));
+                    Some(Self { divide_at: Some(at), .. }) => {
+                        let halves = [part.span.below(&at), part.span.from(&at)];
+                        left.extend(halves.into_iter().flatten().map(|half| (half, 0)));
                     }
+                    Some(reader) => readers.push(reader),
+                    None => left.push((part.span, repeats + 1)),
                 }
             }
         }
@@ -92,7 +106,7 @@ impl Reader {
         Ok(readers)
     }
 
-    async fn open(part: Part, topic: Topic, start: Start) -> Result<Self> {
+    async fn open(part: Part, topic: Topic, start: Start, budget: &Arc<Budget>) -> Result<Self> {
         let follower = part
             .sink
             .group()
@@ -107,13 +121,26 @@ impl Reader {
             after: 0,
             items: VecDeque::new(),
             upto: 0,
+            budget: Arc::clone(budget),
+            charge: None,
+            wants_short_answers: false,
             request: None,
             last_answer: None,
         };
-        let page = reader.query(start).await?;
+        let _turn = budget.first_pages.acquire().await;
+        let page = reader.query_at_once(start).await?;
         (reader.origin, reader.after) = (page.origin, page.after);
         reader.divide_at.clone_from(&page.divide_at);
-        reader.add(page);
+        if budget.is_spent() && !page.items.is_empty() {
+            // The page is read again when there is room.
+            reader.upto = page.after;
+            reader.request = Some(match start {
+                Start::Oldest => reader.query_oldest_again(page.upto),
+                Start::After(_) | Start::Now => reader.query(Start::After(page.after)),
+            });
+        } else {
+            reader.add(page);
+        }
         Ok(reader)
     }
 
@@ -127,8 +154,9 @@ impl Reader {
         if last_answer.is_some() {
             tokio::time::sleep(SPACING).await;
         }
-        let mut reader =
-            Self { last_answer, ..Self::open(part, topic, Start::After(after)).await? };
+        let budget = Budget::new(HELD_BYTES_MAX);
+        let mut reader = Self::open(part, topic, Start::After(after), &budget).await?;
+        reader.last_answer = last_answer;
         let (mut items, mut bytes) = (Vec::new(), 0);
         while let Some(item) = poll_fn(|cx| reader.poll(cx)).await? {
             bytes += item.size();
@@ -148,13 +176,22 @@ impl Reader {
         })
     }
 
+    /// Answers [`NodeRequest::NextIfShort`].
+    pub(crate) async fn next_short_page(part: Part, topic: Topic, after: u64) -> Result<EventPage> {
+        let page = Self::next_page(part, topic, after, None).await?;
+        if page.items.iter().map(Item::size).sum::<usize>() <= SHORT_ANSWER_BYTES {
+            return Ok(page);
+        }
+        Ok(EventPage { items: Vec::new(), upto: after, has_more: true, ..page })
+    }
+
     /// Returns the place up to which all items were returned.
     pub(super) fn place(&self) -> u64 {
         if self.items.is_empty() { self.upto } else { self.after }
     }
 
     /// After a merge, events of several keys may share a revision. They are ordered by position.
-    fn next_of_revision(&self) -> Option<&Item> {
+    pub(super) fn next_of_revision(&self) -> Option<&Item> {
         self.items.front().filter(|it| it.revision() == self.after)
     }
 
@@ -196,6 +233,10 @@ impl Reader {
         loop {
             while let Some(item) = self.items.pop_front() {
                 self.after = item.revision();
+                if self.items.is_empty() {
+                    self.charge = None;
+                    self.items.shrink_to(SPARE_SLOTS);
+                }
                 let hash = matches!(self.topic, Topic::Answers(_))
                     .then(|| twox_hash::XxHash3_64::oneshot(item.value()));
                 if hash.is_none() || std::mem::replace(&mut self.last_answer, hash) != hash {
@@ -203,8 +244,17 @@ impl Reader {
                 }
             }
             self.after = self.upto;
+            // Other readers hold items. The stream polls this one again when it has returned those,
+            // so no waker is needed. If those readers are still opening, that takes up to `DEADLINE`.
+            if self.budget.is_spent() {
+                return Poll::Pending;
+            }
             if let Some(request) = &mut self.request {
                 let page = ready!(request.as_mut().poll(cx))?;
+                if page.divide_at.is_some() {
+                    // The stream replaces this reader by two, as it does after a split.
+                    self.part.report_as_moved()?;
+                }
                 self.add(page);
                 if self.follower.is_none() && self.items.is_empty() {
                     return Poll::Ready(Ok(None));
@@ -212,16 +262,7 @@ impl Reader {
                 continue;
             }
             let Some(follower) = &mut self.follower else {
-                let next = NodeRequest::Next {
-                    topic: self.filter().cloned().map_or_else(|| self.topic.clone(), Topic::Within),
-                    after: self.after,
-                    last_answer: self.last_answer,
-                };
-                let part = self.part.clone();
-                self.request = Some(Box::pin(async move {
-                    part.check().await?;
-                    next.call(part.sink).deadline(PROGRESS_EVERY + DEADLINE).await
-                }));
+                self.request = Some(self.ask_node());
                 continue;
             };
             match ready!(follower.poll(self.after, &mut self.items, cx.waker()))? {
@@ -230,6 +271,7 @@ impl Reader {
                     if self.filter().is_some() {
                         self.items.retain(|it| self.part.layout.is_in(it.key(), &self.part.span));
                     }
+                    self.charge_items();
                 }
                 News::Behind => self.request = Some(self.query(Start::After(self.after))),
                 News::Progress => {
@@ -256,11 +298,52 @@ impl Reader {
             follower.on_answer(page.upto);
         }
         (self.items, self.upto) = (page.items.into(), page.upto);
+        self.after = self.after.max(page.after);
+        self.charge_items();
         self.request = page.has_more.then(|| self.query(Start::After(page.upto)));
     }
 
-    /// Returns a linearizable query for the next page. It is sent when it is polled.
+    fn charge_items(&mut self) {
+        self.charge = Some(self.budget.charge(self.items.iter().map(Item::size).sum()));
+    }
+
+    /// Returns the request with which a remote client waits for the next items.
+    fn ask_node(&self) -> PageFuture {
+        let topic = self.filter().cloned().map_or_else(|| self.topic.clone(), Topic::Within);
+        let request = match self.wants_short_answers {
+            true => NodeRequest::NextIfShort { topic, after: self.after },
+            false => NodeRequest::Next { topic, after: self.after, last_answer: self.last_answer },
+        };
+        let part = self.part.clone();
+        Box::pin(async move {
+            part.check().await?;
+            request.call(part.sink).deadline(PROGRESS_EVERY + DEADLINE).await
+        })
+    }
+
+    /// Returns a query for the next page, which waits for its turn among the stream's readers.
     fn query(&self, start: Start) -> PageFuture {
+        let query = self.query_at_once(start);
+        let budget = Arc::clone(&self.budget);
+        Box::pin(async move {
+            let _turn = budget.later_pages.acquire().await;
+            query.await
+        })
+    }
+
+    /// Returns a query for the oldest events, whose first page ended at `first_upto` and was dropped.
+    /// A busy group may no longer retain all of that page. But later events may have happened after
+    /// the stream began, so none of them may be skipped.
+    fn query_oldest_again(&self, first_upto: u64) -> PageFuture {
+        let query = self.query(Start::Oldest);
+        Box::pin(async move {
+            let page = query.await?;
+            if page.after > first_upto { Err(too_old()) } else { Ok(page) }
+        })
+    }
+
+    /// Returns a linearizable query for the next page. It is sent when it is polled.
+    fn query_at_once(&self, start: Start) -> PageFuture {
         let (part, span) = (self.part.clone(), self.filter().cloned().unwrap_or_default());
         let group = Arc::clone(&part.sink);
         match self.topic.clone() {

@@ -35,13 +35,15 @@ pub(crate) enum Feature {
     LongItems,
     /// The node relays connections between two peers whose own link is cut.
     Detours,
+    /// The node answers the question for the last errors of sagas.
+    SagaErrors,
 }
 
-/// The version of the framework that brought [`Feature::LongItems`] and [`Feature::Detours`].
+/// The version of the framework that brought [`Feature::LongItems`] and the features after it.
 pub(super) const NEWEST_FEATURES_FROM: u32 = 6;
 
 impl Feature {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 12] = [
         Self::Reports,
         Self::Releases,
         Self::Participants,
@@ -53,6 +55,7 @@ impl Feature {
         Self::Regions,
         Self::LongItems,
         Self::Detours,
+        Self::SagaErrors,
     ];
 
     pub(super) fn name(self) -> &'static str {
@@ -68,13 +71,15 @@ impl Feature {
             Self::Regions => "regions",
             Self::LongItems => "long-items",
             Self::Detours => "detours",
+            Self::SagaErrors => "saga-errors",
         }
     }
 
     /// Returns the features of a node with this version of the framework. Only a simulated node has
     /// an earlier version than its build.
     pub(super) fn own(framework_version: u32) -> Vec<String> {
-        let is_new = |feature: &Self| matches!(feature, Self::LongItems | Self::Detours);
+        let is_new =
+            |feature: &Self| matches!(feature, Self::LongItems | Self::Detours | Self::SagaErrors);
         let known = Self::ALL
             .into_iter()
             .filter(|feature| framework_version >= NEWEST_FEATURES_FROM || !is_new(feature));

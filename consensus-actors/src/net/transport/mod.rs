@@ -75,7 +75,7 @@ pub(crate) use links::Links;
 pub(crate) use listener::listen;
 pub(crate) use peer_auth::PeerAuth;
 pub(crate) use peer_rejection::PeerRejection;
-pub(crate) use peer_table::{Peer, PeerTable, REMOVED, Standing, Store};
+pub(crate) use peer_table::{Peer, PeerTable, REMOVED, Standing, Store, lost_disk_remedy};
 pub(crate) use probe::known_commands;
 #[cfg(test)]
 pub(crate) use queue::Queue;

@@ -42,6 +42,11 @@ impl PeerRejection {
         Self { is_by_peer: true, ..Self::new(cause, reason) }
     }
 
+    /// Returns whether the settings of the two nodes do not fit together.
+    pub(crate) fn is_mistaken(&self) -> bool {
+        self.cause == Cause::Mistaken
+    }
+
     /// Wraps the refusal in the error type of sockets.
     pub(super) fn into_io(self) -> io::Error {
         io::Error::new(io::ErrorKind::ConnectionRefused, self)

@@ -5,6 +5,7 @@
 //! sends this node's commands. A cluster with keys cannot change its members, and has no directory.
 
 mod upkeep;
+mod waiting;
 
 use std::{
     io,
@@ -20,6 +21,7 @@ use consensus_core::{
 };
 use tokio::sync::{Notify, oneshot};
 pub(super) use upkeep::run;
+use waiting::WaitingGroup;
 
 use super::{Seed, data_directory::IdentityStore, first_membership, regions::Regions};
 use crate::{
@@ -55,11 +57,6 @@ pub(crate) struct LocalDirectory {
     /// The newest state that this node has, with its index. It may be the copy of a peer's.
     newest: Mutex<Option<(u64, Arc<Directory>)>>,
     has_work: Notify,
-}
-
-struct WaitingGroup {
-    has_witnesses: bool,
-    start: oneshot::Sender<Membership>,
 }
 
 impl LocalDirectory {
@@ -160,13 +157,9 @@ impl LocalDirectory {
     }
 
     /// Returns a receiver for the membership with which this node starts a group.
-    pub(super) fn wait(
-        &self,
-        group: GroupId,
-        has_witnesses: bool,
-    ) -> oneshot::Receiver<Membership> {
+    pub(super) fn wait(&self, name: &str, settings: &Settings) -> oneshot::Receiver<Membership> {
         let (start, first_members) = oneshot::channel();
-        lock(&self.waiting).insert(group, WaitingGroup { has_witnesses, start });
+        lock(&self.waiting).insert(GroupId::named(name), WaitingGroup::new(name, settings, start));
         self.has_work.notify_one();
         first_members
     }
@@ -174,6 +167,22 @@ impl LocalDirectory {
     /// Returns whether a hosted group waits for its origin.
     pub(crate) fn is_waiting(&self, group: GroupId) -> bool {
         lock(&self.waiting).contains_key(&group)
+    }
+
+    /// Returns why a waiting group cannot begin with the cluster's members, if it cannot.
+    pub(super) fn obstacle(&self, group: GroupId) -> Option<String> {
+        lock(&self.waiting).get(&group)?.obstacle.clone()
+    }
+
+    /// Lets a group wait for its origin again, if `is_unfit` rejects the first members that the
+    /// directory has chosen. The file keeps them.
+    pub(super) fn forget_origin_if(&self, group: GroupId, is_unfit: impl Fn(&Membership) -> bool) {
+        let mut origins = lock(&self.origins);
+        if let Some(origin @ Origin::Members(_)) = origins.get(&group)
+            && is_unfit(&self.membership_of(origin))
+        {
+            origins.remove(&group);
+        }
     }
 
     pub(super) fn membership_of(&self, origin: &Origin) -> Membership {
@@ -187,6 +196,12 @@ impl LocalDirectory {
     /// Stores the origins that are new to this node, and then starts their groups.
     pub(super) fn learn(&self, mut found: SortedMap<GroupId, Origin>) -> io::Result<()> {
         found.retain(|group, _| !lock(&self.origins).contains_key(group));
+        found.retain(|group, origin| {
+            let mut waiting = lock(&self.waiting);
+            waiting
+                .get_mut(group)
+                .is_none_or(|waiting| waiting.can_start_here(&self.membership_of(origin)))
+        });
         if found.is_empty() {
             return Ok(());
         }

@@ -79,8 +79,12 @@ async fn run_round(node: &Arc<Shared>, directory: &LocalDirectory) -> Result<boo
     };
     node.follow_acceptors(directory, &state).await?;
     let mut commands = due_commands(node, directory, &state).await?;
-    let waiting =
-        Vec::from_iter(lock(&directory.waiting).iter().map(|(id, it)| (*id, it.has_witnesses)));
+    let mut waiting = Vec::new();
+    for (id, group) in lock(&directory.waiting).iter_mut() {
+        if state.origin(*id).is_none() && group.can_start_everywhere(state.members()) {
+            waiting.push((*id, group.has_witnesses()));
+        }
+    }
     let is_hosted =
         |group, host| host == node.id || hosts.get(&host).is_some_and(|it| it.contains(&group));
     commands.extend(state.add_groups(waiting, is_hosted));

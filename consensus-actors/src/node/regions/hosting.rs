@@ -3,11 +3,11 @@
 use std::sync::{Arc, Mutex};
 
 use consensus_core::{
-    Capability, GroupId, Membership, Status,
+    GroupId, Membership, Status,
     codec::Encode,
     raft::Raft,
     ranges::Layout,
-    regions::{HostedFamily, NODE_ID_MAX, ReplicaId},
+    regions::{HostedFamily, ReplicaId},
     releases::Release,
     replica::AnyReplica,
 };
@@ -20,12 +20,8 @@ use crate::{
     },
     config::{
         Choice, Layers,
-        protocols::Protocol,
         sharding::{Sharding, family_of, is_split_off},
-        table::{
-            DEADLINE, IDEMPOTENCY_KEY_LIFETIME, PHASE1, PHASE2, PRIORITY, PROTOCOL,
-            REGIONS_REPLICAS, SHARDING,
-        },
+        table::{DEADLINE, IDEMPOTENCY_KEY_LIFETIME, PROTOCOL, REGIONS_REPLICAS, SHARDING},
     },
     group::{
         calls::router::Router,
@@ -35,8 +31,8 @@ use crate::{
         role_slot::RoleSlot,
     },
     node::{
-        Group, HostingPlan, NodeActor, Shared, directory::LocalDirectory, host::Started,
-        start_group::NewGroup,
+        Group, HostingPlan, NodeActor, Shared, directory::LocalDirectory, group_config,
+        host::Started, start_group::NewGroup,
     },
     storage::snapshots::Close,
     surroundings::Thread,
@@ -95,22 +91,9 @@ impl Shared {
             }
             (set, placed) => placed.unwrap_or(set),
         };
-        let reason = if settings.get(&PROTOCOL) == Protocol::Eventual {
-            "an eventual family has all keys on all nodes; use raft or multi_paxos"
-        } else if settings.get(&PROTOCOL).is_byzantine() || self.identity.auth.is_some() {
-            "with pbft or `keys`, members never change; use raft or multi_paxos without keys"
-        } else if let Err(reason) = settings.get(&PROTOCOL).check(Capability::Sharding) {
-            reason
-        } else if !settings.is_default(&PRIORITY) {
-            "the placement driver chooses its leaders; set `priority` only for other groups"
-        } else if settings.find(&PHASE1).or_else(|| settings.find(&PHASE2)).is_some() {
-            "its number of voters changes; set `phase1` and `phase2` only for other groups"
-        } else if self.id.number() > NODE_ID_MAX {
-            "the id of this node is too high; use ids below 2^40"
-        } else {
-            return Ok(sharding);
-        };
-        Err(refusal(name, reason))
+        group_config::check_sharding(&all, name, self.identity.auth.is_some())
+            .map_err(|reason| refusal(name, reason))?;
+        Ok(sharding)
     }
 
     fn was_founded_unsharded(&self, family: &str) -> bool {

@@ -2,10 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use consensus_core::Index;
+use consensus_core::{Index, sorted::SortedSet};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{IDLE_PAUSE, Measured};
+use super::{HostedRegion, IDLE_PAUSE, Measured};
 use crate::{
     base::sync::lock,
     config::table::JOURNAL_SEGMENT,
@@ -13,13 +13,14 @@ use crate::{
 };
 
 /// The task pauses for so many times as long as it has measured.
-const PAUSE_FACTOR: u32 = 100;
+const PAUSE_FACTOR: u32 = 20;
 
 /// After so long without an entry, a region is idle.
 const IDLE_AFTER: Duration = Duration::from_secs(30);
 
 pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
     let segment = node.settings().get(&JOURNAL_SEGMENT).0;
+    let mut measured_regions = SortedSet::new();
     loop {
         let mut snapshots = 0;
         for region in directory.regions.all() {
@@ -33,32 +34,47 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
                 .as_ref()
                 .is_some_and(|it| it.at == at && it.size.calls == 0)
                 && !region.group.log.status.was_called.load(std::sync::atomic::Ordering::Relaxed);
-            if status.leader != Some(node.id)
-                || is_known
-                || !region.group.log.status.has_caught_up()
-            {
+            if status.leader != Some(node.id) {
+                if measured_regions.remove(&region.id) {
+                    region.group.log.replica().run(|host| host.server.end_measurements());
+                }
                 continue;
             }
-            let measured = region.group.log.replica().ask(move |host| {
-                let (began, key_lifetime) = (Instant::now(), host.replica().key_lifetime());
-                Some((
-                    Measured { at, size: host.server.measure(host.now())?, key_lifetime },
-                    began.elapsed(),
-                ))
-            });
-            if let Some((measured, took)) = measured.await.flatten() {
+            if is_known || !region.group.log.status.has_caught_up() {
+                continue;
+            }
+            measured_regions.insert(region.id);
+            if let Some(measured) = measure(&region, at).await {
                 let epoch = measured.size.epoch;
-                if lock(&region.state).measured.replace(measured).map_or(0, |it| it.size.epoch)
-                    != epoch
-                {
+                let former = lock(&region.state).measured.replace(measured);
+                if former.map_or(0, |former| former.size.epoch) != epoch {
                     directory.regions.wake();
                 }
-                sleep(took * PAUSE_FACTOR).await;
             }
         }
         node.records.allow_segments((snapshots / 2).div_ceil(segment) as usize);
         // After a split or a merge, the old sizes are far off.
         timeout(IDLE_PAUSE, directory.regions.spans_changed.notified()).await.ok();
+    }
+}
+
+/// Measures a region that has applied the entry `at`, in short steps with pauses between them.
+async fn measure(region: &HostedRegion, at: Index) -> Option<Measured> {
+    loop {
+        let step = region.group.log.replica().ask(move |host| {
+            let began = Instant::now();
+            let mut measured = None;
+            if host.server.prepare_measurement() {
+                let size = host.server.measure(host.now())?;
+                measured = Some(Measured { at, size, key_lifetime: host.replica().key_lifetime() });
+            }
+            Some((measured, began.elapsed()))
+        });
+        let (measured, took) = step.await??;
+        sleep(took * PAUSE_FACTOR).await;
+        if measured.is_some() {
+            return measured;
+        }
     }
 }
 

@@ -64,6 +64,7 @@ mod connecting;
 mod connection_string;
 mod error;
 mod names;
+mod old_certificates;
 mod outcomes;
 mod pool;
 mod tls;

@@ -11,8 +11,11 @@ use rustls::{
     crypto::{self, WebPkiSupportedAlgorithms},
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
     server::ParsedCertificate,
+    sign::{CertifiedKey, SingleCertAndKey},
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
+
+use super::old_certificates::{Version1, lacks_alternative_names, verify_common_name};
 
 /// What is checked of the server's certificate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -67,11 +70,8 @@ impl TlsOptions {
         let mut config = match (&self.certificate, &self.key) {
             (None, None) => builder.with_no_client_auth(),
             (Some(certificate), Some(path)) => {
-                let key =
-                    PrivateKeyDer::from_pem_file(path).map_err(|it| unfit("sslkey", path, it))?;
-                let config =
-                    builder.with_client_auth_cert(certificates("sslcert", certificate)?, key);
-                config.map_err(|error| unfit("sslkey", path, error))?
+                let identity = SingleCertAndKey::from(client_identity(certificate, path)?);
+                builder.with_client_cert_resolver(Arc::new(identity))
             }
             _ => return Err("the options `sslcert` and `sslkey` need each other".to_owned()),
         };
@@ -79,6 +79,20 @@ impl TlsOptions {
         config.alpn_protocols = vec![b"postgresql".to_vec()];
         Ok(MakeRustlsConnect::new(config))
     }
+}
+
+/// Reads the files of `sslcert` and `sslkey`.
+fn client_identity(certificate_file: &str, key_file: &str) -> Result<CertifiedKey, String> {
+    let unfit_key = |error: &dyn Display| unfit("sslkey", key_file, error);
+    let key = PrivateKeyDer::from_pem_file(key_file).map_err(|error| unfit_key(&error))?;
+    let key = crate::net::tls::provider().key_provider.load_private_key(key);
+    let key = key.map_err(|error| unfit_key(&error))?;
+    let identity = CertifiedKey::new(certificates("sslcert", certificate_file)?, key);
+    // rustls cannot read version 1. The server then finds out whether the key fits.
+    if Version1::parse(&identity.cert[0]).is_none() {
+        identity.keys_match().map_err(|error| unfit_key(&error))?;
+    }
+    Ok(identity)
 }
 
 fn unfit(option: &str, path: &str, reason: impl Display) -> String {
@@ -115,14 +129,22 @@ impl ServerCertVerifier for Verifier {
         if self.check == Check::Nothing {
             return Ok(ServerCertVerified::assertion());
         }
-        let parsed = ParsedCertificate::try_from(own)?;
-        // A server's certificate that is signed by itself is given as the root.
-        if !self.trusted.iter().any(|trusted| **trusted == **own) {
-            let (roots, all) = (&self.roots, self.algorithms.all);
-            verify_server_cert_signed_by_trust_anchor(&parsed, roots, issuers, now, all)?;
+        match Version1::parse(own) {
+            // A server's certificate that is signed by itself is given as the root.
+            _ if self.trusted.iter().any(|trusted| **trusted == **own) => {}
+            Some(old) => old.verify_issuer(&self.trusted, now, &self.algorithms)?,
+            None => {
+                let parsed = ParsedCertificate::try_from(own)?;
+                let all = self.algorithms.all;
+                verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, issuers, now, all)?;
+            }
         }
         if self.check == Check::IssuerAndName {
-            verify_server_name(&parsed, name)?;
+            if lacks_alternative_names(own) {
+                verify_common_name(own, name, issuers.iter().chain(&self.trusted))?;
+            } else {
+                verify_server_name(&ParsedCertificate::try_from(own)?, name)?;
+            }
         }
         Ok(ServerCertVerified::assertion())
     }
@@ -133,7 +155,10 @@ impl ServerCertVerifier for Verifier {
         signer: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls12_signature(message, signer, signature, &self.algorithms)
+        match Version1::parse(signer) {
+            Some(old) => old.verify_handshake(message, signature, &self.algorithms),
+            None => crypto::verify_tls12_signature(message, signer, signature, &self.algorithms),
+        }
     }
 
     fn verify_tls13_signature(
@@ -142,7 +167,10 @@ impl ServerCertVerifier for Verifier {
         signer: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls13_signature(message, signer, signature, &self.algorithms)
+        match Version1::parse(signer) {
+            Some(old) => old.verify_handshake(message, signature, &self.algorithms),
+            None => crypto::verify_tls13_signature(message, signer, signature, &self.algorithms),
+        }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -39,7 +39,8 @@ impl SagaStore {
     /// abandoned.
     fn archive(&mut self, (saga, log): (SagaId, Vec<Entry>), ending: Option<Ending>) {
         self.set_note(saga, None);
-        let Some(SagaMeta { definition, print, ending: kept, .. }) = self.covers.remove(&saga)
+        let Some(SagaMeta { definition, print, ending: kept, started_at, .. }) =
+            self.covers.remove(&saga)
         else {
             return;
         };
@@ -49,7 +50,10 @@ impl SagaStore {
         let is_step = matches!(begun, Some(Record::Begun { parent: Some(_), .. }));
         self.past.keep(saga, log, &ending);
         let (ended_at, was_step) = (self.now.unwrap_or_default(), is_step && self.now.is_some());
-        self.keep_result(saga, FinishedSaga { definition, print, ending, ended_at, was_step });
+        self.keep_result(
+            saga,
+            FinishedSaga { definition, print, ending, ended_at, was_step, started_at },
+        );
     }
 
     /// Carries out an operator's command for a saga that waits for keys, which no executor knows.

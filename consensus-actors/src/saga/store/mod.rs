@@ -48,6 +48,8 @@ const ENDED_BYTES_MAX: usize = 32 << 20;
 const PAGE_BYTES: usize = 512 << 10;
 /// The first version that keeps the start key of a saga longer than its result.
 const START_KEYS_FROM: u32 = 2;
+/// The first version that records when a saga was started.
+const START_TIMES_FROM: u32 = 3;
 /// The maximum number of rows in a list.
 const ROWS_MAX: usize = 1_024;
 
@@ -61,6 +63,9 @@ struct SagaMeta {
     note: Option<Note>,
     /// How the saga ended, if it is kept because its parent may still be undone.
     ending: Option<Ending>,
+    /// When the saga was started, if the group recorded that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    started_at: Option<u64>,
 }
 
 /// The data that is kept of an ended saga.
@@ -76,6 +81,15 @@ struct FinishedSaga {
     /// version.
     #[serde(default, skip_serializing_if = "consensus_core::is_default")]
     was_step: bool,
+    /// When the saga was started, if the group recorded that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    started_at: Option<u64>,
+}
+
+/// When a saga was started and has ended, in milliseconds of the log's time.
+pub(crate) struct Times {
+    pub(crate) started_at: u64,
+    pub(crate) ended_at: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -103,6 +117,9 @@ pub(super) struct SagaStore {
     /// The time of the current command, if the group keeps start keys.
     #[serde(skip)]
     now: Option<u64>,
+    /// Whether the group records start times at the current command.
+    #[serde(skip)]
+    records_starts: bool,
     /// The operators' commands that wait for the executor, by log index.
     wishes: BTreeMap<u64, OperatorCommand>,
     /// The answers to operators' commands: the reason if a command was refused.
@@ -132,8 +149,11 @@ impl SagaStore {
         let (refuses, keys) = (holds.refuses(), holds.into_keys());
         let start = Start { digest, input, keys, refuses, parent };
         self.families.start(&mut self.ledger, saga, start)?;
-        let (note, ending) = (None, None);
-        self.covers.insert(saga, SagaMeta { definition, digest, print, note, ending });
+        let started_at = self.now.filter(|_| self.records_starts);
+        self.covers.insert(
+            saga,
+            SagaMeta { definition, digest, print, note: None, ending: None, started_at },
+        );
         Ok(())
     }
 
@@ -333,6 +353,14 @@ const fn operation(name: &'static str, doc: &'static str) -> Operation {
 }
 
 impl SagaStore {
+    pub(super) fn times(&self, saga: SagaId) -> Option<Times> {
+        if let Some(open) = self.covers.get(&saga) {
+            return Some(Times { started_at: open.started_at?, ended_at: None });
+        }
+        let finished = self.ended.get(&saga)?;
+        Some(Times { started_at: finished.started_at?, ended_at: Some(finished.ended_at) })
+    }
+
     /// Returns the sagas that have ended last, the latest first.
     pub(super) fn last_ended(&self, count: usize) -> Vec<Row> {
         self.ended_order.iter().rev().take(count).filter_map(|it| self.row(*it)).collect()
@@ -361,10 +389,11 @@ impl StateMachine for SagaStore {
         ],
     };
 
-    const VERSION: u32 = START_KEYS_FROM;
+    const VERSION: u32 = START_TIMES_FROM;
 
     fn apply(&mut self, cx: &mut Cx, command: Command) -> Reply {
         self.now = (cx.version() >= START_KEYS_FROM).then(|| cx.time().0);
+        self.records_starts = cx.version() >= START_TIMES_FROM;
         if let Some(now) = self.now {
             self.start_keys.expire(now);
         }

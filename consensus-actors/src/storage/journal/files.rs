@@ -9,6 +9,7 @@ use consensus_core::{
 };
 
 use super::{
+    is_full,
     local_files::LocalFiles,
     released::{self, free_space_if_full, with_room},
     spare,
@@ -153,6 +154,14 @@ impl Disk for FileDisk {
     fn write(&mut self, name: &str, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         self.drop_tail(name);
         let written = self.file(name).and_then(|file| file.write_at(offset, bytes));
+        // The journal writes its last batch again when it is opened, to make sure that it is durable.
+        // A file system that copies on write has no room for that while it is full.
+        if written.as_ref().is_err_and(is_full)
+            && let Some(local) = &self.local
+            && local.is_on_device(name, offset, bytes).unwrap_or(false)
+        {
+            return Ok(());
+        }
         written.map_err(disk_error(Operation::Write, name))
     }
 

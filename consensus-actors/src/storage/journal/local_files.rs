@@ -63,6 +63,33 @@ impl LocalFiles {
         Ok(())
     }
 
+    /// Returns whether the device has these bytes. After a failed sync, the page cache may have
+    /// others, so it is bypassed.
+    #[cfg(target_os = "linux")]
+    pub(super) fn is_on_device(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<bool> {
+        use std::os::unix::fs::{FileExt, OpenOptionsExt};
+
+        // Such a read needs whole blocks, both in the file and in memory.
+        const BLOCK: usize = 4 << 10;
+        let flags = rustix::fs::OFlags::DIRECT.bits().cast_signed();
+        let path = self.directory.join(name);
+        let file =
+            descriptors::open(|| OpenOptions::new().read(true).custom_flags(flags).open(&path))?;
+        file.sync_data()?;
+        let skipped = offset as usize % BLOCK;
+        let length = (skipped + bytes.len()).next_multiple_of(BLOCK);
+        let mut buffer = vec![0; length + BLOCK];
+        let start = buffer.as_ptr().align_offset(BLOCK);
+        let blocks = &mut buffer[start..start + length];
+        let read = file.read_at(blocks, offset - skipped as u64)?;
+        Ok(blocks.get(skipped..read).is_some_and(|stored| stored.starts_with(bytes)))
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    pub(super) fn is_on_device(&self, _: &str, _: u64, _: &[u8]) -> io::Result<bool> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// Drops the writer of a file that is changed in another way, because it keeps a block of it.
     pub(super) fn drop_tail(&mut self, name: &str) {
         self.tail.take_if(|tail| tail.name == name);

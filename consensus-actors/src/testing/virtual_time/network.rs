@@ -68,6 +68,8 @@ struct Inner {
     /// The directions in which the next frame is cut in its middle.
     cut_next_frame: BTreeSet<(u64, u64)>,
     ports: BTreeMap<u64, Port>,
+    /// The nodes that have taken over the addresses of dead ones, by the ids of those.
+    successors: BTreeMap<u64, u64>,
     pipes: BTreeMap<u64, Pipe>,
     next_pipe: u64,
 }
@@ -103,6 +105,7 @@ impl TestNetwork {
             rates: BTreeMap::new(),
             cut_next_frame: BTreeSet::new(),
             ports: BTreeMap::new(),
+            successors: BTreeMap::new(),
             pipes: BTreeMap::new(),
             next_pipe: 0,
         })))
@@ -136,6 +139,11 @@ impl TestNetwork {
         inner.pipes.values_mut().for_each(|pipe| pipe.on_crash(node_run, silently));
         drop(inner);
         drop(gone);
+    }
+
+    /// Lets a new node answer at the address of a dead one too.
+    pub(super) fn pass_address_on(&self, dead: u64, new: u64) {
+        lock(&self.0).successors.insert(dead, new);
     }
 
     /// Sets the faults that all frames can have.
@@ -208,6 +216,7 @@ impl TestNetwork {
         let mut guard = lock(&self.0);
         let inner = &mut *guard;
         let node = u64::from(to.port()) - 4_800;
+        let node = inner.successors.get(&node).copied().unwrap_or(node);
         let partitioned = |one, other| inner.partitioned.contains_key(&(one, other));
         if partitioned(from.node, node) || partitioned(node, from.node) {
             let refused = inner.random.chance(500);

@@ -20,7 +20,7 @@ use crate::{
     contract::{
         error::{RecoverError, SubmitError},
         log::{Decided, Index},
-        membership::voters::NodeId,
+        membership::{Membership, Parts, voters::NodeId},
         process::{Address, Effect, Effects, Input, RoleId, Status, Token},
     },
     protocols::{
@@ -52,13 +52,18 @@ impl Config {
             )
             .into());
         }
-        if log.membership.members().count() > voters.len() {
+        if log.membership.is_member(log.id) && !log.membership.is_voter(log.id) {
             return Err(
                 "epaxos has no learners; `promote` or `remove` them first, or use raft".into()
             );
         }
         let me = voters.iter().take_while(|it| **it != log.id).count() as Rank;
-        Ok(Self { log: log.clone(), voters, me, bugs: Bugs::default() })
+        // A learner may have joined the cluster just before the group's first members were fixed.
+        // The voters begin without it, since that choice cannot be made again.
+        let mut log = log.clone();
+        let parts = Parts { learners: Default::default(), ..log.membership.parts().clone() };
+        log.membership = Membership::of(parts);
+        Ok(Self { log, voters, me, bugs: Bugs::default() })
     }
 
     pub(super) fn count(&self) -> Rank {

@@ -1,7 +1,7 @@
 //! Lost messages: each replica tells the others from time to time what it has, and they answer with
 //! what it lacks.
 
-use std::mem;
+use std::{mem, time::Duration};
 
 use super::{
     Pbft,
@@ -18,6 +18,9 @@ use crate::{
 
 /// A replica that waits for nothing tells its progress once in so many retries.
 const IDLE_RETRIES: u64 = 8;
+
+/// The pause between two retries is a heartbeat interval, doubled at most so often.
+const PAUSE_DOUBLINGS_MAX: u32 = 4;
 
 /// The maximum number of decisions in a message. Their verification must not take long.
 const DECISIONS_MAX: usize = 64;
@@ -37,12 +40,12 @@ pub(super) struct RetryTimer {
 }
 
 impl State {
-    /// Repeats what may have been lost, once in each heartbeat interval (PBFT-P10).
+    /// Repeats what may have been lost, if a retry is due (PBFT-P10).
     pub(super) fn on_tick(&mut self, out: &mut Effects<Pbft>) {
         if self.now < self.retry.due {
             return;
         }
-        self.retry.due = self.now + self.config.log.heartbeat;
+        self.retry.due = self.now + self.retry_pause();
         if self.retry.count == 0 {
             self.resume_after_restart(out);
         }
@@ -63,6 +66,13 @@ impl State {
         }
         self.retry.count += 1;
         self.repeat_requests(out);
+    }
+
+    /// Returns the pause between two retries. It grows with the timeout, because each retry makes all
+    /// peers repeat messages. In an overloaded group, these would crowd out the new ones.
+    fn retry_pause(&self) -> Duration {
+        let doublings = self.suspicion.failed_views.min(PAUSE_DOUBLINGS_MAX);
+        self.config.log.heartbeat * (1 << doublings)
     }
 
     /// Returns whether this replica catches up over a slow link, and must not ask again yet. A

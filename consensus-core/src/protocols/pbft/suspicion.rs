@@ -23,6 +23,9 @@ use crate::{
 /// The longest timeout is the request timeout times two to this power: by default, 18 hours.
 const DOUBLINGS_MAX: u32 = 16;
 
+/// The timeout shrinks only after so many request timeouts without a slow request.
+const CALM_TIMEOUTS: u32 = 10;
+
 /// After so many request timeouts, a replica follows a peer that has left the view alone.
 const ALONE_TIMEOUTS: u32 = 20;
 
@@ -37,6 +40,8 @@ pub(super) struct Suspicion {
     absent: SortedMap<NodeId, Time>,
     /// Grows with each view change, and shrinks with each quick decision.
     pub(super) failed_views: u32,
+    /// When a request last waited for a large part of the timeout.
+    slow_at: Option<Time>,
     /// The last view in which each primary proposed a time that is far from this replica's clock.
     wrong_times: SortedMap<NodeId, View>,
     /// The peers that have left a view in which this replica still is, with that view and since when.
@@ -73,9 +78,12 @@ impl State {
         }
     }
 
-    /// Halves the timeout if a decision took a small part of it.
+    /// Halves the timeout if a decision took a small part of it. An overloaded group has quick
+    /// decisions too, between its stalls. So no request may have been slow lately.
     pub(super) fn adapt_timeout(&mut self, took: Duration) {
-        if took < self.view_timeout() / 4 {
+        let calm_time = self.config.request_timeout() * CALM_TIMEOUTS;
+        let is_calm = self.suspicion.slow_at.is_none_or(|at| self.now.since(at) >= calm_time);
+        if is_calm && took < self.view_timeout() / 4 {
             self.suspicion.failed_views = self.suspicion.failed_views.saturating_sub(1);
         }
     }
@@ -100,6 +108,9 @@ impl State {
             || self.executed < self.watermark.sequence()
         {
             self.pool.restart_timer(self.now);
+        }
+        if self.pool.overdue(self.now, self.view_timeout() / 4).is_some() {
+            self.suspicion.slow_at = Some(self.now);
         }
         let is_late = self.pool.overdue(self.now, self.view_timeout()).is_some();
         let follows_peer = self.follows_lone_peer();

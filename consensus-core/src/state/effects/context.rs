@@ -70,12 +70,17 @@ fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Vec<u8> {
     bytes
 }
 
-/// Effects. They take place together with the command's changes to the state: also if it returns an
-/// error or panics later, and in a transaction only if that commits.
+/// Effects. They take place together with the command's changes to the state. So they stay if the
+/// command fails afterwards, unless it is marked `#[command(atomic)]` or is part of a transaction.
 ///
 /// # Panics
-/// Each method panics if a name is longer than 256 bytes, or if a value is longer than 1 MiB or
-/// cannot be encoded.
+/// * `schedule`, `schedule_every`, `cancel` and `send` panic if the name of the timer or of the
+///   recipient is longer than 256 bytes.
+/// * `schedule`, `schedule_every`, `emit` and `send` panic if the encoded value is longer than 1 MiB,
+///   or if the value cannot be encoded.
+/// * [`Target::at`] panics if the key is longer than 16 KiB.
+///
+/// No other method of a `Cx` panics.
 impl<S: StateMachine> Cx<S> {
     /// Returns the key of the state in its family; empty for a single state.
     pub fn key(&self) -> &str {

@@ -32,6 +32,10 @@ pub use tables::Tables;
 /// The first version of the framework in which groups have effects.
 pub const EFFECTS_FROM: u32 = 5;
 
+/// The first version of the framework in which a region records the bounds that merges remove.
+#[doc(hidden)]
+pub const FORMER_BOUNDS_FROM: u32 = 6;
+
 /// The maximum length of the name of a timer, a recipient or a singleton.
 pub const NAME_BYTES_MAX: usize = 256;
 

@@ -7,11 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{EXAMINED_MAX, Item, ItemList, Kind, Tables};
+use super::{EXAMINED_MAX, Item, ItemList, Kind, Limit, Tables};
 use crate::state::{
     keyed::split_key,
     ranges::{Layout, Ownership, Span, SpanMap},
 };
+
+/// How many former bounds a region keeps. A cursor that needs an older one is too old.
+const FORMER_BOUNDS_LIMIT: Limit = Limit { items: 4_096, bytes: 1 << 20 };
 
 /// The keys between which a delivery has all messages up to its last one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +36,10 @@ pub(crate) struct SpanNumbers {
     pub(super) dropped: SpanMap<u64>,
     /// The counter at the last merge.
     pub(super) merged_at: u64,
+    /// The positions at which regions have begun before they were merged, oldest first. A cursor has
+    /// only the hashes of such positions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    former_bounds: Vec<String>,
 }
 
 /// What the target learns with the last page.
@@ -105,6 +112,38 @@ impl Tables {
     /// Returns up to which revision events are no longer retained, for each part of a span.
     pub(super) fn dropped_within(&self, span: &Span) -> impl Iterator<Item = (Span, u64)> {
         self.numbers.spans.dropped.within(span).map(|(span, it)| (span, self.dropped().max(*it)))
+    }
+
+    /// Records that a region has begun at this position.
+    pub(crate) fn add_former_bound(&mut self, position: &str) {
+        let bounds = &mut self.numbers.spans.former_bounds;
+        bounds.retain(|bound| bound != position);
+        bounds.push(position.to_owned());
+        let mut bytes = 0;
+        let newest = bounds.iter().rev().take(FORMER_BOUNDS_LIMIT.items).take_while(|bound| {
+            bytes += bound.len();
+            bytes <= FORMER_BOUNDS_LIMIT.bytes
+        });
+        let dropped = bounds.len() - newest.count();
+        bounds.drain(..dropped);
+    }
+
+    /// Returns the positions of a span at which a subscriber's place in the events can change.
+    pub(crate) fn bounds_within(&self, span: &Span) -> BTreeSet<String> {
+        let former = self.numbers.spans.former_bounds.iter();
+        let former = former.filter(|bound| span.contains(bound.as_bytes())).cloned();
+        former.chain(self.dropped_within(span).map(|(part, _)| part.start)).collect()
+    }
+
+    /// Returns a former bound that separates two events with the same revision, if there are any.
+    /// No single revision could describe the place between these two.
+    pub(super) fn bound_between_ties(&self, layout: Layout, events: &[Item]) -> Option<String> {
+        let mut neighbours = events.iter().zip(events.iter().skip(1));
+        let (lower, upper) =
+            neighbours.find(|(lower, upper)| lower.revision() == upper.revision())?;
+        let [lower, upper] = [lower, upper].map(|event| layout.position(event.key()));
+        let mut bounds = self.numbers.spans.former_bounds.iter();
+        bounds.find(|bound| lower < **bound && **bound <= upper).cloned()
     }
 
     /// Adds the items of a span after `revisions` to `out`. Returns whether that were all.
@@ -204,6 +243,11 @@ impl Tables {
                 }
             }
         }
+        let bounds = numbers.former_bounds.into_iter();
+        self.numbers
+            .spans
+            .former_bounds
+            .extend(bounds.filter(|bound| span.contains(bound.as_bytes())));
         let mut dropped = numbers.dropped;
         own.into_iter()
             .flat_map(|it| self.dropped_within(it))
@@ -232,6 +276,8 @@ impl Tables {
     /// Removes the events of other groups' keys.
     pub(crate) fn keep_events(&mut self, own: &Ownership) {
         self.events = owned(&self.events, own);
+        let is_own = |bound: &String| own.span.iter().any(|span| span.contains(bound.as_bytes()));
+        self.numbers.spans.former_bounds.retain(is_own);
     }
 }
 

@@ -130,6 +130,9 @@ pub enum EffectQuery {
     /// Answers with the group's [`Ownership`](crate::ranges::Ownership), if it has that record.
     #[doc(hidden)]
     Ownership,
+    /// Answers with the positions at which regions have begun before they were merged into this one.
+    #[doc(hidden)]
+    FormerBounds,
 }
 
 impl EffectQuery {
@@ -189,8 +192,8 @@ pub struct EventPage {
     pub upto: u64,
     /// Whether the replica has later revisions.
     pub has_more: bool,
-    /// Set if the oldest events begin at different revisions below and above this position. The two
-    /// parts must then be read singly.
+    /// Set if the events below and above this position must be read apart from each other: their
+    /// oldest ones begin at different revisions, or two of them share a revision.
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub divide_at: Option<String>,

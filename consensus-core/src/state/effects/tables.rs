@@ -276,17 +276,17 @@ impl Tables {
                 items.push(event.clone());
             }
         }
+        let divide_at = match parts.into_iter().nth(1) {
+            Some((second, _)) if start == Start::Oldest => Some(second.start),
+            Some(_) | None => self.bound_between_ties(layout, &items),
+        };
         EventPage {
             origin: self.numbers.origin,
             after,
             items,
             upto,
             has_more: upto < self.counter(),
-            divide_at: parts
-                .into_iter()
-                .nth(1)
-                .filter(|_| start == Start::Oldest)
-                .map(|it| it.0.start),
+            divide_at,
         }
     }
 }

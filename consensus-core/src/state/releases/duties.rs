@@ -198,6 +198,6 @@ pub(crate) fn check_each<E>(
 }
 
 /// Returns the members that store commands.
-fn members_with_commands(membership: &Membership) -> impl Iterator<Item = NodeId> + '_ {
+pub(super) fn members_with_commands(membership: &Membership) -> impl Iterator<Item = NodeId> + '_ {
     membership.members().filter(|member| !membership.is_witness(*member))
 }

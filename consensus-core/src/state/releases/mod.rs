@@ -33,6 +33,7 @@
 //! entry. A replica that has already applied it discards its state, and installs a snapshot of
 //! another replica.
 
+pub(crate) mod absent;
 mod duties;
 
 use std::{
@@ -175,6 +176,7 @@ pub struct Releases {
     disputed: BTreeSet<String>,
     /// How many members may lie about their releases.
     faulty_max: usize,
+    absence: Option<absent::Absence>,
 }
 
 /// A command is refused because a member does not know it.
@@ -194,7 +196,14 @@ impl Releases {
     /// Starts with the release of this node's own program. The group is raised to program version
     /// `limit` at most.
     pub fn new(own: Release, limit: u32) -> Self {
-        Self { own, others: SortedMap::new(), limit, disputed: BTreeSet::new(), faulty_max: 0 }
+        Self {
+            own,
+            others: SortedMap::new(),
+            limit,
+            disputed: BTreeSet::new(),
+            faulty_max: 0,
+            absence: None,
+        }
     }
 
     /// Tolerates members that lie. So many of them can delay a later version of the program, but
@@ -285,7 +294,15 @@ impl Releases {
         mut members: impl Iterator<Item = NodeId>,
     ) -> Option<GroupCommand> {
         let all = members.try_fold(self.own.versions, |known, member| {
-            Some(if member == here { known } else { known.and(self.versions_of(member)?) })
+            if member == here {
+                return Some(known);
+            }
+            if self.is_left_out(member) {
+                // It must still be able to read the log, so it holds the framework's version back.
+                let framework = self.versions_of(member).unwrap_or(present).framework;
+                return Some(known.and(Versions { framework, ..known }));
+            }
+            Some(known.and(self.versions_of(member)?))
         })?;
         // Some member runs a release that cannot read the entry.
         if all.framework == 0 {

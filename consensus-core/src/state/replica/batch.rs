@@ -228,8 +228,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
         // A reply of one byte takes six.
         let mut replies = Vec::with_capacity(1 + 6 * count);
         replies.push(0);
-        let (mut executed, mut unchecked) =
-            (0, self.ranges.as_ref().and_then(|_| Batch::in_command(batch)));
+        let mut executed = 0;
+        let mut unchecked = self.looks_at_keys().then(|| Batch::in_command(batch)).flatten();
         for _ in 0..count {
             if unchecked.as_mut().and_then(Batch::next).is_some_and(|it| self.enter(it).is_err()) {
                 break;

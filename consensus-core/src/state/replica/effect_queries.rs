@@ -42,9 +42,18 @@ impl<S: AnyState + ?Sized> Replica<S> {
             }
             EffectQuery::Within(span, query) => {
                 let query = EffectQuery::in_request(&query).filter(|it| {
-                    matches!(it, EffectQuery::Scan(_) | EffectQuery::Events { key: None, .. })
+                    matches!(
+                        it,
+                        EffectQuery::Scan(_)
+                            | EffectQuery::Events { key: None, .. }
+                            | EffectQuery::FormerBounds
+                    )
                 });
                 return self.answer_effect_query(query.ok_or(Rejection::Malformed)?, &span);
+            }
+            EffectQuery::FormerBounds => {
+                self.check_span(span, false)?;
+                to_compact(&tables.bounds_within(span))
             }
             EffectQuery::Ownership => to_compact(&self.ownership()),
             EffectQuery::WithCursor(query) if GroupCommand::is_encoded_in(&query) => {

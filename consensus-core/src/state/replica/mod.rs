@@ -35,6 +35,7 @@ mod reply;
 mod saved;
 mod sessions;
 mod size;
+mod size_sample;
 mod stopped;
 mod transactions;
 mod typed;
@@ -125,6 +126,7 @@ pub struct Replica<S: ?Sized> {
     transactions: TransactionTable,
     effects: Tables,
     ranges: Option<Box<ranges::Ranges>>,
+    size_sample: Option<Box<size_sample::SizeSample>>,
     range_bugs: Bugs<RangeMutant>,
     pub(crate) node_bugs: Bugs<NodeMutant>,
     /// Whether the part that a command changes is noted. Otherwise each command counts as a change
@@ -169,6 +171,7 @@ impl Replica<()> {
             transactions: TransactionTable::default(),
             effects: Tables::default(),
             ranges: None,
+            size_sample: None,
             range_bugs: Bugs::default(),
             node_bugs: Bugs::default(),
             notes_parts: state_type.has_transactions(),
@@ -197,6 +200,7 @@ impl Replica<()> {
             transactions: self.transactions,
             effects: self.effects,
             ranges: self.ranges,
+            size_sample: self.size_sample,
             range_bugs: self.range_bugs,
             node_bugs: self.node_bugs,
             notes_parts: self.notes_parts,
@@ -240,6 +244,7 @@ impl AnyReplica {
             transactions: self.transactions.clone(),
             effects: self.effects.clone(),
             ranges: self.ranges.clone(),
+            size_sample: None,
             range_bugs: self.range_bugs,
             node_bugs: self.node_bugs,
             notes_parts: self.notes_parts,
@@ -518,6 +523,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         };
         let mut cx = Cx::new(self.group, self.seen_index(), self.now).with_version(version);
         cx.collected.counter = self.counter();
+        cx.bugs = self.node_bugs;
         // The first framework version accepts replies that decode to another value.
         let is_checked = self.versions.framework >= 1;
         let reply = self.machine.apply_first(commands, &mut cx, is_checked, out);

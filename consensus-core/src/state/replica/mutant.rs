@@ -14,7 +14,7 @@ crate::base::bug_switch::mutants! {
         | DeliveriesForgotten | FailedDeliveryAcknowledged | SendersShareRevision
         | DeliveryPassesLock | RefusedMessageLost | FollowerCallsSink
         | AcknowledgedBeforeBarrier | TimeBeforeBarrier | RequestSharedByKeys
-        | BarrierForgetsReplies;
+        | BarrierForgetsReplies | RunningMemberLeftOut;
 
     /// Time in the log follows the clock of the node that stamped the entry, even backwards.
     TimeGoesBack = "time-goes-back", "time_never_goes_back",
@@ -258,4 +258,9 @@ crate::base::bug_switch::mutants! {
     BarrierForgetsReplies = "barrier-forgets-replies",
         "order_of_keys_changes_nothing",
         "a barrier stores the replies since the last one";
+    /// A leader that keeps skipping snapshots raises the group, although a member with the earlier
+    /// release is up.
+    #[doc(hidden)]
+    RunningMemberLeftOut = "running-member-left-out", "conversion_ends_without_a_lost_member",
+        "a member that is up holds the group's version back";
 }

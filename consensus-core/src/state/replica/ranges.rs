@@ -18,7 +18,7 @@ use crate::{
     },
     contract::log::Index,
     state::{
-        effects::{EFFECTS_FROM, EffectCommand, EffectQuery, Staged},
+        effects::{EFFECTS_FROM, EffectCommand, EffectQuery, FORMER_BOUNDS_FROM, Staged},
         keyed::split_key,
         ranges::{
             Action, Counters, Layout, Mutant, Ownership, Phase, Progress, Rules, Settlement, Span,
@@ -164,8 +164,19 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.check_operation(command, true).map(|()| self.note_changed(command))
     }
 
+    /// Returns whether [`Self::enter`] has anything to do.
+    #[inline]
+    pub(super) fn looks_at_keys(&self) -> bool {
+        self.ranges.is_some() || self.size_sample.is_some()
+    }
+
     #[inline]
     fn note_changed(&mut self, command: &[u8]) {
+        if let Some(sample) = &mut self.size_sample
+            && let Some((key, _)) = split_key(command)
+        {
+            sample.note_change(key);
+        }
         if let Some(Ranges { own, changes: Some(changes), .. }) = self.ranges.as_deref_mut()
             && let Some((key, _)) =
                 split_key(command).filter(|(key, _)| own.layout.is_in(key, &changes.span))
@@ -201,9 +212,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
         &mut self,
         command: &TransactionCommand,
     ) -> Result<(), Rejection> {
-        let Some(ranges) = &self.ranges else { return Ok(()) };
+        if !self.looks_at_keys() {
+            return Ok(());
+        }
         self.check_transaction_keys(command)?;
-        if ranges.changes.is_some() {
+        let is_copying = self.ranges.as_ref().is_some_and(|ranges| ranges.changes.is_some());
+        if is_copying || self.size_sample.is_some() {
             for Call::Command(it) | Call::Query(it) in
                 [command.calls(), self.transactions.calls_committed_by(command)].concat()
             {
@@ -370,6 +384,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 ranges.own.span.as_ref(),
                 std::mem::take(&mut ranges.staged),
             );
+            let is_merge = ranges.own.span.is_some();
+            if is_merge
+                && self.versions.framework >= FORMER_BOUNDS_FROM
+                && !self.node_bugs.has(NodeMutant::FormerBoundForgotten)
+            {
+                self.effects.add_former_bound(&span.start);
+            }
         }
     }
 

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::AnyReplica;
+use super::{AnyReplica, size_sample::SizeSample};
 use crate::{
     base::{msgpack::Nils, sorted::SortedMap},
     state::{
@@ -12,15 +12,19 @@ use crate::{
     },
 };
 
-/// A sample is spread over at most so many items, since reaching one takes time too.
-const ITEMS_MAX: usize = 1 << 20;
+/// The keys of so many timers show where the timers' bytes lie.
+const TIMER_SAMPLES: usize = 256;
 
-/// A sample has so many items. It has fewer, down to the least number, to stay near so many bytes.
-const SAMPLES_MAX: u64 = 256;
-const SAMPLES_MIN: u64 = 8;
-const SAMPLE_BYTES: u64 = 4 << 20;
+/// They are spread over at most so many timers, since reaching one takes time too.
+const TIMERS_MAX: usize = 1 << 20;
 
-/// A state of this size is named. If the sample has no other such state, it stands only for itself.
+/// One step measures about so many bytes. Callers wait for so long.
+const STEP_BYTES: u64 = 2 << 20;
+
+/// Finding and copying a state takes as long as encoding so many bytes.
+const BYTES_FOR_A_STATE: u64 = 512;
+
+/// A state of this size is named.
 const LARGE_BYTES: u64 = 64 << 10;
 
 /// The size of a region.
@@ -52,24 +56,74 @@ pub struct Size {
 }
 
 impl AnyReplica {
-    /// Returns the size of a region; `None` during a hand-over. `called` is a sample of the keys
-    /// of recent calls, and `large` a key that was large before.
+    /// Measures some of the states whose sizes are not known. Returns false if some are left.
     #[doc(hidden)]
-    pub fn size(&self, called: &[String], large: Option<&str>) -> Option<Size> {
-        if self.ownership().is_some_and(|it| it.phase != Phase::Idle) {
+    pub fn measure_states(&mut self) -> bool {
+        if self.is_in_hand_over() {
+            return true;
+        }
+        // A hand-over adds and removes states without any command.
+        let hand_over = self.ownership().map_or(0, |ownership| ownership.last);
+        let known = self.size_sample.take().filter(|sample| sample.hand_over == hand_over);
+        let mut sample = known.unwrap_or_else(|| Box::new(SizeSample::new(hand_over)));
+        if sample.is_round_over() {
+            sample.begin_round();
+        }
+        let mut work = 0;
+        let measure = |sample: &mut SizeSample, key: &str| {
+            let bytes = self.state_bytes(key);
+            sample.set(key, bytes);
+            bytes + BYTES_FOR_A_STATE
+        };
+        if let Some(first) = sample.next_key.take() {
+            for key in self.machine.keys_from(&first) {
+                if work >= STEP_BYTES {
+                    sample.next_key = Some(key.to_owned());
+                    break;
+                }
+                work += measure(&mut sample, key);
+            }
+        } else {
+            while work < STEP_BYTES
+                && let Some(key) = sample.due.pop_first()
+            {
+                work += measure(&mut sample, &key);
+            }
+            sample.renew_if_thin(self.machine.key_count());
+        }
+        self.size_sample.insert(sample).is_round_over()
+    }
+
+    /// Frees what [`Self::measure_states`] has found out.
+    pub(crate) fn forget_sizes(&mut self) {
+        self.size_sample = None;
+    }
+
+    fn is_in_hand_over(&self) -> bool {
+        self.ownership().is_some_and(|ownership| ownership.phase != Phase::Idle)
+    }
+
+    /// Returns the size of a region, as [`Self::measure_states`] has found it; `None` during a
+    /// hand-over. `called` is a sample of the keys of recent calls.
+    #[doc(hidden)]
+    pub fn size(&self, called: &[String]) -> Option<Size> {
+        if self.is_in_hand_over() {
             return None;
         }
-        let (mut calls, called) = (
-            SortedMap::<&str, u64>::new(),
-            called.iter().filter(|it| self.check_key(it.as_bytes(), false).is_ok()),
-        );
-        called.clone().for_each(|key| *calls.entry(key).or_default() += 1);
-        let hot_key = calls
-            .iter()
-            .find(|(_, count)| **count * 2 > called.clone().count() as u64)
-            .map(|it| (*it.0).to_owned());
-        let (weights, largest) =
-            self.weights(&mut called.map(|it| &**it).take(SAMPLES_MIN as usize).chain(large));
+        let mut calls = SortedMap::<&str, u64>::new();
+        for key in called.iter().filter(|key| self.check_key(key.as_bytes(), false).is_ok()) {
+            *calls.entry(key).or_default() += 1;
+        }
+        let all_calls: u64 = calls.values().sum();
+        let hottest = calls.iter().find(|(_, count)| **count * 2 > all_calls);
+        let hot_key = hottest.map(|(key, _)| (*key).to_owned());
+        let weights = self.weights();
+        let largest = self
+            .size_sample
+            .as_deref()
+            .and_then(SizeSample::largest)
+            .filter(|(_, bytes)| **bytes >= LARGE_BYTES)
+            .map(|(key, bytes)| (key.clone(), *bytes));
         let has_finished = self.has_finished_all() || self.range_bugs.has(Mutant::FinishedTooEarly);
         Some(Size {
             epoch: self.epoch(),
@@ -85,47 +139,23 @@ impl AnyReplica {
         })
     }
 
-    /// Returns keys, each with the bytes for which it stands, and the largest of them and `others`.
-    fn weights<'a>(
-        &'a self,
-        others: &mut dyn Iterator<Item = &'a str>,
-    ) -> (SortedMap<&'a str, u64>, Option<(String, u64)>) {
-        let stride =
-            |count: usize, samples: u64| count.clamp(1, ITEMS_MAX).div_ceil(samples as usize);
-        let (count, first) = (
-            self.machine.key_count(),
-            self.machine.keys_from("").next().map_or(0, |it| self.state_bytes(it)),
-        );
-        let sample = self
-            .machine
-            .keys_from("")
-            .take(ITEMS_MAX)
-            .step_by(stride(count, (SAMPLE_BYTES / first.max(1)).clamp(SAMPLES_MIN, SAMPLES_MAX)));
-        let mut weights: SortedMap<_, _> = sample.map(|it| (it, self.state_bytes(it))).collect();
-        let others = SortedMap::from_iter(others.map(|it| (it, ())))
-            .into_keys()
-            .filter(|it| !weights.contains_key(it));
-        let seen = others.map(|it| (it, self.state_bytes(it))).chain(weights.clone());
-        let largest = seen.max_by_key(|it| it.1).filter(|it| it.1 >= LARGE_BYTES);
-        let single = largest.filter(|(key, bytes)| {
-            weights.iter().all(|(it, other)| it == key || other * 16 < *bytes)
-        });
-        single.map(|(key, _)| weights.remove(key));
-        let (samples, rest) =
-            (weights.len() as u64, (count - usize::from(single.is_some())) as u64);
-        weights.values_mut().for_each(|it| *it = *it * rest / samples);
-        weights.extend(single);
+    /// Returns some keys, each with the bytes of states and timers for which it stands.
+    fn weights(&self) -> SortedMap<&str, u64> {
+        let mut weights: SortedMap<_, _> =
+            self.size_sample.iter().flat_map(|sample| sample.weights()).collect();
         let timers = self.effects.timers();
-        let sample = Vec::from_iter(
-            timers.iter().take(ITEMS_MAX).step_by(stride(timers.len(), SAMPLES_MAX)),
-        );
-        for key in sample.iter().filter_map(|it| str::from_utf8(it.key()).ok()) {
+        let stride = timers.len().clamp(1, TIMERS_MAX).div_ceil(TIMER_SAMPLES);
+        let sample = Vec::from_iter(timers.iter().take(TIMERS_MAX).step_by(stride));
+        for key in sample.iter().filter_map(|timer| str::from_utf8(timer.key()).ok()) {
             *weights.entry(key).or_default() += (timers.bytes() / sample.len()) as u64;
         }
-        (weights, largest.map(|(key, bytes)| (key.to_owned(), bytes)))
+        weights
     }
 
     fn state_bytes(&self, key: &str) -> u64 {
+        if !self.machine.contains(key) {
+            return 0;
+        }
         let mut bytes = Vec::new();
         let write = || {
             self.machine

@@ -16,8 +16,8 @@
 //!   that is set forward while its node runs counts as if it had not been changed. If it stays so
 //!   for [`SETTLED`], the leader advances the time in the log with an entry that makes no key or
 //!   session older.
-//! * If the time in the log is already ahead of the clocks, it advances at half their speed until
-//!   they have caught up. So it never stops, and nothing expires early because of it.
+//! * If the time in the log is already ahead of the clocks, it advances more slowly until they have
+//!   caught up, by default at half their speed. So it never stops, and nothing expires early.
 
 use std::time::Duration;
 
@@ -61,6 +61,10 @@ pub struct VoterClocks {
     /// The last time that was returned, in nanoseconds, and when it was returned; `None` unless it
     /// is ahead of the clocks.
     ahead: Option<(i64, Time)>,
+    /// By how many percent the time is slowed while it is ahead.
+    slew: u8,
+    /// The time by the wall clocks of a majority when the last time stamp was made.
+    last_walls: WallTime,
     /// Since when time in the log has been behind clocks that were set forward.
     behind_since: Option<Time>,
     bugs: Bugs<Mutant>,
@@ -107,6 +111,8 @@ impl MajorityClock {
 }
 
 impl VoterClocks {
+    pub(crate) const DEFAULT_SLEW: u8 = 50;
+
     /// Creates the clocks of `node` before it has received a reading from any peer.
     pub fn new(node: NodeId) -> Self {
         Self {
@@ -116,6 +122,8 @@ impl VoterClocks {
             walls: MajorityClock::OWN,
             steady: None,
             ahead: None,
+            slew: Self::DEFAULT_SLEW,
+            last_walls: WallTime::default(),
             behind_since: None,
             bugs: Bugs::default(),
         }
@@ -126,6 +134,10 @@ impl VoterClocks {
     #[must_use]
     pub fn with_mutant(self, mutant: Mutant) -> Self {
         self.with_bugs(Bugs::only(mutant))
+    }
+
+    pub(crate) fn with_slew(self, percent: u8) -> Self {
+        Self { slew: percent.min(Self::DEFAULT_SLEW), ..self }
     }
 
     pub(crate) fn with_bugs(self, bugs: Bugs<Mutant>) -> Self {
@@ -195,7 +207,9 @@ impl VoterClocks {
         let passed = nanoseconds(now) - nanoseconds(at);
         // While the time is behind clocks that were set forward, it advances at full speed.
         let next = last.saturating_add(passed).min(walls);
-        let next = next.max(last.saturating_add(passed / 2)).max(log);
+        let slowed = (i128::from(passed) * i128::from(100 - self.slew) / 100) as i64;
+        let next = next.max(last.saturating_add(slowed)).max(log);
+        self.last_walls = wall_time(walls);
         self.ahead = Some((next, now));
         wall_time(next)
     }
@@ -203,6 +217,11 @@ impl VoterClocks {
     /// Returns whether the last time stamp was ahead of the clocks, because the log is.
     pub(crate) fn is_ahead(&self) -> bool {
         self.ahead.is_some()
+    }
+
+    /// Returns what the wall clocks showed at the last time stamp, if the log was ahead of them.
+    pub(crate) fn walls_behind_log(&self) -> Option<WallTime> {
+        self.ahead.map(|_| self.last_walls)
     }
 
     /// Returns whether the wall clocks of a majority of the voters have reached `time`.

@@ -93,7 +93,7 @@ pub use recovery::{Cut, Recovered};
 
 use self::{
     batch::Link,
-    recovery::{State, Tail},
+    recovery::{State, Tail, TornBatch},
     retention::Retention,
     segment::Header,
     staging::{Planned, Staging},
@@ -158,6 +158,8 @@ pub struct Journal<D> {
     tail: Option<Tail>,
     next_segment: u64,
     link: Link,
+    /// A torn batch that must be cleared before the next one is written.
+    torn: Option<TornBatch>,
     stats: Stats,
     /// The disk error after which the journal refuses all further writes.
     failure: Option<DiskError>,
@@ -177,12 +179,23 @@ impl<D: Disk> Journal<D> {
         config: Config,
     ) -> Result<(Self, Recovered), JournalError> {
         let (state, recovered) = recovery::recover(&mut disk, id, config.bugs())?;
-        let State { retention, tail, next_segment, link } = state;
+        let State { retention, tail, next_segment, link, torn } = state;
         let staging = Staging::new(config.batch_bytes_max());
         let stats = Stats::default();
         let failure = None;
-        let journal =
-            Self { disk, id, config, staging, retention, tail, next_segment, link, stats, failure };
+        let journal = Self {
+            disk,
+            id,
+            config,
+            staging,
+            retention,
+            tail,
+            next_segment,
+            link,
+            torn,
+            stats,
+            failure,
+        };
         Ok((journal, recovered))
     }
 
@@ -235,6 +248,10 @@ impl<D: Disk> Journal<D> {
     pub fn commit(&mut self) -> Result<(), JournalError> {
         self.check()?;
         while let Some(batch) = self.staging.first() {
+            if let Some(torn) = &self.torn {
+                torn.clear(&mut self.disk).map_err(|error| self.on_disk_error(error))?;
+                self.torn = None;
+            }
             if batch.starts_segment {
                 self.begin_segment()?;
             }

@@ -64,6 +64,8 @@ pub(super) struct State {
     pub(super) next_segment: u64,
     /// The link of the next batch.
     pub(super) link: Link,
+    /// A torn batch that a full disk has kept from being cleared.
+    pub(super) torn: Option<TornBatch>,
 }
 
 /// Verifies the whole journal on `disk`, removes a torn batch at its end, and returns the rest.
@@ -84,10 +86,16 @@ pub(super) fn recover<D: Disk>(
         disk.remove(file)?;
     }
     let mut cut = None;
+    let mut torn = None;
     if let Some(last) = &reader.last {
         rewrite_last_batch(disk, last)?;
-        if clear_after_last_batch(disk, last)? {
-            cut = Some(Cut { file: last.file.clone(), offset: last.end as u64 });
+        if let Some(batch) = TornBatch::find(last) {
+            cut = Some(batch.place.clone());
+            match batch.clear(disk) {
+                // A file system that copies on write needs space even for this.
+                Err(DiskError::Full) => torn = Some(batch),
+                cleared => cleared?,
+            }
         }
     }
 
@@ -97,6 +105,7 @@ pub(super) fn recover<D: Disk>(
         tail: reader.last.map(Segment::into_tail),
         next_segment: next,
         link: reader.link,
+        torn,
     };
     Ok((state, Recovered { records: reader.records, cut }))
 }
@@ -294,25 +303,35 @@ fn rewrite_last_batch<D: Disk>(disk: &mut D, segment: &Segment) -> Result<(), Di
     disk.sync(&segment.file)
 }
 
-/// Fills the space after the last whole batch with zeros; returns whether it held anything else.
-///
-/// After a crash during this function, the next recovery clears the space again.
-fn clear_after_last_batch<D: Disk>(disk: &mut D, segment: &Segment) -> Result<bool, DiskError> {
-    let (_, beyond) = segment.bytes.split_at(segment.end);
-    let length = segment::without_trailing_zeros(beyond).len();
-    if length == 0 {
-        return Ok(false);
+/// The bytes after the last whole batch. They must become zeros before another batch is written, or
+/// a later recovery could take their rest for damage.
+#[derive(Debug)]
+pub(super) struct TornBatch {
+    place: Cut,
+    length: usize,
+    /// Whether the last byte of its header was written.
+    has_header_end: bool,
+}
+
+impl TornBatch {
+    fn find(segment: &Segment) -> Option<Self> {
+        let (_, beyond) = segment.bytes.split_at(segment.end);
+        let length = segment::without_trailing_zeros(beyond).len();
+        let has_header_end = beyond.get(batch::HEADER_BYTES - 1).is_some_and(|byte| *byte != 0);
+        let place = Cut { file: segment.file.clone(), offset: segment.end as u64 };
+        (length > 0).then_some(Self { place, length, has_header_end })
     }
 
-    // The end of a header is cleared first. Without it the batch counts as torn, whichever other
-    // parts of it a crash leaves.
-    if let Some((header, _)) = beyond.split_first_chunk::<{ batch::HEADER_BYTES }>()
-        && header.last() != Some(&0)
-    {
-        disk.write(&segment.file, (segment.end + header.len() - 1) as u64, &[0])?;
-        disk.sync(&segment.file)?;
+    /// Writes the zeros. After a crash during this, the next recovery finds the rest.
+    pub(super) fn clear<D: Disk>(&self, disk: &mut D) -> Result<(), DiskError> {
+        let Cut { file, offset } = &self.place;
+        // The end of a header is cleared first. Without it the batch counts as torn, whichever other
+        // parts of it a crash leaves.
+        if self.has_header_end {
+            disk.write(file, offset + batch::HEADER_BYTES as u64 - 1, &[0])?;
+            disk.sync(file)?;
+        }
+        disk.write(file, *offset, &vec![0; self.length])?;
+        disk.sync(file)
     }
-    disk.write(&segment.file, segment.end as u64, &vec![0; length])?;
-    disk.sync(&segment.file)?;
-    Ok(true)
 }

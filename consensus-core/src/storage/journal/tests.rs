@@ -254,6 +254,29 @@ fn full_copy_on_write_disk_loses_no_record() {
     }
 }
 
+// Goal: a journal opens although a full copy-on-write disk keeps it from clearing a torn batch. That
+// batch is cleared before the next one is written.
+#[test]
+fn torn_batch_is_cleared_when_there_is_room() {
+    let (mut journal, _) = open(MemoryDisk::new()).expect("the disk is empty");
+    journal.begin_segment().expect("there is room");
+    let (mut journal, _) = open(journal.into_disk()).expect("the journal is sound");
+    journal.disk_mut().run_out_in(Some(Operation::Write));
+    append(&mut journal, &mut Records::new(), GROUPS[0], filled(1, 3_000));
+    assert_eq!(journal.commit(), Err(JournalError::Full));
+
+    let (mut journal, recovered) = open(journal.into_disk()).expect("opening needs no room");
+    assert!(recovered.cut.is_some());
+    let mut records = Records::new();
+    append(&mut journal, &mut records, GROUPS[0], filled(2, 10));
+    assert_eq!(journal.commit(), Err(JournalError::Full));
+    journal.disk_mut().run_out_in(None);
+    journal.commit().expect("there is room again");
+    let (_, recovered) = open(journal.into_disk()).expect("the journal is sound");
+    assert_eq!(recovered.records, records);
+    assert!(recovered.cut.is_none(), "nothing of the torn batch is left");
+}
+
 // Goal: F1, the first failure of the disk is final: after it, nothing is confirmed, staged or
 // retried.
 // Method: fail each operation once. Then reopen from the operating system's cache, and again after

@@ -9,6 +9,7 @@ use std::{
     io::Seek,
     path::{Path, PathBuf},
     process::ExitCode,
+    sync::mpsc::{self, RecvTimeoutError},
     time::{Duration, Instant, SystemTime},
 };
 
@@ -19,9 +20,10 @@ use tokio::signal::unix::{SignalKind, signal};
 use self::streams::{Download, is_standard_output, open_input, open_output};
 use super::{
     call::print_error,
+    endpoint::Endpoint,
     http,
     options::{Output, Target},
-    say,
+    report_error, say,
     snapshot::{age, table},
     warn,
 };
@@ -103,6 +105,7 @@ fn save(file: &Path, pause_max: Option<String>, target: &Target) -> Result<ExitC
     let unreachable = |error| Error::new(Code::Unreachable, stopped_message(&node, error));
     // A node that hangs is noticed here, long before the limit for the whole backup.
     http::get(&node, "/v1/status", &[])?;
+    let watching = exit_if_node_freezes(target.address()?);
     let request = node.agent(TIME_LIMIT).post(node.url("/v1/backup"));
     let mut response = request
         .query_pairs(pause_max.map(|it| ("pause_max", it)))
@@ -115,7 +118,9 @@ fn save(file: &Path, pause_max: Option<String>, target: &Target) -> Result<ExitC
     }
     let mut download = Download { body: response.body_mut().as_reader(), ended: None };
     let write = |out: &mut FileWriter<'_>| {
-        copy(&mut download, out).map_err(|error| match download.ended {
+        let copied = copy(&mut download, out);
+        drop(watching);
+        copied.map_err(|error| match download.ended {
             Some(reason) => io::Error::other(stopped_message(&node, reason)),
             None => error,
         })
@@ -129,6 +134,28 @@ fn save(file: &Path, pause_max: Option<String>, target: &Target) -> Result<ExitC
     let contents = saved.map_err(|error| failure(file)(error).with_prefix(prefix))?;
     print_contents(&contents, target.output, if uses_stdout { warn } else { say });
     Ok(ExitCode::SUCCESS)
+}
+
+/// Ends the process if the node stops answering before the returned value is dropped.
+///
+/// A node may send nothing for minutes while it collects a large backup. So the silence of that
+/// connection proves nothing, and the node is asked on others.
+fn exit_if_node_freezes(node: Endpoint) -> mpsc::Sender<()> {
+    const PAUSE: Duration = Duration::from_secs(5);
+    const SILENCE_MAX: Duration = Duration::from_secs(60);
+    let (watching, ended) = mpsc::channel();
+    std::thread::spawn(move || {
+        let is_watching = |pause| ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout);
+        while is_watching(PAUSE) {
+            let answer = node.agent(SILENCE_MAX).get(node.url("/livez")).call();
+            if matches!(answer, Err(ureq::Error::Timeout(_))) && is_watching(Duration::ZERO) {
+                let message = stopped_message(&node, "it has not answered for a minute");
+                report_error(&Error::new(Code::Unreachable, message));
+                exit_without_drafts(1);
+            }
+        }
+    });
+    watching
 }
 
 /// Replaces a file, once all parts are durable and were read back.

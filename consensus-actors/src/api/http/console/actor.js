@@ -2,10 +2,10 @@
 
 /** @import { Child } from "./dom.js" */
 /** @import { Actor, Item, Place } from "./answers" */
-import { Problem, post, refresh, request, sleep, stream } from "./api.js";
-import { html, update } from "./dom.js";
+import { Problem, inUrlOrForm, post, refresh, request, sleep, stream } from "./api.js";
+import { html, identified, update } from "./dom.js";
 import { callPath, describe, form } from "./forms.js";
-import { badge, card, clip, count, duration, failure, filter, href, json, keyText, link, live, note, row, table, time, verb } from "./parts.js";
+import { badge, card, count, duration, failure, filter, href, json, keyText, link, live, note, quoted, row, table, time, verb } from "./parts.js";
 import { cluster, may } from "./state.js";
 
 /** The rows of a list. */
@@ -19,12 +19,12 @@ function keys(actor, place) {
   const prefix = () => place.parameters.get("prefix") ?? "";
   const load = () => {
     const after = place.parameters.get("after");
-    return request(["v1", "groups", actor.name, "keys"], { query: { prefix: prefix(), limit: String(ROWS_MAX), ...(after !== null && { after }) } });
+    return request(["v1", "groups", actor.name, "keys"], inUrlOrForm({ prefix: prefix(), limit: String(ROWS_MAX), ...(after !== null && { after }) }));
   };
   /** @param {{keys: string[], next: string | null}} page */
   const render = (page) => [
     page.keys.length === 0 ? note("No state has such a key.") : html("ul", { class: "keys" }, page.keys.map((key) =>
-      html("li", {}, link(keyText(key), ["actors", actor.name], { ...Object.fromEntries(place.parameters), key })))),
+      identified(key, html("li", {}, link(keyText(key), ["actors", actor.name], { ...Object.fromEntries(place.parameters), key }))))),
     page.next !== null && link("Next keys", ["actors", actor.name], { prefix: prefix(), after: page.next })];
   const search = filter(place, "prefix", "Prefix");
   search.oninput = refresh;
@@ -34,38 +34,61 @@ function keys(actor, place) {
 
 /** @param {Actor} actor @param {Place} place */
 function calls(actor, place) {
-  const [forms, key] = [html("div", { class: "forms" }), () => place.parameters.get("key") ?? ""];
+  const forms = html("div", { class: "forms" });
+  // An empty field means no key. The empty key is chosen only by its link in the list.
+  const key = () => {
+    const chosen = place.parameters.get("key");
+    if (actor.keyed && chosen === null) throw new Error("Enter the key to call, or choose one from the list.");
+    return chosen ?? "";
+  };
   describe(actor).then(
     (it) => forms.append(...it.commands.map((call) => form(actor, key, "commands", call)), ...it.queries.map((call) => form(actor, key, "queries", call))),
     (error) => forms.append(failure(error)));
   if (!actor.keyed) return forms;
-  const chosen = filter(place, "key", "The key to call");
-  chosen.oninput = () => forms.querySelectorAll("output").forEach((it) => update(it));
-  return html("div", { class: "sidebar" }, keys(actor, place), html("div", { class: "stack" }, card(null, chosen), forms));
+  const field = filter(place, "key", "The key to call");
+  const target = note();
+  const showTarget = () => update(target, place.parameters.has("key") ? ["Calls go to ", keyText(key()), "."] : "No key is chosen.");
+  showTarget();
+  field.oninput = () => {
+    showTarget();
+    forms.querySelectorAll("output").forEach((output) => update(output));
+  };
+  return html("div", { class: "sidebar" }, keys(actor, place), html("div", { class: "stack" }, card(null, field, target), forms));
 }
 
 /** @param {Actor} actor @param {Place} place @param {"timers" | "outbox" | "dead-letters"} name */
 function items(actor, place, name) {
   if (!may("operate")) return card(null, note("This list needs the role operate."));
   const path = ["v1", "groups", actor.name, name];
-  /** @param {Item} it */
-  const verbs = (it) => (name === "timers"
-    ? verb("Cancel timer", `The timer ${clip(it.name, 80)} is removed, and its command never runs.`,
-      () => request(path, { method: "DELETE", query: { name: it.name, ...(actor.keyed && { key: it.key }) } }))
-    : row(name === "dead-letters" && verb("Retry message", "The message is applied again. It stays here if it is refused again.", () => post([...path, it.id, "retry"])),
-      verb("Drop message", `The message ${it.id} is deleted for good.`, () => request([...path, it.id], { method: "DELETE" }))));
+  /** @param {Item} item */
+  const verbs = (item) => {
+    const ofKey = actor.keyed ? ` of the key ${quoted(item.key)}` : "";
+    if (name === "timers") {
+      const query = { name: item.name, ...(actor.keyed && { key: item.key }) };
+      return verb("Cancel timer", `The timer ${quoted(item.name)}${ofKey} is removed, and its command never runs.`,
+        () => request(path, { method: "DELETE", query }));
+    }
+    const message = `The message ${item.id}${ofKey}`;
+    return row(
+      name === "dead-letters" && verb("Retry message", `${message} is applied again. It stays here if it is refused again.`, () => post([...path, item.id, "retry"])),
+      verb("Drop message", `${message} is deleted for good.`, () => request([...path, item.id], { method: "DELETE" })));
+  };
   const heads = { timers: ["Due", "Name"], outbox: ["Sent", "To"], "dead-letters": ["Sent", "Refusal"] }[name];
   /** @param {{total: number, items: Item[]}} list */
-  const render = (list) => [
-    table([...heads, "Key", "Every", "Content", "Actions"], list.items.slice(0, ROWS_MAX).map((it) =>
-      [time(it.time_ms), keyText(it.name), it.key && keyText(it.key), it.period_ms && duration(it.period_ms), json(it.value), verbs(it)]), "The list is empty."),
-    list.total > ROWS_MAX && note(`These are the first of ${count(list.total)}.`)];
-  const key = name === "timers" && place.parameters.get("key");
-  return card(null, key && keyNote(key, place), live(place.signal, 3000 + 40 * actor.groups, () => request(path, { query: key ? { key } : {} }), render));
+  const render = (list) => {
+    const shown = list.items.slice(0, ROWS_MAX);
+    const rows = shown.map((item) => [time(item.time_ms), keyText(item.name), actor.keyed && keyText(item.key),
+      item.period_ms && duration(item.period_ms), json(item.value), verbs(item)]);
+    const identities = shown.map((item) => (name === "timers" ? [item.key, item.name] : item.id));
+    return [table([...heads, "Key", "Every", "Content", "Actions"], rows, "The list is empty.", identities),
+      list.total > ROWS_MAX && note(`These are the first of ${count(list.total)}.`)];
+  };
+  const key = name === "timers" ? place.parameters.get("key") : null;
+  return card(null, keyNote(key, place), live(place.signal, 3000 + 40 * actor.groups, () => request(path, { query: key === null ? {} : { key } }), render));
 }
 
-/** @param {string} key @param {Place} place */
-const keyNote = (key, place) => note("Only for the key ", keyText(key), ". ", link("Show all keys", ["actors", ...place.path]));
+/** @param {string | null} key @param {Place} place */
+const keyNote = (key, place) => key !== null && note("Only for the key ", keyText(key), ". ", link("Show all keys", ["actors", ...place.path]));
 
 /** @param {Actor} actor @param {Place} place */
 function events(actor, place) {
@@ -76,7 +99,8 @@ function events(actor, place) {
   /** Returns when there are too many events. @param {AbortSignal} signal */
   const read = async (signal) => {
     let [second, seen] = [0, 0];
-    for await (const chunk of stream(key ? callPath(actor, key, "events") : ["v1", "groups", actor.name, "events"], { query: cursor ? { after: cursor } : {}, signal })) {
+    const path = key === null ? ["v1", "groups", actor.name, "events"] : callPath(actor, key, "events");
+    for await (const chunk of stream(path, { ...inUrlOrForm(cursor ? { after: cursor } : {}), signal })) {
       for (const { id, event, data } of chunk) {
         if (event === "problem") throw new Problem(503, data);
         cursor = id ?? cursor;
@@ -100,7 +124,7 @@ function events(actor, place) {
       await sleep(2000 + 20 * actor.groups);
     }
   })();
-  return card(null, key && keyNote(key, place), status, list);
+  return card(null, keyNote(key, place), status, list);
 }
 
 /** @param {Place} place @returns {Child[]} */
@@ -115,7 +139,7 @@ export function actorView(place) {
   const showTabs = () => {
     const key = place.parameters.get("key");
     update(nav, Object.entries(tabs).map(([it, label]) =>
-      html("a", { href: href(["actors", name, it], key ? { key } : undefined), "aria-current": it === tab && "page" }, label)));
+      html("a", { href: href(["actors", name, it], key === null ? undefined : { key }), "aria-current": it === tab && "page" }, label)));
   };
   showTabs();
   addEventListener("filter", showTabs, { signal: place.signal });

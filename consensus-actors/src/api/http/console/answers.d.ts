@@ -15,7 +15,10 @@ export interface Actor {
 export interface NodeState {
   id: number; address: string | null; zone: string | null; release: string; unready: string | null; hears: number[]; cut_from: number[];
   leads: number; activity: Activity; groups: Replica[]; snapshots: { index: number; term: number; bytes: number; time: number }[];
+  memory: Usage | null; disk: Usage | null;
 }
+
+export interface Usage { used_bytes: number; free_bytes: number }
 
 export interface Activity { uptime_ms: number; calls: number; elections: number; commits: number; commit_us: number; syncs: number; sync_us: number }
 
@@ -55,7 +58,7 @@ export interface OpenApi {
 
 export interface SagaRow {
   id: string; saga: string; standing: string; step?: string | null; failed?: string | null; cause?: string; hint?: string; for?: string;
-  held_by?: string; output?: unknown;
+  held_by?: string; output?: unknown; started_ms?: number; duration_ms?: number; last_error?: string;
 }
 
 export interface Saga extends SagaRow {

@@ -1,5 +1,11 @@
 // Requests to the node's public HTTP routes.
 
+/** How long a node may send nothing, in milliseconds. On an idle stream it sends `progress` events more often. */
+const SILENCE_MAX = 30_000;
+
+/** The longest query that is sent in a URL. */
+const QUERY_LENGTH_MAX = 7000;
+
 /** The node that gets requests; empty for the one that has served the page. */
 export const connection = { origin: "" };
 
@@ -22,7 +28,7 @@ export class Problem extends Error {
 /** @typedef {Content & {origin?: string, signal?: AbortSignal}} Options */
 
 /** @param {string[]} path @param {Options} options */
-async function send(path, { query, headers, origin = connection.origin, signal = AbortSignal.timeout(30_000), ...rest }) {
+async function send(path, { query, headers, origin = connection.origin, signal = AbortSignal.timeout(SILENCE_MAX), ...rest }) {
   if (path.some((it) => it === "." || it === "..")) {
     throw new Problem(400, { detail: "a browser cannot name the keys . and .. in a URL; use the command line", outcome: "not_applied" });
   }
@@ -48,17 +54,39 @@ export const request = async (path, options = {}) => parse(await (await send(pat
 /** @param {string[]} path @param {Record<string, string>} [query] */
 export const post = (path, query) => request(path, { method: "POST", query });
 
-/** Yields server-sent events, as many at a time as have arrived. @param {string[]} path @param {Options} options */
+/** Puts parameters into the URL, or into a form if a proxy might refuse so long a URL. @param {Record<string, string>} query @returns {Content} */
+export function inUrlOrForm(query) {
+  const body = String(new URLSearchParams(query));
+  if (body.length <= QUERY_LENGTH_MAX) return { query };
+  return { method: "POST", body, headers: { "Content-Type": "application/x-www-form-urlencoded" } };
+}
+
+/** @param {string} block @returns {{id?: string, event?: string, data: any}} */
+function parseEvent(block) {
+  const field = (/** @type {string} */ name) => block.split("\n").find((line) => line.startsWith(`${name}: `))?.slice(name.length + 2);
+  return { id: field("id"), event: field("event"), data: parse(field("data") ?? "null") };
+}
+
+/**
+ * Yields server-sent events, as many at a time as have arrived. Fails if the node goes silent.
+ * @param {string[]} path @param {Options & {signal: AbortSignal}} options
+ */
 export async function* stream(path, options) {
-  const reader = (await send(path, options)).body?.pipeThrough(new TextDecoderStream()).getReader();
+  const silence = new AbortController();
+  /** @template T @param {Promise<T>} answer @returns {Promise<T>} */
+  const inTime = (answer) => {
+    const timer = setTimeout(() => silence.abort(), SILENCE_MAX);
+    return answer.finally(() => clearTimeout(timer));
+  };
+  const response = await inTime(send(path, { ...options, signal: AbortSignal.any([options.signal, silence.signal]) }));
+  const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
   let rest = "";
-  for (let chunk = await reader?.read(); chunk?.value !== undefined; chunk = await reader?.read()) {
+  while (reader) {
+    const chunk = await inTime(reader.read());
+    if (chunk.done) return;
     const blocks = (rest + chunk.value).split("\n\n");
     rest = blocks.pop() ?? "";
-    yield blocks.map((block) => {
-      const field = (/** @type {string} */ name) => block.split("\n").find((it) => it.startsWith(`${name}: `))?.slice(name.length + 2);
-      return { id: field("id"), event: field("event"), data: parse(field("data") ?? "null") };
-    });
+    yield blocks.map(parseEvent);
   }
 }
 

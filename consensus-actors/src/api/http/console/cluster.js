@@ -1,11 +1,11 @@
 // The view of nodes, links, activity and findings.
 
-/** @import { NodeState, Place } from "./answers" */
+/** @import { NodeState, Place, Usage } from "./answers" */
 import { refresh, request } from "./api.js";
 import { chart } from "./chart.js";
 import { isCut, kill, loadSwitch, setLinks } from "./dev.js";
-import { html, svg } from "./dom.js";
-import { badge, card, count, duration, following, link, live, note, row, table } from "./parts.js";
+import { html, identified, svg } from "./dom.js";
+import { badge, bytes, card, count, duration, following, link, live, note, row, table } from "./parts.js";
 import { cluster, isDev, nodeOf, recent } from "./state.js";
 
 /** Beyond so many nodes, only broken links are drawn. */
@@ -38,9 +38,10 @@ function drawLink(a, b) {
   // With an even number of nodes, links cross in their middles.
   const share = cluster.members.length % 2 ? 0.5 : a % 2 === b % 2 ? 0.33 : 0.5;
   const [x, y] = [from.x + (to.x - from.x) * share, from.y + (to.y - from.y) * share];
-  return svg("g", { class: `link ${state}`, ...(isDev() ? { role: "button", tabindex: 0, onclick: toggle, onkeydown } : { role: "img" }) },
+  const drawn = svg("g", { class: `link ${state}`, ...(isDev() ? { role: "button", tabindex: 0, onclick: toggle, onkeydown } : { role: "img" }) },
     svg("title", {}, isDev() ? `${cut ? "Heal" : "Cut"} the ${name}` : `The ${name} is ${state}`), svg("line", { ...ends, class: "wide" }), svg("line", ends),
     isDev() && cluster.members.length < 6 && [svg("rect", { x: x - 26, y: y - 10, width: 52, height: 20, rx: 10 }), svg("text", { x, y: y + 4 }, cut ? "heal it" : "cut it")]);
+  return identified(name, drawn);
 }
 
 /** @param {NodeState} node */
@@ -63,6 +64,9 @@ function drawNodes() {
   return svg("svg", { viewBox: "0 -8 440 340", class: "nodes", role: "group", "aria-label": "Nodes and links" }, links, cluster.members.map(drawNode));
 }
 
+/** @param {Usage | null} usage */
+const drawUsage = (usage) => usage && html("div", {}, bytes(usage.used_bytes), note(`${bytes(usage.free_bytes)}\u00a0free`));
+
 /** @param {number} id */
 function nodeRow(id) {
   const [node, name] = [nodeOf(id), html("strong", {}, `node ${id}`)];
@@ -72,7 +76,8 @@ function nodeRow(id) {
   const all = cluster.nodes.flatMap((it) => it.groups);
   const behind = node.groups.flatMap((own) => all.filter((it) => it.name === own.name).map((it) => it.committed - own.applied));
   return [name, html("div", {}, node.unready ? [badge("not ready", "warn"), note(node.unready)] : badge("ready", "good")), roleOf(node), node.zone,
-    node.address, node.release, duration(node.activity.uptime_ms), count(calls), duration(sync), behind.length > 0 && count(Math.max(0, ...behind)),
+    node.address, node.release, duration(node.activity.uptime_ms), drawUsage(node.memory), drawUsage(node.disk),
+    count(calls), duration(sync), behind.length > 0 && count(Math.max(0, ...behind)),
     isDev() && row(others.length > 0 && html("button", { onclick: () => setLinks(id, others, !hasCut) }, hasCut ? "Reconnect" : "Cut off"),
       html("button", { onclick: () => kill(id) }, "Kill"))];
 }
@@ -94,13 +99,13 @@ export function clusterView({ signal }) {
     if (known !== health()) for (const delay of [1000, 3500]) setTimeout(refresh, delay);
     known = health();
   }, { signal });
-  const heads = ["Node", "Health", "Role", "Zone", "Address", "Release", "Up for", "Calls/s", "Disk sync", "Entries behind", "Break it"];
+  const heads = ["Node", "Health", "Role", "Zone", "Address", "Release", "Up for", "Memory", "Disk", "Calls/s", "Disk sync", "Entries behind", "Break it"];
   return [
     html("h1", {}, "Cluster"),
     isDev() && note("Several nodes have a copy of your state. Start the load, then cut all links of the leader, or kill it. Another node takes over."),
     html("div", { class: "columns" }, card("Nodes and links", following(signal, drawNodes)),
       card("Activity", isDev() && loadSwitch(signal), following(signal, chart))),
-    card(null, following(signal, () => table(heads, cluster.members.map(nodeRow), "There are no members."))),
+    card(null, following(signal, () => table(heads, cluster.members.map(nodeRow), "There are no members.", cluster.members))),
     card("Findings", live(signal, 10_000, () => request(["v1", "findings"]), findings)),
   ];
 }

@@ -20,6 +20,15 @@ export const html = (tag, attributes = {}, ...children) => fill(document.createE
 export const svg = (tag, attributes = {}, ...children) => fill(document.createElementNS("http://www.w3.org/2000/svg", tag), attributes, children);
 
 /**
+ * Says which thing an element stands for, such as the timer in a row. `update` never reuses it for another thing.
+ * @template {Element} E @param {string} identity @param {E} element @returns {E}
+ */
+export function identified(identity, element) {
+  element.setAttribute("data-identity", identity);
+  return element;
+}
+
+/**
  * Gives an element new children. Those that fit are kept, and with them focus, selection and scroll position.
  * @param {Element} element @param {...(Child | Child[])} children
  */
@@ -27,19 +36,41 @@ export function update(element, ...children) {
   copyChildren(element, html("div", {}, ...children));
 }
 
+/** A node is reused only for one of the same kind. A link stands for its target. @param {Node} node @returns {string} */
+function kindOf(node) {
+  if (!(node instanceof Element)) return node.nodeName;
+  return `${node.nodeName} ${node.getAttribute("data-identity") ?? node.getAttribute("href") ?? ""}`;
+}
+
 /** @param {Element} to @param {Element} from */
 function copyChildren(to, from) {
-  const [old, wanted] = [[...to.childNodes], [...from.childNodes]];
-  old.slice(wanted.length).forEach((it) => it.remove());
-  wanted.forEach((next, at) => {
-    const kept = old[at];
-    if (!kept) to.append(next);
-    else if (kept.nodeName !== next.nodeName) kept.replaceWith(next);
-    else if (kept instanceof Element && next instanceof Element) {
-      for (const name of kept.getAttributeNames()) if (!next.hasAttribute(name)) kept.removeAttribute(name);
-      for (const { name, value } of next.attributes) if (kept.getAttribute(name) !== value) kept.setAttribute(name, value);
-      for (const handler of ["onclick", "onkeydown"]) Reflect.set(kept, handler, Reflect.get(next, handler));
-      copyChildren(kept, next);
-    } else if (kept.nodeValue !== next.nodeValue) kept.nodeValue = next.nodeValue;
+  /** @type {Map<string, ChildNode[]>} */
+  const unused = new Map();
+  for (const child of to.childNodes) {
+    const sameKind = unused.get(kindOf(child)) ?? [];
+    sameKind.push(child);
+    unused.set(kindOf(child), sameKind);
+  }
+  const children = [...from.childNodes].map((wanted) => {
+    const kept = unused.get(kindOf(wanted))?.shift();
+    if (kept) copyNode(kept, wanted);
+    return kept ?? wanted;
   });
+  for (const child of [...unused.values()].flat()) child.remove();
+  // A node that is moved loses the focus, so those that are in order stay where they are.
+  let position = to.firstChild;
+  for (const child of children) {
+    if (child === position) position = child.nextSibling;
+    else to.insertBefore(child, position);
+  }
+}
+
+/** @param {Node} to @param {Node} from */
+function copyNode(to, from) {
+  if (to.nodeValue !== from.nodeValue) to.nodeValue = from.nodeValue;
+  if (!(to instanceof Element && from instanceof Element)) return;
+  for (const name of to.getAttributeNames()) if (!from.hasAttribute(name)) to.removeAttribute(name);
+  for (const { name, value } of from.attributes) if (to.getAttribute(name) !== value) to.setAttribute(name, value);
+  for (const handler of ["onclick", "onkeydown"]) Reflect.set(to, handler, Reflect.get(from, handler));
+  copyChildren(to, from);
 }

@@ -2,7 +2,7 @@
 
 /** @import { Actor, Place, Replica } from "./answers" */
 import { post } from "./api.js";
-import { html, svg } from "./dom.js";
+import { html, identified, svg } from "./dom.js";
 import { badge, bytes, card, count, failure, following, legend, link, note, row, table, time, verb } from "./parts.js";
 import { regionCard, regionMap } from "./regions.js";
 import { cluster, focus, nodeOf } from "./state.js";
@@ -25,7 +25,8 @@ function drawLog(it, first, last) {
 function replicas(actor, name) {
   const all = cluster.nodes.flatMap((node) => node.groups.filter((it) => it.name === name));
   const [first, last] = [Math.min(...all.map((it) => it.snapshot)), Math.max(...all.map((it) => it.last))];
-  const rows = [...new Set(all.flatMap((it) => it.members))].sort((a, b) => a - b).map((id) => {
+  const members = [...new Set(all.flatMap((replica) => replica.members))].sort((a, b) => a - b);
+  const rows = members.map((id) => {
     const [it, node] = [nodeOf(id)?.groups.find((group) => group.name === name), html("strong", {}, `node ${id}`)];
     if (!it) return [node, all.some((other) => other.leader === id) ? badge("leader, without details", "warn") : badge("no answer", "bad")];
     const mayLead = it.leader !== id && !it.witness && it.role !== "learner" && !["pbft", "epaxos", "eventual"].includes(actor.protocol);
@@ -35,7 +36,7 @@ function replicas(actor, name) {
       mayLead && verb("Make leader", `Node ${id} becomes the leader of ${name}. Calls wait for a moment.`, () => post(["v1", "groups", name, "transfer"], { to: String(id) }))];
   });
   return card(name === focus.group ? "Replicas" : link(name, ["groups", actor.name, name]),
-    table(["Node", "Role", "Term", "Committed", "Applied", "Snapshot", "Log", "Actions"], rows, "The group has no members yet."));
+    table(["Node", "Role", "Term", "Committed", "Applied", "Snapshot", "Log", "Actions"], rows, "The group has no members yet.", members));
 }
 
 function snapshots() {
@@ -61,7 +62,7 @@ export function groupsView(place) {
   const render = () => {
     const shown = [group, ...parts].filter((wanted) => cluster.nodes.some((node) => node.groups.some((it) => it.name === wanted)));
     if (!shown.length) return note("No replica has answered yet.");
-    return [...shown.map((it) => replicas(actor, it)), legend({ "in the snapshot": "muted", applied: "accent", committed: "good", "not committed": "warn" }),
+    return [...shown.map((part) => identified(part, replicas(actor, part))), legend({ "in the snapshot": "muted", applied: "accent", committed: "good", "not committed": "warn" }),
       shown[0] === group ? snapshots() : row(parts.filter((it) => !shown.includes(it)).map((it) => link(it, ["groups", name, it])))];
   };
   return [head, actor.protocol === "eventual" && note("Each node takes calls by itself. This log has only the members and the version."),

@@ -3,7 +3,7 @@
 /** @import { Child } from "./dom.js" */
 /** @import { Place } from "./answers" */
 import { poll, refresh } from "./api.js";
-import { html, update } from "./dom.js";
+import { html, identified, update } from "./dom.js";
 import { every, may } from "./state.js";
 
 /** @param {number} value */
@@ -31,8 +31,20 @@ export const clip = (text, length) => (text.length > length ? `${text.slice(0, l
 /** @param {unknown} value */
 export const json = (value) => html("code", {}, clip(JSON.stringify(value) ?? "", 400));
 
-/** Quotes a key whose ends or characters would not show. @param {string} key */
-export const keyText = (key) => html("code", {}, clip(/^$|^[\s"]|\s$|\p{Cc}/u.test(key) ? JSON.stringify(key) : key, 200));
+/** The characters that show as nothing, or that look like a space and are none. */
+const INVISIBLE = /(?! )[\p{C}\p{Z}\p{Default_Ignorable_Code_Point}\u2800]/gu;
+
+/** Quotes a text, and writes its invisible characters as escapes. @param {string} text @returns {string} */
+export function quoted(text) {
+  const escape = (/** @type {string} */ character) => `\\u{${character.codePointAt(0)?.toString(16)}}`;
+  return JSON.stringify(text).replace(INVISIBLE, escape);
+}
+
+/** Shows a key. It is quoted if it could be taken for another one. @param {string} key @returns {HTMLElement} */
+export function keyText(key) {
+  const isAmbiguous = /^$|^[ "]| $| {2}/.test(key) || key.search(INVISIBLE) >= 0;
+  return html("code", { class: "key" }, clip(isAmbiguous ? quoted(key) : key, 200));
+}
 
 /** @param {string[]} path @param {Record<string, string>} [query] */
 export const href = (path, query) => `#/${path.map(encodeURIComponent).join("/")}${query ? `?${new URLSearchParams(query)}` : ""}`;
@@ -62,13 +74,21 @@ export const figures = (values) =>
 /** @param {Record<string, string>} tones the tone of each label */
 export const legend = (tones) => row(Object.entries(tones).map(([label, tone]) => html("span", { class: `legend ${tone}` }, label)));
 
-/** Columns without any value are left out. @param {string[]} heads @param {Child[][]} rows @param {string} empty */
-export function table(heads, rows, empty) {
+/**
+ * Columns without any value are left out.
+ * @param {string[]} heads @param {Child[][]} rows @param {string} empty
+ * @param {unknown[]} identities what each row stands for; needed if rows have buttons or links
+ */
+export function table(heads, rows, empty, identities = []) {
   if (!rows.length) return note(empty);
   const shown = [...heads.keys()].filter((at) => rows.some((it) => it[at] || it[at] === 0));
+  const drawRow = (/** @type {Child[]} */ cells, /** @type {number} */ position) => {
+    const drawn = shown.map((column) => identified(heads[column], html("td", {}, cells[column])));
+    return identified(JSON.stringify(identities[position] ?? null), html("tr", {}, drawn));
+  };
   return html("div", { class: "scroll" }, html("table", {},
     html("thead", {}, html("tr", {}, shown.map((at) => html("th", { scope: "col" }, heads[at])))),
-    html("tbody", {}, rows.map((it) => html("tr", {}, shown.map((at) => html("td", {}, it[at])))))));
+    html("tbody", {}, rows.map(drawRow))));
 }
 
 /** Returns an element that follows the overview of the cluster. @param {AbortSignal} signal @param {() => Child | Child[]} render */
@@ -104,12 +124,16 @@ export function live(signal, pause, load, render) {
  * @param {Place} place @param {string} name @param {string} label @param {Record<string, string>} [choices] the label of each value
  */
 export function filter({ parameters }, name, label, choices) {
-  // A key may have line breaks, which an `input` would hide.
-  const text = name === "key" ? html("textarea", { rows: 1 }) : html("input");
+  // A key may have line breaks, which an `input` would hide. Only Shift+Enter types one.
+  const onkeydown = (/** @type {KeyboardEvent} */ event) => {
+    if (event.key === "Enter" && !event.shiftKey) event.preventDefault();
+  };
+  const text = name === "key" ? html("textarea", { rows: 1, onkeydown }) : html("input");
   const input = choices ? html("select", {}, Object.entries(choices).map(([value, it]) => html("option", { value }, it))) : text;
   input.value = parameters.get(name) ?? "";
   input.oninput = () => {
-    parameters.set(name, input.value);
+    if (input.value) parameters.set(name, input.value);
+    else parameters.delete(name);
     parameters.delete("after");
     history.replaceState(null, "", `${location.hash.split("?")[0]}?${parameters}`);
     dispatchEvent(new Event("filter"));
@@ -141,5 +165,5 @@ export function verb(label, effect, act, { needsReason } = {}) {
     document.body.append(dialog);
     dialog.showModal();
   };
-  return may("operate") && html("button", { onclick: ask }, label);
+  return may("operate") && identified(`${label}: ${effect}`, html("button", { onclick: ask }, label));
 }

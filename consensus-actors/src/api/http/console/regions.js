@@ -3,13 +3,13 @@
 /** @import { Place, Region, Regions } from "./answers" */
 import { post, request } from "./api.js";
 import { html, svg } from "./dom.js";
-import { badge, bytes, card, clip, count, figures, filter, href, isFound, legend, link, live, note, row, table, verb } from "./parts.js";
+import { badge, bytes, card, clip, count, figures, filter, href, isFound, legend, link, live, note, quoted, row, table, verb } from "./parts.js";
 
 const ROWS_MAX = 50;
 
 /** @param {Region} it */
 const range = ({ span }) => {
-  const bound = (/** @type {string} */ word, /** @type {string | null} */ it) => (it ? `${word} ${clip(JSON.stringify(it), 40)}` : "");
+  const bound = (/** @type {string} */ word, /** @type {string | null} */ it) => (it ? `${word} ${clip(quoted(it), 40)}` : "");
   return span ? `${bound("from", span.start)} ${bound("below", span.end)}`.trim() || "not split" : "none";
 };
 
@@ -58,7 +58,7 @@ export function regionMap(family, place) {
         html("div", { class: "axis" }, legend({ leader: "accent", follower: "muted", moving: "warn", "no leader": "bad" }), list.paused
           ? verb("Resume placement", "The regions of all families are repaired, balanced, split and merged again.", () => post(["v1", "regions", "resume"]))
           : verb("Pause placement", "Until you resume, no region of any family is repaired, moved, split or merged by itself.", () => post(["v1", "regions", "pause"])))),
-      card(null, table(["Region", "Range", "Leader", "Nodes", "Keys", "Size", "Calls/s", "Note"], rows, "No region matches."),
+      card(null, table(["Region", "Range", "Leader", "Nodes", "Keys", "Size", "Calls/s", "Note"], rows, "No region matches.", found.map((region) => region.name)),
         found.length > ROWS_MAX && note(`${count(found.length - ROWS_MAX)} more match. Use the filter to find one.`))];
   };
   return [row(filter(place, "find", "Filter by name, range or note")), live(place.signal, 1500, () => request(["v1", "groups", family, "regions"]), render)];

@@ -3,7 +3,7 @@
 /** @import { Place, Saga, SagaRow, Step } from "./answers" */
 import { post, refresh, request } from "./api.js";
 import { html, svg } from "./dom.js";
-import { badge, card, clip, duration, failure, filter, href, isFound, json, keyText, legend, link, live, note, row, table, verb } from "./parts.js";
+import { badge, card, clip, duration, failure, filter, href, isFound, json, keyText, legend, link, live, note, row, table, time, verb } from "./parts.js";
 import { cluster } from "./state.js";
 
 /** The rows of a page, and those that the node sends at most. */
@@ -23,23 +23,32 @@ function list(group, place) {
     const [state, after] = [parameters.get("state"), parameters.get("after")];
     /** @type {(query: Record<string, string>) => Promise<SagaRow[]>} */
     const read = async (query) => (await request(["v1", "sagas", group], { query })).sagas;
+    const key = parameters.get("key");
+    if (key) return { open: await read({ key }), ended: [] };
     const open = state === "ended" ? [] : await read({ stuck: String(state === "stuck"), ...(after && { after }) });
     return { open, ended: state === "ended" || (!state && !after) ? await read({ ended: "true" }) : [] };
   };
   /** @param {{open: SagaRow[], ended: SagaRow[]}} all */
   const render = (all) => {
-    const [open, ended] = [all.open, all.ended].map((rows) => rows.filter((it) => isFound(place, [it.id, it.saga, it.standing, it.step, it.failed, it.cause, it.for])));
-    const rows = [...open, ...ended].slice(0, ROWS_MAX).map((it) => [link(html("code", {}, it.id), ["sagas", group, it.id]), it.saga,
-      badge(it.standing, TONES[it.standing]), it.step ?? it.failed, waitsFor(group, it) || clip(it.cause ?? "", 200)]);
+    const [open, ended] = [all.open, all.ended].map((rows) => rows.filter((it) => isFound(place, [it.id, it.saga, it.standing, it.step, it.failed, it.cause, it.last_error, it.for])));
+    const shown = [...open, ...ended].slice(0, ROWS_MAX);
+    const rows = shown.map((saga) => [
+      link(html("code", {}, saga.id), ["sagas", group, saga.id]), saga.saga,
+      saga.started_ms && time(saga.started_ms), saga.duration_ms !== undefined && duration(saga.duration_ms),
+      badge(saga.standing, TONES[saga.standing]), saga.step ?? saga.failed,
+      waitsFor(group, saga) || clip(saga.cause ?? "", 200), clip(saga.last_error ?? "", 200)]);
+    const heads = ["Saga", "Definition", "Started", "Duration", "State", "Step", "Cause", "Last error"];
     const last = open.length > ROWS_MAX ? open[ROWS_MAX - 1] : all.open[ANSWER_MAX - 1];
     const id = parameters.get("find")?.trim() ?? "";
-    return [table(["Saga", "Definition", "State", "Step", "Cause"], rows, "No saga matches."),
+    return [table(heads, rows, "No saga matches.", shown.map((saga) => saga.id)),
       !rows.length && /^[0-9a-f]{32}$/.test(id) && link("Look for an older saga with this id", ["sagas", group, id]),
       last && link("Next sagas", ["sagas", group], { ...Object.fromEntries(parameters), after: last.id })];
   };
   const state = filter(place, "state", "State", { "": "All", open: "Not ended", stuck: "Stuck", ended: "Ended recently" });
   state.oninput = refresh;
-  return [row(state, filter(place, "find", "Filter by id, step or cause")), card(null, live(place.signal, 2000, load, render))];
+  const startKey = filter(place, "key", "Find by start key");
+  startKey.oninput = refresh;
+  return [row(state, startKey, filter(place, "find", "Filter by id, step or cause")), card(null, live(place.signal, 2000, load, render))];
 }
 
 /** The log has the end of a compensation. Its bar begins at the last record that it has waited for. @param {Saga} saga @param {Step} step @param {number} end */
@@ -64,13 +73,17 @@ function details(group, saga) {
   const order = (label, name, effect, step) =>
     verb(label, effect, (reason) => post(["v1", "sagas", group, saga.id, name], { reason, ...(step && { step }) }), { needsReason: true });
   const [isStuck, isOpen] = [saga.standing === "stuck", ["stuck", "under_way", "waiting"].includes(saga.standing)];
-  const spent = Math.max(1, saga.log.at(-1)?.spent_ms ?? 0);
-  const steps = saga.steps.map((it) => [html("strong", {}, it.step), badge(it.standing, TONES[it.standing]), drawStep(saga, it, isOpen && !isStuck ? spent * 1.25 : spent),
+  // The log's times end with its last record, and a saga may have waited for long since then.
+  const logged = Math.max(1, saga.log.at(-1)?.spent_ms ?? 0);
+  const spent = isOpen && !isStuck ? Math.max(logged, saga.duration_ms ?? 0) : logged;
+  const steps = saga.steps.map((it) => [html("strong", {}, it.step), badge(it.standing, TONES[it.standing]), drawStep(saga, it, spent),
     it.attempts || "", it.undo_attempts || "", it.now && (it.now.next_in_ms === undefined ? "waits for an answer" : `next attempt in ${duration(it.now.next_in_ms)}`)]);
   const records = saga.log.map((it) => [duration(it.spent_ms), badge(it.record, TONES[it.record]), it.step, it.attempts, it.detail !== null && json(it.detail)]);
   return [
     row(html("h1", {}, saga.saga), badge(saga.standing, TONES[saga.standing]), html("code", {}, saga.id), link("All sagas", ["sagas", group])),
     card(null, saga.cause && failure(`${saga.step ?? saga.failed ?? "The saga"}: ${saga.cause}`), saga.hint && note(saga.hint), waitsFor(group, saga),
+      saga.last_error && failure(`The last attempt has failed: ${saga.last_error}`),
+      saga.started_ms && note(`Started at ${time(saga.started_ms)}. ${isOpen ? "Open for" : "Ended after"} ${duration(saga.duration_ms ?? 0)}.`),
       row("Input", json(saga.input)), "output" in saga && row("Output", json(saga.output)), row(
         isStuck && order("Retry saga", "retry", "The step or compensation that has failed is requested again. Mend its cause first."),
         isStuck && saga.step && order("Skip step", "skip", `The saga goes on as if ${saga.step}, or its compensation, had succeeded. Do its work by hand.`, saga.step),

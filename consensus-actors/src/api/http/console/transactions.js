@@ -2,7 +2,7 @@
 
 /** @import { Place, Transaction } from "./answers" */
 import { post, request } from "./api.js";
-import { html } from "./dom.js";
+import { html, identified } from "./dom.js";
 import { badge, card, count, duration, failure, filter, isFound, keyText, live, note, row, table, verb } from "./parts.js";
 
 const SHOWN_MAX = 30;
@@ -35,7 +35,7 @@ export function transactionsView(place) {
     const found = transactions.filter((it) => it.state.startsWith(place.parameters.get("state") ?? "") && isFound(place, [it.id, it.group, it.home, it.locks?.keys]));
     const ids = [...new Set(found.sort((a, b) => b.age_ms - a.age_ms).map((it) => it.id))];
     return [Boolean(unlisted_regions) && failure(`The list lacks regions without a leader: ${unlisted_regions}.`),
-      ...ids.slice(0, SHOWN_MAX).sort().map((id) => transaction(id, transactions.filter((it) => it.id === id))),
+      ...ids.slice(0, SHOWN_MAX).sort().map((id) => identified(id, transaction(id, transactions.filter((it) => it.id === id)))),
       !ids.length && card(null, note(transactions.length ? "No transaction matches." : "No transaction is waiting.")),
       ids.length > SHOWN_MAX && note(`These are the oldest of ${count(ids.length)}.`)];
   };

@@ -449,7 +449,7 @@ const RETIRED: &str =
     "this node is excluded from its cluster: its disk has lost data that it had acknowledged";
 
 /// Says what to do about a node whose data is lost. `successor` describes the node to start.
-pub(super) fn lost_disk_remedy(node: NodeId, has_keys: bool, successor: &str) -> String {
+pub(crate) fn lost_disk_remedy(node: NodeId, has_keys: bool, successor: &str) -> String {
     if has_keys {
         return "it counts as faulty: see docs/protocols/pbft.md#a-node-has-lost-its-disk"
             .to_owned();

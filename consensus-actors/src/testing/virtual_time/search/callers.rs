@@ -227,6 +227,12 @@ async fn call(
         write(&service, key, effect, command).await.map(|_| what)
     };
     match work {
+        Work::Note if random.chance(100) => {
+            let id = service.model.borrow_mut().begin(key, Effect::None);
+            service.model.borrow_mut().refuse(id);
+            assert_eq!(account.regret(id).await?, Err(id));
+            Ok("atomic command that fails")
+        }
         Work::Note | Work::NoteOnce | Work::Connect => {
             send(Effect::None, "command", &|id| account.note(id)).await
         }

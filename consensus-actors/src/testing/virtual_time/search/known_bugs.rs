@@ -86,6 +86,8 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::CutOffPeersCount => plan.protocol == Protocol::Pbft && freezes(Fault::OneLink),
         KnownBug::ResumeMissesSplit => is_sharded && plan.ending != Ending::None,
         KnownBug::OfCore(mutant) => match mutant {
+            NodeMutant::FailedCommandChangesState | NodeMutant::FailedCommandHasEffects => true,
+            NodeMutant::FormerBoundForgotten => is_sharded,
             NodeMutant::FullNodeKept => plan.has_small_node && plan.large_states > 0,
             NodeMutant::FullKeyTableKept | NodeMutant::MovedKeysKept => fills_key_table,
             NodeMutant::LearnerKeepsLeader => {

@@ -34,6 +34,9 @@ pub(super) const FAMILIES: [&str; 2] = ["left", "right"];
 /// A group without keys, with a singleton.
 pub(super) const LEDGER: &str = "ledger";
 
+/// A group that a later release adds.
+pub(super) const EPAXOS_GROUP: &str = "added";
+
 const MAIL: Sink<u64> = Sink::named("mail");
 
 /// An account notes the id of an operation with one of these bits when its message arrives, or its
@@ -106,6 +109,14 @@ impl Account {
     #[command]
     fn note(&mut self, id: u64, cx: &mut Cx<Self>) -> Receipt {
         self.append_with_event(id, cx)
+    }
+
+    /// Fails after it has changed the account and has had effects.
+    #[command(atomic)]
+    fn regret(&mut self, id: u64, cx: &mut Cx<Self>) -> Result<(), u64> {
+        self.remind(id, Duration::ZERO, cx);
+        cx.delete();
+        Err(id)
     }
 
     /// Keeps the padding if `grows` is set. Otherwise only the log grows.
@@ -241,6 +252,7 @@ pub(super) struct Release {
     pub(super) protocol: Protocol,
     pub(super) is_outdated: bool,
     pub(super) has_eventual_family: bool,
+    pub(super) has_epaxos_group: bool,
     /// Whether the program does not host the second family.
     pub(super) lacks_family: bool,
 }
@@ -266,6 +278,9 @@ pub(super) async fn host(node: Node, release: Release, outside: SharedOutside) -
         families.push(hosting.await?);
     }
     let ledger = node.host::<Ledger>(LEDGER).await?;
+    if release.has_epaxos_group {
+        node.host::<Ledger>(EPAXOS_GROUP).protocol(Protocol::EPaxos).await?;
+    }
     let pages = match release.has_eventual_family {
         true => Some(
             node.family::<Page>("pages")

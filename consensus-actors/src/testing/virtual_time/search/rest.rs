@@ -258,6 +258,7 @@ async fn check_doctor(service: &Service, host: &Host) -> Result<(), String> {
     let has_branches_in_doubt = !lock(&service.outside).desks.prepared().is_empty();
     let is_true = |problem: &str| {
         TRUE_FINDINGS.iter().any(|words| problem.contains(words))
+            || service.plan.has_wrong_clocks() && problem.contains("ahead of the clocks")
             || lacks_zone && problem.contains("the loss of one zone")
             || has_branches_in_doubt && problem.contains("has branches in doubt")
     };

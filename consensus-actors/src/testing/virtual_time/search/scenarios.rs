@@ -3,21 +3,27 @@
 
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
+use tokio::time::sleep;
 use tracing::Level;
 
 use super::{
     callers::{Callers, Work, audit},
     operator::Operator,
     plan::Plan,
+    program::EPAXOS_GROUP,
     rest::{self, eventually},
     runner::run_script,
     service::{Service, node_id, zone_of},
 };
 use crate::{
     answers::RegionList,
-    config::sharding::Sharding,
+    config::{protocols::Protocol, sharding::Sharding},
     node::{MemberRole, MembershipRequest, member_changes},
-    testing::virtual_time::{faults::Cluster, network::address, random::Random},
+    testing::virtual_time::{
+        faults::Cluster,
+        network::{Odds, address},
+        random::Random,
+    },
 };
 
 /// What a scenario works with.
@@ -165,5 +171,87 @@ fn only_node_is_replaced_by_one_that_still_starts() {
         service.give_up(1);
         stage.add_voter().await;
         stage.add_voter().await;
+    });
+}
+
+// Goal: a new node is listed as waiting, although the members find it while they look for the dead
+// node whose address it has.
+#[test]
+fn new_node_waits_at_the_address_of_a_dead_one() {
+    play(Plan::calm(3), async |stage| {
+        let service = Rc::clone(&stage.service);
+        sleep(Duration::from_secs(5)).await;
+        service.give_up(3);
+        let new = service.start_new_node(service.setup(1));
+        service.machines.network.pass_address_on(3, new);
+        sleep(Duration::from_secs(30)).await;
+        let waiting = service.hosts()[0].shared().identity.peer_table.waiting();
+        let address = waiting.get(&node_id(new)).expect("the new node waits").clone();
+        let change = MembershipRequest::Replace { dead: node_id(3), new: node_id(new), address };
+        stage.operator.change_members(change).await;
+    });
+}
+
+// Goal: a group that cannot begin, because its protocol has no learners, leaves all nodes ready. It
+// begins when the learner has become a voter.
+#[test]
+fn new_group_waits_for_members_that_suit_it() {
+    play(Plan { work: vec![Work::NoteOnce], ..Plan::calm(3) }, async |stage| {
+        let service = Rc::clone(&stage.service);
+        stage.operator.add(MemberRole::Learner).await;
+        for node in service.nodes() {
+            service.reconfigure(node, |setup| setup.release.has_epaxos_group = true).await;
+            sleep(Duration::from_secs(15)).await;
+            assert_eq!(service.hosts().iter().filter(|host| host.is_ready()).count(), 4);
+        }
+        stage.operator.change_members(MembershipRequest::Promote { node: node_id(4) }).await;
+        eventually("the new group", async || {
+            let group = service.hosts()[3].shared().group(EPAXOS_GROUP).expect("it is hosted");
+            let (_, status, ..) = group.status();
+            status.leader.map(drop).ok_or_else(|| format!("{status:?}"))
+        })
+        .await;
+    });
+}
+
+fn pbft_plan() -> Plan {
+    Plan { protocol: Protocol::Pbft, work: vec![Work::NoteOnce], ..Plan::calm(4) }
+}
+
+// Goal: a PBFT group that stalls again and again keeps a timeout that is long enough. If each quick
+// decision shortened it, the group would go through about 20 views a minute.
+#[test]
+fn stalling_pbft_group_settles_in_a_view() {
+    play(pbft_plan(), async |stage| {
+        let service = &stage.service;
+        sleep(Duration::from_secs(5)).await;
+        service.machines.crash(1, false);
+        service.machines.network.set_odds(Odds { loss: 0, delay: 10, delay_max: 2_500 });
+        sleep(Duration::from_secs(90)).await;
+        let group = service.hosts()[0].shared().group("left.1-of-1").expect("it is hosted");
+        let view = group.status().1.term;
+        assert!(view < 15, "the group has reached view {view}");
+        service.machines.network.set_odds(Odds::default());
+        service.restart(1).await;
+    });
+}
+
+// Goal: on overloaded links, repeated messages leave room for a PBFT group to decide.
+#[test]
+fn overloaded_pbft_group_goes_on() {
+    play(pbft_plan(), async |stage| {
+        let service = &stage.service;
+        let set_rates =
+            |rate| (1..=4).for_each(|node| service.machines.network.set_rate(node, rate));
+        let applied_commands = || -> u64 {
+            service.keys().into_iter().map(|key| service.model.borrow().length(key)).sum()
+        };
+        sleep(Duration::from_secs(5)).await;
+        set_rates(Some(16_000));
+        sleep(Duration::from_secs(60)).await;
+        let before = applied_commands();
+        sleep(Duration::from_secs(90)).await;
+        assert!(applied_commands() > before + 20);
+        set_rates(None);
     });
 }

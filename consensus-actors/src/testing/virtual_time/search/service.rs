@@ -90,6 +90,7 @@ impl Service {
                 protocol: plan.protocol,
                 is_outdated: plan.begins_outdated,
                 has_eventual_family: plan.has_eventual_family,
+                has_epaxos_group: false,
                 lacks_family: false,
             },
         };
@@ -115,6 +116,7 @@ impl Service {
             protocol: self.plan.protocol,
             is_outdated: false,
             has_eventual_family: self.plan.has_eventual_family,
+            has_epaxos_group: false,
             lacks_family: false,
         };
         let successor = Self {
@@ -248,6 +250,8 @@ impl Service {
             .set(&table::SHARDING, setup.sharding)
             .set(&table::GROUPS, plan.groups)
             .set(&table::SNAPSHOT_EVERY, plan.snapshot_every)
+            // Nodes differ in this while an operator changes it.
+            .set(&table::CLOCK_SLEW, if node.is_multiple_of(3) { 0 } else { 50 })
             .set(&table::DIGEST_EVERY, Duration::from_secs(10))
             .set_unchecked(&table::SNAPSHOT_BYTES, Size(8 * command))
             .set_unchecked(&table::JOURNAL_SEGMENT, Size(plan.segment_bytes()))

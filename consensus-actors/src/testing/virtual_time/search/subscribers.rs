@@ -3,11 +3,14 @@
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 
-use consensus_actors::{Code, Result, effects::Cursor};
+use consensus_actors::{Code, Result};
 use tokio::{task::JoinHandle, time::sleep};
 
 use super::{model::Key, program::Handles, service::Service};
-use crate::testing::virtual_time::{faults::Cluster, platform::spawn, random::Random};
+use crate::{
+    group::streams::short_places::unknown_bound,
+    testing::virtual_time::{faults::Cluster, platform::spawn, random::Random},
+};
 
 /// The subscribers of a cluster. They end when this is dropped.
 pub(super) struct Subscribers {
@@ -17,7 +20,7 @@ pub(super) struct Subscribers {
 
 #[derive(Default)]
 struct Subscriber {
-    cursor: Option<Cursor>,
+    cursor: Option<String>,
     /// The sequence of the last event of each key.
     seen: BTreeMap<Key, u64>,
     stream: Option<OpenStream>,
@@ -78,13 +81,19 @@ async fn subscribe(
     let mut next_host = service.host(first_node);
     loop {
         if let Some(host) = next_host {
-            let stream = follow(Rc::clone(&service), host.handles, Rc::clone(&subscriber));
+            let stream =
+                follow(Rc::clone(&service), host.handles, Rc::clone(&subscriber), random.fork());
             let ended = host.process.run(stream).await;
             tracing::debug!(target: "caller", "a stream on node {} ends: {ended:?}", host.id);
             subscriber.borrow_mut().stream = None;
+            if ended == Some(Ok(())) {
+                // The subscriber has left. Regions may split and merge before it is back.
+                sleep(Duration::from_millis(random.between(0, 8_000))).await;
+            }
             if let Some(Err(error)) = ended
                 && error.code() == Code::CursorTooOld
             {
+                assert_ne!(error, unknown_bound(), "a cursor has not survived a merge");
                 service.machines.count("stream that fell too far behind");
                 subscriber.take();
             }
@@ -94,25 +103,36 @@ async fn subscribe(
     }
 }
 
-/// Reads a stream to its end. The events of each key must have no gap and no repeat.
+/// Reads a stream to its end, or leaves it early. The events of each key must have no gap and no
+/// repeat.
 async fn follow(
     service: Rc<Service>,
     handles: Handles,
     subscriber: Rc<RefCell<Subscriber>>,
+    mut random: Random,
 ) -> Result {
+    let mut subscribing = handles.families[0].events();
+    subscribing.0.held_bytes_max = random.pick(&[1, 2_000, 1 << 20]);
+    let chance_to_leave = random.pick(&[0, 20]);
     let cursor = subscriber.borrow().cursor.clone();
     let mut events = match cursor {
         Some(cursor) => {
-            let events = handles.families[0].events().after(cursor).await?;
+            let events = subscribing.after(cursor.parse().expect("it is a cursor")).await?;
             service.machines.count("stream resumed");
+            if cursor.contains('_') {
+                service.machines.count("short cursor");
+            }
             events
         }
-        None => handles.families[0].events().await?,
+        None => subscribing.await?,
     };
     let stream = OpenStream { node: handles.node.id(), moment: service.machines.moment() };
     subscriber.borrow_mut().stream = Some(stream);
     loop {
-        subscriber.borrow_mut().cursor = Some(events.cursor());
+        subscriber.borrow_mut().cursor = Some(events.cursor().to_string());
+        if random.chance(chance_to_leave) {
+            return Ok(());
+        }
         let Some(event) = events.try_next().await? else { return Ok(()) };
         let key = Service::key_of(0, &event.key);
         let noted = event.value.expect("the program deletes no state");

@@ -1,0 +1,55 @@
+//! A hosted group that waits for its first members.
+//!
+//! It goes on waiting while its settings do not fit these members, as with EPaxos and a learner. A
+//! waiting group keeps no node from being ready, and no member from being added or removed. So the
+//! operator can remove the obstacle, and the group then begins by itself.
+
+use consensus_core::{Capability, Membership, directory::without_witnesses};
+use tokio::sync::oneshot;
+
+use crate::{
+    config::{Settings, table::PROTOCOL},
+    node::group_config::check_members,
+};
+
+pub(super) struct WaitingGroup {
+    name: String,
+    settings: Settings,
+    pub(super) start: oneshot::Sender<Membership>,
+    /// Why the group could not begin at the last attempt.
+    pub(super) obstacle: Option<String>,
+}
+
+impl WaitingGroup {
+    pub(super) fn new(name: &str, settings: &Settings, start: oneshot::Sender<Membership>) -> Self {
+        Self { name: name.to_owned(), settings: settings.clone(), start, obstacle: None }
+    }
+
+    pub(super) fn has_witnesses(&self) -> bool {
+        self.settings.group(&self.name).get(&PROTOCOL).has(Capability::Witnesses)
+    }
+
+    /// Returns whether each of the cluster's members could start the group. Once the directory has
+    /// made them the first members, that cannot be undone.
+    pub(super) fn can_start_everywhere(&mut self, members: &Membership) -> bool {
+        let first = if self.has_witnesses() { members.clone() } else { without_witnesses(members) };
+        let check = |member| check_members(&self.settings, &self.name, member, &first);
+        let checked = first.members().try_for_each(check);
+        self.note(checked)
+    }
+
+    /// Returns whether this node can start the group with these first members.
+    pub(super) fn can_start_here(&mut self, first: &Membership) -> bool {
+        self.note(check_members(&self.settings, &self.name, self.settings.id, first))
+    }
+
+    fn note(&mut self, checked: Result<(), String>) -> bool {
+        let obstacle = checked.err();
+        if obstacle.is_some() && self.obstacle != obstacle {
+            let node = self.settings.id;
+            tracing::warn!(%node, group = self.name, reason = obstacle, "a new group cannot begin");
+        }
+        self.obstacle = obstacle;
+        self.obstacle.is_none()
+    }
+}

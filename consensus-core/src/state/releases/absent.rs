@@ -1,0 +1,81 @@
+//! Completes an update that converts the state, although a member is lost.
+//!
+//! A release that converts the state takes no snapshots until the group is raised, because the
+//! earlier release could not read them. A lost member would prevent that for ever. Meanwhile the log
+//! grows, a replica with a damaged snapshot cannot catch up, and Multi-Paxos cannot replace the
+//! member. So a leader that keeps skipping snapshots stops waiting for members that are down.
+//!
+//! If such a member returns with the earlier release, its replica stops at the entry that raises the
+//! group, and continues when the member is updated.
+
+use std::time::Duration;
+
+use super::{Releases, duties::members_with_commands};
+use crate::{
+    base::time::Time,
+    contract::membership::{Membership, voters::NodeId},
+    state::replica::{AnyState, Mutant, Replica},
+};
+
+/// The wait ends when so many snapshots were skipped, and so many election timeouts have passed.
+/// The restart of the last node in a rolling update should not end it.
+pub(crate) const SKIPPED_SNAPSHOTS_MAX: u32 = 10;
+const WAIT_TIMEOUTS: u32 = 30;
+
+/// The wait for members that are down, and are the only ones without this node's program.
+#[derive(Clone, Debug)]
+pub(super) struct Absence {
+    members: Vec<NodeId>,
+    since: Time,
+    skipped_snapshots: u32,
+    has_wait_ended: bool,
+}
+
+impl Releases {
+    /// Notes that this node has skipped a snapshot, because the group is not raised yet.
+    #[doc(hidden)]
+    pub fn on_skipped_snapshot<S: AnyState + ?Sized>(
+        &mut self,
+        replica: &Replica<S>,
+        (here, membership): (NodeId, &Membership),
+        now: Time,
+        election_timeout: Duration,
+        is_reached: impl Fn(NodeId) -> bool,
+    ) {
+        let knows_program = |member: NodeId| {
+            let release = if member == here { Some(&self.own) } else { self.of(member) };
+            release.is_some_and(|release| release.versions.program >= self.own.versions.program)
+        };
+        let outdated = Vec::from_iter(
+            members_with_commands(membership).filter(|member| !knows_program(*member)),
+        );
+        let is_any_up = outdated.iter().any(|member| is_reached(*member))
+            && !replica.bugs().has(Mutant::RunningMemberLeftOut);
+        // Replicas that may lie do not accept one node's word that a member is down.
+        if is_any_up || self.faulty_max > 0 {
+            self.absence = None;
+            return;
+        }
+        self.absence.take_if(|absence| absence.members != outdated);
+        let absence = self.absence.get_or_insert(Absence {
+            members: outdated,
+            since: now,
+            skipped_snapshots: 0,
+            has_wait_ended: false,
+        });
+        absence.skipped_snapshots = absence.skipped_snapshots.saturating_add(1);
+        absence.has_wait_ended = absence.skipped_snapshots >= SKIPPED_SNAPSHOTS_MAX
+            && now.since(absence.since) >= election_timeout * WAIT_TIMEOUTS;
+    }
+
+    /// Waits for all members again if one of the absent ones is back.
+    pub(crate) fn check_absence(&mut self, is_reached: impl Fn(NodeId) -> bool) {
+        self.absence.take_if(|absence| absence.members.iter().any(|member| is_reached(*member)));
+    }
+
+    /// Returns whether the program's version is raised without waiting for this member.
+    pub(super) fn is_left_out(&self, member: NodeId) -> bool {
+        let absence = self.absence.as_ref();
+        absence.is_some_and(|absence| absence.has_wait_ended && absence.members.contains(&member))
+    }
+}
