@@ -91,6 +91,16 @@ class Doctor(Case):
             for verb in ["config", "check"], ["serve"]:
                 self.assertIn(reason, run(EXAMPLES / "pages", *verb, *settings, code=2))
 
+    def test_config_check_compares_the_settings_with_the_data(self):
+        (node,) = start(self.cluster(1, program="pages"))
+        check = [node.program, "config", "check", *node.command()[2:]]
+        run(*check, "--protocol=raft", "--groups=4", "--sharding=hash")
+        node.kill()
+        for name, value in ("protocol", "zab"), ("groups", 2), ("sharding", "range"):
+            self.assertIn(f"another value of `{name}`", run(*check, f"--{name}={value}", code=2))
+        shutil.rmtree(node.data / "journal")
+        self.assertIn("is missing", run(*check, code=None))
+
     def test_no_advice_needs_new_members_where_they_are_fixed(self):
         self.assertIn("no node can join", run(*self.node(5, protocol="pbft", join="127.0.0.1:1", listen="127.0.0.1:2").command(), code=2))
         first, *_ = nodes = start(self.cluster(program="counter", protocol="epaxos"))

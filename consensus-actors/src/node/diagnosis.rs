@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use consensus_core::{GroupId, NodeId, replica::TRANSACTIONS_FROM, sorted::SortedMap};
+use consensus_core::{NodeId, replica::TRANSACTIONS_FROM, sorted::SortedMap};
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::timeout;
@@ -88,7 +88,7 @@ fn probe(
     let status = group.status().1;
     let (name, is_pending) = (name.to_owned(), node.is_pending(name, group));
     let is_served = status.leader.is_some() && status.membership.is_member(node.id);
-    let unfit = node.directory.as_ref().and_then(|own| own.obstacle(GroupId::named(&name)));
+    let unfit = node.why_group_cannot_begin(&name);
     let obstacle = unfit.or_else(|| node.obstacle(&name, group, health));
     // A leader of the first release does not know the query.
     let can_read = is_served

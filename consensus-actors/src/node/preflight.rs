@@ -1,18 +1,31 @@
 //! Finds, without starting a node, the settings and files that its start would refuse.
 
+use consensus_core::{
+    LogProtocol,
+    journal::{self, Journal, JournalId},
+    ranges::Layout,
+};
+
 use super::{
-    data_directory::check_settings, family_file::check_group_count, first_membership, group_config,
-    identity_file::IdentityFile, security::Security,
+    backup::read_only_disk::ReadOnlyDisk,
+    data_directory::check_settings,
+    family_file::check_group_count,
+    first_membership, group_config,
+    identity_file::{IdentityFile, JournalState},
+    missing_journal, read_families,
+    regions::RegionFile,
+    security::Security,
 };
 use crate::{
     base::error::{Code, Error, Result},
     config::{
         Settings,
-        protocols::Protocol,
+        protocols::{Protocol, with_protocol},
         sharding::Sharding,
         table::{GROUPS, KEYS, PROTOCOL, SHARDING},
     },
     net::keys::Keys,
+    storage::group_files,
     surroundings::DiskPath,
 };
 
@@ -72,9 +85,77 @@ pub(crate) fn check_files(settings: &Settings) -> Result {
     if let Some(directory) = settings.find(&KEYS) {
         Keys::of_node(&directory, settings.id)?;
     }
+    if let Some(file) = settings.data.ancestors().find(|path| path.is_file()) {
+        let message = format!("{} is a file; set `data` to a directory", file.display());
+        return Err(Error::new(Code::Config, message));
+    }
     let data = DiskPath::local(&settings.data);
-    match IdentityFile::read(&data)? {
-        Some(identity_file) => check_settings(&data, &identity_file, settings),
-        None => Ok(()),
+    let Some(identity_file) = IdentityFile::read(&data)? else { return Ok(()) };
+    check_settings(&data, &identity_file, settings)?;
+    check_journal(&data, &identity_file, settings)?;
+    check_families(&data, settings)
+}
+
+/// Checks that the journal is there, and that the configured protocols have written it.
+fn check_journal(data: &DiskPath, identity_file: &IdentityFile, settings: &Settings) -> Result {
+    let directory = data.join("journal");
+    let is_missing = !directory.is_directory() || missing_journal::is_empty(&directory)?;
+    if is_missing && identity_file.journal == Some(JournalState::Begun) {
+        return Err(missing_journal::create_error(identity_file, settings, "it has no files"));
+    }
+    let id = JournalId(identity_file.incarnation);
+    // The journal of a running node can seem damaged, so only the start judges that.
+    let opened = Journal::open(ReadOnlyDisk(directory), id, journal::Config::default());
+    let Ok((_, recovered)) = opened else { return Ok(()) };
+    let mut verdicts = Vec::new();
+    for (group, name) in group_files::read_names(data) {
+        let configured = settings.group(&name);
+        let first = recovered.records.get(&group).and_then(|records| records.first());
+        if let Some((_, record)) = first.filter(|_| !configured.is_default(&PROTOCOL)) {
+            let fits = with_protocol!(configured.get(&PROTOCOL), P => P::has_written(record));
+            verdicts.push((name.clone(), fits));
+        }
+    }
+    refuse_if_none_fits("protocol", &verdicts)
+}
+
+/// Checks the settings that a family cannot change once it has data.
+fn check_families(data: &DiskPath, settings: &Settings) -> Result {
+    let layouts = RegionFile::read(data, None)?.families;
+    let mut of_groups = Vec::new();
+    let mut of_sharding = Vec::new();
+    // An eventual family has no such settings, and is stored with zero groups.
+    for (name, groups) in read_families(data)?.into_iter().filter(|(_, groups)| *groups > 0) {
+        let configured = settings.group(&name);
+        let sharding = configured.get(&SHARDING);
+        if !configured.is_default(&GROUPS) && sharding != Sharding::Range {
+            of_groups.push((name.clone(), configured.get(&GROUPS) == groups));
+        }
+        if !configured.is_default(&SHARDING) {
+            let fits = match layouts.get(&name) {
+                Some(Layout::Range) => sharding == Sharding::Range,
+                Some(Layout::Hash) => sharding == Sharding::Hash,
+                // A family by range that has not begun yet has one group.
+                None => sharding != Sharding::Range || groups == 1,
+            };
+            of_sharding.push((name.clone(), fits));
+        }
+    }
+    refuse_if_none_fits("groups", &of_groups)?;
+    refuse_if_none_fits("sharding", &of_sharding)
+}
+
+/// Takes the groups to which a setting applies, each with whether its data fits the setting. The
+/// program's code may override the setting for some groups, so one that fits is enough.
+fn refuse_if_none_fits(setting: &str, verdicts: &[(String, bool)]) -> Result {
+    match verdicts.first() {
+        Some((name, _)) if verdicts.iter().all(|(_, fits)| !fits) => {
+            let message = format!(
+                "the data of {name:?} was written with another value of `{setting}`, which cannot \
+                 be changed; set the previous value"
+            );
+            Err(Error::new(Code::Config, message))
+        }
+        Some(_) | None => Ok(()),
     }
 }

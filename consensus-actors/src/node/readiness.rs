@@ -62,6 +62,7 @@ impl Shared {
         let leaderless = names(&|it| !it.is_eventual() && it.status().1.leader.is_none());
         let full = "the disk is full: free space; until then, other nodes lead its groups";
         clocks
+            .or_else(|| groups.keys().find_map(|name| self.why_group_cannot_begin(name)))
             .or_else(|| Some(format!("no leader known for {}", leaderless?)))
             .or_else(|| self.records.is_disk_full().then(|| full.to_owned()))
             .or_else(|| groups.iter().find_map(|(name, it)| self.obstacle(name, it, &peers)))
@@ -77,6 +78,11 @@ impl Shared {
                 (!behind.is_empty())
                     .then(|| format!("the state is behind that of the leader: {behind}"))
             })
+    }
+
+    /// Returns why the settings of a new group do not fit the cluster's members, if they do not.
+    pub(super) fn why_group_cannot_begin(&self, name: &str) -> Option<String> {
+        self.directory.as_ref()?.obstacle(GroupId::named(name))
     }
 
     /// Returns whether a group was added to a running cluster, and has not begun.

@@ -142,9 +142,17 @@ impl Shared {
         Ok(())
     }
 
-    /// Reads the directory if there are sharded families. Its local state may be too old.
+    /// Returns whether a group has not begun, as far as this node knows. The directory knows better.
+    fn seems_new(&self, group: &Group) -> bool {
+        let id = GroupId::named(&group.name);
+        let is_restored = self.seed.as_ref().is_some_and(|seed| seed.groups.contains(&id));
+        is_new_family(group) || !is_restored && self.why_group_cannot_begin(&group.name).is_some()
+    }
+
+    /// Reads the directory if there are regions or new groups. Its local state may be too old.
     async fn directory_for_backup(&self) -> Arc<Directory> {
-        let is_needed = self.groups.all().values().any(|it| it.is_placed() || is_new_family(it));
+        let is_needed =
+            self.groups.all().values().any(|group| group.is_placed() || self.seems_new(group));
         let Some(directory) = self.directory.as_ref().filter(|_| is_needed) else {
             return Arc::default();
         };
@@ -166,7 +174,7 @@ impl Shared {
                     || group.family.as_ref().is_some_and(|own| it.regions().has_family(&own.name))
             };
             (group.is_routed() || has_had_keys(first) || has_had_keys(&local))
-                && (!is_new_family(group)
+                && (!self.seems_new(group)
                     || !first.is_complete()
                     || is_founded(first)
                     || is_founded(&local))

@@ -284,6 +284,25 @@ fn time_goes_on_in_a_target_whose_clock_is_behind() {
 }
 
 #[test]
+fn regions_with_different_times_stay_apart() {
+    // Goal: whichever region is ahead, the other one's time does not jump. They merge once it has
+    // caught up.
+    pins(Mutant::TimesNotCompared, |bug| {
+        for ahead in [0, 1] {
+            let mut pair = Pair::new(bug);
+            pair.finish();
+            pair.clocks[ahead] = 3_600_000;
+            let end = pair.run_to(|_| false);
+            assert!(matches!(end, Next::Ended(Err(reason)) if reason.contains("times")));
+            assert_eq!(pair.groups.get(NAMES[1 - ahead]).now(), WallTime(0));
+            pair.clocks = [3_600_000; 2];
+            (pair.plan, pair.process) = plan(3, 1);
+            pair.finish();
+        }
+    });
+}
+
+#[test]
 fn an_emptied_group_keeps_its_decisions() {
     // Goal: the driver must not delete it while a participant may still ask.
     pins(Mutant::FinishedTooEarly, |bug| {

@@ -41,10 +41,13 @@ pub(super) fn refuse_foreign(request: &HttpRequest) -> Result {
 
 fn refusal(request: &HttpRequest, header: &HeaderName, advice: &str) -> Error {
     let host = host_in(request, header).unwrap_or_default();
-    Error::new(
-        Code::ForeignOrigin,
-        format!("the header {header} names the host {host:?}; {advice}"),
-    )
+    let value = request.headers().get(header).and_then(|value| value.to_str().ok());
+    let message = format!(
+        "the header {header} is {:?}, which names the host {host:?}; {advice}, without a scheme or \
+         a port",
+        value.unwrap_or_default()
+    );
+    Error::new(Code::ForeignOrigin, message)
 }
 
 /// Returns whether a request over TLS comes from a page that this node has served.

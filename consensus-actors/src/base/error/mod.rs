@@ -103,8 +103,8 @@ impl Error {
                 Code::NoLeader,
                 format!(
                     "no leader of {group:?} accepted the call before its deadline: fewer than a \
-                     majority of its members can be reached; start the missing nodes, then call \
-                     again"
+                     majority of its members can be reached, or it is new and has not begun; start \
+                     the missing nodes or run `doctor`, then call again"
                 ),
             ),
             CallError::Deadline { leader: Some(leader), outcome: Outcome::NotApplied } => (
@@ -215,7 +215,7 @@ impl Error {
                 Code::Panicked,
                 "the command panicked, or its reply cannot be decoded to the same value, on every \
                  replica; see the log of a node. Its changes up to that point remain, unless it \
-                 panicked and is marked `#[command(atomic)]`",
+                 panicked and is `atomic` in the version that its group uses",
             ),
             Rejection::Malformed => (
                 Code::InvalidArgument,

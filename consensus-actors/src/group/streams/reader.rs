@@ -379,6 +379,7 @@ impl Reader {
 
 fn too_old() -> Error {
     let message = "events after this cursor are no longer retained; read the state by a query with \
-                   `.cursor()`, or take its header Event-Cursor, and go on from there";
+                   `.cursor()`, or take its header Event-Cursor, and go on from there; for a whole \
+                   family, subscribe without a cursor and then scan";
     Error::new(Code::CursorTooOld, message)
 }

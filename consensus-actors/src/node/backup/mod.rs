@@ -9,7 +9,7 @@
 pub(super) mod copies;
 pub(crate) mod format;
 pub(crate) mod peers;
-mod read_only_disk;
+pub(super) mod read_only_disk;
 pub(crate) mod recover;
 pub(crate) mod restore;
 pub(crate) mod seed;

@@ -9,7 +9,7 @@ use crate::{
     surroundings::{DiskPath, disk::Open},
 };
 
-pub(super) struct ReadOnlyDisk(pub(super) DiskPath);
+pub(crate) struct ReadOnlyDisk(pub(crate) DiskPath);
 
 impl Disk for ReadOnlyDisk {
     fn list(&mut self) -> Result<Vec<String>, DiskError> {

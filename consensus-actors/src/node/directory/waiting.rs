@@ -32,6 +32,14 @@ impl WaitingGroup {
     /// Returns whether each of the cluster's members could start the group. Once the directory has
     /// made them the first members, that cannot be undone.
     pub(super) fn can_start_everywhere(&mut self, members: &Membership) -> bool {
+        // A group without witnesses makes them store its data. With fixed members, that is for ever.
+        let protocol = self.settings.group(&self.name).get(&PROTOCOL);
+        let has_witness = members.members().any(|member| members.is_witness(member));
+        if has_witness && !protocol.has(Capability::MemberChanges) {
+            let name = protocol.name();
+            return self
+                .note(Err(format!("{name} has no witnesses; `remove` them first, or use raft")));
+        }
         let first = if self.has_witnesses() { members.clone() } else { without_witnesses(members) };
         let check = |member| check_members(&self.settings, &self.name, member, &first);
         let checked = first.members().try_for_each(check);

@@ -82,4 +82,8 @@ crate::base::bug_switch::mutants! {
     MarkIgnoresSpans = "range-mark-ignores-spans",
         "known_bugs_are_found",
         "no message is lost";
+    /// Two regions are merged although the time in one log is far ahead.
+    TimesNotCompared = "range-times-not-compared",
+        "regions_with_different_times_stay_apart",
+        "a merge fires no timer early, and expires no idempotency key";
 }

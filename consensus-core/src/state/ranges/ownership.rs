@@ -71,6 +71,9 @@ pub struct Rules {
     pub(crate) fields: Vec<String>,
     pub(crate) key_lifetime: Duration,
     pub(crate) origin: u32,
+    /// The time in the source's log. The target of a merge compares it with its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) time: Option<WallTime>,
 }
 
 /// An entry of a hand-over. It may be late or repeated without harm.

@@ -31,6 +31,12 @@ use crate::{
 /// How many keys one entry looks at when it frees data. Callers wait for so long.
 const SWEPT_MAX: usize = 4_096;
 
+/// The first version of the framework in which a merge compares the times of its two regions.
+const TIMES_COMPARED_FROM: u32 = 6;
+
+/// How far these times may be apart. It allows for the entry's way from one log to the other.
+const TIMES_APART_MS_MAX: u64 = 10_000;
+
 /// What a replica of a region has for hand-overs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Ranges {
@@ -283,6 +289,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             fields: self.fields.clone(),
             key_lifetime: self.key_lifetime,
             origin: self.effects.numbers.origin,
+            time: (self.versions.framework >= TIMES_COMPARED_FROM).then_some(self.now),
         }
     }
 
@@ -343,6 +350,15 @@ impl<S: AnyState + ?Sized> Replica<S> {
             }
             Action::Expect(_, rules) if rules.versions != self.versions => {
                 return Err("the two regions use different versions; finish the update");
+            }
+            // The merged region gets the later time. For the keys of the other one, that jump would
+            // fire timers early, and expire idempotency keys.
+            Action::Expect(_, Rules { time: Some(time), .. })
+                if time.0.abs_diff(self.now.0) > TIMES_APART_MS_MAX
+                    && !self.range_bugs.has(Mutant::TimesNotCompared) =>
+            {
+                return Err("the times in the logs of the two regions differ; see \
+                            docs/clocks.md#after-the-clocks-were-ahead");
             }
             Action::Load { piece, .. } => match page {
                 Some(page) => self.store_page(ranges, page)?,

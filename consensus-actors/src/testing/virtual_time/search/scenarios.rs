@@ -192,8 +192,8 @@ fn new_node_waits_at_the_address_of_a_dead_one() {
     });
 }
 
-// Goal: a group that cannot begin, because its protocol has no learners, leaves all nodes ready. It
-// begins when the learner has become a voter.
+// Goal: a group that cannot begin, because its protocol has no learners, leaves all nodes ready and
+// backups possible. It begins when the learner has become a voter.
 #[test]
 fn new_group_waits_for_members_that_suit_it() {
     play(Plan { work: vec![Work::NoteOnce], ..Plan::calm(3) }, async |stage| {
@@ -204,6 +204,7 @@ fn new_group_waits_for_members_that_suit_it() {
             sleep(Duration::from_secs(15)).await;
             assert_eq!(service.hosts().iter().filter(|host| host.is_ready()).count(), 4);
         }
+        stage.operator.last_backup().await;
         stage.operator.change_members(MembershipRequest::Promote { node: node_id(4) }).await;
         eventually("the new group", async || {
             let group = service.hosts()[3].shared().group(EPAXOS_GROUP).expect("it is hosted");
