@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use consensus_core::{
     GroupId,
+    client::Ask,
     effects::Item,
     server::{Delivery, Receiver},
 };
@@ -17,11 +18,8 @@ pub(crate) type SinkSender = mpsc::UnboundedSender<(GroupId, Item, oneshot::Send
 
 /// Returns the id of a message or a dead letter. Its time tells it from one of another cluster.
 pub(crate) fn item_id(group: GroupId, item: &Item) -> String {
-    format!(
-        "{:016x}-{}",
-        twox_hash::XxHash3_64::oneshot_with_seed(group.0, item.encoded()),
-        item.revision()
-    )
+    let hash = twox_hash::XxHash3_64::oneshot_with_seed(group.0, item.encoded());
+    format!("{hash:016x}-{}", item.revision())
 }
 
 /// Sends a delivery, and returns up to which revision its receiver has the messages.
@@ -41,15 +39,12 @@ pub(super) async fn deliver(
                     "a group under pbft takes no messages",
                 ));
             }
-            Call::<u64>::new(
-                group.sink(),
-                Ok(consensus_core::client::Ask::Command(command.clone())),
-            )
-            .await
+            Call::<u64>::new(group.sink(), Ok(Ask::Command(command.clone()))).await
         }
         Receiver::Sink => {
             let (answer, answered) = oneshot::channel();
             let sink = groups.find_sink(&delivery.last.name_text()).ok_or_else(missing)?;
+            // If the handler is gone, `answer` is dropped, which the next line reports.
             sink.send((from, delivery.last.clone(), answer)).ok();
             answered.await.map_err(|_| Error::application("the handler has panicked"))??;
             Ok(delivery.last.revision())

@@ -63,6 +63,7 @@ pub(crate) struct RegionReplica {
     changes: broadcast::Sender<()>,
 }
 
+/// What the roles have last reported, and what they were told about silent nodes.
 #[derive(Default)]
 struct View {
     leader: Option<NodeId>,
@@ -74,15 +75,21 @@ struct View {
 }
 
 /// A message with the generations of its sender and its receiver.
-struct Addressed<M>([u32; 2], M);
+struct Addressed<M> {
+    sender_generation: u32,
+    receiver_generation: u32,
+    message: M,
+}
 
 impl<M: Encode> Encode for Addressed<M> {
     fn encode(&self, out: &mut Vec<u8>) {
-        self.0.iter().for_each(|generation| put_u32(out, *generation));
-        self.1.encode(out);
+        put_u32(out, self.sender_generation);
+        put_u32(out, self.receiver_generation);
+        self.message.encode(out);
     }
 }
 
+/// Returns the node of a member, whose id in the roles also has the generation of its replica.
 pub(crate) fn node_of(member: NodeId) -> NodeId {
     ReplicaId::from(member).node
 }
@@ -105,25 +112,36 @@ impl RegionReplica {
         *lock(&self.is_running) = false;
     }
 
+    /// Calls `act` unless the replica has ended. It cannot end during the call.
     pub(super) fn while_running<T>(&self, act: impl FnOnce() -> T) -> Option<T> {
-        lock(&self.is_running).then(act)
+        let is_running = lock(&self.is_running);
+        if *is_running { Some(act()) } else { None }
     }
 
     /// Calls `publish` unless the roles publish the status themselves.
     pub(crate) fn unless_member(&self, publish: impl FnOnce()) {
-        self.while_running(|| (!self.members().is_member(self.id.member())).then(publish));
+        self.while_running(|| {
+            if !self.members().is_member(self.id.member()) {
+                publish();
+            }
+        });
     }
 
     /// Takes a status of the roles. Returns it with the ids of nodes, if this replica is a member.
     pub(super) fn on_status(&self, status: Status) -> Option<Status> {
         let mut view = lock(&self.view);
-        if (view.leader, &view.members) != (status.leader, &status.membership) {
-            (view.leader, view.members) = (status.leader, status.membership.clone());
+        let has_changed = view.leader != status.leader || view.members != status.membership;
+        if has_changed {
+            view.leader = status.leader;
+            view.members = status.membership.clone();
             view.nodes = ReplicaId::nodes_of(&view.members);
             self.report_silent_members(&mut view);
             self.changes.send(()).ok();
         }
-        view.members.is_member(self.id.member()).then(|| Status {
+        if !view.members.is_member(self.id.member()) {
+            return None;
+        }
+        Some(Status {
             leader: status.leader.map(node_of),
             transfer: status.transfer.map(node_of),
             membership: view.nodes.clone(),
@@ -131,9 +149,12 @@ impl RegionReplica {
         })
     }
 
+    /// Tells the roles about each member on a silent node, once.
     fn report_silent_members(&self, view: &mut View) {
         for member in view.members.members() {
-            if view.silent.get_mut(&node_of(member)).is_some_and(|it| it.insert(member)) {
+            let Some(reported) = view.silent.get_mut(&node_of(member)) else { continue };
+            let is_new = reported.insert(member);
+            if is_new {
                 self.protocol.set_presence(member, false);
             }
         }
@@ -143,35 +164,40 @@ impl RegionReplica {
     pub(super) fn send(
         &self,
         links: &Links,
-
         group: GroupId,
         messages: impl IntoIterator<Item = (Address, impl Encode)>,
     ) {
         let mut by_peer = SortedMap::<NodeId, Vec<Item>>::new();
         for (to, message) in messages {
             let to = ReplicaId::from(to.node);
-            let (kind, bytes) = match [self.id.generation, to.generation] {
-                [0, 0] => (Kind::Message, ARENA.with_borrow_mut(|it| it.encode(&message))),
-                both => (
-                    Kind::ReplicaMessage,
-                    ARENA.with_borrow_mut(|it| it.encode(&Addressed(both, message))),
-                ),
+            let (kind, bytes) = match (self.id.generation, to.generation) {
+                (0, 0) => (Kind::Message, ARENA.with_borrow_mut(|arena| arena.encode(&message))),
+                (sender_generation, receiver_generation) => {
+                    let addressed = Addressed { sender_generation, receiver_generation, message };
+                    (Kind::ReplicaMessage, ARENA.with_borrow_mut(|arena| arena.encode(&addressed)))
+                }
             };
             by_peer.entry(to.node).or_default().push(Item { group, kind, bytes });
         }
-        by_peer.into_iter().for_each(|(peer, items)| links.send(peer, items));
+        for (peer, items) in by_peer {
+            links.send(peer, items);
+        }
     }
 
     /// Returns the member that has sent a message, unless it is for another replica of this node.
+    /// Takes the generations off the front of `bytes`, if this kind of message has them.
     pub(super) fn sender(
         &self,
         node: NodeId,
         kind: Kind,
         bytes: &mut Bytes,
     ) -> Result<Option<NodeId>, DecodeError> {
-        let [generation, receiver] =
+        let [sender_generation, receiver_generation] =
             if kind == Kind::Message { [0, 0] } else { [take_u32(bytes)?, take_u32(bytes)?] };
-        Ok((receiver == self.id.generation).then(|| ReplicaId { node, generation }.member()))
+        if receiver_generation != self.id.generation {
+            return Ok(None);
+        }
+        Ok(Some(ReplicaId { node, generation: sender_generation }.member()))
     }
 }
 
@@ -191,7 +217,9 @@ pub(super) fn name_nodes(output: &mut ProtocolOutput) {
 impl ProtocolHandle for RegionReplica {
     fn pass(&self, mut input: ProtocolInput) {
         if let ProtocolInput::Admin(_, Admin::Transfer { to: Some(to) }) = &mut input {
-            *to = self.members().members().find(|it| node_of(*it) == *to).unwrap_or(*to);
+            // The caller names a node, but the roles know only the member on that node.
+            let member = self.members().members().find(|member| node_of(*member) == *to);
+            *to = member.unwrap_or(*to);
         }
         self.protocol.pass(input);
     }
@@ -211,11 +239,10 @@ impl ProtocolHandle for RegionReplica {
     fn set_presence(&self, peer: NodeId, present: bool) {
         let mut view = lock(&self.view);
         if present {
-            view.silent
-                .remove(&peer)
-                .into_iter()
-                .flatten()
-                .for_each(|it| self.protocol.set_presence(it, true));
+            let reported = view.silent.remove(&peer).unwrap_or_default();
+            for member in reported {
+                self.protocol.set_presence(member, true);
+            }
         } else {
             view.silent.entry(peer).or_default();
             self.report_silent_members(&mut view);

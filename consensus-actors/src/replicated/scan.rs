@@ -97,7 +97,8 @@ impl<S: KeyedState> Scan<S> {
         Ok(Page { items: items.into_iter().map(|(key, _)| key).collect(), next })
     }
 
-    /// Returns a page of keys, each with its answer to a query: `.query(|it| it.balance())`.
+    /// Returns a page of keys, each with its answer to a query:
+    /// `.query(|account| account.balance())`.
     ///
     /// # Errors
     /// Those of the query.
@@ -105,16 +106,13 @@ impl<S: KeyedState> Scan<S> {
         mut self,
         query: impl FnOnce(&S::Client) -> Call<R, Reads>,
     ) -> Result<Page<(String, R)>> {
-        let (_, ask) = query(&Client::of_sink(Arc::clone(&self.0.groups[0])).into()).into_parts();
+        // This call is never sent. It only encodes the query, so the client of any group will do.
+        let client = Client::of_sink(Arc::clone(&self.0.groups[0]));
+        let (_, ask) = query(&client.into()).into_parts();
         self.0.range.query = Some(Bytes::copy_from_slice(operation(&ask?)));
         let Page { items, next } = self.0.run().await?;
-        Ok(Page {
-            items: items
-                .into_iter()
-                .map(|(key, answer)| Ok((key, decode(&answer)?)))
-                .collect::<Result<_>>()?,
-            next,
-        })
+        let decoded = items.into_iter().map(|(key, answer)| Ok((key, decode(&answer)?)));
+        Ok(Page { items: decoded.collect::<Result<_>>()?, next })
     }
 }
 
@@ -136,16 +134,19 @@ impl ScanPlan {
         Self { groups, range: KeyRange { limit: PAGE_KEYS_MAX, ..KeyRange::default() } }
     }
 
+    /// Moves the start of the range forward. If it is given several times, the greatest key counts.
     pub(crate) fn begin_at(&mut self, start: Bound<&str>) {
         let start = match start {
             Bound::Included(first) => first.to_owned(),
             Bound::Excluded(key) => successor(key),
             Bound::Unbounded => return,
         };
-        self.range.start = start.max(std::mem::take(&mut self.range.start));
+        if start > self.range.start {
+            self.range.start = start;
+        }
     }
 
-    /// The future is boxed here, so that a program does not compile it again.
+    /// Reads one page. The future is boxed here, so that a program does not compile it again.
     #[inline(never)]
     pub(crate) fn run(self) -> Pin<Box<dyn Future<Output = Result<EncodedPage>> + Send>> {
         let Self { groups, mut range } = self;
@@ -156,7 +157,10 @@ impl ScanPlan {
                 );
                 return Err(Error::new(Code::InvalidArgument, message));
             }
-            let (mut items, mut bytes) = (Vec::new(), 0);
+            let mut items = Vec::new();
+            let mut bytes = 0;
+            // One round of queries may not fill the page, for example at the end of a region.
+            // `range` is what remains to be read.
             loop {
                 let page = read_page(&groups, &range).await?;
                 for (key, answer) in page.entries {
@@ -167,21 +171,22 @@ impl ScanPlan {
                     range.limit -= 1;
                     items.push((key, answer));
                 }
-                match page.next {
-                    None => return Ok(Page { items, next: None }),
-                    Some(_) if range.limit == 0 || bytes >= PAGE_BYTES => {
-                        return Ok(with_next(items));
-                    }
-                    Some(next) => range.start = next,
+                let Some(next) = page.next else { return Ok(Page { items, next: None }) };
+                let is_full = range.limit == 0 || bytes >= PAGE_BYTES;
+                if is_full {
+                    return Ok(with_next(items));
                 }
+                range.start = next;
             }
         })
     }
 }
 
-/// Asks all groups that may have the first keys of a range.
+/// Asks all groups that may have the first keys of a range. It begins again if keys have moved.
 async fn read_page(roots: &[Arc<dyn CallSink>], range: &KeyRange) -> Result<KeyPage> {
-    let span = |layout| match layout {
+    // Hashed keys may be in any region. Ordered keys begin in the region of the range's first key,
+    // whose whole span is then read.
+    let span_for = |layout| match layout {
         Layout::Hash => Span::default(),
         Layout::Range => Span::at(range.first().to_owned()),
     };
@@ -189,7 +194,7 @@ async fn read_page(roots: &[Arc<dyn CallSink>], range: &KeyRange) -> Result<KeyP
     loop {
         let mut parts = Vec::new();
         for root in roots {
-            for part in Part::find(root, &span).await? {
+            for part in Part::find(root, &span_for).await? {
                 parts.push(if part.layout == Layout::Range { part.widened() } else { part });
             }
         }
@@ -202,7 +207,7 @@ async fn read_page(roots: &[Arc<dyn CallSink>], range: &KeyRange) -> Result<KeyP
 }
 
 /// Merges the first keys of all parts. It asks a few parts at a time and keeps only one page, so its
-/// memory does not depend on their number.
+/// memory does not depend on their number. An error comes with the part that has failed.
 async fn read_parts<'a>(parts: &'a [Part], range: &KeyRange) -> Result<KeyPage, (&'a Part, Error)> {
     // Twice its share is nearly always enough from each group.
     let limit = range.limit.min(2 * range.limit / parts.len() + 8);
@@ -230,7 +235,7 @@ async fn read_parts<'a>(parts: &'a [Part], range: &KeyRange) -> Result<KeyPage, 
     Ok(merged)
 }
 
-/// Drops the entries that begin after [`PAGE_BYTES`].
+/// Drops the entries that begin after [`PAGE_BYTES`]. The scan goes on at the first of them.
 fn cut_to_size(page: &mut KeyPage) {
     let mut bytes = 0;
     let first_surplus = page.entries.iter().position(|(key, answer)| {
@@ -243,6 +248,7 @@ fn cut_to_size(page: &mut KeyPage) {
     }
 }
 
+/// Returns a page that is not the last. The next one begins after its last key.
 fn with_next(items: Vec<(String, Bytes)>) -> EncodedPage {
     Page { next: items.last().map(|(key, _)| key.clone()), items }
 }

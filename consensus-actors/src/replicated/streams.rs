@@ -5,7 +5,7 @@ use std::{
     marker::PhantomData,
     pin::Pin,
     sync::Arc,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 
 use consensus_core::{
@@ -51,9 +51,13 @@ pub trait HasEvents<S: Emits> {
 impl<S: Emits + StateMachine, C: TypedClient<S>> HasEvents<S> for C {
     fn events(&self) -> Subscribing<S::Event> {
         let sink = C::untyped(self).sink();
-        let (key, group) = sink.state().unzip();
-        let topic = Topic::Events(key.map(str::to_owned));
-        Subscribing(Plan::new(vec![Arc::clone(group.unwrap_or(&sink))], topic), PhantomData)
+        let plan = match sink.state() {
+            Some((key, group)) => {
+                Plan::new(vec![Arc::clone(group)], Topic::Events(Some(key.to_owned())))
+            }
+            None => Plan::new(vec![sink], Topic::Events(None)),
+        };
+        Subscribing(plan, PhantomData)
     }
 }
 
@@ -115,11 +119,12 @@ impl<T: DeserializeOwned> Stream for Events<T> {
     type Item = Result<Event<T>>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let read = |item: Item| {
-            let value = (item.kind() == Kind::Event).then(|| decode(item.value())).transpose()?;
+        let decode_event = |item: Item| {
+            let value = if item.kind() == Kind::Event { Some(decode(item.value())?) } else { None };
             Ok(Event { key: item.key_text().into_owned(), time: item.time(), value })
         };
-        self.0.poll_item(cx).map(|next| Some(next?.and_then(read)))
+        let Some(next) = ready!(self.0.poll_item(cx)) else { return Poll::Ready(None) };
+        Poll::Ready(Some(next.and_then(decode_event)))
     }
 }
 
@@ -141,7 +146,8 @@ impl<R: DeserializeOwned> Stream for Watch<R> {
     type Item = Result<R>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<R>>> {
-        self.0.poll_item(cx).map(|next| Some(next?.and_then(|item| decode(item.value()))))
+        let Some(next) = ready!(self.0.poll_item(cx)) else { return Poll::Ready(None) };
+        Poll::Ready(Some(next.and_then(|answer| decode(answer.value()))))
     }
 }
 
@@ -161,11 +167,15 @@ impl<R: DeserializeOwned> Call<R, Reads> {
     /// # Errors
     /// Those of the query.
     pub async fn watch(self) -> Result<Watch<R>> {
-        Ok(Watch(watch_plan(self)?.open().await?, PhantomData))
+        let subscription = watch_plan(self)?.open().await?;
+        Ok(Watch(subscription, PhantomData))
     }
 }
 
+/// Returns the plan of a stream of the answers to a query.
 pub(crate) fn watch_plan<R, K>(query: Call<R, K>) -> Result<Plan> {
+    // Wrapping puts the key of the state into the query, which can then go to the group itself.
     let (group, ask) = query.wrapped::<(), Reads>(|query| query).into_parts();
-    Ok(Plan::new(vec![group], Topic::Answers(operation(&ask?).to_vec().into())))
+    let encoded_query = operation(&ask?).to_vec();
+    Ok(Plan::new(vec![group], Topic::Answers(encoded_query.into())))
 }

@@ -19,18 +19,16 @@ use crate::{
 
 /// Returns the router of a root that was split.
 fn router_of(group: &HostedGroupInfo) -> Option<Arc<Router>> {
-    group.status.is_region.then(|| group.services().router(group.id))?.filter(|it| it.is_split())
+    if !group.status.is_region {
+        return None;
+    }
+    group.services().router(group.id).filter(|router| router.is_split())
 }
 
 impl Plan {
     /// Returns the plan for the present routes.
     pub(super) fn routed(self: &Arc<Self>) -> Result<Arc<Self>> {
-        let mut groups = self
-            .branches
-            .iter()
-            .filter_map(Branch::group)
-            .chain(self.key_home.iter().map(|it| &it.info));
-        if groups.all(|it| router_of(it).is_none()) {
+        if !self.has_split_root() {
             return Ok(Arc::clone(self));
         }
         let branches = self.routed_branches()?;
@@ -42,6 +40,19 @@ impl Plan {
         }
         let info = chosen_home(&branches).unwrap_or(&self.home.info).clone();
         let home = HomeGroup { sink: group_sink(&info)?, info, key: self.home.key.clone() };
+        let key_home = self.routed_key_home()?;
+        Ok(Arc::new(Self { branches, home, key_home, ..**self }))
+    }
+
+    /// Returns whether any root that the transaction uses has several regions.
+    fn has_split_root(&self) -> bool {
+        let called = self.branches.iter().filter_map(Branch::group);
+        let key_home = self.key_home.as_ref().map(|home| &home.info);
+        called.chain(key_home).any(|root| router_of(root).is_some())
+    }
+
+    /// Returns the home of the idempotency key. In a split root, that is the key's present owner.
+    fn routed_key_home(&self) -> Result<Option<HomeGroup>> {
         let mut key_home = self.key_home.clone();
         if let Some(HomeGroup { info, sink, key: Some(key) }) = &mut key_home
             && let Some(router) = router_of(info)
@@ -49,24 +60,30 @@ impl Plan {
             *sink = router.owner(key.claimed().unwrap_or_default())?;
             *info = group_info(&**sink)?;
         }
-        Ok(Arc::new(Self { branches, home, key_home, ..**self }))
+        Ok(key_home)
     }
 
+    /// Returns the branches of services as they are, followed by one branch for each group or
+    /// region that gets calls, in the order of their ids.
     fn routed_branches(&self) -> Result<Vec<Branch>> {
-        let (mut branches, mut groups) = (Vec::new(), SortedMap::new());
+        let mut branches = Vec::new();
+        let mut by_group = SortedMap::new();
         for branch in &self.branches {
             let Target::Group { info, sink: root } = &branch.target else {
                 branches.push(branch.clone());
                 continue;
             };
             let router = router_of(info);
-            for (call @ (Call::Command(bytes) | Call::Query(bytes)), position) in
-                branch.calls.iter().zip(&branch.positions)
-            {
-                let owner = router.as_ref().and_then(|it| with_key_of(bytes, |key| it.owner(key)));
-                let sink = owner.transpose()?.unwrap_or_else(|| Arc::clone(root));
+            for (call, position) in branch.calls.iter().zip(&branch.positions) {
+                let (Call::Command(operation) | Call::Query(operation)) = call;
+                let owner = match &router {
+                    Some(router) => with_key_of(operation, |key| router.owner(key)).transpose()?,
+                    None => None,
+                };
+                // The root gets the call if it is not split, or if the call names no key.
+                let sink = owner.unwrap_or_else(|| Arc::clone(root));
                 let info = group_info(&*sink)?;
-                let routed = groups.entry(info.id).or_insert_with(|| Branch {
+                let routed = by_group.entry(info.id).or_insert_with(|| Branch {
                     target: Target::Group { info, sink },
                     calls: Vec::new(),
                     positions: Vec::new(),
@@ -75,7 +92,7 @@ impl Plan {
                 routed.positions.push(*position);
             }
         }
-        branches.extend(groups.into_values());
+        branches.extend(by_group.into_values());
         Ok(branches)
     }
 }

@@ -36,8 +36,11 @@ use crate::{
     telemetry::trace::Parent,
 };
 
-/// What each repeat adds to the pause before the next, and the longest pause.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(50));
+/// What each repeat adds to the pause before the next.
+const PAUSE_PER_REPEAT: Duration = Duration::from_millis(1);
+
+/// The longest pause between two repeats.
+const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// How often a request without a deadline is repeated. That takes about five seconds.
 const REPEATS_MAX: u32 = 125;
@@ -45,26 +48,37 @@ const REPEATS_MAX: u32 = 125;
 /// The deadline of a request for owners.
 const ASK_DEADLINE: Duration = Duration::from_millis(500);
 
-/// The age at which a remote client renews its routes, and that at which calls wait for that. A
-/// region that was deleted meanwhile would not answer.
-const RENEW_AFTER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
+/// The age at which a remote client renews its routes in the background.
+const RENEW_AFTER: Duration = Duration::from_secs(1);
+
+/// The age of a remote client's routes at which its calls wait for new ones. A region that was
+/// deleted meanwhile would not answer.
+const ROUTES_AGE_MAX: Duration = Duration::from_secs(5);
 
 type Sink = Arc<dyn CallSink>;
 
 /// Returns the receiver of calls to a region, by its name.
 type Connect = Box<dyn Fn(&str) -> Option<Sink> + Send + Sync>;
 
+/// Takes the calls for one root, and passes each on to a region.
 pub(crate) struct Router {
     me: Weak<Self>,
     root: Sink,
     connect: Connect,
     /// The deadline of calls that have none of their own.
     deadline: Duration,
-    /// The thread of a caller may have no timers.
+    /// Runs the router's tasks, because the thread of a caller may have no timers.
     runtime: Handle,
     table: Mutex<Table>,
-    /// The region that was asked last for owners, and when. Callers that wait share one request.
-    asked: tokio::sync::Mutex<Option<(Option<String>, Instant)>>,
+    /// Locked while a request for owners is under way, so that callers that wait share one request.
+    last_request: tokio::sync::Mutex<Option<OwnersRequest>>,
+}
+
+/// A request for the present owners that the router has sent.
+struct OwnersRequest {
+    /// The region that was asked, if the caller named one.
+    region: Option<String>,
+    sent_at: Instant,
 }
 
 struct Table {
@@ -89,9 +103,10 @@ pub(crate) struct Retry {
     outcome: Outcome,
 }
 
-/// The group that is taken to own a span.
+/// A span, with the group that owns it according to the routes.
 #[derive(Clone)]
 pub(crate) struct Part {
+    /// `None` if the group is called directly.
     router: Option<Arc<Router>>,
     pub(crate) layout: Layout,
     pub(crate) span: Span,
@@ -118,7 +133,7 @@ impl Router {
             deadline,
             runtime: Handle::current(),
             table: Mutex::new(table),
-            asked: Default::default(),
+            last_request: Default::default(),
         })
     }
 
@@ -137,22 +152,31 @@ impl Router {
     /// Notes that a region has owned a span since an epoch.
     pub(crate) fn learn(&self, span: &Span, region: &str, epoch: u64) {
         let Table { routes, sinks, .. } = &mut *lock(&self.table);
-        if routes.lacks(span, epoch) {
-            let former = Vec::from_iter(routes.owners.within(span).map(|(_, it)| it.name.clone()));
-            Arc::make_mut(routes).learn(span, &Owner { name: region.to_owned(), epoch });
-            sinks.entry(region.to_owned()).or_default();
-            for name in
-                former.iter().filter(|name| routes.owners.values().all(|it| it.name != **name))
-            {
+        if !routes.lacks(span, epoch) {
+            return;
+        }
+        let former_owners =
+            Vec::from_iter(routes.owners.within(span).map(|(_, owner)| owner.name.clone()));
+        Arc::make_mut(routes).learn(span, &Owner { name: region.to_owned(), epoch });
+        sinks.entry(region.to_owned()).or_default();
+        for name in &former_owners {
+            let still_owns_keys = routes.owners.values().any(|owner| owner.name == *name);
+            if !still_owns_keys {
                 sinks.remove(name);
             }
         }
+    }
+
+    /// Returns whether the routes show that keys have ever changed their owner.
+    fn have_keys_moved(&self) -> bool {
+        self.routes().owners.values().any(|owner| owner.epoch > 0)
     }
 
     fn moved(&self) -> Error {
         Error::of_call(&CallError::Moved(Outcome::NotApplied), self.root.name())
     }
 
+    /// Returns the receiver of calls to an owner. The first use connects to it.
     fn sink(&self, sinks: &mut SortedMap<String, Option<Sink>>, owner: &Owner) -> Result<Sink> {
         let known = sinks.get_mut(&owner.name).ok_or_else(|| self.moved())?;
         if known.is_none() {
@@ -164,95 +188,109 @@ impl Router {
     /// Returns the region that has a key.
     pub(crate) fn owner(&self, key: &[u8]) -> Result<Sink> {
         let Table { routes, sinks, .. } = &mut *lock(&self.table);
-        match sinks.len() {
-            1 => Ok(Arc::clone(&self.root)),
-            _ => self.sink(sinks, routes.owners.of_key(routes.layout, key)),
+        let is_unsplit = sinks.len() == 1;
+        if is_unsplit {
+            return Ok(Arc::clone(&self.root));
         }
+        self.sink(sinks, routes.owners.of_key(routes.layout, key))
     }
 
+    /// Divides a span among its owners.
     fn parts(&self, span: &Span) -> Result<Vec<Part>> {
         let Table { routes, sinks, .. } = &mut *lock(&self.table);
-        routes
-            .owners
-            .within(span)
-            .map(|(span, owner)| {
-                Ok(Part {
-                    router: self.me.upgrade(),
-                    layout: routes.layout,
-                    span,
-                    sink: self.sink(sinks, owner)?,
-                })
-            })
-            .collect()
+        let mut parts = Vec::new();
+        for (span, owner) in routes.owners.within(span) {
+            let sink = self.sink(sinks, owner)?;
+            parts.push(Part { router: self.me.upgrade(), layout: routes.layout, span, sink });
+        }
+        Ok(parts)
     }
 
-    /// Asks the region that has answered `Moved` for the owners. That begins at once, after a pause
-    /// that grows with `repeats`.
+    /// Asks the region that has answered `Moved` for the owners. A task does that, after a pause
+    /// that grows with `repeats`. It runs even if the returned future is dropped.
     pub(crate) fn refresh(
         self: &Arc<Self>,
         region: Option<&str>,
         repeats: u32,
     ) -> impl Future<Output = ()> + use<> {
-        let (router, region, began) = (Arc::clone(self), region.map(str::to_owned), Instant::now());
+        let router = Arc::clone(self);
+        let region = region.map(str::to_owned);
+        let needed_since = Instant::now();
         let task = self.runtime.spawn(async move {
             if repeats > 0 {
-                sleep((PAUSE.0 * repeats).min(PAUSE.1)).await;
+                sleep((PAUSE_PER_REPEAT * repeats).min(PAUSE_MAX)).await;
             }
-            let mut last = router.asked.lock().await;
-            if last.as_ref().is_none_or(|(asked, at)| *asked != region || *at < began) {
-                *last = Some((region.clone(), Instant::now()));
-                router.ask(region).await;
+            let mut last_request = router.last_request.lock().await;
+            let was_asked_meanwhile = last_request
+                .as_ref()
+                .is_some_and(|request| request.region == region && request.sent_at >= needed_since);
+            if was_asked_meanwhile {
+                return;
+            }
+            *last_request = Some(OwnersRequest { region: region.clone(), sent_at: Instant::now() });
+            if router.root.remote().is_some() {
+                router.learn_from_node(region).await;
+            } else if let Some(region) = region {
+                router.learn_from_region(&region).await;
             }
         });
-        async { drop(task.await) }
-    }
-
-    async fn ask(&self, region: Option<String>) -> Option<()> {
-        if self.root.remote().is_some() {
-            let routes = NodeRequest::Routes(region)
-                .call::<Routes>(Arc::clone(&self.root))
-                .deadline(ASK_DEADLINE * 2)
-                .await;
-            if let Ok(Routes { layout, owners }) = routes {
-                Arc::make_mut(&mut lock(&self.table).routes).layout = layout;
-                owners.parts().for_each(|(span, it)| self.learn(&span, &it.name, it.epoch));
-            }
-            let renewed = self.is_split().then(Instant::now);
-            lock(&self.table).renewed = renewed;
-        } else {
-            let region = region.filter(|it| self.is_owner(it))?;
-            let own = Call::<Option<Ownership>>::of_effect_query(
-                (self.connect)(&region)?,
-                &EffectQuery::Ownership,
-            )
-            .deadline(ASK_DEADLINE)
-            .await
-            .ok()??;
-            own.owners(&region).for_each(|(span, it)| self.learn(span, &it.name, it.epoch));
+        async {
+            task.await.ok();
         }
-        Some(())
     }
 
-    /// Returns whether requests must wait for new routes. Starts to renew routes that are less old.
-    fn is_too_old(self: &Arc<Self>) -> bool {
-        let Some(age) = self.root.remote().and_then(|_| Some(lock(&self.table).renewed?.elapsed()))
-        else {
+    /// Asks the node that a remote client is connected to for its routes.
+    async fn learn_from_node(&self, region: Option<String>) {
+        let call = NodeRequest::Routes(region).call::<Routes>(Arc::clone(&self.root));
+        let answer = call.deadline(ASK_DEADLINE * 2).await;
+        if let Ok(Routes { layout, owners }) = answer {
+            Arc::make_mut(&mut lock(&self.table).routes).layout = layout;
+            for (span, owner) in owners.parts() {
+                self.learn(&span, &owner.name, owner.epoch);
+            }
+        }
+        let renewed = self.is_split().then(Instant::now);
+        lock(&self.table).renewed = renewed;
+    }
+
+    /// Asks a region for the owners that it knows. If that fails, the routes stay as they are.
+    async fn learn_from_region(&self, region: &str) {
+        if !self.is_owner(region) {
+            return;
+        }
+        let Some(sink) = (self.connect)(region) else { return };
+        let call = Call::<Option<Ownership>>::of_effect_query(sink, &EffectQuery::Ownership);
+        let Ok(Some(ownership)) = call.deadline(ASK_DEADLINE).await else { return };
+        for (span, owner) in ownership.owners(region) {
+            self.learn(span, &owner.name, owner.epoch);
+        }
+    }
+
+    /// Returns whether a remote client's routes are so old that requests must wait for new ones.
+    /// Routes that are only due for renewal are renewed in the background.
+    fn must_wait_for_routes(self: &Arc<Self>) -> bool {
+        if self.root.remote().is_none() {
+            return false;
+        }
+        let Some(age) = lock(&self.table).renewed.map(|renewed| renewed.elapsed()) else {
             return false;
         };
-        if (RENEW_AFTER.0..RENEW_AFTER.1).contains(&age) {
+        if (RENEW_AFTER..ROUTES_AGE_MAX).contains(&age) {
+            // The new time keeps the following calls from starting renewals of their own.
             lock(&self.table).renewed = Some(Instant::now());
             drop(self.refresh(None, 0));
         }
-        age >= RENEW_AFTER.1
+        age >= ROUTES_AGE_MAX
     }
 
     /// Makes a query linearizable if its commit token may be that of a former owner.
     fn replace_token(&self, call: &mut PendingCall, owner: &dyn CallSink) {
         let token = call.after.or_else(|| call.eventual.after.as_ref()?.commit_token());
-        if token.is_some_and(|it| it.group() != GroupId::named(owner.name()))
-            && self.routes().owners.values().any(|it| it.epoch > 0)
-        {
-            (call.after, call.eventual.after) = (None, None);
+        let is_of_other_group =
+            token.is_some_and(|token| token.group() != GroupId::named(owner.name()));
+        if is_of_other_group && self.have_keys_moved() {
+            call.after = None;
+            call.eventual.after = None;
             make_linearizable(&mut call.ask);
         }
     }
@@ -267,10 +305,17 @@ fn make_linearizable(ask: &mut Ask) {
 impl CallSink for Router {
     fn accept(self: Arc<Self>, mut call: PendingCall) {
         let Some(owner) = with_key_of(operation(&call.ask), |key| self.owner(key).ok()) else {
+            // The call names no key.
             return Arc::clone(&self.root).accept(call);
         };
-        let sink = owner.filter(|_| !self.is_too_old());
-        sink.iter().for_each(|it| self.replace_token(&mut call, &**it));
+        let sink = match owner {
+            Some(owner) if !self.must_wait_for_routes() => {
+                self.replace_token(&mut call, &*owner);
+                Some(owner)
+            }
+            // Without a region the call fails with `Moved`, and is repeated with new routes.
+            Some(_) | None => None,
+        };
         let until =
             Instant::now() + call.deadline.map_or(self.deadline, crate::base::duration::bounded);
         let retry = Retry {
@@ -300,6 +345,7 @@ impl CallSink for Router {
 }
 
 impl Retry {
+    /// Passes the call to the chosen region. A failure comes back to [`Self::on_error`].
     fn send(self: Box<Self>, mut call: PendingCall) {
         let sink = self.sink.clone().ok_or_else(|| self.router.moved());
         call.answer.retry = Some(self);
@@ -309,6 +355,7 @@ impl Retry {
         }
     }
 
+    /// Returns the region that has the call's key according to the present routes.
     fn owner(&self) -> Option<Sink> {
         with_key_of(operation(&self.ask), |key| self.router.owner(key).ok())?
     }
@@ -321,40 +368,48 @@ impl Retry {
         // The region was deleted while this node was cut off.
         let is_deleted =
             error.code() == Code::Stopping && has_new_owner && !matches!(self.ask, Ask::Command(_));
-        let is_foreign = error.code() == Code::ForeignToken;
+        // The token may be that of a region that these routes do not have yet.
+        let has_foreign_token = error.code() == Code::ForeignToken;
         if error.outcome() != Outcome::NotApplied {
             self.outcome = error.outcome();
         }
         let error = error.with_outcome(self.outcome);
-        if !(error.code() == Code::Moved || is_deleted || is_foreign) {
+        let may_new_routes_help = error.code() == Code::Moved || is_deleted || has_foreign_token;
+        if !may_new_routes_help {
             return answer.send(Err(error));
         }
         self.router.runtime.clone().spawn(async move {
             if !has_new_owner {
-                self.router.refresh(self.sink.as_ref().map(|it| it.name()), self.repeats).await;
+                let called_region = self.sink.as_ref().map(|sink| sink.name());
+                self.router.refresh(called_region, self.repeats).await;
             }
-            let left = self.until.saturating_duration_since(Instant::now());
-            // Another caller may have known of the first split earlier.
-            if left.is_zero()
-                || is_foreign && self.router.routes().owners.values().all(|it| it.epoch == 0)
-            {
+            let time_left = self.until.saturating_duration_since(Instant::now());
+            // If even the new routes show no split, the token is really that of another group.
+            let gives_up =
+                time_left.is_zero() || (has_foreign_token && !self.router.have_keys_moved());
+            if gives_up {
                 return answer.send(Err(error));
             }
-            // A replica that lags may not know yet that it has the key.
-            make_linearizable(&mut self.ask);
-            (self.sink, self.repeats) = (self.owner(), self.repeats + 1);
-            let eventual = EventualOptions { is_delete: self.is_delete, ..Default::default() };
-            let call = PendingCall {
-                ask: self.ask.clone(),
-                after: None,
-                eventual,
-                may_batch: self.may_batch,
-                parent: Parent::default(),
-                deadline: Some(left),
-                answer,
-            };
-            self.send(call);
+            self.send_again(time_left, answer);
         });
+    }
+
+    /// Sends the call to the present owner of its key, without its commit token.
+    fn send_again(mut self: Box<Self>, time_left: Duration, answer: Responder) {
+        // A replica that lags may not know yet that it has the key.
+        make_linearizable(&mut self.ask);
+        self.sink = self.owner();
+        self.repeats += 1;
+        let call = PendingCall {
+            ask: self.ask.clone(),
+            after: None,
+            eventual: EventualOptions { is_delete: self.is_delete, ..Default::default() },
+            may_batch: self.may_batch,
+            parent: Parent::default(),
+            deadline: Some(time_left),
+            answer,
+        };
+        self.send(call);
     }
 }
 
@@ -364,17 +419,20 @@ impl Part {
         Self { router: None, layout, span, sink }
     }
 
-    /// Returns the parts of a group's span, which may depend on the layout.
+    /// Divides a span of a group among its owners. `span_for` returns that span for a layout, which
+    /// a remote client may learn only with new routes.
     pub(crate) async fn find(
         group: &Sink,
-        span: &(dyn Fn(Layout) -> Span + Sync),
+        span_for: &(dyn Fn(Layout) -> Span + Sync),
     ) -> Result<Vec<Self>> {
         let Some(router) = group.router() else {
-            return Ok(vec![Self::of_group(Arc::clone(group), Layout::Hash, span(Layout::Hash))]);
+            let span = span_for(Layout::Hash);
+            return Ok(vec![Self::of_group(Arc::clone(group), Layout::Hash, span)]);
         };
         for repeats in 0..REPEATS_MAX {
-            match router.parts(&span(router.routes().layout)) {
-                Ok(parts) if !router.is_too_old() => return Ok(parts),
+            let span = span_for(router.routes().layout);
+            match router.parts(&span) {
+                Ok(parts) if !router.must_wait_for_routes() => return Ok(parts),
                 Ok(_) | Err(_) => router.refresh(None, repeats).await,
             }
         }
@@ -383,16 +441,18 @@ impl Part {
 
     /// Returns the whole span of the owner of this part's first position.
     pub(crate) fn widened(self) -> Self {
-        let span = self
-            .router
-            .as_ref()
-            .map(|it| it.routes().owners.span_of(Layout::Range, self.span.start.as_bytes()));
-        Self { span: span.unwrap_or_default(), ..self }
+        let Some(router) = &self.router else { return Self { span: Span::default(), ..self } };
+        // The start is a position already, and the layout `range` does not hash it again.
+        let span = router.routes().owners.span_of(Layout::Range, self.span.start.as_bytes());
+        Self { span, ..self }
     }
 
     /// Fails as if the keys had moved, unless the group is called directly.
     pub(crate) fn report_as_moved(&self) -> Result {
-        self.router.as_ref().map_or(Ok(()), |router| Err(router.moved()))
+        match &self.router {
+            Some(router) => Err(router.moved()),
+            None => Ok(()),
+        }
     }
 
     /// Returns whether the routes say that a region begins where this part does.
@@ -403,18 +463,24 @@ impl Part {
     /// Fails if the group is known to have no keys any more.
     pub(crate) async fn check(&self) -> Result {
         let Some(router) = &self.router else { return Ok(()) };
-        if router.is_too_old() {
+        if router.must_wait_for_routes() {
             router.refresh(None, 0).await;
         }
         if router.is_owner(self.sink.name()) { Ok(()) } else { Err(router.moved()) }
     }
 
-    /// Returns the error of a request, unless the request can be repeated with new routes.
+    /// Refreshes the routes if a request has failed because its keys moved, so that the caller can
+    /// repeat it. Returns the request's error in any other case, and after too many repeats.
     pub(crate) async fn recover(&self, error: Error, repeats: u32) -> Result {
-        let router = self.router.as_ref().filter(|it| {
-            repeats < REPEATS_MAX && (error.code() == Code::Moved || !it.is_owner(self.sink.name()))
-        });
-        router.ok_or(error)?.refresh(Some(self.sink.name()), repeats).await;
+        let Some(router) = &self.router else { return Err(error) };
+        if repeats >= REPEATS_MAX {
+            return Err(error);
+        }
+        let has_lost_keys = error.code() == Code::Moved || !router.is_owner(self.sink.name());
+        if !has_lost_keys {
+            return Err(error);
+        }
+        router.refresh(Some(self.sink.name()), repeats).await;
         Ok(())
     }
 }

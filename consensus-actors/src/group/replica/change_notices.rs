@@ -20,37 +20,43 @@ pub(super) struct ChangeNotices {
     pub(super) waiting: SortedMap<NodeId, Index>,
     /// The index of the last notice to this node.
     known: Index,
-    /// The node that was asked last, and when to ask it again.
-    asked: (Option<NodeId>, Time),
+    /// The node that was last asked for a notice.
+    asked: Option<NodeId>,
+    /// When to ask that node again. A new leader is asked at once.
+    ask_again_at: Time,
 }
 
 impl ReplicaHost {
+    /// Takes a peer's request for a notice ([`Kind::Watch`]), or a notice for this node.
     pub(crate) fn on_change_notice(&mut self, from: NodeId, kind: Kind, index: Index) {
         if kind == Kind::Watch {
             self.notices.waiting.insert(from, index);
         } else {
-            (self.notices.known, self.notices.asked.1) =
-                (index, self.context.clock.now() + SPACING);
+            self.notices.known = index;
+            self.notices.ask_again_at = self.context.clock.now() + SPACING;
             self.context.group_status.feed.poll_now();
         }
     }
 
+    /// Asks the leader for a notice when it has applied more than this node knows of.
     pub(super) fn ask_for_notice(&mut self, now: Time) {
-        let (asked, again_at) = self.notices.asked;
-        if let Some(leader) =
-            self.server.leader().filter(|it| asked != Some(*it) || now >= again_at)
-        {
-            self.notices.asked = (Some(leader), now + REPEAT_AFTER);
+        let Some(leader) = self.server.leader() else { return };
+        let is_new_leader = self.notices.asked != Some(leader);
+        if is_new_leader || now >= self.notices.ask_again_at {
+            self.notices.asked = Some(leader);
+            self.notices.ask_again_at = now + REPEAT_AFTER;
             self.post(leader, Kind::Watch, self.notices.known.0.to_le_bytes().into());
         }
     }
 
+    /// Sends a notice to each waiting peer that is behind. The others go on waiting.
     pub(super) fn send_notices(&mut self) {
         let applied = self.replica().applied();
         for (peer, known) in std::mem::take(&mut self.notices.waiting) {
-            match applied > known {
-                true => self.post(peer, Kind::Applied, applied.0.to_le_bytes().into()),
-                false => _ = self.notices.waiting.insert(peer, known),
+            if applied > known {
+                self.post(peer, Kind::Applied, applied.0.to_le_bytes().into());
+            } else {
+                self.notices.waiting.insert(peer, known);
             }
         }
     }

@@ -40,7 +40,7 @@ pub(super) enum Places {
 }
 
 impl Places {
-    fn roots(&self) -> usize {
+    fn root_count(&self) -> usize {
         match self {
             Self::Long(roots) => roots.len(),
             Self::Short(roots) => roots.len(),
@@ -73,6 +73,7 @@ impl Cursor {
         Self { first: first.0 as u32, origin, places }
     }
 
+    /// Returns whether the cursor is known to come from another cluster than `origin`.
     pub(super) fn has_other_origin(&self, origin: u32) -> bool {
         self.origin != 0 && self.origin != origin
     }
@@ -80,10 +81,14 @@ impl Cursor {
     /// Returns whether this is a cursor of these groups, or of a key in them.
     pub(super) fn fits(&self, groups: &[Arc<dyn CallSink>], key: Option<&[u8]>) -> bool {
         let first = GroupId::named(groups[0].name());
-        let mut ids = key.map(|it| key_id(first, it)).into_iter().chain([first]);
-        ids.any(|it| it.0 as u32 == self.first)
-            && self.places.roots() == groups.len()
-            && (key.is_none() && groups[0].router().is_some() || !self.places.has_bounds())
+        let has_id = |id: GroupId| id.0 as u32 == self.first;
+        // The stream of a key also takes a cursor with the id of its group. See `stream_id`.
+        let is_same_stream = key.is_some_and(|key| has_id(key_id(first, key))) || has_id(first);
+        if !is_same_stream || self.places.root_count() != groups.len() {
+            return false;
+        }
+        let may_have_bounds = key.is_none() && groups[0].router().is_some();
+        may_have_bounds || !self.places.has_bounds()
     }
 }
 
@@ -91,8 +96,9 @@ impl Cursor {
 /// of one key says nothing about other keys.
 pub(super) fn stream_id(first: &dyn CallSink, key: Option<&[u8]>) -> GroupId {
     let group = GroupId::named(first.name());
-    key.filter(|_| first.router().is_some_and(|it| it.is_split()))
-        .map_or(group, |key| key_id(group, key))
+    let Some(key) = key else { return group };
+    let is_split = first.router().is_some_and(|router| router.is_split());
+    if is_split { key_id(group, key) } else { group }
 }
 
 fn key_id(root: GroupId, key: &[u8]) -> GroupId {
@@ -107,13 +113,18 @@ pub(super) fn foreign_cursor() -> Error {
 
 /// Sends a query. Returns its answer, and the place in the events of the state that gave it.
 pub(crate) async fn with_cursor<R, K>(query: Call<R, K>) -> Result<(Answer, Cursor)> {
-    let query = query.wrapped::<(), Reads>(|it| EffectQuery::WithCursor(it).to_request());
+    let query = query.wrapped::<(), Reads>(|inner| EffectQuery::WithCursor(inner).to_request());
     let (sink, operation) = query.target();
-    let root = sink.router().and_then(|it| Some((it, with_key_of(operation, <[u8]>::to_vec)?)));
+    let router = sink.router();
+    let routed_key = if router.is_some() { with_key_of(operation, <[u8]>::to_vec) } else { None };
     let answer = query.encoded_answer().await?;
     let (origin, revision, reply) = decode(&answer.reply)?;
     let group = answer.token.ok_or_else(Error::without_token)?.group();
-    let first = root.map_or(group, |(root, key)| stream_id(&*root, Some(&key)));
+    // The token names the region that has answered, but a cursor is named after the root.
+    let first = match (router, routed_key) {
+        (Some(router), Some(key)) => stream_id(&*router, Some(&key)),
+        _ => group,
+    };
     let cursor = Cursor::new(first, origin, Places::Long(vec![SpanMap::new(revision)]));
     Ok((Answer { reply, ..answer }, cursor))
 }
@@ -126,11 +137,14 @@ impl fmt::Display for Cursor {
             Places::Short(roots) => return write!(f, "_{}", short_places::to_text(roots)),
         };
         for (span, revision) in roots.iter().flat_map(SpanMap::parts) {
-            if span.start.is_empty() {
+            let begins_root = span.start.is_empty();
+            if begins_root {
                 write!(f, ".{revision}")?;
             } else {
                 f.write_str("~")?;
-                span.start.bytes().try_for_each(|it| write!(f, "{it:02x}"))?;
+                for byte in span.start.bytes() {
+                    write!(f, "{byte:02x}")?;
+                }
                 write!(f, "-{revision}")?;
             }
         }
@@ -140,18 +154,31 @@ impl fmt::Display for Cursor {
 
 /// Reads `REVISION`, and `~POSITION-REVISION` for each further span. Positions are hexadecimal.
 fn parse_revisions(text: &str) -> Option<SpanMap<u64>> {
-    let (mut pieces, mut span) = (text.split('~'), Span::default());
-    let mut revisions = SpanMap::new(pieces.next()?.parse().ok()?);
+    let mut pieces = text.split('~');
+    let first_revision = pieces.next()?.parse().ok()?;
+    let mut revisions = SpanMap::new(first_revision);
+    // Each revision holds from its position to the end, until the next piece overwrites a part.
+    let mut rest = Span::default();
     for piece in pieces {
         let (digits, revision) = piece.split_once('-')?;
-        let bytes = (0..digits.len())
-            .step_by(2)
-            .map(|at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok());
-        span.start =
-            String::from_utf8(bytes.collect::<Option<_>>()?).ok().filter(|it| *it > span.start)?;
-        revisions.set(&span, revision.parse().ok()?);
+        let position = parse_position(digits)?;
+        if position <= rest.start {
+            return None;
+        }
+        rest.start = position;
+        revisions.set(&rest, revision.parse().ok()?);
     }
     Some(revisions)
+}
+
+/// Reads a position that has two hexadecimal digits for each byte.
+fn parse_position(digits: &str) -> Option<String> {
+    let mut bytes = Vec::new();
+    for offset in (0..digits.len()).step_by(2) {
+        let pair = digits.get(offset..offset + 2)?;
+        bytes.push(u8::from_str_radix(pair, 16).ok()?);
+    }
+    String::from_utf8(bytes).ok()
 }
 
 impl FromStr for Cursor {
@@ -170,7 +197,8 @@ impl FromStr for Cursor {
             }
         };
         let ids = u64::from_str_radix(ids, 16).map_err(|_| foreign_cursor())?;
-        Ok(Self::new(GroupId(ids), (ids >> 32) as u32, places.ok_or_else(foreign_cursor)?))
+        let places = places.ok_or_else(foreign_cursor)?;
+        Ok(Self { origin: (ids >> 32) as u32, first: ids as u32, places })
     }
 }
 
@@ -192,33 +220,28 @@ impl crate::schema::deterministic::Deterministic for Cursor {}
 
 #[cfg(test)]
 mod tests {
+    use consensus_core::sim::Random;
+
     use super::*;
+
+    fn random_revisions(random: &mut Random) -> SpanMap<u64> {
+        let mut revisions = SpanMap::new(random.any() >> random.below(64));
+        for _ in 0..random.below(3) {
+            let position = *random.pick(&["8", "a.~-", "é\n"]).unwrap();
+            revisions.set(&Span::at(position.into()), random.any());
+        }
+        revisions
+    }
 
     // Goal: each cursor is read back from its text, and a damaged text is refused.
     #[test]
     fn text_is_read_back() {
-        let mut random = consensus_core::sim::Random::new(1, 1);
+        let mut random = Random::new(1, 1);
         for _ in 0..1_000 {
-            let cursor = Cursor::new(
-                GroupId(random.any()),
-                random.any() as u32,
-                Places::Long(
-                    (0..=random.below(5))
-                        .map(|_| {
-                            let mut revisions = SpanMap::new(random.any() >> random.below(64));
-                            for _ in 0..random.below(3) {
-                                revisions.set(
-                                    &Span::at(
-                                        (*random.pick(&["8", "a.~-", "é\n"]).unwrap()).into(),
-                                    ),
-                                    random.any(),
-                                );
-                            }
-                            revisions
-                        })
-                        .collect(),
-                ),
-            );
+            let first = GroupId(random.any());
+            let origin = random.any() as u32;
+            let roots = (0..=random.below(5)).map(|_| random_revisions(&mut random)).collect();
+            let cursor = Cursor::new(first, origin, Places::Long(roots));
             let mut text = cursor.to_string();
             assert_eq!(text.parse(), Ok(cursor));
             text.insert_str(

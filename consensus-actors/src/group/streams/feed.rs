@@ -58,15 +58,30 @@ pub(crate) struct Feed {
 #[derive(Debug, Default)]
 struct Tables {
     topics: [BTreeMap<Vec<u8>, Arc<Mutex<Recent>>>; 3],
-    /// The revision and the index that were published last; `None` if the replica may have gone on.
-    published: Option<(u64, Index)>,
+    /// How far the replica has published; `None` if it may have gone on since.
+    published: Option<Published>,
     /// The epoch of the region at that time. In a new one, followers check that it has their keys.
     epoch: u64,
+    /// Whether the streams ask the leader every [`POLL_EVERY`].
     polls: bool,
     is_closed: bool,
     progress_at: Time,
     poll_at: Time,
     check: Check,
+}
+
+/// The state of the replica when it last published.
+#[derive(Clone, Copy, Debug)]
+struct Published {
+    revision: u64,
+    applied: Index,
+}
+
+impl Published {
+    /// Returns the place of that state, as the topics of a table count places.
+    fn place(self, table: usize) -> u64 {
+        if table == ANSWERS { self.applied.0 } else { self.revision }
+    }
 }
 
 /// Whether the replica was found to be current since the last notice of progress. It may apply
@@ -108,14 +123,17 @@ pub(super) struct Recent {
 }
 
 impl Recent {
+    /// Adds an item, drops the oldest ones beyond the table's limit, and wakes the followers.
     fn push(&mut self, item: Item, table: usize) {
-        (self.upto, self.bytes) = (item.revision(), self.bytes + item.size());
+        self.upto = item.revision();
+        self.bytes += item.size();
         self.items.push_back(item);
-        while (self.items.len() > KEPT[table].items || self.bytes > KEPT[table].bytes)
+        let limit = &KEPT[table];
+        while (self.items.len() > limit.items || self.bytes > limit.bytes)
             && let Some(oldest) = self.items.pop_front()
         {
             self.bytes -= oldest.size();
-            // A watch may skip answers.
+            // A watch may skip answers, so a dropped one leaves no follower behind.
             self.complete_after = Some(if table == ANSWERS { 0 } else { oldest.revision() });
         }
         self.wake();
@@ -127,14 +145,18 @@ impl Recent {
 
     /// Makes the followers ask for everything up to `place` themselves.
     pub(super) fn restart(&mut self, place: u64) {
-        (self.items, self.bytes, self.complete_after, self.upto) =
-            (VecDeque::new(), 0, Some(place), place);
+        self.items = VecDeque::new();
+        self.bytes = 0;
+        self.complete_after = Some(place);
+        self.upto = place;
         self.wake();
     }
 
     fn wake(&mut self) {
         self.wakes += 1;
-        self.wakers.drain(..).for_each(Waker::wake);
+        for waker in self.wakers.drain(..) {
+            waker.wake();
+        }
     }
 }
 
@@ -142,11 +164,39 @@ impl Tables {
     /// Returns whether the replica has published a place. If it publishes nothing, the streams ask
     /// the leader anyway.
     fn has_reached(&self, table: usize, place: u64) -> bool {
-        let reached =
-            |(revision, index): (u64, Index)| if table == ANSWERS { index.0 } else { revision };
-        self.published.is_none_or(|published| reached(published) >= place)
+        self.published.is_none_or(|published| published.place(table) >= place)
     }
 
+    /// Adds an event to the topic of all events and to that of its key, where these are followed.
+    fn push_event(&self, event: &Item) {
+        for (table, name) in [(ALL, &[][..]), (KEY, event.key())] {
+            if let Some(recent) = self.topics[table].get(name) {
+                lock(recent).push(event.clone(), table);
+            }
+        }
+    }
+
+    /// Begins a new period of the check, and gives all followers a notice of progress.
+    fn report_progress(&mut self) {
+        self.check = match self.check {
+            Check::Due => Check::Due,
+            Check::Answered { table, place } if self.has_reached(table, place) => Check::Due,
+            Check::Asked | Check::Answered { .. } | Check::Overdue => Check::Overdue,
+        };
+        self.for_each(&|table, recent| {
+            // A topic without new events has still got this far. That does not hold for a watch,
+            // whose query may not have run yet.
+            if table != ANSWERS
+                && let Some(published) = self.published
+            {
+                recent.upto = published.revision;
+            }
+            recent.notices += 1;
+            recent.wake();
+        });
+    }
+
+    /// Makes the streams ask the leader, unless the replica publishes.
     fn poll(&self) {
         if self.published.is_none() {
             self.for_each(&|_, recent| {
@@ -157,9 +207,12 @@ impl Tables {
         }
     }
 
+    /// Calls `visit` for each topic, with the number of its table.
     fn for_each(&self, visit: &dyn Fn(usize, &mut Recent)) {
         for (table, topics) in self.topics.iter().enumerate() {
-            topics.values().for_each(|recent| visit(table, &mut lock(recent)));
+            for recent in topics.values() {
+                visit(table, &mut lock(recent));
+            }
         }
     }
 }
@@ -176,44 +229,43 @@ impl Feed {
 
     /// Adds the replica's new events. Returns whether queries are watched.
     pub(crate) fn publish(&self, replica: &AnyReplica) -> bool {
-        let (mut tables, effects) = (lock(&self.tables), replica.effects());
+        let mut tables = lock(&self.tables);
+        let effects = replica.effects();
+        let current = Published { revision: effects.counter(), applied: replica.applied() };
+        let previous = if tables.epoch == replica.epoch() { tables.published } else { None };
         tables.polls = false;
-        let is_same_epoch =
-            std::mem::replace(&mut tables.epoch, replica.epoch()) == replica.epoch();
-        match tables
-            .published
-            .replace((effects.counter(), replica.applied()))
-            .filter(|_| is_same_epoch)
-        {
-            Some((last, _)) if last == effects.counter() => {}
-            Some((last, _)) if last >= effects.dropped() => {
-                for event in effects.events().after(last) {
-                    for (table, name) in [(ALL, &[][..]), (KEY, event.key())] {
-                        tables.topics[table]
-                            .get(name)
-                            .inspect(|it| lock(it).push(event.clone(), table));
-                    }
+        tables.epoch = replica.epoch();
+        tables.published = Some(current);
+        match previous {
+            Some(previous) if previous.revision == current.revision => {}
+            Some(previous) if previous.revision >= effects.dropped() => {
+                for event in effects.events().after(previous.revision) {
+                    tables.push_event(event);
                 }
             }
-            Some(_) | None => tables.for_each(&|table, it| {
-                it.restart(if table == ANSWERS { replica.applied().0 } else { effects.counter() })
-            }),
+            // The feed may have a gap, or the region other keys. The followers find out by queries.
+            Some(_) | None => {
+                tables.for_each(&|table, recent| recent.restart(current.place(table)))
+            }
         }
         !tables.topics[ANSWERS].is_empty()
     }
 
     /// Returns the watched query that follows `after`, or the first one.
     pub(super) fn next_watch(&self, after: Option<&[u8]>) -> Option<(Vec<u8>, Arc<Mutex<Recent>>)> {
-        let (tables, start) = (lock(&self.tables), after.map_or(Bound::Unbounded, Bound::Excluded));
+        let tables = lock(&self.tables);
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
         let (query, recent) =
             tables.topics[ANSWERS].range::<[u8], _>((start, Bound::Unbounded)).next()?;
         Some((query.clone(), Arc::clone(recent)))
     }
 
-    /// Notes that this node has no current state. Unless it gets notices of changes, it `polls`.
+    /// Notes that this node has no current state. With `polls`, the streams ask the leader at
+    /// intervals, which is needed unless the node gets notices of changes.
     pub(crate) fn set_without_state(&self, polls: bool) {
         let mut tables = lock(&self.tables);
-        (tables.published, tables.polls) = (None, polls);
+        tables.published = None;
+        tables.polls = polls;
     }
 
     /// Makes the streams ask the leader, unless the replica publishes.
@@ -226,25 +278,15 @@ impl Feed {
         if !self.has_followers() {
             return;
         }
-        let (mut tables, now) = (lock(&self.tables), clock.now());
+        let mut tables = lock(&self.tables);
+        let now = clock.now();
         if tables.polls && now >= tables.poll_at {
             tables.poll_at = now + POLL_EVERY;
             tables.poll();
         }
         if now >= tables.progress_at {
             tables.progress_at = now + PROGRESS_EVERY;
-            tables.check = match tables.check {
-                Check::Due => Check::Due,
-                Check::Answered { table, place } if tables.has_reached(table, place) => Check::Due,
-                Check::Asked | Check::Answered { .. } | Check::Overdue => Check::Overdue,
-            };
-            tables.for_each(&|table, recent| {
-                if let Some((revision, _)) = tables.published.filter(|_| table != ANSWERS) {
-                    recent.upto = revision;
-                }
-                recent.notices += 1;
-                recent.wake();
-            });
+            tables.report_progress();
         }
     }
 
@@ -290,10 +332,18 @@ pub(super) struct Follower {
     table: usize,
     name: Vec<u8>,
     recent: Arc<Mutex<Recent>>,
+    /// The value of [`Recent::notices`] that this follower has seen last.
     notices: u64,
+    /// The value of [`Recent::polls`] that this follower has seen last.
     polls: u64,
-    /// The waker that the topic has, with its number of wakes at that time.
-    waiting: Option<(u64, Waker)>,
+    waiting: Option<Waiting>,
+}
+
+/// A waker that a follower has left with its topic.
+struct Waiting {
+    waker: Waker,
+    /// The value of [`Recent::wakes`] at that time. Once that changes, the waker is used up.
+    wakes: u64,
 }
 
 impl Follower {
@@ -314,20 +364,20 @@ impl Follower {
             );
             return Err(Error::new(Code::Busy, message));
         }
-        if status.feed.followers.fetch_add(1, Ordering::Relaxed) == 0 {
+        let former_followers = status.feed.followers.fetch_add(1, Ordering::Relaxed);
+        if former_followers == 0 {
+            // The replica does not publish while nobody follows.
             tables.published = None;
         }
-        let place = tables
-            .published
-            .map(|(revision, index)| if table == ANSWERS { index.0 } else { revision });
-        let new = || {
+        let place = tables.published.map(|published| published.place(table));
+        let new_topic = || {
             Arc::new(Mutex::new(Recent {
                 complete_after: place,
                 upto: place.unwrap_or(0),
                 ..Recent::default()
             }))
         };
-        let recent = Arc::clone(tables.topics[table].entry(name.clone()).or_insert_with(new));
+        let recent = Arc::clone(tables.topics[table].entry(name.clone()).or_insert_with(new_topic));
         lock(&recent).followers += 1;
         let notices = lock(&recent).notices;
         let polls = lock(&recent).polls;
@@ -343,7 +393,7 @@ impl Follower {
         }
     }
 
-    /// Appends the items after a place to `items`.
+    /// Waits for news after a place. If there are new items, it appends them to `items`.
     pub(super) fn poll(
         &mut self,
         after: u64,
@@ -351,32 +401,50 @@ impl Follower {
         waker: &Waker,
     ) -> Poll<Result<News>> {
         let mut recent = lock(&self.recent);
-        let was_woken = self.waiting.take_if(|(wakes, _)| *wakes != recent.wakes).is_some();
-        let is_polled = std::mem::replace(&mut self.polls, recent.polls) != recent.polls;
-        let news = if recent.is_closed {
+        let was_woken = self.waiting.as_ref().is_some_and(|waiting| waiting.wakes != recent.wakes);
+        if was_woken {
+            self.waiting = None;
+        }
+        let is_poll_due = self.polls != recent.polls;
+        self.polls = recent.polls;
+        if recent.is_closed {
             return Poll::Ready(Err(Error::stopping(Outcome::NotApplied)));
-        } else if recent.complete_after.map_or(was_woken || is_polled, |first| after < first) {
-            News::Behind
-        } else if recent.upto > after && recent.complete_after.is_some() {
-            let new = recent.items.iter().rev().take_while(|it| it.revision() > after).count();
-            items.extend(recent.items.range(recent.items.len() - new..).cloned());
-            News::Items { upto: recent.upto }
-        } else if std::mem::replace(&mut self.notices, recent.notices) != recent.notices {
-            News::Progress
-        } else {
-            if self.waiting.as_ref().is_none_or(|(_, known)| !known.will_wake(waker)) {
-                recent.wakers.push(waker.clone());
-                self.waiting = Some((recent.wakes, waker.clone()));
-            }
-            return Poll::Pending;
+        }
+
+        let is_behind = match recent.complete_after {
+            Some(complete_after) => after < complete_after,
+            // The replica publishes nothing, so only a query can tell what has happened.
+            None => was_woken || is_poll_due,
         };
-        Poll::Ready(Ok(news))
+        if is_behind {
+            return Poll::Ready(Ok(News::Behind));
+        }
+        let has_advanced = recent.complete_after.is_some() && recent.upto > after;
+        if has_advanced {
+            let newest_first = recent.items.iter().rev();
+            let unseen_count = newest_first.take_while(|item| item.revision() > after).count();
+            items.extend(recent.items.range(recent.items.len() - unseen_count..).cloned());
+            return Poll::Ready(Ok(News::Items { upto: recent.upto }));
+        }
+        if self.notices != recent.notices {
+            self.notices = recent.notices;
+            return Poll::Ready(Ok(News::Progress));
+        }
+
+        let is_registered =
+            self.waiting.as_ref().is_some_and(|waiting| waiting.waker.will_wake(waker));
+        if !is_registered {
+            recent.wakers.push(waker.clone());
+            self.waiting = Some(Waiting { waker: waker.clone(), wakes: recent.wakes });
+        }
+        Poll::Pending
     }
 }
 
 impl Drop for Follower {
     fn drop(&mut self) {
-        let (mut tables, mut recent) = (lock(&self.status.feed.tables), lock(&self.recent));
+        let mut tables = lock(&self.status.feed.tables);
+        let mut recent = lock(&self.recent);
         self.status.feed.followers.fetch_sub(1, Ordering::Relaxed);
         recent.followers -= 1;
         if recent.followers == 0 {

@@ -5,6 +5,9 @@
 //! falls behind the feed, it goes back to queries. So nothing is queued for a slow subscriber. The
 //! reader of a remote client asks the connected node, which runs a reader for it. When keys move, their
 //! reader is replaced by readers of the new owners, which go on at its place.
+//!
+//! A *place* says how far a stream has got in one group. For events it is a revision, and for the
+//! answers to a query an index of the log.
 
 mod budget;
 pub(crate) mod cursor;
@@ -50,6 +53,7 @@ pub(crate) enum Topic {
 }
 
 impl Topic {
+    /// Returns the key, if the topic is about the state of a single key.
     fn key(&self) -> Option<Vec<u8>> {
         match self {
             Self::Events(key) => key.clone().map(String::into_bytes),
@@ -75,7 +79,7 @@ impl Plan {
         Self { groups, topic, cursor: None, start: Start::Now, held_bytes_max: HELD_BYTES_MAX }
     }
 
-    /// The future is boxed here, so that a program does not compile it again.
+    /// Begins the stream. The future is boxed here, so that a program does not compile it again.
     #[inline(never)]
     pub(crate) fn open(
         self,
@@ -98,6 +102,7 @@ impl Plan {
         let readers = self.open_readers(&budget).await?;
         let remote_version = self.remote_version().await;
         let Self { groups, topic, cursor, .. } = self;
+        // Only the group's answer tells whether the cursor is from its namesake in another cluster.
         if cursor.as_ref().is_some_and(|cursor| cursor.has_other_origin(readers[0].reader.origin)) {
             return Err(cursor::foreign_cursor());
         }
@@ -146,14 +151,15 @@ impl Plan {
         Ok(slots)
     }
 
-    /// Asks the node of a remote client for a family's version of the framework. Returns 0 for any
-    /// other stream, and if the node is too old to know the question.
-    async fn remote_version(&self) -> u32 {
+    /// Asks the node of a remote client for a family's version of the framework. Returns `None` for
+    /// any other stream, and if the node fails to answer or is too old to know the question.
+    async fn remote_version(&self) -> Option<u32> {
         let first = &self.groups[0];
-        if first.remote().is_none() || !matches!(self.topic, Topic::Events(None)) {
-            return 0;
+        let follows_all_keys = matches!(self.topic, Topic::Events(None));
+        if first.remote().is_none() || !follows_all_keys {
+            return None;
         }
-        NodeRequest::FrameworkVersion.call(Arc::clone(first)).await.unwrap_or(0)
+        NodeRequest::FrameworkVersion.call(Arc::clone(first)).await.ok()
     }
 }
 
@@ -174,13 +180,14 @@ pub(crate) struct Subscription {
     has_failed: bool,
     budget: Arc<Budget>,
     /// In a remote client: the version of the framework that the family used when the stream began.
-    remote_version: u32,
+    remote_version: Option<u32>,
     /// Whether every node can read a short cursor of this stream, and can find its bounds.
     has_short_cursors: bool,
 }
 
+/// One reader of a stream.
 struct Slot {
-    /// The place of the reader's root among the groups.
+    /// The index of the reader's root in [`Subscription::groups`].
     root: usize,
     reader: Reader,
     /// After the reader has failed: the readers that replace it, or its error.
@@ -196,13 +203,14 @@ impl Subscription {
         Cursor::new(id, self.readers[0].reader.origin, self.places())
     }
 
+    /// Returns how far each reader has got, in the short form if that is possible and of use.
     fn places(&self) -> Places {
         // A place between two events of one revision needs a bound that no region has recorded.
         let is_within_revision = |slot: &Slot| slot.reader.next_of_revision().is_some();
-        if self.readers.len() > 1
+        let uses_short_form = self.readers.len() > 1
             && self.has_short_cursors
-            && !self.readers.iter().any(is_within_revision)
-        {
+            && !self.readers.iter().any(is_within_revision);
+        if uses_short_form {
             let mut roots = vec![ShortPlaces::default(); self.groups.len()];
             for Slot { root, reader, .. } in &self.readers {
                 roots[*root].push(&reader.part.span.start, reader.place());
@@ -210,7 +218,9 @@ impl Subscription {
             return Places::Short(roots);
         }
         let mut roots = vec![SpanMap::new(0); self.groups.len()];
-        self.readers.iter().for_each(|slot| slot.reader.note_places(&mut roots[slot.root]));
+        for slot in &self.readers {
+            slot.reader.note_places(&mut roots[slot.root]);
+        }
         Places::Long(roots)
     }
 
@@ -218,13 +228,16 @@ impl Subscription {
     /// members run a release that reads short cursors.
     fn are_bounds_recorded(&self) -> bool {
         self.readers.iter().all(|slot| {
-            let hosted = slot.reader.part.sink.group();
-            let version =
-                hosted.map_or(self.remote_version, |group| group.status.versions().framework);
-            version >= FORMER_BOUNDS_FROM
+            let version = match slot.reader.part.sink.group() {
+                Some(hosted) => Some(hosted.status.versions().framework),
+                None => self.remote_version,
+            };
+            version.is_some_and(|version| version >= FORMER_BOUNDS_FROM)
         })
     }
 
+    /// Changes to short cursors once each reader begins where a region does. Every node can find
+    /// such bounds again from their hashes.
     fn shorten_cursors_if_possible(&mut self) {
         if !self.has_short_cursors && self.are_bounds_recorded() {
             self.has_short_cursors =
@@ -232,41 +245,66 @@ impl Subscription {
         }
     }
 
-    /// Polls the reader whose turn it is.
+    /// Polls the reader whose turn it is. If its keys have moved, readers of the new owners take
+    /// its slot, and the first of them is polled.
     fn poll_reader(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Item>>> {
+        // The release that records former bounds is also the first to give short answers.
+        let node_gives_short_answers =
+            self.remote_version.is_some_and(|version| version >= FORMER_BOUNDS_FROM);
         loop {
-            let has_many = self.readers.len() > PAGES_AT_ONCE;
-            let Slot { root, reader, successors } = &mut self.readers[self.turn];
-            // The release that records former bounds is also the first to give short answers.
-            reader.wants_short_answers = has_many && self.remote_version >= FORMER_BOUNDS_FROM;
-            if let Some(successors) = successors {
-                let (root, mut new) = (*root, ready!(successors.as_mut().poll(cx))?);
-                new.iter_mut().for_each(|it| it.last_answer = reader.last_answer);
-                self.readers.splice(
-                    self.turn..=self.turn,
-                    new.into_iter().map(|reader| Slot { root, reader, successors: None }),
-                );
+            let has_many_readers = self.readers.len() > PAGES_AT_ONCE;
+            let slot = &mut self.readers[self.turn];
+            slot.reader.wants_short_answers = has_many_readers && node_gives_short_answers;
+            if let Some(opening) = &mut slot.successors {
+                let successors = ready!(opening.as_mut().poll(cx))?;
+                self.replace_reader(successors);
                 // This round may end before it has polled them all.
                 cx.waker().wake_by_ref();
                 continue;
             }
-            let error = match ready!(reader.poll(cx)) {
+            match ready!(slot.reader.poll(cx)) {
                 Ok(next) => return Poll::Ready(Ok(next)),
-                Err(error) => error,
-            };
-            let part = reader.part.clone();
-            let open = Reader::open_all(
-                Arc::clone(&self.groups[*root]),
-                self.topic.clone(),
-                part.span.clone(),
-                Start::After(reader.place()),
-                Arc::clone(&self.budget),
-            );
-            *successors = Some(Box::pin(async move {
-                part.recover(error, 0).await?;
-                open.await
-            }));
+                Err(error) => self.open_successors(error),
+            }
         }
+    }
+
+    /// Begins to open readers that go on where the reader whose turn it is has failed. The opening
+    /// fails with `error` unless the reader's keys have moved.
+    fn open_successors(&mut self, error: Error) {
+        let slot = &mut self.readers[self.turn];
+        let part = slot.reader.part.clone();
+        let opening = Reader::open_all(
+            Arc::clone(&self.groups[slot.root]),
+            self.topic.clone(),
+            part.span.clone(),
+            Start::After(slot.reader.place()),
+            Arc::clone(&self.budget),
+        );
+        slot.successors = Some(Box::pin(async move {
+            part.recover(error, 0).await?;
+            opening.await
+        }));
+    }
+
+    /// Replaces the reader whose turn it is.
+    fn replace_reader(&mut self, mut successors: Vec<Reader>) {
+        let failed = &self.readers[self.turn];
+        let root = failed.root;
+        // A watch must not repeat its last answer only because the key has moved.
+        for successor in &mut successors {
+            successor.last_answer = failed.reader.last_answer;
+        }
+        let slots = successors.into_iter().map(|reader| Slot { root, reader, successors: None });
+        self.readers.splice(self.turn..=self.turn, slots);
+    }
+
+    /// Removes each reader whose span the reader before it can take over, as after a merge.
+    fn join_neighbours(&mut self) {
+        self.readers.dedup_by(|next, previous| {
+            let are_both_reading = previous.successors.is_none() && next.successors.is_none();
+            are_both_reading && previous.reader.join(&next.reader)
+        });
     }
 
     /// Returns the next item; `Ok(None)` is a notice of progress. The stream ends after an error.
@@ -278,19 +316,17 @@ impl Subscription {
         for _ in 0..self.readers.len() {
             self.turn = (self.turn + 1) % self.readers.len();
             while let Poll::Ready(next) = self.poll_reader(cx) {
-                // One notice stands for all groups.
-                if self.turn == 0 || !matches!(next, Ok(None)) {
-                    self.has_failed = next.is_err();
-                    if matches!(next, Ok(None)) {
-                        self.readers.dedup_by(|next, it| {
-                            it.successors.is_none()
-                                && next.successors.is_none()
-                                && it.reader.join(&next.reader)
-                        });
-                        self.shorten_cursors_if_possible();
+                let is_progress_notice = matches!(next, Ok(None));
+                if is_progress_notice {
+                    // The notice of the first reader stands for all groups.
+                    if self.turn != 0 {
+                        continue;
                     }
-                    return Poll::Ready(Some(next));
+                    self.join_neighbours();
+                    self.shorten_cursors_if_possible();
                 }
+                self.has_failed = next.is_err();
+                return Poll::Ready(Some(next));
             }
         }
         // Readers that were opening have dropped pages. Those that waited for room can go on.
@@ -303,9 +339,11 @@ impl Subscription {
     /// Returns the next item, as [`Self::poll`] does, without notices of progress.
     pub(crate) fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Item>>> {
         loop {
-            let Some(next) = ready!(self.poll(cx)) else { return Poll::Ready(None) };
-            if let Some(next) = next.transpose() {
-                return Poll::Ready(Some(next));
+            match ready!(self.poll(cx)) {
+                Some(Ok(Some(item))) => return Poll::Ready(Some(Ok(item))),
+                Some(Ok(None)) => {}
+                Some(Err(error)) => return Poll::Ready(Some(Err(error))),
+                None => return Poll::Ready(None),
             }
         }
     }

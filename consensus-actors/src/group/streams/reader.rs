@@ -43,6 +43,20 @@ const SHORT_ANSWER_BYTES: usize = 8 << 10;
 
 type PageFuture = Pin<Box<dyn Future<Output = Result<EventPage>> + Send>>;
 
+/// A span whose owners are still to be asked.
+pub(super) struct PendingSpan {
+    pub(super) span: Span,
+    /// How often that has failed because the routes were outdated.
+    pub(super) repeats: u32,
+}
+
+impl PendingSpan {
+    pub(super) fn new(span: Span) -> Self {
+        Self { span, repeats: 0 }
+    }
+}
+
+/// Reads a topic within one span of one group.
 pub(crate) struct Reader {
     pub(super) part: Part,
     topic: Topic,
@@ -77,12 +91,15 @@ impl Reader {
         start: Start,
         budget: Arc<Budget>,
     ) -> Result<Vec<Self>> {
-        let (key, mut left, mut readers) = (topic.key(), vec![(span, 0)], Vec::new());
-        while let Some((span, repeats)) = left.pop() {
-            let span = |layout: Layout| {
-                key.as_ref().map_or_else(|| span.clone(), |it| Span::at(layout.position(it)))
+        let key = topic.key();
+        let mut unopened = vec![PendingSpan::new(span)];
+        let mut readers = Vec::new();
+        while let Some(PendingSpan { span, repeats }) = unopened.pop() {
+            let span_for = |layout: Layout| match &key {
+                Some(key) => Span::at(layout.position(key)),
+                None => span.clone(),
             };
-            let parts = Part::find(&root, &span).await?;
+            let parts = Part::find(&root, &span_for).await?;
             // Readers take turns. Without a leader, each turn would last until its deadline, so the
             // first error that new routes cannot mend ends all openings.
             let openings = Vec::from_iter(parts.iter().map(|part| async {
@@ -93,12 +110,14 @@ impl Reader {
             }));
             for (opened, part) in try_join_all(openings).await?.into_iter().zip(parts) {
                 match opened {
-                    Some(Self { divide_at: Some(at), .. }) => {
-                        let halves = [part.span.below(&at), part.span.from(&at)];
-                        left.extend(halves.into_iter().flatten().map(|half| (half, 0)));
+                    // The region cannot give the events of this span in one sequence.
+                    Some(Self { divide_at: Some(bound), .. }) => {
+                        let halves = [part.span.below(&bound), part.span.from(&bound)];
+                        unopened.extend(halves.into_iter().flatten().map(PendingSpan::new));
                     }
                     Some(reader) => readers.push(reader),
-                    None => left.push((part.span, repeats + 1)),
+                    // The keys have moved, so the span is tried again with the new routes.
+                    None => unopened.push(PendingSpan { span: part.span, repeats: repeats + 1 }),
                 }
             }
         }
@@ -106,12 +125,12 @@ impl Reader {
         Ok(readers)
     }
 
+    /// Opens the reader of one part, and reads its first page.
     async fn open(part: Part, topic: Topic, start: Start, budget: &Arc<Budget>) -> Result<Self> {
-        let follower = part
-            .sink
-            .group()
-            .map(|it| Follower::new(Arc::clone(&it.status), &topic))
-            .transpose()?;
+        let follower = match part.sink.group() {
+            Some(hosted) => Some(Follower::new(Arc::clone(&hosted.status), &topic)?),
+            None => None,
+        };
         let mut reader = Self {
             part,
             divide_at: None,
@@ -129,7 +148,8 @@ impl Reader {
         };
         let _turn = budget.first_pages.acquire().await;
         let page = reader.query_at_once(start).await?;
-        (reader.origin, reader.after) = (page.origin, page.after);
+        reader.origin = page.origin;
+        reader.after = page.after;
         reader.divide_at.clone_from(&page.divide_at);
         if budget.is_spent() && !page.items.is_empty() {
             // The page is read again when there is room.
@@ -139,31 +159,34 @@ impl Reader {
                 Start::After(_) | Start::Now => reader.query(Start::After(page.after)),
             });
         } else {
-            reader.add(page);
+            reader.take_page(page);
         }
         Ok(reader)
     }
 
-    /// Answers [`NodeRequest::Next`].
+    /// Answers [`NodeRequest::Next`]: waits for the items after a place, for a remote client. The
+    /// page is empty if a notice of progress comes first.
     pub(crate) async fn next_page(
         part: Part,
         topic: Topic,
         after: u64,
         last_answer: Option<u64>,
     ) -> Result<EventPage> {
+        // Each request of a watch runs its query, so these runs are spaced as the replica's are.
         if last_answer.is_some() {
             tokio::time::sleep(SPACING).await;
         }
         let budget = Budget::new(HELD_BYTES_MAX);
         let mut reader = Self::open(part, topic, Start::After(after), &budget).await?;
         reader.last_answer = last_answer;
-        let (mut items, mut bytes) = (Vec::new(), 0);
+        let mut items = Vec::new();
+        let mut bytes = 0;
         while let Some(item) = poll_fn(|cx| reader.poll(cx)).await? {
             bytes += item.size();
             items.push(item);
-            if reader.items.is_empty()
-                || bytes >= PAGE_LIMIT.bytes && reader.next_of_revision().is_none()
-            {
+            // The next page begins after a revision, so this one must not end within one.
+            let is_full = bytes >= PAGE_LIMIT.bytes && reader.next_of_revision().is_none();
+            if reader.items.is_empty() || is_full {
                 break;
             }
         }
@@ -176,7 +199,8 @@ impl Reader {
         })
     }
 
-    /// Answers [`NodeRequest::NextIfShort`].
+    /// Answers [`NodeRequest::NextIfShort`]. In place of a long page it only says that there is
+    /// more, which the client then reads by a query, within its budget.
     pub(crate) async fn next_short_page(part: Part, topic: Topic, after: u64) -> Result<EventPage> {
         let page = Self::next_page(part, topic, after, None).await?;
         if page.items.iter().map(Item::size).sum::<usize>() <= SHORT_ANSWER_BYTES {
@@ -190,58 +214,59 @@ impl Reader {
         if self.items.is_empty() { self.upto } else { self.after }
     }
 
+    /// Returns the next item, if it has the same revision as the last one that was returned.
+    ///
     /// After a merge, events of several keys may share a revision. They are ordered by position.
     pub(super) fn next_of_revision(&self) -> Option<&Item> {
-        self.items.front().filter(|it| it.revision() == self.after)
+        self.items.front().filter(|next| next.revision() == self.after)
     }
 
     /// Notes for each position up to which place all items were returned.
     pub(super) fn note_places(&self, places: &mut SpanMap<u64>) {
         if !matches!(self.topic, Topic::Events(None)) {
-            return *places = SpanMap::new(self.place());
+            *places = SpanMap::new(self.place());
+            return;
         }
         places.set(&self.part.span, self.place());
-        if let Some(rest) = self
-            .next_of_revision()
-            .and_then(|it| self.part.span.from(&self.part.layout.position(it.key())))
-        {
+        let Some(next) = self.next_of_revision() else { return };
+        // The last revision was returned only for the positions below that of the next item.
+        let next_position = self.part.layout.position(next.key());
+        if let Some(rest) = self.part.span.from(&next_position) {
             places.set(&rest, self.after - 1);
         }
     }
 
     /// Takes over the span of the next reader, if both are at the same place in the same region.
+    /// Returns whether it has done so.
     pub(super) fn join(&mut self, next: &Self) -> bool {
-        let fits = self.items.is_empty()
-            && next.items.is_empty()
-            && self.upto == next.upto
-            && self.part.sink.name() == next.part.sink.name()
-            && self.part.span.end.as_ref() == Some(&next.part.span.start);
-        if fits {
+        let is_at_same_place =
+            self.items.is_empty() && next.items.is_empty() && self.upto == next.upto;
+        let is_same_region = self.part.sink.name() == next.part.sink.name();
+        let is_adjacent = self.part.span.end.as_ref() == Some(&next.part.span.start);
+        let can_join = is_at_same_place && is_same_region && is_adjacent;
+        if can_join {
             self.part.span.end.clone_from(&next.part.span.end);
+            // A request that is under way covers only the former span.
             self.request = Some(self.query(Start::After(self.upto)));
         }
-        fits
+        can_join
     }
 
     /// Returns the span, if only the events of its keys are wanted.
-    fn filter(&self) -> Option<&Span> {
-        Some(&self.part.span).filter(|it| matches!(self.topic, Topic::Events(None)) && !it.is_all())
+    fn span_filter(&self) -> Option<&Span> {
+        let span = &self.part.span;
+        let needs_filter = matches!(self.topic, Topic::Events(None)) && !span.is_all();
+        needs_filter.then_some(span)
     }
 
     /// Returns the next item; `None` is a notice of progress.
+    ///
+    /// Items that the reader holds come first, then those of an open request. After that, a reader
+    /// on a node follows the feed, and that of a remote client asks its node.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Item>>> {
         loop {
-            while let Some(item) = self.items.pop_front() {
-                self.after = item.revision();
-                if self.items.is_empty() {
-                    self.charge = None;
-                    self.items.shrink_to(SPARE_SLOTS);
-                }
-                let hash = matches!(self.topic, Topic::Answers(_))
-                    .then(|| twox_hash::XxHash3_64::oneshot(item.value()));
-                if hash.is_none() || std::mem::replace(&mut self.last_answer, hash) != hash {
-                    return Poll::Ready(Ok(Some(item)));
-                }
+            if let Some(item) = self.pop_item() {
+                return Poll::Ready(Ok(Some(item)));
             }
             self.after = self.upto;
             // Other readers hold items. The stream polls this one again when it has returned those,
@@ -255,7 +280,8 @@ impl Reader {
                     // The stream replaces this reader by two, as it does after a split.
                     self.part.report_as_moved()?;
                 }
-                self.add(page);
+                self.take_page(page);
+                // A remote client has no feed, so an empty page is its notice of progress.
                 if self.follower.is_none() && self.items.is_empty() {
                     return Poll::Ready(Ok(None));
                 }
@@ -268,23 +294,15 @@ impl Reader {
             match ready!(follower.poll(self.after, &mut self.items, cx.waker()))? {
                 News::Items { upto } => {
                     self.upto = upto;
-                    if self.filter().is_some() {
-                        self.items.retain(|it| self.part.layout.is_in(it.key(), &self.part.span));
+                    if self.span_filter().is_some() {
+                        self.items
+                            .retain(|event| self.part.layout.is_in(event.key(), &self.part.span));
                     }
                     self.charge_items();
                 }
                 News::Behind => self.request = Some(self.query(Start::After(self.after))),
                 News::Progress => {
-                    // Another node may have answered, with an index that means nothing here.
-                    let may_have_missed = follower.status.interferes_by_key
-                        && matches!(self.topic, Topic::Answers(_));
-                    let checks_replica = follower.status.feed.take_check();
-                    // A node that is cut off or behind must not look like one of a quiet group.
-                    if may_have_missed
-                        || (checks_replica && !KnownBug::StreamTrustsReplica.is_back())
-                        || !follower.status.has_caught_up()
-                        || follower.status.byzantine().is_some()
-                    {
+                    if must_confirm_progress(follower, &self.topic) {
                         self.request = Some(self.query(Start::After(self.after)));
                     }
                     return Poll::Ready(Ok(None));
@@ -293,26 +311,53 @@ impl Reader {
         }
     }
 
-    fn add(&mut self, page: EventPage) {
+    /// Takes the next item that the reader holds. A watch skips answers that equal the one before.
+    fn pop_item(&mut self) -> Option<Item> {
+        while let Some(item) = self.items.pop_front() {
+            self.after = item.revision();
+            if self.items.is_empty() {
+                self.charge = None;
+                self.items.shrink_to(SPARE_SLOTS);
+            }
+            if matches!(self.topic, Topic::Answers(_)) {
+                let hash = twox_hash::XxHash3_64::oneshot(item.value());
+                if self.last_answer == Some(hash) {
+                    continue;
+                }
+                self.last_answer = Some(hash);
+            }
+            return Some(item);
+        }
+        None
+    }
+
+    /// Holds the items of a page, and prepares the query for the next page if there is one.
+    fn take_page(&mut self, page: EventPage) {
         if let Some(follower) = &self.follower {
             follower.on_answer(page.upto);
         }
-        (self.items, self.upto) = (page.items.into(), page.upto);
+        self.items = page.items.into();
+        self.upto = page.upto;
         self.after = self.after.max(page.after);
         self.charge_items();
         self.request = page.has_more.then(|| self.query(Start::After(page.upto)));
     }
 
+    /// Counts the items that the reader holds against the stream's budget.
     fn charge_items(&mut self) {
         self.charge = Some(self.budget.charge(self.items.iter().map(Item::size).sum()));
     }
 
     /// Returns the request with which a remote client waits for the next items.
     fn ask_node(&self) -> PageFuture {
-        let topic = self.filter().cloned().map_or_else(|| self.topic.clone(), Topic::Within);
-        let request = match self.wants_short_answers {
-            true => NodeRequest::NextIfShort { topic, after: self.after },
-            false => NodeRequest::Next { topic, after: self.after, last_answer: self.last_answer },
+        let topic = match self.span_filter() {
+            Some(span) => Topic::Within(span.clone()),
+            None => self.topic.clone(),
+        };
+        let request = if self.wants_short_answers {
+            NodeRequest::NextIfShort { topic, after: self.after }
+        } else {
+            NodeRequest::Next { topic, after: self.after, last_answer: self.last_answer }
         };
         let part = self.part.clone();
         Box::pin(async move {
@@ -344,18 +389,18 @@ impl Reader {
 
     /// Returns a linearizable query for the next page. It is sent when it is polled.
     fn query_at_once(&self, start: Start) -> PageFuture {
-        let (part, span) = (self.part.clone(), self.filter().cloned().unwrap_or_default());
+        let part = self.part.clone();
+        let span = self.span_filter().cloned().unwrap_or_default();
         let group = Arc::clone(&part.sink);
         match self.topic.clone() {
             Topic::Within(_) => unreachable!("only a request has it"),
             Topic::Events(key) => Box::pin(async move {
                 part.check().await?;
-                let page = Call::<EventPage>::of_effect_query(
-                    group,
-                    &EffectQuery::Events { key, start }.within(&span),
-                )
-                .deadline(DEADLINE)
-                .await?;
+                let query = EffectQuery::Events { key, start }.within(&span);
+                let call = Call::<EventPage>::of_effect_query(group, &query);
+                let page = call.deadline(DEADLINE).await?;
+                // A page begins later than asked if events were dropped, and earlier if the group
+                // has never reached the cursor's revision.
                 match start {
                     Start::After(after) if page.after > after => Err(too_old()),
                     Start::After(after) if page.after < after => Err(foreign_cursor()),
@@ -375,6 +420,19 @@ impl Reader {
             }),
         }
     }
+}
+
+/// Returns whether a reader that reports progress must also send a query. A node that is cut off or
+/// behind must not look like one of a quiet group.
+fn must_confirm_progress(follower: &Follower, topic: &Topic) -> bool {
+    let status = &follower.status;
+    // Another node may have answered, with an index that means nothing here.
+    let may_have_missed = status.interferes_by_key && matches!(topic, Topic::Answers(_));
+    let checks_replica = status.feed.take_check();
+    may_have_missed
+        || (checks_replica && !KnownBug::StreamTrustsReplica.is_back())
+        || !status.has_caught_up()
+        || status.byzantine().is_some()
 }
 
 fn too_old() -> Error {

@@ -15,7 +15,10 @@ use consensus_core::{
 };
 use twox_hash::XxHash3_64;
 
-use super::{cursor::foreign_cursor, reader::DEADLINE};
+use super::{
+    cursor::foreign_cursor,
+    reader::{DEADLINE, PendingSpan},
+};
 use crate::{
     base::error::{Code, Error, Result},
     group::calls::{call::Call, node_request::compact, pending_call::CallSink, router::Part},
@@ -36,7 +39,7 @@ pub(super) struct ShortPlaces {
 }
 
 impl ShortPlaces {
-    /// Adds the next span, which begins at `start`.
+    /// Adds the next span, which begins at `start`. Neighbours with one revision become one span.
     pub(super) fn push(&mut self, start: &str, revision: u64) {
         match self.revisions.last() {
             Some(last) if *last == revision => return,
@@ -57,6 +60,7 @@ impl ShortPlaces {
             return Ok(places);
         }
         let found = find_bounds(root, &self.bounds).await?;
+        // Each revision holds from its bound to the end, until the next one overwrites a part.
         let mut rest = Span::default();
         for (hash, revision) in self.bounds.iter().zip(&self.revisions[1..]) {
             let bound = found[hash].clone().ok_or_else(unknown_bound)?;
@@ -81,13 +85,12 @@ type Wanted = BTreeMap<BoundHash, Option<String>>;
 /// Looks for bounds in the routes, and asks the regions only if some are missing there.
 async fn find_bounds(root: &Arc<dyn CallSink>, hashes: &[BoundHash]) -> Result<Wanted> {
     let mut wanted = Wanted::from_iter(hashes.iter().map(|hash| (*hash, None)));
-    let offer = |wanted: &mut Wanted, bound: &str| {
-        wanted.entry(hash(bound)).and_modify(|position| *position = Some(bound.to_owned()));
-    };
-    let mut unasked = vec![(Span::default(), 0)];
-    while let Some((span, repeats)) = unasked.pop() {
+    let mut unasked = vec![PendingSpan::new(Span::default())];
+    while let Some(PendingSpan { span, repeats }) = unasked.pop() {
         let parts = Part::find(root, &|_| span.clone()).await?;
-        parts.iter().for_each(|part| offer(&mut wanted, &part.span.start));
+        for part in &parts {
+            note_if_wanted(&mut wanted, &part.span.start);
+        }
         for part in parts {
             if wanted.values().all(Option::is_some) {
                 return Ok(wanted);
@@ -95,16 +98,26 @@ async fn find_bounds(root: &Arc<dyn CallSink>, hashes: &[BoundHash]) -> Result<W
             let query = EffectQuery::FormerBounds.within(&part.span);
             let call = Call::<Vec<String>>::of_effect_query(Arc::clone(&part.sink), &query);
             match call.deadline(DEADLINE).await {
-                Ok(bounds) => bounds.iter().for_each(|bound| offer(&mut wanted, bound)),
+                Ok(bounds) => {
+                    for bound in &bounds {
+                        note_if_wanted(&mut wanted, bound);
+                    }
+                }
                 // The routes were outdated, so the new ones may have the bound.
                 Err(error) => {
                     part.recover(error, repeats).await?;
-                    unasked.push((part.span, repeats + 1));
+                    unasked.push(PendingSpan { span: part.span, repeats: repeats + 1 });
                 }
             }
         }
     }
     Ok(wanted)
+}
+
+fn note_if_wanted(wanted: &mut Wanted, bound: &str) {
+    if let Some(position) = wanted.get_mut(&hash(bound)) {
+        *position = Some(bound.to_owned());
+    }
 }
 
 pub(crate) fn unknown_bound() -> Error {
@@ -128,14 +141,16 @@ pub(super) fn to_text(roots: &[ShortPlaces]) -> String {
     URL_SAFE_NO_PAD.encode(compact(&encoded))
 }
 
+/// Reads what [`to_text`] has written. Returns `None` if the text is damaged.
 pub(super) fn from_text(text: &str) -> Option<Vec<ShortPlaces>> {
-    let (lowest, roots): Encoded = read_value(&URL_SAFE_NO_PAD.decode(text).ok()?).ok()?;
+    let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
+    let (lowest, roots): Encoded = read_value(&bytes).ok()?;
     let decode = |(offsets, hashes): (Vec<u64>, Bytes)| {
         let (bounds, []) = hashes.as_chunks::<HASH_BYTES>() else { return None };
         let revisions = offsets.iter().map(|offset| lowest.checked_add(*offset));
         let revisions: Vec<u64> = revisions.collect::<Option<_>>()?;
-        let fits = revisions.len() == bounds.len() + 1;
-        fits.then(|| ShortPlaces { revisions, bounds: bounds.to_vec() })
+        let has_revision_per_span = revisions.len() == bounds.len() + 1;
+        has_revision_per_span.then(|| ShortPlaces { revisions, bounds: bounds.to_vec() })
     };
     roots.into_iter().map(decode).collect()
 }

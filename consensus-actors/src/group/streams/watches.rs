@@ -17,6 +17,7 @@ pub(super) const SPACING: Duration = Duration::from_millis(50);
 /// How long queries run at a time. They then pause nine times as long as they took.
 const SLICE: Duration = Duration::from_millis(5);
 
+/// How far a replica has got with running its watched queries.
 #[derive(Default)]
 pub(crate) struct Watches {
     /// The applied index at which the last pass over all queries began.
@@ -27,16 +28,19 @@ pub(crate) struct Watches {
 }
 
 impl Watches {
-    /// Runs queries, if it is time. Returns whether some are left.
+    /// Runs queries for one slice of time, unless they pause. Returns `false` once all have seen
+    /// the present state.
     pub(crate) fn run(&mut self, feed: &Feed, replica: &AnyReplica, clock: &NodeClock) -> bool {
-        let (applied, start) = (replica.applied(), clock.now());
-        if self.last.is_none() && self.began == applied {
+        let applied = replica.applied();
+        let start = clock.now();
+        let is_between_passes = self.last.is_none();
+        if is_between_passes && self.began == applied {
             return false;
         }
         if start < self.not_before {
             return true;
         }
-        if self.last.is_none() {
+        if is_between_passes {
             self.began = applied;
         }
         while let Some((query, recent)) = feed.next_watch(self.last.take().as_deref()) {
@@ -57,6 +61,7 @@ impl Watches {
     }
 }
 
+/// Wraps an answer as an item of a stream, whose place is the index of the state that gave it.
 pub(super) fn answer_item(index: Index, answer: &[u8]) -> Item {
     Item::new(Kind::Event, WallTime(0), &[], &[], answer).with_revision(index.0)
 }
