@@ -64,7 +64,7 @@ impl<P: HostedLog> EffectSink<P> for FaultySink<P> {
         for (Address { node, seat }, message) in messages {
             let mut told = Vec::new();
             self.liar.send(node, message, &mut told);
-            let told = told.into_iter().map(|(node, it)| (Address { node, seat }, it));
+            let told = told.into_iter().map(|(node, message)| (Address { node, seat }, message));
             self.sink.send(told.collect::<Vec<_>>().drain(..));
         }
     }

@@ -152,7 +152,7 @@ fn answer_as(call: Call<Bytes>, deadline: Option<Duration>, may_batch: bool) -> 
 impl Group {
     /// Returns whether the placement driver chooses the members.
     pub(crate) fn is_placed(&self) -> bool {
-        self.family.as_ref().is_some_and(|it| it.is_placed())
+        self.family.as_ref().is_some_and(|family| family.is_placed())
     }
 
     /// Returns false for a region of which this node is no member.
@@ -171,7 +171,7 @@ impl Group {
 
     /// Returns false for a region that has no keys yet, or has given them away.
     pub(crate) fn is_routed(&self) -> bool {
-        self.router.as_ref().is_none_or(|it| it.is_owner(&self.name))
+        self.router.as_ref().is_none_or(|router| router.is_owner(&self.name))
     }
 
     fn query_request(&self, operation: &Operation, call: NamedCall<'_>) -> Result<Ask> {
@@ -195,7 +195,7 @@ impl Group {
             None => Ask::Command(command),
         };
         Ok(answer_as(
-            Call::new(self.sink(), Ok(ask)).with_eventual(|it| *it = options),
+            Call::new(self.sink(), Ok(ask)).with_eventual(|eventual| *eventual = options),
             deadline,
             may_batch,
         ))
@@ -215,25 +215,31 @@ impl Group {
         deadline: Option<Duration>,
     ) -> Result<Answer> {
         let options = call.eventual.clone();
-        let call =
-            self.query_call(call)?.with_consistency(reading).with_eventual(|it| *it = options);
+        let call = self
+            .query_call(call)?
+            .with_consistency(reading)
+            .with_eventual(|eventual| *eventual = options);
         // A witness asks the leader, whose release may have no cursors.
         let knows_cursors = || {
             self.log.status.versions().framework >= EFFECTS_FROM
                 || !self.log.status.membership().is_witness(self.identity.node)
         };
-        let answer: Answer = match self.kind.event_type.is_some() && knows_cursors() {
-            true => Box::pin(async move {
-                let (answer, cursor) =
-                    with_cursor(deadline.into_iter().fold(call, Call::deadline)).await?;
+        let answer: Answer = if self.kind.event_type.is_some() && knows_cursors() {
+            Box::pin(async move {
+                let call = match deadline {
+                    Some(deadline) => call.deadline(deadline),
+                    None => call,
+                };
+                let (answer, cursor) = with_cursor(call).await?;
                 Ok(Replied {
                     reply: arguments::to_json(&answer.reply)?,
                     token: answer.token,
                     session: None,
                     cursor: Some(cursor),
                 })
-            }),
-            false => answer(call, deadline),
+            })
+        } else {
+            answer(call, deadline)
         };
         // Queries change nothing, so a failed one has certainly not been applied.
         Ok(Box::pin(async { answer.await.map_err(|e| e.with_outcome(Outcome::NotApplied)) }))
@@ -250,8 +256,9 @@ impl Group {
             Some(state) => Arc::new(KeySink::new(self.sink(), state)),
             None => self.sink(),
         };
-        let delete = Call::new(sink, Ok(Ask::Command(Bytes::new())))
-            .with_eventual(|it| *it = EventualOptions { is_delete: true, ..call.eventual });
+        let delete = Call::new(sink, Ok(Ask::Command(Bytes::new()))).with_eventual(|eventual| {
+            *eventual = EventualOptions { is_delete: true, ..call.eventual }
+        });
         Ok(answer(key.into_iter().fold(delete, Call::key), deadline))
     }
 
@@ -277,7 +284,7 @@ impl Group {
         if !(self.kind.state.is_transactional)(operation.name) {
             let can = commands
                 .iter()
-                .map(|it| it.name)
+                .map(|operation| operation.name)
                 .filter(|name| (self.kind.state.is_transactional)(name));
             let message = format!(
                 "the command {:?} of {:?} cannot be part of a transaction: its method is not \
@@ -295,11 +302,11 @@ impl Group {
     pub(crate) fn transactions(&self) -> oneshot::Receiver<TransactionReport> {
         let (report, reported) = oneshot::channel();
         let status = Arc::clone(&self.log.status);
-        self.log.replica().run(move |it| {
-            let (locks, unfinished) = it
+        self.log.replica().run(move |host| {
+            let (locks, unfinished) = host
                 .replica()
                 .unfinished()
-                .map(|open| (it.replica().locks_of(open.id).cloned(), open))
+                .map(|open| (host.replica().locks_of(open.id).cloned(), open))
                 .unzip();
             report.send(TransactionReport { unfinished, locks, now: status.voter_time() }).ok();
         });
@@ -310,7 +317,7 @@ impl Group {
     pub(crate) fn key_report(&self) -> impl Future<Output = Option<KeyReport>> + use<> {
         let (report, reported) = oneshot::channel();
         if !self.is_eventual() && !self.log.status.membership().is_witness(self.identity.node) {
-            self.log.replica().run(move |it| _ = report.send(it.key_report()));
+            self.log.replica().run(move |host| _ = report.send(host.key_report()));
         }
         let reported = tokio::time::timeout(Duration::from_secs(1), reported);
         async { reported.await.ok()?.ok()? }
@@ -319,7 +326,7 @@ impl Group {
     /// Returns the state of timers and messages, if the replica answers within a second.
     pub(crate) fn effect_report(&self) -> impl Future<Output = Option<EffectReport>> + use<> {
         let (report, reported) = oneshot::channel();
-        self.log.replica().run(move |it| _ = report.send(it.effect_report()));
+        self.log.replica().run(move |host| _ = report.send(host.effect_report()));
         let reported = tokio::time::timeout(Duration::from_secs(1), reported);
         async { reported.await.ok()?.ok() }
     }
@@ -333,7 +340,7 @@ impl Group {
     pub(crate) fn resign(&self) -> oneshot::Receiver<bool> {
         let (resigned, settled) = oneshot::channel();
         if self.log.status.first_members().is_some() {
-            self.log.replica().run(|it| it.resign(resigned));
+            self.log.replica().run(|host| host.resign(resigned));
         }
         settled
     }
@@ -344,7 +351,7 @@ impl Group {
             return data.idle();
         }
         let (waits, idle) = oneshot::channel();
-        self.log.replica().run(|it| it.notify_when_idle(waits));
+        self.log.replica().run(|host| host.notify_when_idle(waits));
         idle
     }
 
@@ -355,14 +362,20 @@ impl Group {
             self.log.protocol.request_follower_progress(answer);
             return answered.await.unwrap_or_default();
         }
-        self.log.replica().run(|it| it.request_follower_progress(answer));
-        answered.await.into_iter().flatten().map(|(it, index)| (node_of(it), index)).collect()
+        self.log.replica().run(|host| host.request_follower_progress(answer));
+        answered
+            .await
+            .into_iter()
+            .flatten()
+            .map(|(member, index)| (node_of(member), index))
+            .collect()
     }
 
     /// Takes a snapshot of the state that this node has applied, and returns which snapshot it is.
     pub(crate) fn take_snapshot(&self) -> SnapshotResult {
         let replica = self.log.replica().clone();
-        let (node, name) = (self.identity.node, self.name.clone());
+        let node = self.identity.node;
+        let name = self.name.clone();
         let is_witness = self.log.status.read().0.membership.is_witness(node);
         let has_begun = self.log.status.first_members().is_some();
         Box::pin(async move {
@@ -378,7 +391,7 @@ impl Group {
                 return Err(Error::new(Code::SnapshotFailed, message));
             }
             let (waiter, saved) = oneshot::channel();
-            replica.run(|it| it.request_snapshot(waiter));
+            replica.run(|host| host.request_snapshot(waiter));
             saved.await.map_err(|_| Error::stopping(Outcome::Unknown))?
         })
     }
@@ -397,7 +410,8 @@ impl Group {
 
     /// Returns what the group's transactions do, and for how long the oldest is in doubt.
     pub(crate) fn transaction_status(&self) -> (TransactionStatus, Option<Duration>) {
-        let (status, now) = (self.log.status.transactions(), self.log.status.voter_time());
+        let status = self.log.status.transactions();
+        let now = self.log.status.voter_time();
         (status, status.oldest.map(|oldest| now.since(oldest)))
     }
 
@@ -454,8 +468,8 @@ impl ClientEndpoint for Group {
         let contact = |member| Some((member, addresses.get(&member)?.clone()));
         let members = membership.members().filter_map(contact).collect();
         // A client stays at the node that it has chosen.
-        let leader =
-            leader.map(|it| if self.protocol.is_leaderless() { self.identity.node } else { it });
+        let leader = leader
+            .map(|leader| if self.protocol.is_leaderless() { self.identity.node } else { leader });
         ClusterInfo { leader, members }
     }
 

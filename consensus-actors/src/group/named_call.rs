@@ -45,7 +45,8 @@ pub(super) fn find_operation(
         // The caller may have meant an operation of the other kind.
         let names = |of: &'static [Operation]| of.iter().map(|operation| operation.name);
         let meant = did_you_mean(name, names(operations).chain(names(others)));
-        let (known, known_others) = (listed(names(operations)), listed(names(others)));
+        let known = listed(names(operations));
+        let known_others = listed(names(others));
         let (kinds, other_kinds) = match kind {
             "command" => ("commands", "queries"),
             _ => ("queries", "commands"),

@@ -32,13 +32,14 @@ pub(super) struct OutputQueue {
 
 impl OutputQueue {
     pub(super) fn push_entries(&mut self, now: Time, mut entries: Vec<Decided>) {
-        let is_awaited = |it: &Decided| it.ticket.is_some() || it.index <= self.read_at;
+        let is_awaited = |entry: &Decided| entry.ticket.is_some() || entry.index <= self.read_at;
         self.is_urgent |=
             now >= self.due || entries.len() >= BATCH_MIN || entries.iter().any(is_awaited);
         self.due = now + GAP_MAX;
-        match self.entries.is_empty() {
-            true => self.entries = entries,
-            false => self.entries.append(&mut entries),
+        if self.entries.is_empty() {
+            self.entries = entries
+        } else {
+            self.entries.append(&mut entries)
         }
     }
 
@@ -102,7 +103,9 @@ mod tests {
     fn entries_wait_within_limits() {
         let mut queue = collecting();
         assert!(!queue.can_wait(NOW + GAP_MAX));
-        (1..ENTRIES_MAX).for_each(|more| push(&mut queue, 2 + more as u64, None));
+        for more in 1..ENTRIES_MAX {
+            push(&mut queue, 2 + more as u64, None);
+        }
         assert!(!queue.can_wait(NOW));
     }
 

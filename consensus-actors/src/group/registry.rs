@@ -89,7 +89,8 @@ impl Groups {
 
     /// Checks that a group can be started under this name.
     pub(crate) fn check_free(&self, name: &str) -> Result {
-        let (tables, id) = (lock(&self.tables), GroupId::named(name));
+        let tables = lock(&self.tables);
+        let id = GroupId::named(name);
         let message = match tables.running.get(&id) {
             Some(Running { name: other, .. }) => {
                 format!("this node already hosts a group {other:?}; use another name than {name:?}")
@@ -106,10 +107,14 @@ impl Groups {
     /// Adds actors, which get ticks from now on, and opens their snapshots. In a region, the former
     /// roles end.
     pub(crate) fn start(&self, id: GroupId, running: Running, snapshots: Option<Open>) {
-        snapshots.into_iter().for_each(|open| self.archive.do_send(open));
+        if let Some(open) = snapshots {
+            self.archive.do_send(open);
+        }
         let former = lock(&self.tables).running.insert(id, running);
         lock(&self.tables).ticks_left = 0;
-        former.into_iter().for_each(|it| (it.end_actors)());
+        if let Some(former) = former {
+            (former.end_actors)();
+        }
     }
 
     /// Delivers the peers' items for an id to `receiver` from now on.
@@ -130,9 +135,11 @@ impl Groups {
     pub(crate) fn stop(&self, name: &str) {
         let mut tables = lock(&self.tables);
         tables.by_name.remove(name);
-        (tables.busy, tables.ticks_left) = (Vec::new(), 0);
+        tables.busy = Vec::new();
+        tables.ticks_left = 0;
         tables.stopped.insert(GroupId::named(name));
-        let ids = tables.running.iter().filter(|(_, it)| *it.name == *name).map(|(id, _)| *id);
+        let ids =
+            tables.running.iter().filter(|(_, running)| *running.name == *name).map(|(id, _)| *id);
         let ended: Vec<_> = Vec::from_iter(ids)
             .into_iter()
             .filter_map(|id| Some((id, tables.running.remove(&id)?)))
@@ -143,14 +150,19 @@ impl Groups {
             self.records.unregister(running.storage);
             self.archive.do_send(Close(running.storage));
             (running.end_actors)();
-            running.replica.inspect(|it| it.post(Mail::Stop));
+            if let Some(replica) = running.replica {
+                replica.post(Mail::Stop);
+            }
         }
     }
 
     pub(crate) fn stop_all(&self) {
-        let names =
-            Vec::from_iter(lock(&self.tables).running.values().map(|it| Arc::clone(&it.name)));
-        names.iter().for_each(|name| self.stop(name));
+        let names = Vec::from_iter(
+            lock(&self.tables).running.values().map(|running| Arc::clone(&running.name)),
+        );
+        for name in &names {
+            self.stop(name);
+        }
         lock(&self.tables).sinks = SortedMap::new();
     }
 
@@ -165,27 +177,27 @@ impl Groups {
 
     /// Returns the groups that are no regions.
     pub(crate) fn unsharded(&self) -> SortedMap<String, Arc<Group>> {
-        self.those(|it| it.family.is_none())
+        self.matching(|group| group.family.is_none())
     }
 
     /// Returns the groups whose members are those of the cluster.
     pub(crate) fn on_all_nodes(&self) -> SortedMap<String, Arc<Group>> {
-        self.those(|it| !it.is_placed() && it.has_replica())
+        self.matching(|group| !group.is_placed() && group.has_replica())
     }
 
-    fn those(&self, is_wanted: fn(&Group) -> bool) -> SortedMap<String, Arc<Group>> {
+    fn matching(&self, is_wanted: fn(&Group) -> bool) -> SortedMap<String, Arc<Group>> {
         let tables = lock(&self.tables);
         tables
             .by_name
             .iter()
-            .filter(|(_, it)| is_wanted(it))
-            .map(|(name, it)| (name.clone(), Arc::clone(it)))
+            .filter(|(_, group)| is_wanted(group))
+            .map(|(name, group)| (name.clone(), Arc::clone(group)))
             .collect()
     }
 
     /// Returns the name of a group that runs.
     pub(crate) fn name(&self, id: GroupId) -> Option<Arc<str>> {
-        lock(&self.tables).running.get(&id).map(|it| Arc::clone(&it.name))
+        lock(&self.tables).running.get(&id).map(|running| Arc::clone(&running.name))
     }
 
     /// Returns the receiver of calls to the log of a group.
@@ -249,11 +261,17 @@ impl TickReceiver for Groups {
     fn tick(&self) {
         let Tables { running, busy, ticks_left, .. } = &mut *lock(&self.tables);
         if *ticks_left == 0 {
-            *busy =
-                running.values().map(|it| &it.ticks).filter(|it| !it.is_idle()).cloned().collect();
+            *busy = running
+                .values()
+                .map(|group| &group.ticks)
+                .filter(|ticks| !ticks.is_idle())
+                .cloned()
+                .collect();
             *ticks_left = self.idle_period.max(1);
         }
         *ticks_left -= 1;
-        busy.iter().for_each(|it| it.tick());
+        for ticks in busy {
+            ticks.tick();
+        }
     }
 }

@@ -74,7 +74,8 @@ pub(super) struct Taken<P: Seated> {
 impl<P: Seated> RoleSlot<P> {
     /// Creates a slot without an actor. Inputs are lost until the first actor starts.
     pub(crate) fn empty() -> Self {
-        let (inputs, requests) = (Vec::new(), Vec::new());
+        let inputs = Vec::new();
+        let requests = Vec::new();
         let mailbox = Mailbox { inputs, requests, waker: None, is_open: false };
         Self { mailbox: Mutex::new(mailbox), is_at_rest: AtomicBool::new(false) }
     }

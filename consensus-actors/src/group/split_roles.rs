@@ -139,7 +139,8 @@ where
                 publisher: Arc::clone(&publisher),
                 arena: Arena::default(),
             };
-            let (clock, labels) = (clock.clone(), labels.clone());
+            let clock = clock.clone();
+            let labels = labels.clone();
             let slot = Arc::clone(&self.slots[part]);
             let start =
                 move || RoleContext::start(process, slot, clock, durable, Box::new(sink), labels);
@@ -163,7 +164,9 @@ impl<R: Roles> InputSink for SplitRoles<R> {
             let slots = self.parts.iter().zip(&self.slots);
             let mut slots = slots.filter(|(part, _)| is_concerned(part)).map(|(_, slot)| slot);
             let Some(last) = slots.next_back() else { continue };
-            slots.for_each(|slot| slot.send([input.clone()]));
+            for slot in slots {
+                slot.send([input.clone()]);
+            }
             last.send([input]);
         }
     }
@@ -185,7 +188,9 @@ impl<R: Roles> InputSink for SplitRoles<R> {
     }
 
     fn end_actors(&self) {
-        self.slots.iter().for_each(|slot| slot.end_actors());
+        for slot in &self.slots {
+            slot.end_actors();
+        }
     }
 }
 
@@ -211,11 +216,15 @@ where
     }
 
     fn storage_full(&self, full: bool) {
-        self.slots.iter().for_each(|slot| slot.storage_full(full));
+        for slot in &self.slots {
+            slot.storage_full(full);
+        }
     }
 
     fn make_room(&self) {
-        self.slots.iter().for_each(|slot| slot.make_room());
+        for slot in &self.slots {
+            slot.make_room();
+        }
     }
 }
 
@@ -239,7 +248,8 @@ where
         records: &[(Token, <ColocatedRoles<R> as Process>::Record)],
         awaited: bool,
     ) -> Option<Token> {
-        let (count, last) = (records.len(), records.last().map(|(token, _)| *token));
+        let count = records.len();
+        let last = records.last().map(|(token, _)| *token);
         let mut numbering = lock(&self.part_records.numbering);
         let part = self.part;
         let numbered = records.iter();

@@ -91,8 +91,10 @@ pub(crate) struct ReleaseStatus {
 impl GroupStatus {
     pub(crate) fn new(clock: NodeClock) -> Self {
         let status = Status { role: "follower", ..Status::default() };
-        let (now, snapshots) = (Mutex::new((status, Index::ZERO)), Mutex::default());
-        let (has_calls, changes) = (AtomicBool::new(false), broadcast::Sender::new(1));
+        let now = Mutex::new((status, Index::ZERO));
+        let snapshots = Mutex::default();
+        let has_calls = AtomicBool::new(false);
+        let changes = broadcast::Sender::new(1);
         let applies = broadcast::Sender::new(1);
         let release = Mutex::new(ReleaseStatus {
             versions: Versions::FIRST,
@@ -219,7 +221,7 @@ impl GroupStatus {
 
     /// Returns the length of the latest snapshot.
     pub(crate) fn snapshot_bytes(&self) -> u64 {
-        lock(&self.snapshots).last().map_or(0, |it| it.length)
+        lock(&self.snapshots).last().map_or(0, |snapshot| snapshot.length)
     }
 
     pub(crate) fn set_release(&self, release: ReleaseStatus) {

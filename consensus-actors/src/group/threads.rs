@@ -49,7 +49,9 @@ impl Drop for GroupThreads {
 /// that reach a slot without an actor are lost.
 pub(crate) fn start_on(thread: Option<Thread>, start: impl FnOnce() + Send + 'static) {
     match thread {
-        Some(thread) => drop(thread.call(start)),
+        Some(thread) => {
+            thread.call(start);
+        }
         None => start(),
     }
 }

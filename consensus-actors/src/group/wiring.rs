@@ -135,9 +135,11 @@ impl StatusPublisher {
         }
         match &self.region {
             Some(region) => {
-                _ = region.while_running(|| {
-                    region.on_status(status).map(|it| self.group_status.set_status(it))
-                })
+                region.while_running(|| {
+                    if let Some(status) = region.on_status(status) {
+                        self.group_status.set_status(status);
+                    }
+                });
             }
             None => self.group_status.set_status(status),
         }
@@ -215,7 +217,9 @@ impl<C> GroupInput<C> {
 
 impl<C: InputSink<Process: HostedLog>> GroupReceiver for GroupInput<C> {
     fn deliver(&self, from: NodeId, items: Vec<Item>) -> Result<(), DecodeError> {
-        let (mut inputs, mut requests, mut responses) = (Vec::new(), Vec::new(), Vec::new());
+        let mut inputs = Vec::new();
+        let mut requests = Vec::new();
+        let mut responses = Vec::new();
         for mut item in items {
             match item.kind {
                 Kind::Message | Kind::ReplicaMessage => {
@@ -246,10 +250,10 @@ impl<C: InputSink<Process: HostedLog>> GroupReceiver for GroupInput<C> {
                         read_value(&item.bytes).map_err(|_| DecodeError::Invalid("digest"))?;
                     self.replica.input(server::Input::PeerDigest(from, report));
                 }
-                Kind::Trace => self.replica.run(move |it| it.on_trace_context(&item.bytes)),
+                Kind::Trace => self.replica.run(move |host| host.on_trace_context(&item.bytes)),
                 Kind::Watch | Kind::Applied => {
                     let index = Index(take_u64(&mut item.bytes)?);
-                    self.replica.run(move |it| it.on_change_notice(from, item.kind, index));
+                    self.replica.run(move |host| host.on_change_notice(from, item.kind, index));
                 }
                 Kind::ClusterInfo | Kind::Report | Kind::Fragment => {
                     return Err(DecodeError::Invalid("item of a peer"));
@@ -283,7 +287,7 @@ impl<C: InputSink<Process: HostedLog>> GroupReceiver for GroupInput<C> {
             None => self.slot.set_presence(peer, present),
         }
         if present {
-            self.replica.run(move |it| it.on_peer_reachable(peer));
+            self.replica.run(move |host| host.on_peer_reachable(peer));
         }
     }
 }

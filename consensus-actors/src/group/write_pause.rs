@@ -42,9 +42,13 @@ struct Pause {
 impl WritePause {
     /// Begins a pause, unless there is one or there were too many.
     pub(crate) fn begin(&self, limit: Duration) {
-        let (now, mut last) = (Instant::now(), lock(&self.last));
-        let due = last.map_or(now, |it| now.max(it.due + (it.end - it.start) * INTERVAL_FACTOR));
-        if due <= now + BURST && last.is_none_or(|it| it.end <= now) {
+        let now = Instant::now();
+        let mut last = lock(&self.last);
+        let due = last
+            .map_or(now, |pause| now.max(pause.due + (pause.end - pause.start) * INTERVAL_FACTOR));
+        let is_within_rate = due <= now + BURST;
+        let has_last_ended = last.is_none_or(|pause| pause.end <= now);
+        if is_within_rate && has_last_ended {
             *last = Some(Pause { start: now, end: now + limit, due });
             self.may_be_on.store(true, Ordering::Relaxed);
         }
@@ -62,7 +66,7 @@ impl WritePause {
             return false;
         }
         let last = lock(&self.last);
-        let is_on = last.is_some_and(|it| Instant::now() < it.end);
+        let is_on = last.is_some_and(|pause| Instant::now() < pause.end);
         self.may_be_on.store(is_on, Ordering::Relaxed);
         is_on
     }
@@ -81,7 +85,8 @@ mod tests {
     // Goal: a peer cannot stop the writes for good. Method: it asks for a pause all the time.
     #[tokio::test(start_paused = true)]
     async fn pauses_take_a_fifth_of_the_time_at_most() {
-        let (pause, mut paused) = (WritePause::default(), 0);
+        let pause = WritePause::default();
+        let mut paused = 0;
         for _ in 0..100 {
             pause.begin(PAUSE_DEFAULT);
             paused += u32::from(pause.is_on());

@@ -55,7 +55,8 @@ pub(super) fn launch(
                 Ok(Ok((outcome, reason))) => {
                     let is_unknown = outcome == Outcome::Unknown;
                     let reason = || reason.unwrap_or_else(|| "it returned no reason".to_owned());
-                    (report.outcome, report.reason) = (outcome, is_unknown.then(reason));
+                    report.outcome = outcome;
+                    report.reason = is_unknown.then(reason);
                 }
                 Ok(Err(error)) => report.reason = Some(format!("it panicked: {error}")),
                 Err(_) => {
@@ -70,7 +71,8 @@ pub(super) fn launch(
             let graph = registered.graph();
             let step = graph.step(key.step).map_or("", |step| &step.name);
             let text = format!("the outcome of step {step:?} of {graph} is unknown: {reason}");
-            let (attempt, undo) = (report.call.attempt, key.op == Op::Undo);
+            let attempt = report.call.attempt;
+            let undo = key.op == Op::Undo;
             // A service that is down for a long time does not cause a warning for each attempt.
             if attempt.is_power_of_two() {
                 tracing::warn!(%key, attempt, undo, "{text}");

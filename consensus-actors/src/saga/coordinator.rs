@@ -159,7 +159,8 @@ impl Coordinator {
         match (&self.role, self.leads()) {
             (Role::Idle, true) => {
                 self.role = Role::Claiming;
-                let (client, coordinator) = (self.context.client.clone(), ctx.address());
+                let client = self.context.client.clone();
+                let coordinator = ctx.address();
                 let id = self.context.id;
                 runtime::spawn(async move {
                     coordinator.do_send(Claimed(claim(&client, id).await));
@@ -178,9 +179,9 @@ impl Coordinator {
     /// Drops the sagas. After a pause, takes them over again if this node still leads.
     fn restart_executor(&mut self, ctx: &mut Context<Self>) {
         self.role = Role::Idle;
-        ctx.run_later(RETRY_PAUSE, |it, ctx| {
+        ctx.run_later(RETRY_PAUSE, |coordinator, ctx| {
             let _guard = AbortOnPanic("saga coordinator");
-            it.check_leadership(ctx);
+            coordinator.check_leadership(ctx);
         });
     }
 
@@ -198,7 +199,8 @@ impl Coordinator {
         if sagas.is_empty() && wishes.is_empty() && execute.is_none() {
             return;
         }
-        (self.is_querying, self.must_query) = (true, false);
+        self.is_querying = true;
+        self.must_query = false;
         let query = Query::News { sagas, wishes, execute };
         // Index zero lets this node's own replica answer. Whatever it applies later triggers
         // another query.
@@ -237,12 +239,12 @@ impl Coordinator {
             ctx.cancel_future(timer);
         }
         let Some(due) = due else { return };
-        let timer = ctx.run_later(due.since(self.context.clock.now()), |it, ctx| {
+        let timer = ctx.run_later(due.since(self.context.clock.now()), |coordinator, ctx| {
             let _guard = AbortOnPanic("saga coordinator");
-            it.timer = None;
-            let Role::Executing(executor, _) = &mut it.role else { return };
-            executor.tick(it.context.clock.now());
-            it.send_ready_work(ctx);
+            coordinator.timer = None;
+            let Role::Executing(executor, _) = &mut coordinator.role else { return };
+            executor.tick(coordinator.context.clock.now());
+            coordinator.send_ready_work(ctx);
         });
         self.timer = Some((due, timer));
     }
@@ -403,13 +405,13 @@ impl Handler<Written> for Coordinator {
             Err(error) if self.stop_with_node(&error, ctx) => {}
             Err(error) => {
                 tracing::debug!(group = %self.context.name, "cannot write saga logs yet: {error}");
-                ctx.run_later(RETRY_PAUSE, move |it, ctx| {
+                ctx.run_later(RETRY_PAUSE, move |coordinator, ctx| {
                     let _guard = AbortOnPanic("saga coordinator");
-                    let Role::Executing(executor, _) = &it.role else { return };
+                    let Role::Executing(executor, _) = &coordinator.role else { return };
                     if executor.epoch == epoch
                         && let Some(facts) = executor.unconfirmed_write()
                     {
-                        it.write(facts, ctx);
+                        coordinator.write(facts, ctx);
                     }
                 });
             }
@@ -453,9 +455,9 @@ impl Handler<NewsReceived> for Coordinator {
             Err(error) => {
                 if !self.stop_with_node(&error, ctx) {
                     tracing::debug!(group = %self.context.name, "cannot query sagas yet: {error}");
-                    ctx.run_later(RETRY_PAUSE, |it, ctx| {
+                    ctx.run_later(RETRY_PAUSE, |coordinator, ctx| {
                         let _guard = AbortOnPanic("saga coordinator");
-                        it.query_news(ctx);
+                        coordinator.query_news(ctx);
                     });
                 }
             }

@@ -57,10 +57,12 @@ fn entries(effects: Vec<Effect>) -> Vec<Entry> {
 
 /// Returns the last record of `written`, if `effects` would only write these records again.
 pub(super) fn written_upto(effects: &[Effect], written: &[Entry]) -> Option<Seq> {
-    let is_same =
-        |(effect, entry): (&Effect, &Entry)| matches!(effect, Effect::Append(it) if it == entry);
+    let is_same = |(effect, entry): (&Effect, &Entry)| {
+        let Effect::Append(appended) = effect else { return false };
+        appended == entry
+    };
     let are_same = effects.len() == written.len() && effects.iter().zip(written).all(is_same);
-    written.last().filter(|_| are_same).map(|last| last.seq)
+    if are_same { written.last().map(|last| last.seq) } else { None }
 }
 
 #[cfg(test)]

@@ -170,14 +170,17 @@ impl ExecutorState {
         // its parent, which may come later in this list.
         let taken: Vec<_> =
             logs.iter().map(|(id, log)| (*id, executor.resume(*id, log.0, &log.1, now))).collect();
-        taken.into_iter().for_each(|(id, out)| executor.handle_effects(id, out));
+        for (id, out) in taken {
+            executor.handle_effects(id, out);
+        }
         executor
     }
 
     /// Continues a saga from the end of its log, and returns the effects to carry out. A saga that
     /// cannot be continued is reported as stuck, and does not affect the others.
     fn resume(&mut self, id: SagaId, place: Place, log: &[Entry], now: Time) -> Vec<Effect> {
-        let (held, parked) = (self.held.contains_key(&id), self.parked.contains_key(&id));
+        let held = self.held.contains_key(&id);
+        let parked = self.parked.contains_key(&id);
         if held || parked || self.ended.contains_key(&id) {
             return Vec::new();
         }
@@ -185,12 +188,14 @@ impl ExecutorState {
         let (saga, registered, out) = match self.resume_planner(id, log, now) {
             Ok(resumed) => resumed,
             Err(note) => {
-                let (saga, cause) = (format!("{:032x}", id.0), &note.cause);
+                let saga = format!("{:032x}", id.0);
+                let cause = &note.cause;
                 // A missing definition is reported once, by `DefinitionCheck`, and not for each of
                 // its sagas.
-                match note.is_unknown {
-                    true => tracing::debug!(saga, "a saga cannot continue: {cause}"),
-                    false => tracing::error!(saga, "a saga cannot continue: {cause}"),
+                if note.is_unknown {
+                    tracing::debug!(saga, "a saga cannot continue: {cause}")
+                } else {
+                    tracing::error!(saga, "a saga cannot continue: {cause}")
                 }
                 self.parked.insert(id, place);
                 self.queued.push_back(Fact::Stuck(id, Some(note)));
@@ -204,7 +209,9 @@ impl ExecutorState {
         // An empty note differs from every result of `stuck_note`, so the note of an earlier
         // executor is always removed or replaced.
         let note = Some(Note::default());
-        let (due, unknown, is_kept_for_parent) = (None, Reasons::new(), false);
+        let due = None;
+        let unknown = Reasons::new();
+        let is_kept_for_parent = false;
         let restored_log = self.is_restored(log).then(|| log.to_vec());
         let held = Held {
             restored_log,
@@ -247,10 +254,12 @@ impl ExecutorState {
             .definition
             .check(input)
             .map_err(|error| saga_note(error.message().to_owned()))?;
-        let (graph, mut out) = (Arc::clone(registered.graph()), Vec::new());
-        let saga = match self.is_restored(log) {
-            true => Saga::load((id, graph), self.epoch, log, now),
-            false => Saga::resume((id, graph), self.epoch, log, now, &mut out),
+        let graph = Arc::clone(registered.graph());
+        let mut out = Vec::new();
+        let saga = if self.is_restored(log) {
+            Saga::load((id, graph), self.epoch, log, now)
+        } else {
+            Saga::resume((id, graph), self.epoch, log, now, &mut out)
         };
         let saga = saga.map_err(|error| saga_note(error.to_string()))?;
         Ok((saga, registered.clone(), out))
@@ -318,13 +327,18 @@ impl ExecutorState {
     pub(super) fn note_reason(&mut self, call: &Call, reason: Option<String>) {
         let Some(held) = self.held.get_mut(&call.key.saga) else { return };
         match reason {
-            Some(reason) => drop(held.unknown.insert(call.key.step, reason)),
-            None => drop(held.unknown.remove(&call.key.step)),
+            Some(reason) => {
+                held.unknown.insert(call.key.step, reason);
+            }
+            None => {
+                held.unknown.remove(&call.key.step);
+            }
         }
     }
 
     pub(super) fn handle_reply(&mut self, call: &Call, outcome: Outcome, now: Time) {
-        let (key, attempt) = (call.key, call.attempt);
+        let key = call.key;
+        let attempt = call.attempt;
         self.step(key.saga, now, Event::Replied { key, attempt, outcome });
     }
 
@@ -368,7 +382,9 @@ impl ExecutorState {
         let mut durable: BTreeMap<SagaId, Seq> = BTreeMap::new();
         for fact in mem::take(&mut self.writing) {
             match fact {
-                Fact::Entry(saga, entry) => drop(durable.insert(saga, entry.seq)),
+                Fact::Entry(saga, entry) => {
+                    durable.insert(saga, entry.seq);
+                }
                 Fact::Ended(saga, _) => {
                     let with_it = self.dropped.remove(&saga).unwrap_or_default();
                     for (gone, place) in with_it {
@@ -424,7 +440,8 @@ impl ExecutorState {
                 Effect::Call(call) => {
                     let oldest = self.open.first().copied().unwrap_or_default();
                     let age = Age { place: held.place, oldest };
-                    let (of, whose) = ((&held.saga, &held.registered), (self.coordinator, age));
+                    let of = (&held.saga, &held.registered);
+                    let whose = (self.coordinator, age);
                     self.attempts.push(Attempt::new(of, call, whose, Arc::clone(&self.common)));
                 }
                 // The end is read from the state of the saga below, and written with the record
@@ -443,7 +460,7 @@ impl ExecutorState {
             return self.end(id, ending);
         }
         let waits = held.restored_log.is_some();
-        held.due = held.saga.due().filter(|_| !waits);
+        held.due = if waits { None } else { held.saga.due() };
         self.timers.extend(held.due.map(|due| (due, id)));
         let note = waits.then(restored_note).or_else(|| stuck_note(&held.saga, &held.unknown));
         if note != held.note {
@@ -457,19 +474,22 @@ impl ExecutorState {
     fn end(&mut self, id: SagaId, ending: Ending) {
         self.queued.push_back(Fact::Ended(id, ending));
         let parent = self.held.get(&id).and_then(|held| held.parent);
-        let is_kept =
-            parent.is_some_and(|it| self.held.contains_key(&it) || self.parked.contains_key(&it));
-        if let Some(held) = self.held.get_mut(&id).filter(|_| is_kept) {
+        let is_kept = parent.is_some_and(|parent| {
+            self.held.contains_key(&parent) || self.parked.contains_key(&parent)
+        });
+        if is_kept && let Some(held) = self.held.get_mut(&id) {
             held.is_kept_for_parent = true;
             return;
         }
-        let (mut gone, mut next) = (Vec::new(), vec![id]);
+        let mut gone = Vec::new();
+        let mut next = vec![id];
         while let Some(id) = next.pop() {
             let held = self.held.remove(&id).map(|held| held.place);
             gone.extend(held.or_else(|| self.parked.remove(&id)).map(|place| (id, place)));
             self.ended.insert(id, false);
             let children = self.children.remove(&id).unwrap_or_default();
-            let is_kept = |it: &SagaId| self.held.get(it).is_some_and(|it| it.is_kept_for_parent);
+            let is_kept =
+                |saga: &SagaId| self.held.get(saga).is_some_and(|held| held.is_kept_for_parent);
             next.extend(children.into_iter().filter(is_kept));
         }
         self.dropped.insert(id, gone);

@@ -132,7 +132,8 @@ impl Sagas {
             Answer::Row(row) => row.ok_or_else(|| unknown_saga(id))?,
             other => return Err(unexpected_answer(&other)),
         };
-        let (mut log, mut from) = (Vec::new(), Seq(1));
+        let mut log = Vec::new();
+        let mut from = Seq(1);
         loop {
             let query = Query::Records { from: (id, from), only: true };
             let page = match self.client.answer(&query).await? {
@@ -175,7 +176,7 @@ impl Sagas {
     /// As [`Sagas::cancel`].
     pub async fn skip(&self, id: SagaId, step: &str, reason: &str) -> Result {
         let shown = self.show(id).await?;
-        let Some(found) = shown.steps.iter().find(|it| it.name == step) else {
+        let Some(found) = shown.steps.iter().find(|candidate| candidate.name == step) else {
             let message = format!(
                 "the saga has no step {step:?}, or its definition is not registered on this node"
             );
@@ -215,7 +216,8 @@ impl Sagas {
         parent: Option<Parent>,
     ) -> Result<Run<S>> {
         let graph = S::graph();
-        let (definition, digest) = (graph.to_string(), graph.digest());
+        let definition = graph.to_string();
+        let digest = graph.digest();
         let Some(registered) = self.definitions.find(digest) else {
             let message = format!(
                 "{definition} is not registered with the sagas {:?} on this node; register it on \
@@ -242,11 +244,12 @@ impl Sagas {
         // Its result does not matter: the executor writes what is missing.
         drop(first_write.map(Call::send));
         let answer = await_answer(begun).await?;
-        let (reply, token) =
-            (decode(&answer.reply)?, answer.token.ok_or_else(Error::without_token)?);
+        let reply = decode(&answer.reply)?;
+        let token = answer.token.ok_or_else(Error::without_token)?;
         match reply {
             Reply::Begun(Ok(())) => {
-                let (sagas, since) = (self.clone(), token.index());
+                let sagas = self.clone();
+                let since = token.index();
                 Ok(Run { sagas, id: saga, since, definition: PhantomData })
             }
             Reply::Begun(Err(refusal)) => Err(refusal_error(refusal, saga)),
@@ -283,7 +286,7 @@ impl Sagas {
         count: usize,
     ) -> Vec<Listed> {
         let rows = replica
-            .ask(move |it| it.replica().machine().typed::<SagaStore>().last_ended(count))
+            .ask(move |host| host.replica().machine().typed::<SagaStore>().last_ended(count))
             .await;
         rows.into_iter().flatten().map(|row| self.listed(row)).collect()
     }

@@ -108,7 +108,8 @@ impl IntoFuture for HostingSagas {
             let Self { node, name, hosting, definitions, common, steps } = self;
             let definitions = Arc::new(definitions?);
             let client = hosting.await?;
-            let (group, name) = (node.shared.group(&name)?, Arc::<str>::from(name));
+            let group = node.shared.group(&name)?;
+            let name = Arc::<str>::from(name);
             let salt = salt(&node.shared.cluster, &name);
             // This number was drawn once, when the node's data directory was created.
             let incarnation = node.shared.identity.incarnation;

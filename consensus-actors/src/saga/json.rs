@@ -20,7 +20,7 @@ use crate::{
 
 /// Parses the id of a saga.
 pub(crate) fn read_id(text: &str) -> Result<SagaId> {
-    let id = u128::from_str_radix(text, 16).ok().filter(|_| text.len() == 32);
+    let id = if text.len() == 32 { u128::from_str_radix(text, 16).ok() } else { None };
     id.map(SagaId).ok_or_else(|| {
         let message = format!("{text:?} is not the id of a saga, which has 32 hexadecimal digits");
         Error::new(Code::InvalidArgument, message)

@@ -69,8 +69,10 @@ mod tests {
     use super::*;
 
     fn graph(version: u32, name: &str) -> Graph {
-        let (timeout, retry) = (Duration::from_secs(1), Retry::default());
-        let (name, class) = (name.to_owned(), Class::NoEffect);
+        let timeout = Duration::from_secs(1);
+        let retry = Retry::default();
+        let name = name.to_owned();
+        let class = Class::NoEffect;
         let steps = vec![Step { name, class, after: Vec::new(), timeout, retry }];
         Graph::new(("order", version), None, steps).unwrap()
     }

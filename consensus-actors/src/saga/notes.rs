@@ -16,7 +16,8 @@ pub(super) fn restored_note() -> Note {
 
 /// Returns why a saga does not continue by itself; `None` if it does.
 pub(super) fn stuck_note(saga: &Saga, unknown: &Reasons) -> Option<Note> {
-    let (state, graph) = (saga.state(), saga.graph());
+    let state = saga.state();
+    let graph = saga.graph();
     if let Some(step) = state.stuck(graph).first() {
         let step = *step;
         let cause = match &state.step(step).cause {
@@ -34,7 +35,8 @@ pub(super) fn stuck_note(saga: &Saga, unknown: &Reasons) -> Option<Note> {
 }
 
 pub(super) fn ending_of(saga: &Saga, verdict: &Verdict, unknown: &Reasons) -> Ending {
-    let (state, graph) = (saga.state(), saga.graph());
+    let state = saga.state();
+    let graph = saga.graph();
     match verdict {
         Verdict::Completed => {
             let last = graph.steps().next_back().expect("a saga has at least one step").0;

@@ -152,8 +152,9 @@ impl Shown {
         if let Some(LiveRequests { now, under_way, mut reasons }) = live.under_way {
             for step in &mut steps {
                 let id = step.id;
-                let of = under_way.iter().filter(|of| of.step == id);
-                of.for_each(|of| step.add_request(*of, now));
+                for request in under_way.iter().filter(|request| request.step == id) {
+                    step.add_request(*request, now);
+                }
                 step.cause = reasons.remove(&id).or_else(|| step.cause.take());
             }
         }
@@ -163,7 +164,8 @@ impl Shown {
 
 impl ShownStep {
     fn add_record(&mut self, entry: &Entry) {
-        let (step, at) = (self.id, Some(entry.spent));
+        let step = self.id;
+        let at = Some(entry.spent);
         match entry.record.attempts() {
             Some(((id, Op::Action), attempts)) if id == step => self.attempts = attempts,
             Some(((id, Op::Undo), attempts)) if id == step => self.undo_attempts = attempts,
@@ -171,29 +173,36 @@ impl ShownStep {
         }
         match &entry.record {
             Record::Intended(id) if *id == step => {
-                (self.asked, self.stands) = (at, Stands::Asked);
+                self.asked = at;
+                self.stands = Stands::Asked;
             }
             Record::Done { step: id, output, .. } if *id == step => {
-                (self.ended, self.stands) = (at, Stands::Done);
+                self.ended = at;
+                self.stands = Stands::Done;
                 self.output = Some(output.clone());
             }
             Record::Rejected { step: id, cause, .. } if *id == step => {
                 self.refused += 1;
-                (self.ended, self.stands) = (at, Stands::Rejected);
+                self.ended = at;
+                self.stands = Stands::Rejected;
                 self.cause = Some(text(cause));
             }
             Record::Unresolved { step: id, .. } if *id == step => {
-                (self.ended, self.stands) = (at, Stands::Unknown);
+                self.ended = at;
+                self.stands = Stands::Unknown;
             }
             Record::Undone { step: id, .. } if *id == step => {
-                (self.undone, self.stands) = (at, Stands::Undone);
+                self.undone = at;
+                self.stands = Stands::Undone;
             }
             Record::UndoFailed { step: id, cause, .. } if *id == step => {
-                (self.undone, self.stands) = (at, Stands::UndoFailed);
+                self.undone = at;
+                self.stands = Stands::UndoFailed;
                 self.cause = Some(text(cause));
             }
             Record::Ordered { order: Order::Skip(id), .. } if *id == step => {
-                (self.ended, self.stands) = (self.ended.or(at), Stands::Skipped);
+                self.ended = self.ended.or(at);
+                self.stands = Stands::Skipped;
             }
             Record::Begun { .. }
             | Record::Intended(_)
@@ -226,7 +235,7 @@ impl ShownStep {
 fn steps(log: &[Entry], graph: &Graph) -> Vec<ShownStep> {
     let mut steps: Vec<ShownStep> = Vec::new();
     for (id, step) in graph.steps() {
-        let above = graph.before(id).filter_map(|it| steps.get(usize::from(it.0)));
+        let above = graph.before(id).filter_map(|earlier| steps.get(usize::from(earlier.0)));
         let depth = above.map(|above| above.depth + 1).max().unwrap_or(0);
         let name = |id: &StepId| Some(graph.step(*id)?.name.clone());
         let mut shown = ShownStep {
@@ -246,7 +255,9 @@ fn steps(log: &[Entry], graph: &Graph) -> Vec<ShownStep> {
             cause: None,
             now: None,
         };
-        log.iter().for_each(|entry| shown.add_record(entry));
+        for entry in log {
+            shown.add_record(entry);
+        }
         steps.push(shown);
     }
     steps

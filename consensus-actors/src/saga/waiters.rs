@@ -78,8 +78,12 @@ impl SagaWaiters {
                     Standing::Unknown if index < since => {
                         self.sagas.entry(*saga).or_default().push((since, to));
                     }
-                    Standing::Unknown => drop(to.send(Err(unknown_saga(*saga)))),
-                    known => drop(to.send(Ok(known.clone()))),
+                    Standing::Unknown => {
+                        to.send(Err(unknown_saga(*saga))).ok();
+                    }
+                    known => {
+                        to.send(Ok(known.clone())).ok();
+                    }
                 }
             }
         }

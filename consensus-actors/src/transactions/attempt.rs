@@ -116,10 +116,11 @@ impl Attempt {
     ) -> Self {
         let is_ordered = setbacks.attempts > 0;
         let locks_reads = setbacks.attempts >= OPTIMISTIC_ATTEMPTS;
-        let key_home = plan.key_home.as_ref().filter(|_| claimed != Some(KeyHome::Former));
+        let key_home = if claimed == Some(KeyHome::Former) { None } else { plan.key_home.as_ref() };
         let home = key_home.unwrap_or(&plan.home).clone();
         let begins = matches!(claimed, Some(KeyHome::Former | KeyHome::OwnAfterFormer));
-        let (roles, mut effects) = (plan.roles(home.info.id, locks_reads), Vec::new());
+        let roles = plan.roles(home.info.id, locks_reads);
+        let mut effects = Vec::new();
         let coordinator =
             transaction::Coordinator::start(roles.clone(), is_ordered, begins, &mut effects);
         let left = deadline.saturating_duration_since(Instant::now());
@@ -189,7 +190,8 @@ impl Attempt {
             }
             // It has not been applied, so the coordinator aborts.
             Answered::Failed(error) if error.code() == Code::Moved => {
-                let region = branch.map_or(&*self.home.info.name, |it| it.name()).to_owned();
+                let region =
+                    branch.map_or(&*self.home.info.name, |branch| branch.name()).to_owned();
                 self.answer(End::Moved(Some(region), error));
             }
             Answered::Failed(error) => {

@@ -162,7 +162,7 @@ impl Plan {
             && !branches.iter().all(Branch::only_reads)
         {
             let named = branches.iter().filter_map(Branch::group);
-            let first = named.min_by_key(|it| family_or_name(it)).unwrap_or(&home.info);
+            let first = named.min_by_key(|info| family_or_name(info)).unwrap_or(&home.info);
             key_home = Some(home_of_key(first, TransactionKey::claim(&key, digest))?);
             home.key = Some(TransactionKey { key, digest: former });
         }
@@ -192,13 +192,14 @@ impl Plan {
 
     /// Returns the number of a group's branch, if it has calls.
     pub(super) fn branch_of(&self, group: GroupId) -> Option<usize> {
-        self.branches.iter().position(|branch| branch.group().is_some_and(|it| it.id == group))
+        self.branches.iter().position(|branch| branch.group().is_some_and(|info| info.id == group))
     }
 
     /// Returns the latest time of `home` and the groups with calls. Each of them refuses a
     /// transaction that has expired by its own time.
     pub(super) fn time(&self, home: &HostedGroupInfo) -> WallTime {
-        let times = self.branches.iter().filter_map(Branch::group).map(|it| it.status.voter_time());
+        let times =
+            self.branches.iter().filter_map(Branch::group).map(|info| info.status.voter_time());
         times.fold(home.status.voter_time(), WallTime::max)
     }
 }
@@ -206,7 +207,7 @@ impl Plan {
 /// The home is the last group that changes, because locks are taken in the order of the groups, and
 /// those of the home last.
 pub(super) fn chosen_home(branches: &[Branch]) -> Option<&HostedGroupInfo> {
-    let last = |reads: bool| branches.iter().rfind(|it| it.only_reads() == reads)?.group();
+    let last = |reads: bool| branches.iter().rfind(|branch| branch.only_reads() == reads)?.group();
     last(false).or_else(|| last(true))
 }
 
@@ -291,8 +292,9 @@ fn digest(calls: &[PlannedCall], is_claim: bool) -> u128 {
                     Some(Call::Command(bytes) | Call::Query(bytes)) => bytes,
                     None => Bytes::new(),
                 };
-                let name =
-                    sink.group().map(|it| if is_claim { family_or_name(it) } else { &it.name });
+                let name = sink
+                    .group()
+                    .map(|info| if is_claim { family_or_name(info) } else { &info.name });
                 (name.unwrap_or_default(), call)
             }
             PlannedCall::Service { name, request, .. } => {

@@ -361,8 +361,9 @@ fn remote_call(
     let to_remote = |call| {
         let PlannedCall::Group { sink, ask } = call else { return None };
         // Another cluster may have a group of the same name.
-        let group =
-            sink.remote().filter(|it| it.addresses.iter().any(|it| own.addresses.contains(it)))?;
+        let group = sink.remote().filter(|remote| {
+            remote.addresses.iter().any(|address| own.addresses.contains(address))
+        })?;
         let is_command = !matches!(ask, Ask::Query { .. });
         Some(RemoteCall {
             group: group.name.clone(),
@@ -375,7 +376,7 @@ fn remote_call(
         .map(to_remote)
         .collect::<Option<_>>()
         .ok_or_else(super::branch::foreign_call)?;
-    check_size(calls.iter().map(|it| it.group.len() + it.operation.len()).sum())?;
+    check_size(calls.iter().map(|call| call.group.len() + call.operation.len()).sum())?;
     let group = Arc::clone(home.state().map_or(&home, |(_, group)| group));
     // The node's own answer says more than a timeout here.
     Ok(NodeRequest::Transaction { calls, key, timeout }

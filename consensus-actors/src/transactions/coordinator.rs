@@ -106,7 +106,8 @@ impl Handler<Run> for Coordinator {
 
     fn handle(&mut self, run: Run, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("coordinator");
-        let (coordinator, pause) = (ctx.address(), Arc::clone(&self.write_pause));
+        let coordinator = ctx.address();
+        let pause = Arc::clone(&self.write_pause);
         let services = Arc::clone(&self.services);
         let task = async move {
             let Run { plan, timeout, answer } = run;
@@ -189,7 +190,9 @@ async fn repeat(
         match end {
             End::Answered(result) => return result,
             End::Moved(region, _) if Instant::now() < deadline => {
-                match region.as_deref().and_then(|it| plan.home.info.services().router(root_id(it)))
+                match region
+                    .as_deref()
+                    .and_then(|region| plan.home.info.services().router(root_id(region)))
                 {
                     Some(router) => router.refresh(region.as_deref(), moves).await,
                     None => tokio::time::sleep(HOSTING_PAUSE).await,
@@ -219,12 +222,13 @@ async fn run_once(
     deadline: Instant,
     coordinator: &actix::Addr<Coordinator>,
 ) -> Result<End> {
-    let (id, left) = (services.draw_id()?, deadline.saturating_duration_since(Instant::now()));
+    let id = services.draw_id()?;
+    let left = deadline.saturating_duration_since(Instant::now());
     let claimed = match claim(&plan, id, left).await {
         ControlFlow::Continue(claimed) => claimed,
         ControlFlow::Break(Err(error)) if error.code() == Code::Moved => {
             return Ok(End::Moved(
-                plan.key_home.as_ref().map(|it| it.info.name.to_string()),
+                plan.key_home.as_ref().map(|home| home.info.name.to_string()),
                 error,
             ));
         }

@@ -187,7 +187,9 @@ impl PeerRequests {
             Answer::PreparedToVote { reply, process } => (reply, Some(process)),
             refusal => return Ok(refusal),
         };
-        if let Some(node) = lock(&self.locations).get(service).copied().filter(|_| needs_vote) {
+        if let Some(node) = lock(&self.locations).get(service).copied()
+            && needs_vote
+        {
             lock(&self.prepared_at).insert((id, name), Location { node, process });
         }
         Ok(Answer::Prepared(reply))
@@ -310,16 +312,20 @@ async fn carry_out(services: &TransactionServices, request: Request) -> Answer {
             if host.is_none() && (needs_vote || CommitProtocol::is_home(home)) {
                 return Answer::Failed("it does not know the acceptors yet; call again".to_owned());
             }
-            let voter = services.peers().map(PeerRequests::node).filter(|_| host.is_some());
-            let home = voter.map_or(home, |voter| with_voter(home, voter));
+            let home = match services.peers() {
+                Some(peers) if host.is_some() => with_voter(home, peers.node()),
+                Some(_) | None => home,
+            };
             match service.prepare(BranchInfo { id, home, expires }, request).await {
                 Ok(Vote::Yes(reply)) => {
                     if let Some(host) = host {
                         host.send(Prepared { id, service: name }).await.ok();
                     }
-                    Ok(match services.peers().filter(|_| needs_vote) {
-                        Some(own) => Answer::PreparedToVote { reply, process: own.process },
-                        None => Answer::Prepared(reply),
+                    Ok(match services.peers() {
+                        Some(peers) if needs_vote => {
+                            Answer::PreparedToVote { reply, process: peers.process }
+                        }
+                        Some(_) | None => Answer::Prepared(reply),
                     })
                 }
                 Ok(Vote::No(reason)) => Ok(Answer::Refused(reason)),

@@ -44,12 +44,10 @@ impl Replies {
         };
         let mut replies = Self(others.into_iter().map(|reply| reply.map(Bytes::from)).collect());
         // The home may have other keys by now, so its calls are known only by their missing replies.
-        replies
-            .0
-            .iter_mut()
-            .filter(|it| it.is_none())
-            .zip(home)
-            .for_each(|(place, reply)| *place = Some(reply));
+        let gaps = replies.0.iter_mut().filter(|reply| reply.is_none());
+        for (gap, reply) in gaps.zip(home) {
+            *gap = Some(reply);
+        }
         replies.take()
     }
 }

@@ -54,7 +54,8 @@ impl Attempt {
     /// Tells the former home that a transaction with an idempotency key begins.
     pub(super) fn begin(&mut self) {
         let HomeGroup { sink, key: Some(key), .. } = self.plan.home.clone() else { return };
-        let (command, left) = (TransactionCommand::Begin { id: self.id, key }, self.time_left());
+        let command = TransactionCommand::Begin { id: self.id, key };
+        let left = self.time_left();
         self.request(async move {
             match send(sink, &command, Some(left)).await {
                 Ok(Answer::Done) => (Event::Begun, None, Answered::Nothing),
@@ -104,7 +105,8 @@ impl Attempt {
         let left = self.time_left();
         match branch.target {
             Target::Service { ref name, ref prepare, .. } => {
-                let (name, prepared) = (name.clone(), prepare(info));
+                let name = name.clone();
+                let prepared = prepare(info);
                 self.request(async move {
                     let prepared = tokio::time::timeout(left, prepared).await;
                     let (vote, answered) = vote_of_service(&name, prepared.ok());
@@ -133,8 +135,8 @@ impl Attempt {
         let home = self.home_branch().filter(|at| self.roles.get(*at) == Some(&Role::Home));
         let is_prepared = self.roles.contains(&Role::Reader);
         let branch = home.and_then(|at| self.plan.branches.get(at));
-        let calls = branch.filter(|_| !is_prepared).map(|it| it.calls.clone());
-        let positions = branch.map(|it| it.positions.clone()).unwrap_or_default();
+        let calls = if is_prepared { None } else { branch.map(|branch| branch.calls.clone()) };
+        let positions = branch.map(|branch| branch.positions.clone()).unwrap_or_default();
         let must_finish = |role: &Role| matches!(role, Role::Service | Role::Group);
         let changed = self.roles.iter().zip(&self.plan.branches);
         let changed = changed.filter(|(role, _)| must_finish(role));
@@ -154,7 +156,8 @@ impl Attempt {
             participants,
             replies: replies.unwrap_or_default(),
         };
-        let (sink, left) = (Arc::clone(&self.home.sink), self.time_left());
+        let sink = Arc::clone(&self.home.sink);
+        let left = self.time_left();
         self.request(async move {
             let answer = send(sink, &command, Some(left)).await;
             match answer {
@@ -210,7 +213,8 @@ impl Attempt {
     /// committed. Otherwise it asks the home itself.
     pub(super) fn finish(&mut self, at: usize, decision: Decision) {
         let Some(branch) = self.plan.branches.get(at) else { return };
-        let (id, target) = (self.id, branch.target.clone());
+        let id = self.id;
+        let target = branch.target.clone();
         self.request(async move {
             let is_finished = match target {
                 Target::Group { sink, .. } => {
@@ -232,10 +236,11 @@ impl Attempt {
                     Decision::Abort => service.abort(id).await.is_ok(),
                 },
             };
-            let event = match is_finished {
-                true => Event::Finished(at),
+            let event = if is_finished {
+                Event::Finished(at)
+            } else {
                 // Anything that the coordinator ignores now.
-                false => Event::Begun,
+                Event::Begun
             };
             (event, Some(at), Answered::Nothing)
         });

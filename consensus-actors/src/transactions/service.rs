@@ -20,7 +20,8 @@ pub struct Service<P> {
 impl<P> Clone for Service<P> {
     fn clone(&self) -> Self {
         let Self { name, participant, guarded } = self;
-        let (participant, guarded) = (Arc::clone(participant), Arc::clone(guarded));
+        let participant = Arc::clone(participant);
+        let guarded = Arc::clone(guarded);
         Self { name: Arc::clone(name), participant, guarded }
     }
 }
@@ -71,7 +72,8 @@ impl<P: Participant> Service<P> {
         let participant = Arc::clone(&self.guarded);
         let sent = request.clone();
         let branch = self.branch(Arc::new(move |info| {
-            let (participant, request) = (Arc::clone(&participant), sent.clone());
+            let participant = Arc::clone(&participant);
+            let request = sent.clone();
             Box::pin(async move { participant.prepare(info, request).await })
         }));
         Ok(ServiceBranch { request, ..branch })

@@ -71,7 +71,10 @@ impl HostedGroupInfo {
     /// Returns the name of the group's family, and the number of its groups.
     pub(crate) fn family(&self) -> Option<(&str, usize)> {
         let groups = self.name.rsplit_once("-of-")?.1.parse().ok()?;
-        Some((family_of(&self.name).filter(|_| self.has_keys)?, groups))
+        if !self.has_keys {
+            return None;
+        }
+        Some((family_of(&self.name)?, groups))
     }
 }
 

@@ -73,7 +73,8 @@ impl Scene {
     async fn prepare(&self, timeout: Duration) {
         let sink = self.bob.client().sink();
         let expires = sink.group().unwrap().status.voter_time() + timeout;
-        let (home, calls) = (GroupId::named(BOB), self.put(&self.alice));
+        let home = GroupId::named(BOB);
+        let calls = self.put(&self.alice);
         let prepare =
             TransactionCommand::Prepare { id: self.id, home, expires, waits: true, calls };
         let vote = self.send(ALICE, prepare).await;

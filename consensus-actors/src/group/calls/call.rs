@@ -200,10 +200,12 @@ impl<R, K> Call<R, K> {
     pub(crate) fn wrapped<T, L>(self, wrap: impl FnOnce(Bytes) -> Bytes) -> Call<T, L> {
         let mut ask = self.ask.map(|ask| self.sink.address(ask));
         if let Ok(
-            Ask::Command(it) | Ask::Keyed { command: it, .. } | Ask::Query { query: it, .. },
+            Ask::Command(operation)
+            | Ask::Keyed { command: operation, .. }
+            | Ask::Query { query: operation, .. },
         ) = &mut ask
         {
-            *it = wrap(it.clone());
+            *operation = wrap(operation.clone());
         }
         let sink = Arc::clone(self.sink.state().map_or(&self.sink, |(_, group)| group));
         Call { options: self.options, ..Call::new(sink, ask) }

@@ -43,7 +43,9 @@ impl Responder {
     pub(crate) fn send(self, result: Result<Answer>) {
         match (self.retry, result) {
             (Some(retry), Err(error)) => retry.on_error(error, Self::new(self.channel)),
-            (_, result) => drop(self.channel.send(result)),
+            (_, result) => {
+                self.channel.send(result).ok();
+            }
         }
     }
 }
@@ -79,7 +81,10 @@ pub(crate) trait CallSink: Send + Sync {
 
     /// Returns the name of the group, if it has a log.
     fn name(&self) -> &str {
-        self.group().map(|it| &*it.name).or_else(|| Some(&self.remote()?.name)).unwrap_or_default()
+        self.group()
+            .map(|hosted| &*hosted.name)
+            .or_else(|| Some(&self.remote()?.name))
+            .unwrap_or_default()
     }
 
     /// Returns the router, if the group's keys may be in several regions.

@@ -91,7 +91,8 @@ impl EventualReplica {
         for (request, caller) in waiting {
             if self.is_excluded {
                 caller.answer(&self.services.group, Err(Failure::NoReplica));
-            } else if let Some(early) = self.early.as_mut().filter(|it| it.len() < EARLY_CALLS_MAX)
+            } else if let Some(early) =
+                self.early.as_mut().filter(|calls| calls.len() < EARLY_CALLS_MAX)
                 && self.services.peer_table.standing() == Standing::Member
             {
                 early.push((self.services.clock.now() + request.timeout, request, caller));
@@ -125,7 +126,9 @@ impl EventualReplica {
     /// Steps the core. `is_awaited` says whether only the disk delays an answer.
     fn step(&mut self, inputs: Vec<Input>, is_awaited: bool) {
         let clocks = (self.services.clock.now(), self.services.clock.wall());
-        inputs.into_iter().for_each(|input| self.core.step(clocks, input, &mut self.effects));
+        for input in inputs {
+            self.core.step(clocks, input, &mut self.effects);
+        }
         while !self.effects.is_empty() {
             if let Some(durable) = self.carry_out(is_awaited) {
                 self.core.step(clocks, Input::Persisted(durable), &mut self.effects);
@@ -140,14 +143,17 @@ impl EventualReplica {
             };
         }
         if self.callers.is_empty() {
-            self.idle.drain(..).for_each(|waiter| _ = waiter.send(()));
+            for waiter in self.idle.drain(..) {
+                _ = waiter.send(());
+            }
         }
     }
 
     /// Carries out the waiting effects. Returns the last record if all are durable already.
     fn carry_out(&mut self, is_awaited: bool) -> Option<consensus_core::Token> {
         let Services { group, data, records, links, features, log, .. } = &self.services;
-        let (mut written, mut compacted) = (Vec::new(), None);
+        let mut written = Vec::new();
+        let mut compacted = None;
         let mut items = BTreeMap::<NodeId, Vec<Item>>::new();
         for effect in self.effects.drain(..) {
             match effect {
@@ -167,15 +173,21 @@ impl EventualReplica {
                 Effect::Compact(before) => compacted = Some(before),
                 // The core proposes it again if it has no effect.
                 Effect::Propose(command) => {
-                    let call = |log| Call::<()>::of_command::<Metadata>(Arc::clone(log), &command);
-                    log.get().map(|log| crate::base::runtime::spawn(call(log).into_future()));
+                    if let Some(log) = log.get() {
+                        let call = Call::<()>::of_command::<Metadata>(Arc::clone(log), &command);
+                        crate::base::runtime::spawn(call.into_future());
+                    }
                 }
                 Effect::Ran(..) => {}
             }
         }
-        items.into_iter().for_each(|(peer, items)| links.send(peer, items));
+        for (peer, items) in items {
+            links.send(peer, items);
+        }
         let durable = records.append(*data, &written, is_awaited);
-        compacted.into_iter().for_each(|before| records.compact(*data, before));
+        if let Some(before) = compacted {
+            records.compact(*data, before);
+        }
         durable
     }
 }
@@ -250,9 +262,9 @@ impl Handler<Step> for EventualReplica {
     fn handle(&mut self, Step(inputs): Step, _: &mut Self::Context) {
         let _guard = AbortOnPanic("eventual replica");
         let is_awaited = inputs.iter().any(|input| matches!(input, Input::Receive(..)));
-        let has_begun = inputs
-            .iter()
-            .any(|it| matches!(it, Input::Metadata(_, members) if !members.voters.is_empty()));
+        let has_begun = inputs.iter().any(
+            |input| matches!(input, Input::Metadata(_, members) if !members.voters.is_empty()),
+        );
         self.step(inputs, is_awaited);
         self.review_early_calls(has_begun);
     }

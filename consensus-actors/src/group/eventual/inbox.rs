@@ -43,7 +43,9 @@ pub(crate) enum Caller {
 impl Caller {
     pub(crate) fn answer(self, group: &Addressee, result: Result<Answered, Failure>) {
         match self {
-            Self::Local(answer, key) => drop(answer.send(group.answer(&key, result))),
+            Self::Local(answer, key) => {
+                answer.send(group.answer(&key, result)).ok();
+            }
             Self::Remote(client, attempt) => client.answer(response(attempt, result)),
         }
     }
@@ -99,7 +101,9 @@ impl Inbox {
     pub(crate) fn handle_requests(&self, client: &ExternalClient, requests: Vec<Attempted>) {
         for Attempted { attempt, request } in requests {
             let caller = Caller::Remote(client.clone(), attempt);
-            match remote_request(&request).filter(|it| self.group.has_keys || it.key.is_empty()) {
+            match remote_request(&request)
+                .filter(|request| self.group.has_keys || request.key.is_empty())
+            {
                 Some(request) => self.push(request, caller),
                 None => {
                     let reason = "this is no call to this group; build the client from its type";

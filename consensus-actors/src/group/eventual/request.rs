@@ -84,7 +84,8 @@ pub(crate) struct Addressee {
 impl Addressee {
     /// Returns the request for a call.
     pub(crate) fn request(&self, call: &PendingCall) -> Result<Request> {
-        let (name, options) = (&self.name, &call.eventual);
+        let name = &self.name;
+        let options = &call.eventual;
         if call.after.is_some() {
             return Err(foreign_token(name));
         }
@@ -111,7 +112,7 @@ impl Addressee {
         };
         let context = |token: &SessionToken| token.context_for(self.id, &key).cloned();
         let after =
-            options.after.as_deref().map(|it| context(it).ok_or_else(|| foreign_token(name)));
+            options.after.as_deref().map(|token| context(token).ok_or_else(|| foreign_token(name)));
         Ok(Request {
             after: after.transpose()?,
             key,

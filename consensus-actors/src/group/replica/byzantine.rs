@@ -63,10 +63,12 @@ pub(super) fn report_evidence(context: &ReplicaContext, evidence: &Evidence) {
     let Some(ByzantineContext { signer, cluster }) = &context.byzantine else {
         return;
     };
-    let (node, group) = (context.node, context.name.clone());
+    let node = context.node;
+    let group = context.name.clone();
     tracing::error!(%node, %group, "a replica is faulty: {evidence}");
     let file = EvidenceFile::new(cluster, &group, signer.verifier().keyring().epoch(), evidence);
-    let (data, status) = (context.data.clone(), context.group_status.clone());
+    let data = context.data.clone();
+    let status = context.group_status.clone();
     (context.workers)(Box::new(move || {
         let path = data.map(|data| file.write(&data)).transpose().unwrap_or_else(|error| {
             tracing::error!(%node, %group, %error, "cannot write the evidence");

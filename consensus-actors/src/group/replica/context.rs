@@ -107,7 +107,7 @@ impl NodeView for ReplicaContext {
     }
 
     fn is_region(&self) -> bool {
-        self.family.as_ref().is_some_and(|it| it.is_placed())
+        self.family.as_ref().is_some_and(|family| family.is_placed())
     }
 
     fn is_present(&self, peer: NodeId) -> bool {

@@ -258,7 +258,9 @@ impl ReplicaHost {
             Mail::Outputs(outputs) => self.step(now, Input::Protocol(outputs)),
             Mail::Requests(from, requests) => self.on_requests(now, &from, requests),
             Mail::Responses(all) => {
-                all.into_iter().for_each(|it| self.step(now, Input::Response(it)))
+                for response in all {
+                    self.step(now, Input::Response(response));
+                }
             }
             Mail::Tick => self.step(now, Input::Tick),
             Mail::Work { .. } => self.is_working = false,
@@ -320,7 +322,8 @@ impl ReplicaHost {
                 caller.send(Err(error));
                 continue;
             }
-            let (may_batch, parent) = (may_batch && !parent.is_traced(), parent.named_after(&ask));
+            let may_batch = may_batch && !parent.is_traced();
+            let parent = parent.named_after(&ask);
             self.step(now, Input::Call { ask, caller, deadline, may_batch });
             if parent.is_traced()
                 && let Some(Effect::Note(Event::Started(call))) = self.effects.last()
@@ -340,14 +343,16 @@ impl ReplicaHost {
                     .map(Input::SignedRequest),
                 _ => Some(Input::Request(from.clone(), request)),
             };
-            input.into_iter().for_each(|input| self.step(now, input));
+            if let Some(input) = input {
+                self.step(now, input);
+            }
         }
     }
 
     /// Lets the server work for one [`Slice`]. Returns the time after that.
     fn work(&mut self, now: Time) -> Time {
-        let (mut slice, before) =
-            (Slice::begin(now, self.server.proposed()), self.replica().applied());
+        let mut slice = Slice::begin(now, self.server.proposed());
+        let before = self.replica().applied();
         while self.server.has_work() && !slice.is_over() {
             let began = slice.now;
             // A traced entry is applied alone, within its span.
@@ -363,7 +368,9 @@ impl ReplicaHost {
             if self.applied > 0 {
                 slice.on_applied(mem::take(&mut self.applied));
                 let took = slice.now.since(began);
-                self.context.metrics.iter().for_each(|metrics| metrics.apply.record(took));
+                if let Some(metrics) = &self.context.metrics {
+                    metrics.apply.record(took);
+                }
                 self.warn_if_slow("commands take", took, "to be applied");
             }
         }
@@ -403,12 +410,15 @@ impl ReplicaHost {
     fn publish_region(&mut self) {
         let status = &self.context.group_status;
         status.was_called.store(self.server.was_called(), std::sync::atomic::Ordering::Relaxed);
-        if let Some(own) = self.server.replica().ownership().filter(|it| it.epoch > self.epoch) {
-            self.epoch = own.epoch;
-            *crate::base::sync::lock(&status.owned) = own.span.clone().map(|it| (it, own.epoch));
+        let ownership = self.server.replica().ownership();
+        if let Some(ownership) = ownership
+            && ownership.epoch > self.epoch
+        {
+            self.epoch = ownership.epoch;
+            let owned = ownership.span.clone().map(|span| (span, ownership.epoch));
+            *crate::base::sync::lock(&status.owned) = owned;
         }
-        let own = self.server.replica().ownership();
-        let giving = own.and_then(|own| Some((own.last, own.giving()?)));
+        let giving = ownership.and_then(|ownership| Some((ownership.last, ownership.giving()?)));
         let id = giving.map(|(id, _)| id);
         // A lent state says nothing of its hand-over.
         if id != self.giving && !self.server.is_lent() {
@@ -449,9 +459,11 @@ impl ReplicaHost {
 
     /// Returns the sizes and ages of the tables of effects.
     pub(crate) fn effect_report(&self) -> EffectReport {
-        let (tables, status) = (self.replica().effects(), &self.context.group_status);
+        let tables = self.replica().effects();
+        let status = &self.context.group_status;
         let [timer_overdue_ms, message_age_ms] = [tables.timers(), tables.outbox()].map(|list| {
-            list.first().map_or(0, |it| status.voter_time().since(it.time()).as_millis() as u64)
+            list.first()
+                .map_or(0, |first| status.voter_time().since(first.time()).as_millis() as u64)
         });
         EffectReport {
             timers: tables.timers().len(),
@@ -496,8 +508,11 @@ impl ReplicaHost {
     /// Finds out which commands a peer knows that does not report its release.
     fn probe(&self, peer: NodeId) {
         let ReplicaContext { network, peer_table, name, kind, .. } = &self.context;
-        let (network, peer_table, name, kind, me) =
-            (Arc::clone(network), peer_table.clone(), Arc::clone(name), *kind, self.me());
+        let network = Arc::clone(network);
+        let peer_table = peer_table.clone();
+        let name = Arc::clone(name);
+        let kind = *kind;
+        let me = self.me();
         runtime::spawn(async move {
             while let Some(address) = peer_table.address(peer) {
                 let commands = kind.state.interface.command_forms(kind.state.optional_arguments);
@@ -584,8 +599,9 @@ impl ReplicaHost {
                 .map(str::to_owned)
                 .or_else(|| self.server.stop_reason())
                 .or_else(|| {
-                    let is_new = self.context.family.as_ref().is_some_and(|it| !it.is_placed())
-                        && !self.server.has_replica();
+                    let is_new =
+                        self.context.family.as_ref().is_some_and(|family| !family.is_placed())
+                            && !self.server.has_replica();
                     is_new.then(|| {
                         "a sharded family begins when all nodes host it; see `doctor`".to_owned()
                     })
@@ -622,14 +638,16 @@ impl ReplicaHost {
         group_status
             .membership()
             .members()
-            .find(|it| it != node && self.server.releases().of(*it).is_none())
+            .find(|member| member != node && self.server.releases().of(*member).is_none())
     }
 
     fn deliver(&self, sent: server::Delivery) {
-        let Some(groups) = self.context.groups.upgrade().filter(|_| runtime::is_running()) else {
+        let Some(groups) = self.context.groups.upgrade() else { return };
+        if !runtime::is_running() {
             return;
-        };
-        let (from, me) = (crate::config::sharding::root_id(&self.context.name), self.me());
+        }
+        let from = crate::config::sharding::root_id(&self.context.name);
+        let me = self.me();
         runtime::spawn(async move {
             let result = delivery::deliver(groups, from, &sent).await;
             me.run(move |host| {
@@ -639,11 +657,9 @@ impl ReplicaHost {
                     && now >= host.next_warning
                 {
                     host.next_warning = now + Duration::from_secs(1);
-                    let (group, to, id) = (
-                        &host.context.name,
-                        sent.last.name_text(),
-                        delivery::item_id(from, &sent.last),
-                    );
+                    let group = &host.context.name;
+                    let to = sent.last.name_text();
+                    let id = delivery::item_id(from, &sent.last);
                     tracing::warn!(%group, ?to, id, ?error, "a message will be sent again");
                 }
                 host.input(Input::Delivered { id: sent.id, upto: result.unwrap_or(0) });
@@ -657,7 +673,9 @@ impl ReplicaHost {
             if let Some((metrics, first)) = metrics.as_mut().zip(entries.first()) {
                 metrics.timed.get_or_insert((first.ticket, now));
             }
-            entries.iter().for_each(|entry| self.spans.on_propose(entry.ticket, &entry.command));
+            for entry in entries {
+                self.spans.on_propose(entry.ticket, &entry.command);
+            }
         } else if let ProtocolInput::Behind(is_behind) = input {
             let change = if is_behind { "too many" } else { "few enough" };
             tracing::warn!(%node, %group, "{change} committed entries wait to be applied");
@@ -682,7 +700,7 @@ impl ReplicaHost {
 
     fn send_release(&mut self, to: Option<NodeId>) {
         // Reports carry the release of a sharded family. Only members must learn that a replica stops.
-        let is_placed = self.context.family.as_ref().is_some_and(|it| it.is_placed());
+        let is_placed = self.context.family.as_ref().is_some_and(|family| family.is_placed());
         if is_placed && !self.server.has_replica() {
             return;
         }
@@ -731,7 +749,9 @@ impl ReplicaHost {
                     if is_query && failure.is_none() {
                         metrics.count_query();
                     }
-                    failure.filter(|_| !is_query).inspect(|failure| metrics.count_failure(failure));
+                    if !is_query && let Some(failure) = failure {
+                        metrics.count_failure(&failure);
+                    }
                 }
             }
             Event::Unreadable(reason) => tracing::warn!(
@@ -745,9 +765,11 @@ impl ReplicaHost {
             Event::Ignored(reason) => {
                 tracing::warn!(%group, ?reason, "a client's request is ignored")
             }
-            Event::Rerouted => metrics
-                .iter_mut()
-                .for_each(|metrics| metrics.on_rerouted(self.server.leader() == Some(*node))),
+            Event::Rerouted => {
+                if let Some(metrics) = metrics {
+                    metrics.on_rerouted(self.server.leader() == Some(*node));
+                }
+            }
             Event::ReleasesChanged => self.publish_releases(),
             Event::Stopped(Some(reason)) => tracing::error!(
                 %node, %group, %reason,
@@ -783,7 +805,7 @@ impl ReplicaHost {
     /// Logs the commands of an entry that panicked. Counts the results, if this node answers them.
     fn report_results(&self, entry: &Decided, reply: &Reply, is_batch: bool) {
         let ReplicaContext { node, name: group, metrics, .. } = &self.context;
-        let metrics = metrics.as_ref().filter(|_| entry.ticket.is_some());
+        let metrics = if entry.ticket.is_some() { metrics.as_ref() } else { None };
         let on_rejected = |rejection| {
             if rejection == Rejection::Panicked {
                 tracing::error!(
@@ -792,13 +814,22 @@ impl ReplicaHost {
                 );
             }
             // The failure of a whole entry is counted with its answer.
-            metrics
-                .filter(|_| reply.is_ok())
-                .inspect(|it| it.count_failure(&Failure::Rejected(rejection)));
+            if reply.is_ok()
+                && let Some(metrics) = metrics
+            {
+                metrics.count_failure(&Failure::Rejected(rejection));
+            }
         };
         let succeeded = match reply {
             Ok(replies) if is_batch => {
-                BatchReplies::new(replies).filter_map(|it| it.map_err(on_rejected).ok()).count()
+                let mut succeeded = 0;
+                for reply in BatchReplies::new(replies) {
+                    match reply {
+                        Ok(_) => succeeded += 1,
+                        Err(rejection) => on_rejected(rejection),
+                    }
+                }
+                succeeded
             }
             Ok(_) => 1,
             Err(rejection) => return on_rejected(*rejection),
@@ -809,8 +840,9 @@ impl ReplicaHost {
     /// Publishes the releases of the members, for operators and for the sending of snapshots.
     fn publish_releases(&self) {
         let ReplicaContext { node, name: group, group_status, peer_table, .. } = &self.context;
-        let (versions, releases, membership) =
-            (self.server.rules().versions(), self.server.releases(), group_status.membership());
+        let versions = self.server.rules().versions();
+        let releases = self.server.releases();
+        let membership = group_status.membership();
         let version = versions.program;
         if group_status.versions().program != version
             && self.server.has_replica()
@@ -821,15 +853,19 @@ impl ReplicaHost {
         if versions.framework > Versions::FIRST.framework {
             peer_table.require_newer_release();
         }
-        let of = |member| if member == *node { Some(releases.own()) } else { releases.of(member) };
+        let release_of =
+            |member| if member == *node { Some(releases.own()) } else { releases.of(member) };
         group_status.set_release(ReleaseStatus {
             versions,
             program: self.replica().program().version(),
-            members: membership.members().map(|it| (it, of(it).map(Release::versions))).collect(),
+            members: membership
+                .members()
+                .map(|member| (member, release_of(member).map(Release::versions)))
+                .collect(),
             stopped: self.server.stop_reason(),
             stopped_on: membership
                 .members()
-                .filter(|it| releases.of(*it).is_some_and(Release::is_stopped))
+                .filter(|member| releases.of(*member).is_some_and(Release::is_stopped))
                 .collect(),
         });
     }

@@ -55,7 +55,7 @@ impl Inbox {
             if inboxes.is_empty() {
                 crate::base::runtime::spawn(async { Self::wake_collected() });
             }
-            if !inboxes.iter().any(|it| Arc::ptr_eq(it, self)) {
+            if !inboxes.iter().any(|inbox| Arc::ptr_eq(inbox, self)) {
                 inboxes.push(Arc::clone(self));
             }
             true
@@ -116,9 +116,10 @@ impl Wake {
         self.is_handled = true;
         let mut waiting = lock(&self.inbox.waiting);
         waiting.is_wake_sent = false;
-        match calls.is_empty() {
-            true => mem::swap(calls, &mut waiting.calls),
-            false => calls.append(&mut waiting.calls),
+        if calls.is_empty() {
+            mem::swap(calls, &mut waiting.calls)
+        } else {
+            calls.append(&mut waiting.calls)
         }
     }
 }

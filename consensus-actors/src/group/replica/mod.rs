@@ -119,7 +119,7 @@ impl<S: StateMachine> Mailbox for Addr<Replica<S>> {
 
 impl<S: StateMachine> Mailbox for WeakAddr<Replica<S>> {
     fn post(&self, mail: Mail) -> bool {
-        self.upgrade().is_some_and(|it| it.connected() && it.post(mail))
+        self.upgrade().is_some_and(|address| address.connected() && address.post(mail))
     }
 }
 
@@ -130,7 +130,9 @@ impl Mailbox for WhileRunning {
     fn post(&self, mail: Mail) -> bool {
         // Mail may post more when it is dropped, so that happens outside the lock.
         let mut mail = Some(mail);
-        self.1.while_running(|| mail.take().is_some_and(|it| self.0.0.post(it))).unwrap_or(false)
+        self.1
+            .while_running(|| mail.take().is_some_and(|mail| self.0.0.post(mail)))
+            .unwrap_or(false)
     }
 }
 
@@ -218,7 +220,9 @@ impl<S: StateMachine> Handler<Mail> for Replica<S> {
         // The rest is done once other tasks on this thread have had a turn.
         if let Some(next) = self.host().handle(mail) {
             ctx.spawn(
-                tokio::task::yield_now().into_actor(self).map(|(), it, ctx| it.handle(next, ctx)),
+                tokio::task::yield_now()
+                    .into_actor(self)
+                    .map(|(), actor, ctx| actor.handle(next, ctx)),
             );
         }
     }

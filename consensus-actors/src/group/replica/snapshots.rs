@@ -49,10 +49,11 @@ impl Snapshots {
     /// Counts an applied entry, and passes it on to the standby copy.
     #[inline]
     pub(super) fn on_applied(&mut self, entry: &Decided, reply: Option<&Reply>) {
-        self.log_bytes += ENTRY_BYTES + entry.command.as_ref().map_or(0, |it| it.len() as u64);
+        self.log_bytes +=
+            ENTRY_BYTES + entry.command.as_ref().map_or(0, |command| command.len() as u64);
         // Only the serving state knows in advance which entries the group skips.
         let is_skipped = matches!(reply, Some(Err(Rejection::Malformed)));
-        if let Some(standby) = self.standby.take_if(|it| is_skipped || !it.push(entry)) {
+        if let Some(standby) = self.standby.take_if(|standby| is_skipped || !standby.push(entry)) {
             standby.discard();
         }
     }
@@ -139,7 +140,8 @@ impl ReplicaHandle {
 impl ReplicaHost {
     /// Asks the protocol for a snapshot of the applied state.
     pub(crate) fn request_snapshot(&mut self, waiter: oneshot::Sender<Result<Saved>>) {
-        let (applied, name) = (self.replica().applied(), &self.context.name);
+        let applied = self.replica().applied();
+        let name = &self.context.name;
         if self.server.is_restoring() || applied == Index::ZERO {
             let message =
                 format!("{name:?} has no state to take a snapshot of yet; try again later");
@@ -159,10 +161,12 @@ impl ReplicaHost {
 
     pub(super) fn take_snapshot(&mut self, cut: Cut) {
         self.snapshots.log_bytes = 0;
-        let (me, began) = (self.me(), self.context.clock.now());
+        let me = self.me();
+        let began = self.context.clock.now();
         let done = Box::new(move |saved| me.run(|host| host.on_snapshot_ended(saved)));
-        let (group, storage, archive) =
-            (self.context.group, self.context.storage, self.context.archive.clone());
+        let group = self.context.group;
+        let storage = self.context.storage;
+        let archive = self.context.archive.clone();
         if self.snapshots.standby.is_none() {
             self.renew_standby();
         }
@@ -208,7 +212,9 @@ impl ReplicaHost {
         let waiters = std::mem::take(&mut self.snapshots.waiters);
         for (index, waiter) in waiters {
             match saved {
-                Some(saved) if saved.id.index >= index => drop(waiter.send(Ok(saved.clone()))),
+                Some(saved) if saved.id.index >= index => {
+                    waiter.send(Ok(saved.clone())).ok();
+                }
                 // This snapshot was requested earlier and is too old for the caller.
                 Some(_) => self.snapshots.waiters.push((index, waiter)),
                 None => {
@@ -227,7 +233,8 @@ impl ReplicaHost {
     }
 
     pub(super) fn restore_snapshot(&self, snapshot: SnapshotId) {
-        let (group, on_restored) = (self.context.storage, self.me().on_restored());
+        let group = self.context.storage;
+        let on_restored = self.me().on_restored();
         self.context.archive.do_send(Restore { group, snapshot, on_restored });
     }
 
@@ -235,14 +242,18 @@ impl ReplicaHost {
         let is_restored = restored.is_ok();
         self.input(Input::Restored(restored));
         if is_restored {
-            self.context.metrics.iter().for_each(|metrics| metrics.snapshots_loaded.increment(1));
+            if let Some(metrics) = &self.context.metrics {
+                metrics.snapshots_loaded.increment(1);
+            }
             self.renew_standby();
             self.context.group_status.set_applied(self.replica().applied());
         }
     }
 
     pub(super) fn compute_digest(&mut self) {
-        let (Index(index), kind, me) = (self.replica().applied(), self.context.kind, self.me());
+        let Index(index) = self.replica().applied();
+        let kind = self.context.kind;
+        let me = self.me();
         let effects = self.replica().effects().digest();
         let report = move |state: &dyn AnyState| {
             let compute = || {
@@ -282,7 +293,9 @@ impl ReplicaHost {
             let save: SaveState = Box::new(move |disk| {
                 if !additions.is_empty() {
                     let mut copy = view.replica().copy();
-                    additions.into_iter().for_each(|command| copy.apply_outside_log(&command));
+                    for command in additions {
+                        copy.apply_outside_log(&command);
+                    }
                     view = StateView::of_copy(copy);
                 }
                 view.save(Draft::begin(disk, group, cut, chunk_bytes)?, &*platform)
@@ -290,21 +303,24 @@ impl ReplicaHost {
             answer.send(StateCopy { is_lent, save }).ok();
         };
         // The standby copy may be busy, and all groups are paused until this is answered.
-        match self.has_room_for_copy() {
-            true => receive(StateView::of_copy(self.replica().copy())),
-            false => self.view_state(Box::new(receive)),
+        if self.has_room_for_copy() {
+            receive(StateView::of_copy(self.replica().copy()))
+        } else {
+            self.view_state(Box::new(receive))
         }
     }
 
     /// Makes a new standby copy of the state, if the group is to have one and there is room.
     pub(super) fn renew_standby(&mut self) {
-        let new = self
-            .context
-            .standby_workers
-            .as_ref()
-            .filter(|_| self.server.has_replica() && self.has_room_for_copy())
-            .map(|workers| Standby::new(self.replica(), workers));
-        std::mem::replace(&mut self.snapshots.standby, new).into_iter().for_each(Standby::discard);
+        let renewed = match &self.context.standby_workers {
+            Some(workers) if self.server.has_replica() && self.has_room_for_copy() => {
+                Some(Standby::new(self.replica(), workers))
+            }
+            Some(_) | None => None,
+        };
+        if let Some(former) = std::mem::replace(&mut self.snapshots.standby, renewed) {
+            former.discard();
+        }
     }
 
     fn platform(&self) -> Arc<dyn Platform> {
@@ -334,11 +350,13 @@ impl ReplicaHost {
                 copy.take_back(&mut returned.recv().expect("a view returns its state"));
             }),
             (false, None) => {
-                let (mut view, me) = (self.lend(), self.me());
+                let mut view = self.lend();
+                let me = self.me();
                 (self.context.workers)(Box::new(move || {
-                    match view.replica().fits_in(SMALL_BYTES) {
-                        true => view = StateView::of_copy(view.replica().copy()),
-                        false => me.run(Self::on_long_loan),
+                    if view.replica().fits_in(SMALL_BYTES) {
+                        view = StateView::of_copy(view.replica().copy())
+                    } else {
+                        me.run(Self::on_long_loan)
                     }
                     receive(view);
                 }));

@@ -60,7 +60,9 @@ impl Standby {
         self.bytes = 0;
         let mut queue = lock(&self.queue);
         queue.jobs.push(Box::new(move |copy| {
-            entries.iter().for_each(|entry| drop(copy.apply(entry)));
+            for entry in entries.iter() {
+                drop(copy.apply(entry));
+            }
             read(copy);
         }));
         let Some(copy) = queue.copy.take() else { return };
@@ -86,6 +88,8 @@ fn work(queue: &Mutex<Queue>, mut copy: Box<AnyReplica>) {
             return;
         }
         drop(queue);
-        jobs.into_iter().for_each(|job| job(&mut copy));
+        for job in jobs {
+            job(&mut copy);
+        }
     }
 }

@@ -125,7 +125,8 @@ impl<P: Hosted> RoleContext<P> {
         labels: Labels,
     ) {
         let (state, role) = process.into_parts();
-        let (effects, deferred) = (Effects::default(), VecDeque::new());
+        let effects = Effects::default();
+        let deferred = VecDeque::new();
         let context = Box::new(Self {
             state,
             slot,
@@ -146,14 +147,17 @@ impl<P: Hosted> RoleContext<P> {
     /// Creates the log span for the time in which a replica has one role in one term.
     fn span(&self, status: &Status) -> Span {
         let Labels { node, group } = &self.labels;
-        let (role, term) = (status.role, status.term);
+        let role = status.role;
+        let term = status.term;
         tracing::info_span!(parent: None, "replica", %node, %group, role, term)
     }
 
     /// Publishes the status, and whether ticks are needed.
     fn publish(&mut self, status: Status) {
         self.sink.publish(status);
-        P::paths(&self.state).into_iter().for_each(|it| self.sink.publish_paths(it));
+        if let Some(paths) = P::paths(&self.state) {
+            self.sink.publish_paths(paths);
+        }
         self.slot.set_at_rest(P::is_idle(&self.state) && self.outputs.is_empty());
     }
 
@@ -162,7 +166,9 @@ impl<P: Hosted> RoleContext<P> {
     fn release(&mut self, now: Time) -> Option<Token> {
         let Self { records, messages, outputs, .. } = self;
         let mut orders = Vec::new();
-        P::take_notices(&mut self.state).into_iter().for_each(|notice| outputs.push(notice));
+        for notice in P::take_notices(&mut self.state) {
+            outputs.push(notice);
+        }
         let mut compact = None;
         while let Some((token, ..)) = self.deferred.front()
             && *token <= self.durable
@@ -206,9 +212,10 @@ impl<P: Hosted> RoleContext<P> {
             self.sink.send(messages.drain(..));
             messages.shrink_to(BUFFERED_MAX);
         }
-        let durable = match records.is_empty() {
-            true => None,
-            false => self.sink.persist(records, !self.deferred.is_empty()),
+        let durable = if records.is_empty() {
+            None
+        } else {
+            self.sink.persist(records, !self.deferred.is_empty())
         };
         records.clear();
         records.shrink_to(BUFFERED_MAX);
@@ -221,7 +228,9 @@ impl<P: Hosted> RoleContext<P> {
         if !(outputs.is_empty() || P::COLLECTS_ENTRIES && waits) {
             self.sink.deliver(outputs.take());
         }
-        orders.into_iter().for_each(|order| self.sink.order(order));
+        for order in orders {
+            self.sink.order(order);
+        }
         durable
     }
 }
@@ -255,10 +264,12 @@ impl<P: Hosted, R: Role<P>> RoleActor<P, R> {
     /// Starts the actor. `first` says whether it is the first actor of its slot.
     pub(crate) fn launch(role: R, mut context: Box<RoleContext<P>>, first: bool) {
         let status = P::status(&context.state, role.name());
-        let (span, role_and_term) = (context.span(&status), (status.role, status.term));
+        let span = context.span(&status);
+        let role_and_term = (status.role, status.term);
         span.in_scope(|| log_role(&status, first));
         context.publish(status);
-        let (role, context) = (Box::new(role), Some(context));
+        let role = Box::new(role);
+        let context = Some(context);
         Self { role, context, span, role_and_term, inputs: Vec::new() }.start();
     }
 

@@ -222,9 +222,11 @@ fn ended_role_loses_and_reorders_nothing() {
     ready.recv().expect("the actor has started");
 
     let senders = [1_u64, 2].map(|sender| {
-        let (slot, from) = (Arc::clone(&slot), NodeId::new(sender).expect("positive"));
+        let slot = Arc::clone(&slot);
+        let from = NodeId::new(sender).expect("positive");
         std::thread::spawn(move || {
-            let (mut next, mut length) = (1, sender);
+            let mut next = 1;
+            let mut length = sender;
             while next <= EACH {
                 length = length % 37 + 1;
                 let batch = next..=EACH.min(next + length);
@@ -234,7 +236,9 @@ fn ended_role_loses_and_reorders_nothing() {
             }
         })
     });
-    senders.into_iter().for_each(|sender| sender.join().expect("a sender sends"));
+    for sender in senders {
+        sender.join().expect("a sender sends");
+    }
     let done = reports.iter().find(|status| status.committed == Index(2 * EACH));
     let hand_overs = done.expect("everything arrives").term;
     assert!(hand_overs > 400, "the role changed only {hand_overs} times");

@@ -38,12 +38,12 @@ impl AccessList {
             let line = text
                 .bytes()
                 .take(error.span().unwrap_or_default().start)
-                .filter(|it| *it == b'\n')
+                .filter(|byte| *byte == b'\n')
                 .count()
                 + 1;
             Error::of_file(path, format_args!("line {line}: {}", error.message()))
         })?;
-        let is_wrong = |hash: &String| !hex::decode(hash).is_ok_and(|it| it.len() == 32);
+        let is_wrong = |hash: &String| !hex::decode(hash).is_ok_and(|bytes| bytes.len() == 32);
         match list.0.iter().find(|(_, grant)| grant.token_sha256.as_ref().is_some_and(is_wrong)) {
             Some((name, _)) => Err(Error::of_file(
                 path,
@@ -70,8 +70,8 @@ impl AccessList {
     /// Compares hashes, so the time of the comparison shows nothing about a token.
     pub(crate) fn find_token(&self, token: &str) -> Option<Principal> {
         let hash = hash(token);
-        let (name, grant) = self.0.iter().find(|(_, it)| {
-            it.token_sha256.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(&hash))
+        let (name, grant) = self.0.iter().find(|(_, grant)| {
+            grant.token_sha256.as_ref().is_some_and(|listed| listed.eq_ignore_ascii_case(&hash))
         })?;
         Some(Principal { name: Some(name.clone()), role: grant.role })
     }

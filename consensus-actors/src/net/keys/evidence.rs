@@ -73,7 +73,7 @@ impl EvidenceFile {
             ));
         }
         let evidence =
-            hex::decode(&self.proof).ok().and_then(|it| Evidence::decode_all(it.into()).ok());
+            hex::decode(&self.proof).ok().and_then(|bytes| Evidence::decode_all(bytes.into()).ok());
         let evidence = evidence.ok_or("the proof is damaged")?;
         if !evidence.is_valid(&Verifier::new(
             Arc::new(keyring),
@@ -84,9 +84,10 @@ impl EvidenceFile {
                 "these are not two contradicting messages signed by one of these keys".to_owned()
             );
         }
-        match *self == Self::new(&self.cluster, &self.group, self.epoch, &evidence) {
-            true => Ok(()),
-            false => Err(format!("its description was changed; the proof says: {evidence}")),
+        if *self == Self::new(&self.cluster, &self.group, self.epoch, &evidence) {
+            Ok(())
+        } else {
+            Err(format!("its description was changed; the proof says: {evidence}"))
         }
     }
 }

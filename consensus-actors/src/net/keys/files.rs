@@ -115,9 +115,10 @@ pub fn generate_keys(
 ) -> Result<Vec<PathBuf>> {
     let directory = directory.as_ref();
     let path = directory.join(PUBLIC_FILE);
-    let mut public = match path.exists() {
-        true => read_public(&path)?,
-        false => PublicKeys { epoch: 1, nodes: BTreeMap::new(), clients: BTreeMap::new() },
+    let mut public = if path.exists() {
+        read_public(&path)?
+    } else {
+        PublicKeys { epoch: 1, nodes: BTreeMap::new(), clients: BTreeMap::new() }
     };
     let mut secrets = Vec::new();
     let mut draw = |file: PathBuf, is_listed: bool| {
@@ -161,7 +162,7 @@ pub fn generate_keys(
 
 fn is_client_name(name: &str) -> bool {
     (1..=64).contains(&name.len())
-        && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
 }
 
 fn write_keys(

@@ -67,8 +67,11 @@ impl Keys {
     /// Returns such keys for a later epoch, as a restored cluster needs them.
     pub(crate) fn of_epoch_in_process(node: NodeId, nodes: &[NodeId], epoch: u64) -> Self {
         let key = |node: NodeId| SecretKey::from_bytes(&[node.number() as u8; 32]);
-        let keyring =
-            Keyring::new(epoch, nodes.iter().map(|it| (*it, key(*it).public())).collect(), &[]);
+        let keyring = Keyring::new(
+            epoch,
+            nodes.iter().map(|node| (*node, key(*node).public())).collect(),
+            &[],
+        );
         Self {
             keyring: Arc::new(keyring.expect("there are few nodes, with small ids")),
             secret: key(node),

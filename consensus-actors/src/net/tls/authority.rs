@@ -124,7 +124,8 @@ impl Authority {
         if !hosts.is_empty() {
             parameters.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
-        let (key, own_key) = (KeyPair::generate()?, KeyPair::from_pem(&self.key)?);
+        let key = KeyPair::generate()?;
+        let own_key = KeyPair::from_pem(&self.key)?;
         let issuer = Issuer::new(authority_parameters(&own_key), own_key);
         Ok((key.serialize_pem(), parameters.signed_by(&key, &issuer)?.pem()))
     }

@@ -24,19 +24,19 @@ pub(super) struct Summary {
 
 impl Summary {
     pub(super) fn of(chain: &[CertificateDer<'_>]) -> Option<Self> {
-        let parsed = chain.iter().map(|it| Some(parse_x509_certificate(it).ok()?.1));
+        let parsed = chain.iter().map(|encoded| Some(parse_x509_certificate(encoded).ok()?.1));
         let parsed: Vec<_> = parsed.collect::<Option<_>>()?;
         let own = parsed.first()?;
         let alternatives = own.subject_alternative_name().ok()?;
         let dns_names: Vec<String> = alternatives
             .iter()
-            .flat_map(|it| &it.value.general_names)
+            .flat_map(|extension| &extension.value.general_names)
             .filter_map(|name| match name {
                 GeneralName::DNSName(name) => Some(name.to_ascii_lowercase()),
                 _ => None,
             })
             .collect();
-        let common = own.subject().iter_common_name().find_map(|it| it.as_str().ok());
+        let common = own.subject().iter_common_name().find_map(|name| name.as_str().ok());
         let name =
             common.map(str::to_owned).or_else(|| dns_names.first().cloned()).unwrap_or_default();
         Some(Self { name, dns_names })

@@ -101,8 +101,9 @@ impl Credentials {
     pub(super) fn read(directory: &Path) -> Result<Self> {
         let fingerprint = fingerprint(directory);
         let [ca_path, path, key_path] =
-            [CA_FILE, CERTIFICATE_FILE, KEY_FILE].map(|it| directory.join(it));
-        let (authorities, chain) = (read_certificates(&ca_path)?, read_certificates(&path)?);
+            [CA_FILE, CERTIFICATE_FILE, KEY_FILE].map(|file| directory.join(file));
+        let authorities = read_certificates(&ca_path)?;
+        let chain = read_certificates(&path)?;
         let summary = Summary::of(&chain).expect("the chain was parsed before");
         let expires = expiry::of_chain(&chain, &authorities, unix_time());
         let key = Arc::new(read_key(&key_path, chain)?);

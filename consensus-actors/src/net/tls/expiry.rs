@@ -53,7 +53,7 @@ impl<'a> Files<'a> {
         let own = (certificate.validity().not_before.timestamp(), end(certificate));
         let paths: Vec<_> = intermediates
             .chain(&self.authorities)
-            .filter(|issuer| !path.iter().any(|it| has_same_holder(it, issuer)))
+            .filter(|issuer| !path.iter().any(|visited| has_same_holder(visited, issuer)))
             .filter(|issuer| has_issued(issuer, certificate))
             .flat_map(|issuer| self.lifetimes(issuer, &path))
             .map(|(start, end)| (start.max(own.0), end.min(own.1)))
@@ -79,18 +79,22 @@ fn has_issued(issuer: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -
 
 /// Returns whether `certificate` has the id of this issuer's key.
 fn names_key(certificate: &X509Certificate<'_>, issuer: &X509Certificate<'_>) -> bool {
-    let named = certificate.iter_extensions().find_map(|it| match it.parsed_extension() {
-        ParsedExtension::AuthorityKeyIdentifier(id) => id.key_identifier.as_ref(),
-        _ => None,
-    });
-    issuer.iter_extensions().any(|it| match it.parsed_extension() {
+    let named =
+        certificate.iter_extensions().find_map(|extension| match extension.parsed_extension() {
+            ParsedExtension::AuthorityKeyIdentifier(id) => id.key_identifier.as_ref(),
+            _ => None,
+        });
+    issuer.iter_extensions().any(|extension| match extension.parsed_extension() {
         ParsedExtension::SubjectKeyIdentifier(id) => named == Some(id),
         _ => false,
     })
 }
 
 fn parse<'a>(certificates: &'a [CertificateDer<'_>]) -> Vec<X509Certificate<'a>> {
-    certificates.iter().filter_map(|it| Some(parse_x509_certificate(it).ok()?.1)).collect()
+    certificates
+        .iter()
+        .filter_map(|encoded| Some(parse_x509_certificate(encoded).ok()?.1))
+        .collect()
 }
 
 fn end(certificate: &X509Certificate<'_>) -> i64 {
@@ -125,7 +129,8 @@ mod tests {
     fn the_path_in_use_counts() {
         let [node, middle, root, namesake, former] =
             &["node", "middle", "root", "root", "former"].map(holder);
-        let (issuer, top) = ((middle, root, 70), (root, root, 90));
+        let issuer = (middle, root, 70);
+        let top = (root, root, 90);
         for (intermediates, authorities, expected) in [
             (vec![(middle, root, 85)], vec![top], 80),
             (vec![issuer], vec![top], 70),
@@ -150,7 +155,8 @@ mod tests {
     #[test]
     fn a_gap_between_issuers_counts() {
         let [node, mut middle, root] = ["node", "middle", "root"].map(holder);
-        let (own, old) = (issue(&(&node, &middle, 80)), issue(&(&middle, &root, 10)));
+        let own = issue(&(&node, &middle, 80));
+        let old = issue(&(&middle, &root, 10));
         for (start, now, expected) in [(20, 5, 10), (11, 5, 70), (20, 15, 10), (20, 20, 70)] {
             middle.0.not_before = (UNIX_EPOCH + Duration::from_secs(start)).into();
             let chain = [own.clone(), issue(&(&middle, &root, 70)), old.clone()];

@@ -138,8 +138,8 @@ impl Tls {
 
     /// Returns whether the certificate of an open connection would still be accepted.
     pub(crate) fn trusts(&self, certificate: &PeerCertificate) -> bool {
-        let (credentials, mut verified_with) =
-            (self.credentials(), lock(&certificate.verified_with));
+        let credentials = self.credentials();
+        let mut verified_with = lock(&certificate.verified_with);
         let now = unix_time();
         if verified_with.is_none_or(|(with, until)| with != credentials.fingerprint || until < now)
         {
@@ -159,7 +159,8 @@ fn check_name(
     node: Option<NodeId>,
 ) -> Result {
     let Some(node) = node else { return Ok(()) };
-    let (path, found) = (directory.join(CERTIFICATE_FILE), &credentials.summary.dns_names);
+    let path = directory.join(CERTIFICATE_FILE);
+    let found = &credentials.summary.dns_names;
     if names.find(found) != Some(node) {
         let wanted = names.of(node.number());
         return Err(Error::of_file(

@@ -57,11 +57,14 @@ pub(crate) async fn check_previous_address(
     identity: Identity,
     previous_address: String,
 ) {
-    let (peer_table, node) = (&identity.peer_table, identity.node);
+    let peer_table = &identity.peer_table;
+    let node = identity.node;
     loop {
         let other = match query_address(&network, &identity, &previous_address).await {
             Ok(info) => identity.check_not_a_copy(&info).err(),
-            Err(error) => PeerRejection::find(&error).filter(|it| it.cause == Cause::Copy).cloned(),
+            Err(error) => PeerRejection::find(&error)
+                .filter(|rejection| rejection.cause == Cause::Copy)
+                .cloned(),
         };
         identity.disk_check.record_answer(node, other.as_ref(), peer_table);
         let Some(other) = other else {
@@ -83,7 +86,8 @@ async fn wait_for_unreachable_peers(identity: &Identity, time_limit: &mut Durati
         sleep(UNREACHABLE_PAUSE.0).await;
         let mut known = identity.peer_table.reachable().into_keys();
         if known.all(|peer| identity.failure_detector.has_link_to(peer)) {
-            (missed, *time_limit) = (Duration::ZERO, UNREACHABLE_PAUSE.0);
+            missed = Duration::ZERO;
+            *time_limit = UNREACHABLE_PAUSE.0;
         } else {
             missed += UNREACHABLE_PAUSE.0;
         }
@@ -103,7 +107,8 @@ pub(crate) async fn discover_peers(
     if identity.auth.is_some() {
         return;
     }
-    let (peer_table, node) = (&identity.peer_table, identity.node);
+    let peer_table = &identity.peer_table;
+    let node = identity.node;
     let mut logged = BTreeSet::new();
     // Groups are hosted shortly after the start. Their recovered state shows whether this node is a
     // member.

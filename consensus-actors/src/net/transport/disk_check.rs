@@ -72,7 +72,8 @@ impl DiskCheck {
     /// Starts to wait for the peers: for `wait`, and at least for [`WAIT_MIN`].
     pub(crate) fn new(wait: Duration) -> Self {
         let until = Instant::now() + crate::base::duration::bounded(wait.max(WAIT_MIN));
-        let (is_given, is_excluded) = (AtomicBool::new(false), AtomicBool::new(false));
+        let is_given = AtomicBool::new(false);
+        let is_excluded = AtomicBool::new(false);
         let (state, changed) = Default::default();
         Self(Arc::new(Inner { is_given, is_excluded, until, state, changed }))
     }

@@ -134,7 +134,8 @@ mod tests {
     // first release names none and is not checked, and its record is kept.
     #[test]
     fn disks_are_checked_by_named_features() {
-        let (peer, here) = (NodeId::new(2).expect("positive"), disks(1, 0));
+        let peer = NodeId::new(2).expect("positive");
+        let here = disks(1, 0);
         let greet = |process, began| {
             here.check_greeting(peer, &disks(process, began).own(), false, TIME_LIMIT)
         };
@@ -151,7 +152,8 @@ mod tests {
     // killed process does not count, and one whose machine lost power does not after a while.
     #[tokio::test(start_paused = true)]
     async fn silent_process_counts_as_ended() {
-        let (peer, here) = (NodeId::new(2).expect("positive"), disks(1, 0));
+        let peer = NodeId::new(2).expect("positive");
+        let here = disks(1, 0);
         let greet = |process, is_connected| {
             here.check_greeting(peer, &disks(process, 5).own(), is_connected, TIME_LIMIT)
         };

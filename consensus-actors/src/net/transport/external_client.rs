@@ -225,9 +225,9 @@ impl Drop for ClientConnection {
     fn drop(&mut self) {
         self.answers.close();
         let left = std::iter::from_fn(|| self.answers.try_recv().ok());
-        self.next.take().into_iter().chain(left).for_each(|response| {
+        for response in self.next.take().into_iter().chain(left) {
             self.answer_queue.release(weight(&response));
-        });
+        }
     }
 }
 
@@ -278,7 +278,8 @@ impl ClientConnection {
             let is_blocked = self.blocked_requests.is_some();
             let weight = self.blocked_requests.as_ref().map_or(0, |(_, weight)| *weight);
             let Self { connection, membership_changes, answers, free_weight, .. } = &mut self;
-            let (writing, free_weight) = (connection.is_writing(), Arc::clone(free_weight));
+            let writing = connection.is_writing();
+            let free_weight = Arc::clone(free_weight);
             tokio::select! {
                 biased;
                 event = connection.next(is_reading) => match event? {
@@ -303,9 +304,10 @@ impl ClientConnection {
     /// Returns when the client will have sent nothing, or not read, for too long.
     fn idle_until(&self) -> Instant {
         let silent_until = self.connection.last_received().max(self.last_pause) + SILENCE_MAX;
-        match self.connection.is_writing() {
-            true => silent_until.min(self.connection.write_started() + WRITE_TIMEOUT),
-            false => silent_until,
+        if self.connection.is_writing() {
+            silent_until.min(self.connection.write_started() + WRITE_TIMEOUT)
+        } else {
+            silent_until
         }
     }
 
@@ -315,7 +317,8 @@ impl ClientConnection {
             return Ok(());
         }
         let invalid = |reason: String| io::Error::new(io::ErrorKind::InvalidData, reason);
-        let (mut requests, mut rest) = (Vec::new(), frame.clone());
+        let mut requests = Vec::new();
+        let mut rest = frame.clone();
         while !rest.is_empty() {
             let item = Item::decode(&mut rest).map_err(|error| invalid(error.to_string()))?;
             if item.group != self.group || item.kind != Kind::Request {
@@ -376,10 +379,8 @@ impl ClientConnection {
             }) {
                 answer_queue.release(weight(&response));
                 let response = response.for_external_client();
-                let response = match knows_key_answers {
-                    true => response,
-                    false => response.for_first_release(),
-                };
+                let response =
+                    if knows_key_answers { response } else { response.for_first_release() };
                 put_item(body, *group, Kind::Response, &response);
                 next = answers.try_recv().ok();
             }

@@ -56,7 +56,8 @@ struct Contact {
 impl FailureDetector {
     /// Starts without any contact. A peer that sends nothing for `silence_max` counts as silent.
     pub(crate) fn new(silence_max: Duration) -> Self {
-        let (dispatch, contacts) = (Dispatch::default(), Mutex::default());
+        let dispatch = Dispatch::default();
+        let contacts = Mutex::default();
         Self(Arc::new(Inner { silence_max, dispatch, contacts, cut: Mutex::default() }))
     }
 
@@ -141,11 +142,12 @@ impl FailureDetector {
 
     /// Returns the level of suspicion, phi, of each peer.
     pub(crate) fn suspicion(&self) -> SortedMap<NodeId, f64> {
-        let phi =
-            |it: &Contact| it.last_frame.map_or(PHI_MAX, |last| it.intervals.phi(last.elapsed()));
+        let phi = |contact: &Contact| {
+            contact.last_frame.map_or(PHI_MAX, |last| contact.intervals.phi(last.elapsed()))
+        };
         lock(&self.0.contacts)
             .iter()
-            .map(|(peer, it)| (*peer, f64::from(phi(it)) / 100.0))
+            .map(|(peer, contact)| (*peer, f64::from(phi(contact)) / 100.0))
             .collect()
     }
 
@@ -177,7 +179,9 @@ impl FailureDetector {
     pub(crate) fn report_silent_peers(&self, group: &dyn GroupReceiver) {
         let contacts = lock(&self.0.contacts);
         let silent = contacts.iter().filter(|(_, contact)| !contact.is_present);
-        silent.for_each(|(peer, _)| group.set_presence(*peer, false));
+        for (peer, _) in silent {
+            group.set_presence(*peer, false);
+        }
     }
 
     fn update(&self, peer: NodeId, note: impl FnOnce(&mut Contact)) {
@@ -213,7 +217,9 @@ impl Inner {
 impl TickReceiver for FailureDetector {
     fn tick(&self) {
         let mut contacts = lock(&self.0.contacts);
-        contacts.iter_mut().for_each(|(peer, contact)| self.0.update_presence(*peer, contact));
+        for (peer, contact) in contacts.iter_mut() {
+            self.0.update_presence(*peer, contact);
+        }
     }
 }
 
@@ -240,7 +246,8 @@ mod tests {
     // (PHI-P08).
     #[tokio::test(start_paused = true)]
     async fn irregular_peers_get_more_time() {
-        let (detector, peer) = (FailureDetector::new(SILENCE_MAX), NodeId::new(2).unwrap());
+        let detector = FailureDetector::new(SILENCE_MAX);
+        let peer = NodeId::new(2).unwrap();
         detector.record_frame(peer, false);
         assert!(detector.is_silent(peer));
         detector.record_link(peer, None);

@@ -99,8 +99,9 @@ impl Features {
 
     /// Records the features that a peer names, without those that are unknown here.
     pub(super) fn record_features(&self, peer: NodeId, named: &[String]) {
-        let known =
-            Feature::ALL.into_iter().filter(|it| named.iter().any(|name| name == it.name()));
+        let known = Feature::ALL
+            .into_iter()
+            .filter(|feature| named.iter().any(|name| name == feature.name()));
         lock(&self.0).insert(peer, known.collect());
     }
 

@@ -74,12 +74,17 @@ impl Fragments {
             return Ok(Some(item));
         }
         let part = &mut item.bytes;
-        let (offset, length, checksum) = (take_u64(part)?, take_u64(part)?, take_u64(part)?);
+        let offset = take_u64(part)?;
+        let length = take_u64(part)?;
+        let checksum = take_u64(part)?;
         if length > MESSAGE_BYTES_MAX as u64 {
             return Err(DecodeError::Invalid("length of a message"));
         }
         let mut begun = lock(&self.0);
-        let mut message = begun.remove(&from).filter(|_| offset > 0).unwrap_or_default();
+        let earlier_parts = begun.remove(&from);
+        // A first fragment discards what is left of an unfinished message.
+        let mut message =
+            if offset > 0 { earlier_parts.unwrap_or_default() } else { Default::default() };
         if message.len() as u64 != offset {
             return Ok(None);
         }
@@ -107,13 +112,18 @@ mod tests {
                 true
             });
         }
-        assert!(sent.len() == 10 && sent.iter().all(|it| it.size() <= ITEMS_BYTES_MAX));
+        assert!(sent.len() == 10 && sent.iter().all(|fragment| fragment.size() <= ITEMS_BYTES_MAX));
         for lost in [0..0, 0..1, 2..3, 4..5, 2..7, 5..6, 9..10] {
-            let (fragments, from) = (Fragments::default(), NodeId::new(1).unwrap());
+            let fragments = Fragments::default();
+            let from = NodeId::new(1).unwrap();
             let arrived = sent.iter().enumerate().filter(|(at, _)| !lost.contains(at));
-            let joined = arrived.filter_map(|(_, it)| fragments.join(from, it.clone()).unwrap());
+            let joined =
+                arrived.filter_map(|(_, fragment)| fragments.join(from, fragment.clone()).unwrap());
             let whole = (0..2).filter(|message| lost.clone().all(|at| at / 5 != *message));
-            assert!(joined.map(|it| it.bytes).eq(whole.map(|at| messages[at].clone())), "{lost:?}");
+            assert!(
+                joined.map(|message| message.bytes).eq(whole.map(|at| messages[at].clone())),
+                "{lost:?}"
+            );
         }
     }
 }

@@ -274,7 +274,8 @@ impl Identity {
         if let Some(reason) = self.peer_table.join_refusal() {
             return format!("this node cannot join its cluster: {reason}");
         }
-        let (cluster, id) = (&self.cluster, self.node.number());
+        let cluster = &self.cluster;
+        let id = self.node.number();
         let address = self.address.as_deref().unwrap_or("ADDRESS");
         format!(
             "this node waits to be added to cluster {cluster:?}: run `add {id} {address}` against \
@@ -296,7 +297,8 @@ impl Identity {
         let peer_info = |(node, address)| PeerInfo { node, address, incarnation: None };
         let peers = self.addresses().into_iter().map(peer_info).collect();
         let is_member = self.peer_table.standing() == Standing::Member;
-        let (groups, protocols) = (self.peer_table.groups(), self.peer_table.protocols());
+        let groups = self.peer_table.groups();
+        let protocols = self.peer_table.protocols();
         NodeInfo {
             node: self.node,
             is_member,
@@ -465,8 +467,11 @@ pub(super) async fn answer(stream: &mut Stream, identity: &Identity) -> io::Resu
         return Ok(Caller::Client(body));
     }
     let hello: Hello = parse(&body)?;
-    let (peer, wish, named) = (hello.from, hello.wish, hello.features.clone());
-    let seed = identity.seed_id.get().filter(|_| *hello.cluster == *identity.cluster);
+    let peer = hello.from;
+    let wish = hello.wish;
+    let named = hello.features.clone();
+    let is_same_cluster = *hello.cluster == *identity.cluster;
+    let seed = if is_same_cluster { identity.seed_id.get() } else { None };
     let incarnation = Some(hello.incarnation);
     let is_relayed = hello.relay.is_some();
     let checked = stream.check_node(peer).and_then(|()| check_hello(hello, identity));
@@ -475,12 +480,13 @@ pub(super) async fn answer(stream: &mut Stream, identity: &Identity) -> io::Resu
     let is_unexpected = |refusal: &&PeerRejection| match refusal.cause {
         Cause::Unknown | Cause::Wiped | Cause::OldDisk => false,
         Cause::Removed => {
-            let known = identity.peer_table.peers().get(&peer).and_then(|it| it.incarnation);
+            let known = identity.peer_table.peers().get(&peer).and_then(|entry| entry.incarnation);
             known.is_some() && known != incarnation
         }
         Cause::Mistaken | Cause::Copy => true,
     };
-    let reason = checked.as_ref().err().filter(is_unexpected).map(|it| it.reason.clone());
+    let reason =
+        checked.as_ref().err().filter(is_unexpected).map(|rejection| rejection.reason.clone());
     identity.peer_table.record_greeting(Some(peer), reason);
     if let Err(rejection) = checked {
         let PeerRejection { cause, reason, .. } = rejection.clone();

@@ -122,7 +122,8 @@ impl Link {
 
     fn connect(&mut self, ctx: &mut Context<Self>) {
         self.generation += 1;
-        let (identity, peer) = (self.identity.clone(), self.peer);
+        let identity = self.identity.clone();
+        let peer = self.peer;
         // If the peer does not answer at its last address, its other possible addresses are tried
         // in turn.
         let mut addresses = identity.peer_table.addresses(peer);
@@ -197,7 +198,8 @@ impl Link {
             tracing::debug!(%node, peer = %self.peer, "connected");
         }
         self.relay = relay;
-        (self.backoff, self.attempts) = (BACKOFF.0, 0);
+        self.backoff = BACKOFF.0;
+        self.attempts = 0;
         // A relay has used the address that it knows, so this one may be outdated.
         peer_table.record_connected(self.peer, if relay.is_some() { "" } else { &address });
         self.identity.disk_check.record_answer(self.peer, None, peer_table);
@@ -240,7 +242,8 @@ impl Link {
 
     fn on_lost(&mut self, error: &io::Error, ctx: &mut Context<Self>) {
         let _guard = AbortOnPanic("link");
-        let (node, peer) = (self.identity.node, self.peer);
+        let node = self.identity.node;
+        let peer = self.peer;
         let refusal = PeerRejection::find(error);
         // A refusal that repeats at every attempt is logged once. A node that waits to be added
         // does not log it, since it has already logged what it waits for.
@@ -302,9 +305,10 @@ impl Link {
         self.has_written = true;
         frame.clear();
         frame::begin(&mut frame);
-        match self.identity.disk_check.is_given() {
-            true => self.queue.fill(&mut frame),
-            false => self.queue.fill_with(SENT_BEFORE_DISK_CHECK, &mut frame),
+        if self.identity.disk_check.is_given() {
+            self.queue.fill(&mut frame)
+        } else {
+            self.queue.fill_with(SENT_BEFORE_DISK_CHECK, &mut frame)
         }
         if self.relay.is_none() && self.identity.failure_detector.is_cut_by_dev(self.peer) {
             self.connection = Connection::Idle(stream, frame);
@@ -358,7 +362,8 @@ impl Actor for Link {
             return;
         }
         self.connect(ctx);
-        let (link, disk_check) = (ctx.address().downgrade(), self.identity.disk_check.clone());
+        let link = ctx.address().downgrade();
+        let disk_check = self.identity.disk_check.clone();
         runtime::spawn(async move {
             disk_check.given().await;
             if let Some(link) = link.upgrade() {
@@ -366,8 +371,8 @@ impl Actor for Link {
             }
         });
         // This is a task of its own, since an actor's timers wait until its mailbox is empty.
-        let (link, pause) =
-            (ctx.address().downgrade(), self.identity.failure_detector.keep_alive_interval());
+        let link = ctx.address().downgrade();
+        let pause = self.identity.failure_detector.keep_alive_interval();
         runtime::spawn(async move {
             loop {
                 sleep(pause).await;
@@ -406,7 +411,9 @@ impl Handler<ChangeAddress> for Link {
 
     fn handle(&mut self, ChangeAddress(address): ChangeAddress, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("link");
-        (self.address, self.backoff, self.attempts) = (address, BACKOFF.0, 0);
+        self.address = address;
+        self.backoff = BACKOFF.0;
+        self.attempts = 0;
         // An existing connection remains valid: it leads to the peer, whatever its address is now.
         if matches!(self.connection, Connection::Down) {
             self.connect(ctx);

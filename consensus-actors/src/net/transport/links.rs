@@ -100,7 +100,8 @@ impl Links {
 
     /// Updates the links from the peer table. Returns when the next link is to be closed.
     pub(crate) fn sync(&self, network: &Arc<Dialer>, identity: &Identity) -> Option<Instant> {
-        let (wanted, now) = (identity.peer_table.reachable(), Instant::now());
+        let wanted = identity.peer_table.reachable();
+        let now = Instant::now();
         let mut routes = lock(&self.0);
         for (peer, address) in &wanted {
             match routes.get_mut(peer) {
@@ -113,7 +114,8 @@ impl Links {
                     }
                 }
                 None => {
-                    let (network, identity) = (Arc::clone(network), identity.clone());
+                    let network = Arc::clone(network);
+                    let identity = identity.clone();
                     let queue = Arc::new(Queue::new(&identity.limits));
                     let waiting = Arc::clone(&queue);
                     let link = Link::launch(network, identity, (*peer, address.clone()), waiting);

@@ -161,7 +161,7 @@ impl Port {
             Err(reason) => {
                 // A refused caller tries again and again, so the refusal is not logged each time.
                 if PeerRejection::find(&reason)
-                    .is_none_or(|it| self.logged_refusals.should_log(&it.reason))
+                    .is_none_or(|rejection| self.logged_refusals.should_log(&rejection.reason))
                 {
                     tracing::warn!(%node, %address, %reason, "connection closed before the handshake");
                 }

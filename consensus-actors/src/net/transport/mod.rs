@@ -250,7 +250,9 @@ impl Dispatch {
 
     /// Informs all groups whether a peer is present.
     fn set_presence(&self, peer: NodeId, present: bool) {
-        lock(&self.0).values().for_each(|receiver| receiver.set_presence(peer, present));
+        for receiver in lock(&self.0).values() {
+            receiver.set_presence(peer, present);
+        }
     }
 
     /// Delivers the items of a frame. Items of a group that is not hosted here are dropped, as a

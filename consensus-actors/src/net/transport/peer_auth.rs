@@ -41,10 +41,10 @@ impl PeerAuth {
     }
 
     pub(super) fn check(&self, peer: NodeId, proof: Option<Bytes>) -> Result<(), PeerRejection> {
-        let (node, proof) =
-            (self.node, proof.and_then(|it| Signed::<Connect>::decode_all(it).ok()));
-        if proof.is_some_and(|it| {
-            (it.signer, it.body.0) == (peer, node) && self.signer.verifier().is_signed(&it)
+        let node = self.node;
+        let proof = proof.and_then(|bytes| Signed::<Connect>::decode_all(bytes).ok());
+        if proof.is_some_and(|proof| {
+            (proof.signer, proof.body.0) == (peer, node) && self.signer.verifier().is_signed(&proof)
         }) {
             return Ok(());
         }

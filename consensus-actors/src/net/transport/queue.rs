@@ -112,7 +112,9 @@ impl Queue {
             let may_split = waiting.takes_long_items && !KnownBug::LongItemsDropped.is_back();
             match may_split.then(|| split_item(&item, self.room)).flatten() {
                 Some(fragments) => {
-                    fragments.into_iter().for_each(|fragment| waiting.add(fragment, self.backlog))
+                    for fragment in fragments {
+                        waiting.add(fragment, self.backlog);
+                    }
                 }
                 None => tracing::error!(
                     group = ?item.group, size = item.size(),
@@ -246,12 +248,14 @@ mod tests {
         for group in 0..100 {
             queue.push(vec![item(group, 1 << 20)]);
         }
-        let (mut frames, mut bytes) = (0, 0);
+        let mut frames = 0;
+        let mut bytes = 0;
         while !queue.is_empty() {
             let mut frame = Vec::new();
             queue.fill(&mut frame);
             assert!(frame.len() <= FRAME_BYTES_MAX);
-            (frames, bytes) = (frames + 1, bytes + frame.len());
+            frames += 1;
+            bytes += frame.len();
         }
         assert!(bytes <= WAITING_BYTES_MAX && bytes > WAITING_BYTES_MAX - (2 << 20), "{bytes}");
         assert_eq!(frames, 21, "three items of a mebibyte and their heads fill a frame");

@@ -57,7 +57,8 @@ impl Encode for Report {
 impl Decode for Report {
     /// Reads a report. Fields that a later build adds at the end are ignored.
     fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
-        let (wall, steady) = (WallTime(take_u64(input)?), WallTime(take_u64(input)?));
+        let wall = WallTime(take_u64(input)?);
+        let steady = WallTime(take_u64(input)?);
         let journal = take_u64(input)?;
         // The report of a healthy node ends here.
         let is_disk_full = input.first() == Some(&1);
@@ -103,7 +104,8 @@ impl Reports {
 
     /// Returns the health of each peer that has reported.
     pub(crate) fn health(&self) -> SortedMap<NodeId, PeerHealth> {
-        let (now, wall) = (self.0.clock.now(), self.0.clock.wall());
+        let now = self.0.clock.now();
+        let wall = self.0.clock.wall();
         let health = |(peer, (report, at)): (NodeId, (Report, Time))| {
             let own = wall.0.saturating_sub(now.since(at).as_millis() as u64);
             let clock_offset_ms = report.clocks.wall.0.wrapping_sub(own).cast_signed();

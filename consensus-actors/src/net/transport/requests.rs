@@ -71,7 +71,8 @@ impl Requests {
     ) -> Result<Option<(R, ReplyTo)>, DecodeError> {
         if kind == Kind::Request {
             let Numbered { number, content } = read(&bytes)?;
-            let (address, links) = (self.address, self.links.clone());
+            let address = self.address;
+            let links = self.links.clone();
             return Ok(Some((content, ReplyTo { address, links, peer, number })));
         }
         if kind != Kind::Response {

@@ -32,9 +32,11 @@ impl Service<Participant> {
         T: Serialize + DeserializeOwned + 'static,
         F: AsyncFn(&mut Transaction<'_>) -> Result<T, Abort> + Send + Sync + 'static,
     {
-        let (participant, statements) = (self.get().clone(), Arc::new(statements));
+        let participant = self.get().clone();
+        let statements = Arc::new(statements);
         self.branch(Arc::new(move |info| {
-            let (participant, statements) = (participant.clone(), Arc::clone(&statements));
+            let participant = participant.clone();
+            let statements = Arc::clone(&statements);
             Box::pin(async move { into_vote(participant.run(info, &*statements).await) })
         }))
     }

@@ -11,7 +11,8 @@ use crate::base::postgres::full_message;
 /// # Errors
 /// The reason, which names the option at fault. It never has the text, because of the password.
 pub(super) fn parse(text: &str) -> Result<(Config, Option<TlsOptions>), String> {
-    let (mut mode, mut tls) = (None, TlsOptions::default());
+    let mut mode = None;
+    let mut tls = TlsOptions::default();
     let rest = without_options(text, |name, value| {
         let place = match name {
             "sslmode" => &mut mode,
@@ -46,7 +47,8 @@ pub(super) fn parse(text: &str) -> Result<(Config, Option<TlsOptions>), String> 
 /// Returns the text without the options for which `take` returns true.
 fn without_options(text: &str, mut take: impl FnMut(&str, String) -> bool) -> String {
     if !text.starts_with("postgres://") && !text.starts_with("postgresql://") {
-        let (mut kept, mut rest) = (String::new(), text);
+        let mut kept = String::new();
+        let mut rest = text;
         while let Some((name, value, after)) = first_option(rest) {
             if !take(name, value) {
                 kept = kept + " " + &rest[..rest.len() - after.len()];
@@ -60,7 +62,9 @@ fn without_options(text: &str, mut take: impl FnMut(&str, String) -> bool) -> St
     let Some(query) = text[host..].find('?').map(|at| host + at) else { return text.to_owned() };
     let decoded = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let mut options: Vec<&str> = text[query + 1..].split('&').collect();
-    options.retain(|it| it.split_once('=').is_none_or(|(name, value)| !take(name, decoded(value))));
+    options.retain(|option| {
+        option.split_once('=').is_none_or(|(name, value)| !take(name, decoded(value)))
+    });
     format!("{}?{}", &text[..query], options.join("&"))
 }
 
@@ -69,7 +73,8 @@ fn first_option(text: &str) -> Option<(&str, String, &str)> {
     let (name, rest) = text.split_once('=')?;
     let rest = rest.trim_start();
     let is_quoted = rest.starts_with('\'');
-    let (mut value, mut rest) = (String::new(), rest[usize::from(is_quoted)..].chars());
+    let mut value = String::new();
+    let mut rest = rest[usize::from(is_quoted)..].chars();
     loop {
         match rest.next() {
             Some('\\') => value.extend(rest.next()),
@@ -96,11 +101,14 @@ mod tests {
         for seed in 0..2_000 {
             let draw = |at: u8| twox_hash::XxHash3_64::oneshot_with_seed(seed, &[at]) as usize;
             let text = |from| String::from_iter((from..from + 5).map(|at| pieces[draw(at) % 11]));
-            let (password, path) = (text(0), text(5));
-            let quoted = |it: &str| it.replace('\\', "\\\\").replace('\'', "\\'");
-            let encoded = |it| utf8_percent_encode(it, NON_ALPHANUMERIC);
-            let (a, b, c, d) =
-                (quoted(&password), quoted(&path), encoded(&password), encoded(&path));
+            let password = text(0);
+            let path = text(5);
+            let quoted = |text: &str| text.replace('\\', "\\\\").replace('\'', "\\'");
+            let encoded = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
+            let a = quoted(&password);
+            let b = quoted(&path);
+            let c = encoded(&password);
+            let d = encoded(&path);
             for whole in [
                 format!("sslmode = verify-full password='{a}' sslrootcert='{b}'host=h"),
                 format!("postgres://u:{c}@h/db?sslrootcert={d}&port=1&sslmode=verify-full"),

@@ -201,11 +201,14 @@ impl Participant {
         let shared = &*self.shared;
         let connection = shared.endings.connection().await?;
         let names = list(&connection, &shared.names.prefix()).await?;
-        let (mut in_doubt, mut unreadable) = (Vec::new(), BTreeSet::new());
+        let mut in_doubt = Vec::new();
+        let mut unreadable = BTreeSet::new();
         for name in names {
             match shared.names.parse(&name) {
                 Some(branch) => in_doubt.push(branch),
-                None => drop(unreadable.insert(name)),
+                None => {
+                    unreadable.insert(name);
+                }
             }
         }
         let reported = std::mem::replace(&mut *lock(&shared.unreadable), unreadable.clone());

@@ -28,9 +28,10 @@ impl<'a> Version1<'a> {
     ) -> Result<HandshakeSignatureValid, Error> {
         let of_scheme = algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
         let candidates = of_scheme.map_or(&[][..], |(_, candidates)| candidates);
-        match has_signed(&self.0, message, signed.signature(), candidates) {
-            true => Ok(HandshakeSignatureValid::assertion()),
-            false => Err(CertificateError::BadSignature.into()),
+        if has_signed(&self.0, message, signed.signature(), candidates) {
+            Ok(HandshakeSignatureValid::assertion())
+        } else {
+            Err(CertificateError::BadSignature.into())
         }
     }
 

@@ -105,7 +105,8 @@ impl Outcomes {
         transaction: &Transaction<'_>,
         id: TransactionId,
     ) -> Result<(), tokio_postgres::Error> {
-        let (number, id) = (self.names.number(), id.to_string());
+        let number = self.names.number();
+        let id = id.to_string();
         let values = [(&number as _, Type::INT8), (&id as _, Type::TEXT)];
         transaction.execute_typed(&self.insert, &values).await?;
         Ok(())
@@ -117,14 +118,16 @@ impl Outcomes {
         client: &Client,
         id: TransactionId,
     ) -> Result<bool, tokio_postgres::Error> {
-        let (number, id) = (self.names.number(), id.to_string());
+        let number = self.names.number();
+        let id = id.to_string();
         let values = [(&number as _, Type::INT8), (&id as _, Type::TEXT)];
         Ok(client.execute_typed(&self.renew, &values).await? > 0)
     }
 
     /// Returns the statement with which an operator says that a branch was committed by hand.
     pub(super) fn confirmation(&self, id: TransactionId) -> String {
-        let (table, number) = (&self.table, self.names.number());
+        let table = &self.table;
+        let number = self.names.number();
         format!("INSERT INTO {table} (participant, id) VALUES ({number}, '{id}')")
     }
 
@@ -160,7 +163,8 @@ impl Outcomes {
         if Instant::now() < *lock(&self.deletes_at) {
             return Ok(());
         }
-        let (number, kept) = (self.names.number(), format!("{} s", self.kept.as_secs_f64()));
+        let number = self.names.number();
+        let kept = format!("{} s", self.kept.as_secs_f64());
         let values = [(&number as _, Type::INT8), (&kept as _, Type::TEXT)];
         if client.execute_typed(&self.delete, &values).await? < DELETED_AT_ONCE {
             *lock(&self.deletes_at) = Instant::now() + self.kept.min(PAUSE);

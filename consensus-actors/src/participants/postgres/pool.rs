@@ -63,7 +63,9 @@ where
                     // If the connection is lost, the client reports it.
                     connection.await.ok();
                 }
-                Err(error) => drop(opened.send(Err(error))),
+                Err(error) => {
+                    opened.send(Err(error)).ok();
+                }
             }
         })
     }
@@ -156,7 +158,9 @@ impl DerefMut for Connection<'_> {
 
 impl Drop for Connection<'_> {
     fn drop(&mut self) {
-        if let Some(client) = self.client.take().map(Object::take).filter(|it| !it.is_closed()) {
+        if let Some(client) =
+            self.client.take().map(Object::take).filter(|client| !client.is_closed())
+        {
             self.opener.arbiter.spawn(self.opener.connector.cancel(client.cancel_token()));
         }
     }

@@ -257,7 +257,8 @@ impl<S: StateMachine> Client<S> {
     where
         S: super::Deletable,
     {
-        self.start(Ok(Ask::Command(bytes::Bytes::new()))).with_eventual(|it| it.is_delete = true)
+        self.start(Ok(Ask::Command(bytes::Bytes::new())))
+            .with_eventual(|options| options.is_delete = true)
     }
 
     /// Transfers the group's leadership to node `to`, or to the most suitable node if `to` is

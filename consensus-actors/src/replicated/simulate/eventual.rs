@@ -57,7 +57,8 @@ struct Laws;
 
 impl LawCheck for Laws {
     fn check<T: Merge + Clone + Serialize + DeserializeOwned>(&mut self) {
-        let (name, mut random) = (std::any::type_name::<T>(), Random::new(0, 0));
+        let name = std::any::type_name::<T>();
+        let mut random = Random::new(0, 0);
         let bytes = |value: &T| rmp_serde::to_vec_named(value).expect("a field can be encoded");
         let merged = |first: &T, second: &T| {
             let mut both = first.clone();
@@ -78,9 +79,11 @@ impl LawCheck for Laws {
                     merged(a, &merged(b, c)),
                 ),
             ];
-            if let Some((law, left, right)) = laws.iter().find(|it| bytes(&it.1) != bytes(&it.2)) {
+            if let Some((law, left, right)) =
+                laws.iter().find(|(_, left, right)| bytes(left) != bytes(right))
+            {
                 let [a, b, c, left, right] =
-                    [a, b, c, left, right].map(|it| describe::reply(&bytes(it)));
+                    [a, b, c, left, right].map(|state| describe::reply(&bytes(state)));
                 panic!(
                     "`merge` of {name} is not {law}\n  a = {a}\n  b = {b}\n  c = {c}\n  left:  \
                      {left}\n  right: {right}\nreplicas that merge in different orders would differ"

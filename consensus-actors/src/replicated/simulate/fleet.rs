@@ -26,12 +26,15 @@ pub fn in_order<T: Send>(
     let (done, results) = mpsc::channel();
     thread::scope(|scope| {
         for _ in 0..threads.get() {
-            let (done, next, work) = (done.clone(), &next, &work);
+            let done = done.clone();
+            let next = &next;
+            let work = &work;
             scope.spawn(move || {
                 loop {
-                    let (loose, end) = (Ordering::Relaxed, seeds.end);
-                    let taken =
-                        next.fetch_update(loose, loose, |next| (next < end).then(|| next + 1));
+                    let end = seeds.end;
+                    let taken = next.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |next| {
+                        (next < end).then(|| next + 1)
+                    });
                     let Ok(seed) = taken else { return };
                     // Sending fails after `take` has broken: no more results are needed.
                     if done.send((seed, work(seed))).is_err() {

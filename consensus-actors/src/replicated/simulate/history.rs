@@ -57,7 +57,8 @@ fn events(asked: &Asked) -> [Option<(Moment, Event)>; 2] {
     let Some((op, key, argument)) = called(&asked.body) else { return [None, None] };
     let event = |r#type, value, time: Time| {
         let time = nanoseconds(time.since(Time::ZERO));
-        let (level, bound) = (None, None);
+        let level = None;
+        let bound = None;
         Event { process: asked.process, r#type, op, key: key.clone(), value, level, bound, time }
     };
     // Only reads can have a weaker guarantee.

@@ -16,7 +16,8 @@ const EVIDENCE_MAX: usize = 8;
 
 /// Describes a seed that failed, in a message that fits on one screen.
 pub(super) fn failure(about: &About, shrunk: &Shrunk, seeds: u64) -> String {
-    let (report, title) = (&shrunk.report, &about.title);
+    let report = &shrunk.report;
+    let title = &about.title;
     let mut lines = vec![format!("{title}: seed {:#x} of {seeds} fails", report.seed)];
     if let Some(failure) = &report.failure {
         lines.push(String::new());
@@ -24,8 +25,8 @@ pub(super) fn failure(about: &About, shrunk: &Shrunk, seeds: u64) -> String {
         indent(&mut lines, failure.evidence.iter().take(EVIDENCE_MAX));
         lines.extend(usual_cause(failure.flaw).map(str::to_owned));
     }
-    let ((operations_before, operations), (faults_before, faults)) =
-        (shrunk.operations, shrunk.faults);
+    let (operations_before, operations) = shrunk.operations;
+    let (faults_before, faults) = shrunk.faults;
     lines.push(String::new());
     lines.push(format!(
         "The shrunk run has {operations} of {operations_before} operations and {faults} of \
@@ -137,6 +138,7 @@ fn describe_line(line: &Line) -> Option<String> {
     };
     let node = line.node.map(|node| format!("n{node}")).unwrap_or_default();
     let microseconds = line.time / 1_000;
-    let (whole, part) = (microseconds / 1_000, microseconds % 1_000);
+    let whole = microseconds / 1_000;
+    let part = microseconds % 1_000;
     Some(format!("{whole:>6}.{part:03} ms  {node:<2}  {text}"))
 }

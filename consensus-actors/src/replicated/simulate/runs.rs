@@ -44,7 +44,8 @@ impl<S: Replicated> Runs<'_, S> {
     /// A message for the user if no operation can be generated.
     pub(super) fn run_all(&self, count: u64) -> Result<Totals, String> {
         let threads = thread::available_parallelism().unwrap_or(NonZeroUsize::MIN);
-        let (mut totals, mut ended) = (Totals::default(), Ok(()));
+        let mut totals = Totals::default();
+        let mut ended = Ok(());
         let run = |seed| self.run(&self.plan.with_seed(seed));
         in_order(threads, 0..count, run, |seed, done| {
             let report = match done {
@@ -94,7 +95,10 @@ impl<S: Replicated> Runs<'_, S> {
     }
 
     fn eventual(&self) -> Option<EventualSubject<'_, S>> {
-        let machine = S::MERGE.filter(|_| self.protocol == Protocol::Eventual)?;
+        if self.protocol != Protocol::Eventual {
+            return None;
+        }
+        let machine = S::MERGE?;
         Some(EventualSubject { machine, operations: self.operations })
     }
 }

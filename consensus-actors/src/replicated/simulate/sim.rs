@@ -318,11 +318,13 @@ impl<S: Replicated> Sim<S> {
         let Totals { operations, answered, counts, .. } = totals;
         let mut moves = 0;
         if S::IS_KEYED
-            && self.protocols.iter().any(|it| {
-                *it != Protocol::Eventual && !it.is_byzantine() && it.has(Capability::Sharding)
+            && self.protocols.iter().any(|protocol| {
+                *protocol != Protocol::Eventual
+                    && !protocol.is_byzantine()
+                    && protocol.has(Capability::Sharding)
             })
         {
-            for seed in one.map_or(0..=self.seeds - 1, |it| it..=it) {
+            for seed in one.map_or(0..=self.seeds - 1, |seed| seed..=seed) {
                 moves += self.move_keys(seed)?;
             }
         }
@@ -373,7 +375,8 @@ impl<S: Replicated> Sim<S> {
         // wants to see this line.
         let line = format!("{}: seed {seed:#x} passes; timeline: {}", about.title, page.display());
         let _ = writeln!(std::io::stderr(), "{line}");
-        let (operations, answered) = (report.operations, report.answered);
+        let operations = report.operations;
+        let answered = report.answered;
         Ok(Totals { operations, answered, counts: report.counts, failed: None })
     }
 

@@ -48,7 +48,9 @@ pub fn page(about: &About, report: &Report) -> String {
         page.push_str(content);
         rest = after;
     }
-    SCRIPTS.iter().for_each(|script| page.push_str(script));
+    for script in SCRIPTS {
+        page.push_str(script);
+    }
     page.push_str(rest);
     page
 }

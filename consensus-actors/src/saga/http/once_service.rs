@@ -80,7 +80,8 @@ where
     }
 
     fn call(&self, request: ServiceRequest) -> Self::Future {
-        let (service, once) = (Rc::clone(&self.service), self.once.clone());
+        let service = Rc::clone(&self.service);
+        let once = self.once.clone();
         Box::pin(async move {
             let Some(of) = once.read_request(request.headers())? else {
                 return Ok(service.call(request).await?.map_into_boxed_body());

@@ -88,7 +88,8 @@ impl Requests {
     /// Returns the runner that a request has to wait for. If there is none any more, the request
     /// can continue.
     fn runner_to_wait_for(&mut self, of: Request, gone: Option<Runner>) -> Option<Runner> {
-        let (key, row) = (of.key, self.barrier.row(of));
+        let key = of.key;
+        let row = self.barrier.row(of);
         let undoing = row.is_some_and(|row| row.undo == Progress::Running);
         let op = if undoing { key.op } else { Op::Action };
         let awaited = Request { key: EffectKey { op, ..key }, ..of };
@@ -181,7 +182,8 @@ mod tests {
     #[test]
     fn answer_of_a_replaced_runner_is_ignored() {
         for op in [Op::Action, Op::Undo] {
-            let (mut requests, of) = (Requests::default(), request(op));
+            let mut requests = Requests::default();
+            let of = request(op);
             let brought = Some(Bytes::from_static(b"room"));
             let output = if op == Op::Undo { brought } else { None };
             if op == Op::Undo {
@@ -203,7 +205,8 @@ mod tests {
     // it is requested, and it is undone if that is requested.
     #[test]
     fn started_step_counts_as_possibly_done() {
-        let (mut requests, of) = (Requests::default(), request(Op::Action));
+        let mut requests = Requests::default();
+        let of = request(Op::Action);
         for runner in 1..4 {
             assert_eq!(requests.admit(of, runner, None), Reply::Run(None));
             assert!(requests.finish(of, runner, None));

@@ -150,7 +150,8 @@ mod tests {
     async fn missing_or_invalid_header_is_named() {
         let headers = cx().headers();
         for (place, (name, _)) in headers.iter().enumerate().take(5) {
-            let (mut without, mut odd) = (headers.to_vec(), headers.to_vec());
+            let mut without = headers.to_vec();
+            let mut odd = headers.to_vec();
             without.remove(place);
             odd[place].1 = "?".to_owned();
             for headers in [without, odd] {

@@ -36,9 +36,11 @@ impl Tables {
     pub(super) fn new(schema: Option<&str>) -> Self {
         let schema = schema.map(quoted);
         let place = schema.as_ref().map(|name| format!("{name}.")).unwrap_or_default();
-        let (barrier, epoch) = (format!("{place}saga_barrier"), format!("{place}saga_epoch"));
+        let barrier = format!("{place}saga_barrier");
+        let epoch = format!("{place}saga_epoch");
         let known = format!("CHECK (%s IN ('{ABSENT}', '{DONE}', '{REJECTED}'))");
-        let (action, undo) = (known.replace("%s", "action"), known.replace("%s", "undo"));
+        let action = known.replace("%s", "action");
+        let undo = known.replace("%s", "undo");
         let schema = schema.map(|name| format!("CREATE SCHEMA IF NOT EXISTS {name};\n"));
         let ddl = format!(
             "{}CREATE TABLE IF NOT EXISTS {epoch} (
@@ -117,7 +119,8 @@ CREATE TABLE IF NOT EXISTS {barrier} (
         transaction: &Transaction<'_>,
         coordinator: CoordinatorId,
     ) -> Result<Option<Heard>, StatementError> {
-        let (name, lock) = (named(coordinator), lock(coordinator));
+        let name = named(coordinator);
+        let lock = lock(coordinator);
         let values =
             [(&name as _, Type::TEXT), (&self.epochs as _, Type::TEXT), (&lock as _, Type::INT4)];
         let found = transaction.query_typed_opt(&self.read_epoch, &values).await?;
@@ -144,7 +147,8 @@ CREATE TABLE IF NOT EXISTS {barrier} (
         transaction: &Transaction<'_>,
         of: Request,
     ) -> Result<Row, StatementError> {
-        let ((name, place, step), saga) = (row_of(of)?, format!("{:032x}", of.key.saga.0));
+        let (name, place, step) = row_of(of)?;
+        let saga = format!("{:032x}", of.key.saga.0);
         let values = [
             (&name as _, Type::TEXT),
             (&place as _, Type::INT8),
@@ -168,8 +172,10 @@ CREATE TABLE IF NOT EXISTS {barrier} (
         row: &Row,
     ) -> Result<(), StatementError> {
         let (name, place, step) = row_of(of)?;
-        let (round, undo_round) = (i64::from(row.round), i64::from(row.undo_round));
-        let ((action, answer), (undo, undo_answer)) = (written(&row.action), written(&row.undo));
+        let round = i64::from(row.round);
+        let undo_round = i64::from(row.undo_round);
+        let (action, answer) = written(&row.action);
+        let (undo, undo_answer) = written(&row.undo);
         let values = [
             (&name as _, Type::TEXT),
             (&place as _, Type::INT8),
@@ -192,7 +198,8 @@ CREATE TABLE IF NOT EXISTS {barrier} (
         transaction: &Transaction<'_>,
         of: Request,
     ) -> Result<(), StatementError> {
-        let (name, oldest) = (named(of.coordinator), signed(of.age.oldest.0, "place")?);
+        let name = named(of.coordinator);
+        let oldest = signed(of.age.oldest.0, "place")?;
         self.change(transaction, &self.raise_oldest, of, oldest).await?;
         let values = [(&name as _, Type::TEXT), (&oldest as _, Type::INT8)];
         transaction.execute_typed(&self.delete_ended, &values).await?;
@@ -207,7 +214,8 @@ CREATE TABLE IF NOT EXISTS {barrier} (
         of: Request,
         value: i64,
     ) -> Result<(), StatementError> {
-        let (name, lock) = (named(of.coordinator), lock(of.coordinator));
+        let name = named(of.coordinator);
+        let lock = lock(of.coordinator);
         let values = [
             (&name as _, Type::TEXT),
             (&self.epochs as _, Type::TEXT),

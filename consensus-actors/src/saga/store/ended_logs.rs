@@ -111,7 +111,8 @@ mod tests {
     // completed sagas do not displace the others.
     #[test]
     fn only_the_last_logs_are_kept() {
-        let (mut past, undone) = (EndedLogs::default(), SagaId(u128::MAX));
+        let mut past = EndedLogs::default();
+        let undone = SagaId(u128::MAX);
         past.keep(undone, log(10), &Ending::Abandoned);
         let count = LOGS_MAX as u128;
         for number in 0..=count {

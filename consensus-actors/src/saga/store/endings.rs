@@ -31,7 +31,9 @@ impl SagaStore {
             return Ok(());
         }
         let mut ending = Some(ending);
-        over.into_iter().for_each(|it| self.archive(it, ending.take()));
+        for ended in over {
+            self.archive(ended, ending.take());
+        }
         Ok(())
     }
 
@@ -49,7 +51,8 @@ impl SagaStore {
         let begun = log.first().map(|entry| &entry.record);
         let is_step = matches!(begun, Some(Record::Begun { parent: Some(_), .. }));
         self.past.keep(saga, log, &ending);
-        let (ended_at, was_step) = (self.now.unwrap_or_default(), is_step && self.now.is_some());
+        let ended_at = self.now.unwrap_or_default();
+        let was_step = is_step && self.now.is_some();
         self.keep_result(
             saga,
             FinishedSaga { definition, print, ending, ended_at, was_step, started_at },
@@ -110,7 +113,8 @@ mod tests {
         parent: Option<(SagaId, Epoch)>,
     ) -> Result<(), Refusal> {
         let parent = parent.map(|(saga, epoch)| Parent { step: key(saga), epoch });
-        let (definition, holds) = ("test version 1".to_owned(), LockKeys::waiting(keys.to_vec()));
+        let definition = "test version 1".to_owned();
+        let holds = LockKeys::waiting(keys.to_vec());
         store.begin(saga, Begin { definition, digest: 7, input: Bytes::new(), holds, parent })
     }
 
@@ -149,8 +153,8 @@ mod tests {
         ] {
             let (mut store, epoch) = store();
             begin(&mut store, PARENT, &[], None).unwrap();
-            for it in records.clone() {
-                record(&mut store, PARENT, it);
+            for next_record in records.clone() {
+                record(&mut store, PARENT, next_record);
             }
             let begun = begin(&mut store, CHILD, &[], Some((PARENT, epoch)));
             let expected = if begins { Ok(()) } else { Err(Refusal::Late) };

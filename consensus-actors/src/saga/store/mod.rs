@@ -146,10 +146,11 @@ impl SagaStore {
         if self.covers.len().saturating_sub(self.stuck + self.kept) >= ACTIVE_MAX {
             return Err(Refusal::Busy(ACTIVE_MAX));
         }
-        let (refuses, keys) = (holds.refuses(), holds.into_keys());
+        let refuses = holds.refuses();
+        let keys = holds.into_keys();
         let start = Start { digest, input, keys, refuses, parent };
         self.families.start(&mut self.ledger, saga, start)?;
-        let started_at = self.now.filter(|_| self.records_starts);
+        let started_at = if self.records_starts { self.now } else { None };
         self.covers.insert(
             saga,
             SagaMeta { definition, digest, print, note: None, ending: None, started_at },
@@ -196,7 +197,9 @@ impl SagaStore {
             self.past.forget(oldest);
             let Some(ended) = self.ended.remove(&oldest) else { continue };
             self.ended_bytes = self.ended_bytes.saturating_sub(ended.ending.approx_size());
-            if let Some(now) = self.now.filter(|_| !ended.was_step) {
+            if let Some(now) = self.now
+                && !ended.was_step
+            {
                 let ended_at = if ended.ended_at == 0 { now } else { ended.ended_at };
                 self.start_keys.keep(oldest, ended.print, ended_at);
             }
@@ -268,7 +271,8 @@ impl SagaStore {
         let (begun, more_begun) = take_page(begun, |(_, _, entry)| commands::approx_size(entry));
         let later = |(_, saga, _): &(Place, SagaId, Entry)| {
             let later = self.ledger.log(*saga).get(1..).filter(|later| !later.is_empty())?;
-            let is_early = |it: &Entry| matches!(it.record, Record::Resumed | Record::Intended(_));
+            let is_early =
+                |entry: &Entry| matches!(entry.record, Record::Resumed | Record::Intended(_));
             later.iter().all(is_early).then(|| (*saga, later.to_vec()))
         };
         let written_early = begun.iter().find_map(later);
@@ -312,11 +316,10 @@ impl SagaStore {
     }
 
     fn list(&self, after: Option<SagaId>, stuck: bool) -> Vec<Row> {
-        let behind = self.covers.iter().filter(|(saga, _)| after.is_none_or(|it| **saga > it));
-        let wanted = behind.filter(|(_, cover)| match stuck {
-            true => cover.note.is_some(),
-            false => cover.ending.is_none(),
-        });
+        let behind =
+            self.covers.iter().filter(|(saga, _)| after.is_none_or(|after| **saga > after));
+        let wanted = behind
+            .filter(|(_, cover)| if stuck { cover.note.is_some() } else { cover.ending.is_none() });
         wanted.take(ROWS_MAX).filter_map(|(saga, _)| self.row(*saga)).collect()
     }
 }
@@ -337,13 +340,14 @@ fn count_need(needs: &mut BTreeMap<u128, Need>, cover: &SagaMeta) {
 /// Returns the items that fit into one page, but at least one if there is any. Also returns whether
 /// there are more.
 fn take_page<T>(all: impl Iterator<Item = T>, size_of: impl Fn(&T) -> usize) -> (Vec<T>, bool) {
-    let (mut page, mut bytes) = (Vec::new(), 0);
-    for it in all {
-        bytes += size_of(&it);
+    let mut page = Vec::new();
+    let mut bytes = 0;
+    for item in all {
+        bytes += size_of(&item);
         if bytes > PAGE_BYTES && !page.is_empty() {
             return (page, true);
         }
-        page.push(it);
+        page.push(item);
     }
     (page, false)
 }
@@ -363,7 +367,7 @@ impl SagaStore {
 
     /// Returns the sagas that have ended last, the latest first.
     pub(super) fn last_ended(&self, count: usize) -> Vec<Row> {
-        self.ended_order.iter().rev().take(count).filter_map(|it| self.row(*it)).collect()
+        self.ended_order.iter().rev().take(count).filter_map(|saga| self.row(*saga)).collect()
     }
 }
 
@@ -401,7 +405,8 @@ impl StateMachine for SagaStore {
             Command::Begin(saga, begin) => Reply::Begun(self.begin(saga, begin)),
             Command::Claim(drawn) => {
                 let coordinator = *self.coordinator.get_or_insert(drawn);
-                let (epoch, begun) = (self.ledger.claim(), self.ledger.last());
+                let epoch = self.ledger.claim();
+                let begun = self.ledger.last();
                 Reply::Claimed(Claimed {
                     coordinator,
                     epoch,
@@ -439,7 +444,9 @@ impl StateMachine for SagaStore {
             Query::Look(saga) => Answer::Row(self.row(saga)),
             Query::Needs => {
                 let mut needs = BTreeMap::new();
-                self.covers.values().for_each(|cover| count_need(&mut needs, cover));
+                for cover in self.covers.values() {
+                    count_need(&mut needs, cover);
+                }
                 Answer::Needs(needs.into_values().collect())
             }
         }

@@ -71,7 +71,8 @@ mod tests {
     // Goal: a start key is kept for a day, and a random id is not kept.
     #[test]
     fn a_start_key_is_kept_for_a_day() {
-        let (mut keys, day) = (StartKeys::default(), KEY_LIFETIME.as_millis() as u64);
+        let mut keys = StartKeys::default();
+        let day = KEY_LIFETIME.as_millis() as u64;
         let [first, second] = [SagaId(u128::MAX), SagaId(u128::MAX - 1)];
         keys.keep(first, 1, 10);
         keys.keep(second, 2, 20);

@@ -78,6 +78,7 @@ impl Case {
 }
 
 fn cannot_start(saga: &str, expected: &str, came: String) -> Broken {
-    let (run, expected) = ("no run could start".to_owned(), expected.to_owned());
+    let run = "no run could start".to_owned();
+    let expected = expected.to_owned();
     Broken { saga: saga.to_owned(), run, expected, came, event_log: Vec::new() }
 }

@@ -48,7 +48,8 @@ impl EventLog {
         why: Option<String>,
         is_reply_lost: bool,
     ) {
-        let (asked, outcome) = (Self::request_name(attempt, graph), Self::outcome(outcome));
+        let asked = Self::request_name(attempt, graph);
+        let outcome = Self::outcome(outcome);
         let why = why.map(|why| format!(", {why}")).unwrap_or_default();
         let heard = if is_reply_lost { " (reply lost)" } else { "" };
         self.0.push(format!("      request {asked}: {outcome}{why}{heard}"));

@@ -205,12 +205,16 @@ mod tests {
             assert_eq!(thinned(scripts(count), 10), scripts(count));
         }
         for count in [11, 19, 20, 1_000] {
-            let (left, all) = (thinned(scripts(count), 10), scripts(count));
+            let left = thinned(scripts(count), 10);
+            let all = scripts(count);
             assert_eq!((left.len(), left[0], left[9]), (10, all[0], all[all.len() - 1]));
-            let places = left.iter().map(|script| all.iter().position(|it| it == script).unwrap());
+            let places = left
+                .iter()
+                .map(|script| all.iter().position(|candidate| candidate == script).unwrap());
             let places: Vec<usize> = places.collect();
             let widths = places.windows(2).map(|two| two[1] - two[0]);
-            let (least, most) = (widths.clone().min().unwrap(), widths.max().unwrap());
+            let least = widths.clone().min().unwrap();
+            let most = widths.max().unwrap();
             assert!(least > 0 && most - least <= 1, "{places:?}");
         }
     }

@@ -97,8 +97,11 @@ impl<'a> TestRun<'a> {
     fn begin(case: &'a Case, script: Script, common: Arc<Common>, run: u64) -> Self {
         // Each run has its own ids. Participants that several runs share then see different sagas
         // of different coordinators.
-        let (id, coordinator) = (SagaId(u128::from(run)), CoordinatorId(run));
-        let (mut ledger, now, mut out) = (Ledger::default(), Time::ZERO, Vec::new());
+        let id = SagaId(u128::from(run));
+        let coordinator = CoordinatorId(run);
+        let mut ledger = Ledger::default();
+        let now = Time::ZERO;
+        let mut out = Vec::new();
         let epoch = ledger.claim();
         let of = (id, Arc::clone(&case.graph));
         let planner = Planner::begin(of, epoch, case.input.clone(), now, &mut out);
@@ -219,7 +222,8 @@ impl<'a> TestRun<'a> {
         }
         self.epoch = self.ledger.claim();
         self.event_log.note(&format!("another executor continues, in epoch {}", self.epoch.0));
-        let (of, mut out) = ((self.id, Arc::clone(&self.case.graph)), Vec::new());
+        let of = (self.id, Arc::clone(&self.case.graph));
+        let mut out = Vec::new();
         let log = self.ledger.log(self.id);
         let planner = Planner::resume(of, self.epoch, log, self.now, &mut out);
         self.planner = planner.expect("a planner can continue from its log");
@@ -230,7 +234,8 @@ impl<'a> TestRun<'a> {
     /// Handles a request, and passes the outcome to the executor.
     async fn serve(&mut self, attempt: Attempt) -> Result<(), Mismatch> {
         let outcome = self.handle_request(&attempt, true).await?;
-        let (key, attempt) = (attempt.call.key, attempt.call.attempt);
+        let key = attempt.call.key;
+        let attempt = attempt.call.attempt;
         self.step(Event::Replied { key, attempt, outcome });
         Ok(())
     }
@@ -242,7 +247,8 @@ impl<'a> TestRun<'a> {
         attempt: &Attempt,
         is_heard: bool,
     ) -> Result<Outcome, Mismatch> {
-        let (key, fault) = (attempt.call.key, self.next_fault(attempt.call.key));
+        let key = attempt.call.key;
+        let fault = self.next_fault(attempt.call.key);
         let effect = (key.step, key.op);
         match fault {
             Some(RequestFault::Refused) => {
@@ -288,12 +294,13 @@ impl<'a> TestRun<'a> {
         is_reply_lost: bool,
     ) -> Result<Outcome, Mismatch> {
         let Attempt { registered, input, cx, call } = attempt.clone();
-        let (key, graph) = (call.key, &self.case.graph);
+        let key = call.key;
+        let graph = &self.case.graph;
         let limit = graph.step(key.step).map(|step| step.timeout).unwrap_or_default();
         let work = catch_panic(with_reason(registered.definition.run(input, cx, call.output)));
         let (outcome, why) = match timeout(limit, work).await {
             Ok(Ok((outcome, reason))) => {
-                let why = reason.filter(|_| outcome == Outcome::Unknown);
+                let why = if outcome == Outcome::Unknown { reason } else { None };
                 (outcome, why)
             }
             Ok(Err(said)) => (Outcome::Unknown, Some(format!("it panicked: {said}"))),
@@ -312,7 +319,8 @@ impl<'a> TestRun<'a> {
         if *first != outcome {
             let what = effect_name(graph, (key.step, key.op));
             let expected = "gives the same answer to all requests with the same key";
-            let (first, came) = (EventLog::outcome(first), EventLog::outcome(&outcome));
+            let first = EventLog::outcome(first);
+            let came = EventLog::outcome(&outcome);
             return Err((format!("{what} {expected}"), format!("{first} at first, then {came}")));
         }
         Ok(outcome)
@@ -322,13 +330,12 @@ impl<'a> TestRun<'a> {
     fn retry_as_operator(&mut self) -> Result<(), Mismatch> {
         let graph = &self.case.graph;
         let found = self.planner.state().stuck(graph);
-        let expected = self.script.stuck_step(graph).filter(|_| !self.has_retried);
+        let expected = if self.has_retried { None } else { self.script.stuck_step(graph) };
         if expected.as_slice() != found {
             let note = stuck_note(&self.planner, &Reasons::new());
-            let (names, cause) = (
-                found.iter().map(|step| step_name(graph, *step)).collect::<Vec<_>>().join(" and "),
-                note.map(|note| note.cause).unwrap_or_default(),
-            );
+            let names =
+                found.iter().map(|step| step_name(graph, *step)).collect::<Vec<_>>().join(" and ");
+            let cause = note.map(|note| note.cause).unwrap_or_default();
             return Err((self.describe_expected_end(), format!("it is stuck at {names}: {cause}")));
         }
         self.has_retried = true;
@@ -360,7 +367,7 @@ impl<'a> TestRun<'a> {
     /// Returns the expected end as text.
     fn describe_expected_end(&self) -> String {
         let graph = &self.case.graph;
-        let stuck = self.script.stuck_step(graph).filter(|_| !self.has_retried);
+        let stuck = if self.has_retried { None } else { self.script.stuck_step(graph) };
         if let Some(step) = stuck {
             return format!("it gets stuck at {}", step_name(graph, step));
         }

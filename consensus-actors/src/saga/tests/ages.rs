@@ -21,11 +21,14 @@ impl Draw {
 fn end_of_a_saga_is_reported_only_when_durable() {
     let mut latest = 0;
     for seed in 0..200 {
-        let (mut setup, mut draw) = (Setup::new(true), Draw(seed));
+        let mut setup = Setup::new(true);
+        let mut draw = Draw(seed);
         for number in 1..5 {
             assert_eq!(setup.begin(SagaId(number), draw.below(3) == 0), Reply::Begun(Ok(())));
         }
-        let (mut executor, mut asked, mut writing) = (setup.claim(), Vec::new(), false);
+        let mut executor = setup.claim();
+        let mut asked = Vec::new();
+        let mut writing = false;
         for _ in 0..400 {
             for attempt in executor.take_attempts() {
                 let Age { place, oldest } = attempt.cx.request().age;

@@ -82,9 +82,10 @@ fn broken_saga_does_not_stop_999_others() {
         let mut setup = Setup::new(true);
         let bad = SagaId(500);
         for number in 1..=1_000 {
-            let begun = match SagaId(number) == bad && !is_known {
-                true => setup.begin_with(bad, &Foreign),
-                false => setup.begin(SagaId(number), false),
+            let begun = if SagaId(number) == bad && !is_known {
+                setup.begin_with(bad, &Foreign)
+            } else {
+                setup.begin(SagaId(number), false)
             };
             assert_eq!(begun, Reply::Begun(Ok(())));
         }
@@ -99,9 +100,10 @@ fn broken_saga_does_not_stop_999_others() {
         setup.finish(&mut executor);
         for number in 1..=1_000 {
             let standing = setup.standing(SagaId(number));
-            match SagaId(number) == bad {
-                true => assert!(matches!(&standing, Standing::Stuck(note) if note.step.is_none())),
-                false => assert_eq!(standing, Standing::Ended(completed()), "saga {number}"),
+            if SagaId(number) == bad {
+                assert!(matches!(&standing, Standing::Stuck(note) if note.step.is_none()))
+            } else {
+                assert_eq!(standing, Standing::Ended(completed()), "saga {number}")
             }
         }
         let Answer::Needs(needs) = setup.store.answer(Query::Needs) else { panic!("needs") };

@@ -135,7 +135,8 @@ struct Setup {
 impl Setup {
     fn new(knows: bool) -> Self {
         let purse = Arc::<Mutex<Purse>>::default();
-        let (mut definitions, mut common) = (Definitions::default(), Common::default());
+        let mut definitions = Definitions::default();
+        let mut common = Common::default();
         if knows {
             definitions.add::<Three>().unwrap();
             definitions.add::<many::Stubborn>().unwrap();
@@ -165,7 +166,8 @@ impl Setup {
     }
 
     fn begin_with<S: SagaDefinition>(&mut self, saga: SagaId, input: &S) -> Reply {
-        let (definition, digest) = (S::graph().to_string(), S::graph().digest());
+        let definition = S::graph().to_string();
+        let digest = S::graph().digest();
         let input = crate::group::calls::encoding::encode(input).unwrap();
         self.apply(Command::Begin(
             saga,
@@ -296,7 +298,8 @@ fn suspended_executor_is_refused_after_it_was_replaced() {
             Answer::Row(Some(row)) => row.standing,
             other => panic!("{other:?}"),
         };
-        let (failed, cause) = (Some("c".to_owned()), "no".to_owned());
+        let failed = Some("c".to_owned());
+        let cause = "no".to_owned();
         let undone = Ending::Compensated { failed, cause };
         assert_eq!(ending, Standing::Ended(if refused { undone } else { completed() }));
         let once = |steps: u16| (0..steps).map(|step| (StepId(step), 1)).collect();
@@ -460,7 +463,8 @@ fn guard_applies_each_effect_once() {
         epoch: Epoch(epoch),
         age: Age { place: Place(3), oldest: Place(3) },
     };
-    let (act, undo) = (request(0, Op::Action, 2), request(0, Op::Undo, 2));
+    let act = request(0, Op::Action, 2);
+    let undo = request(0, Op::Undo, 2);
     assert_eq!(purse.take(act, false), Guarded::Done(0));
     assert_eq!(purse.take(act, true), Guarded::Done(0));
     assert_eq!(purse.take(request(0, Op::Action, 1), false), Guarded::Refused);
@@ -470,7 +474,8 @@ fn guard_applies_each_effect_once() {
     assert_eq!(purse.put_back(undo), Guarded::Done(()));
     assert_eq!(purse.take(act, false), Guarded::Refused);
 
-    let (act, undo) = (request(1, Op::Action, 2), request(1, Op::Undo, 2));
+    let act = request(1, Op::Action, 2);
+    let undo = request(1, Op::Undo, 2);
     assert_eq!(purse.put_back(undo), Guarded::Done(()));
     assert_eq!(purse.put_back(undo), Guarded::Done(()));
     assert_eq!(purse.take(act, false), Guarded::Refused);

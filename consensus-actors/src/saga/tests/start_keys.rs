@@ -10,7 +10,8 @@ pub(super) fn start_key_outlives_the_result_of_its_saga() {
     setup.version = SagaStore::VERSION;
     let epoch = setup.claimed().epoch;
     let output = Bytes::from(vec![0; 64 << 10]);
-    let (keyed, random) = (SagaId(u128::MAX), random_id(u128::MAX));
+    let keyed = SagaId(u128::MAX);
+    let random = random_id(u128::MAX);
     for saga in [keyed, random].into_iter().chain((0..=512).map(SagaId)) {
         assert_eq!(setup.begin(saga, false), Reply::Begun(Ok(())));
         let ended = Fact::Ended(saga, Ending::Completed(output.clone()));
@@ -57,7 +58,9 @@ pub(super) fn start_keys_are_counted_without_nested_sagas() {
             assert_eq!(setup.write(epoch, vec![Fact::Entry(parent, intended)]), Ok(()));
         }
     }
-    [child, parent, keyed].into_iter().for_each(|saga| end(&mut setup, saga, 0));
+    for saga in [child, parent, keyed] {
+        end(&mut setup, saga, 0);
+    }
     assert!(!setup.store.brings_key(&begin(random_id(1), None)));
     for number in 0..=512 {
         assert_eq!(setup.begin(SagaId(number), false), Reply::Begun(Ok(())));

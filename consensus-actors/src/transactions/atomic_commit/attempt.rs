@@ -150,7 +150,9 @@ impl Attempt<'_> {
                     }
                 }
                 // An error says more than a conflict.
-                Err(NotPrepared::Conflict) => drop(failure.get_or_insert(None)),
+                Err(NotPrepared::Conflict) => {
+                    failure.get_or_insert(None);
+                }
                 Err(NotPrepared::Failed(error)) => {
                     if !matches!(failure, Some(Some(_))) {
                         failure = Some(Some(error));
@@ -214,8 +216,10 @@ impl Attempt<'_> {
         &self,
         Branch { name, prepare, .. }: Branch,
     ) -> impl Future<Output = PreparedBranch> + 'static {
-        let (id, left) = (self.id, self.time_left());
-        let (services, host) = (Arc::clone(self.services), self.host.clone());
+        let id = self.id;
+        let left = self.time_left();
+        let services = Arc::clone(self.services);
+        let host = self.host.clone();
         let home = self.home;
         async move {
             let Some(peers) = services.peers() else {

@@ -155,7 +155,8 @@ impl Handler<Reported> for BranchHost {
             Report::Decided(id, decision, note) => {
                 let noted = read_value(&note).unwrap_or_default();
                 let services = self.prepared.remove(&id).unwrap_or(noted);
-                let (roles, node) = (Arc::clone(&self.roles), self.services.clone());
+                let roles = Arc::clone(&self.roles);
+                let node = self.services.clone();
                 let carry_out = async move {
                     for service in services {
                         end(&node, &service, id, decision).await;

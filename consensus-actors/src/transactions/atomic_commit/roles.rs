@@ -149,7 +149,9 @@ impl<R: CommitRoles> EffectSink<Transactions<R>> for RoleEffectSink {
             match decision {
                 ProtocolOutput::Apply(reports) => {
                     let reports = reports.filter_map(|report| Report::read(&report));
-                    reports.for_each(|report| self.host.do_send(Reported(report)));
+                    for report in reports {
+                        self.host.do_send(Reported(report));
+                    }
                 }
                 ProtocolOutput::Answer { ticket, .. } => {
                     self.host.do_send(Reported(Report::Answer(ticket, None)));

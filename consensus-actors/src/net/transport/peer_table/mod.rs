@@ -173,7 +173,8 @@ impl PeerTable {
             other_addresses: SortedMap::new(),
             waiting: SortedMap::new(),
         };
-        let (changed, unknown_caller) = (Notify::new(), Notify::new());
+        let changed = Notify::new();
+        let unknown_caller = Notify::new();
         // The first notification makes the waiting task read the initial content.
         changed.notify_one();
         Self(Arc::new(Shared { node, inner: Mutex::new(inner), changed, unknown_caller }))
@@ -284,7 +285,7 @@ impl PeerTable {
                 other_addresses.push((node, address));
             }
             if peer.incarnation.is_some()
-                && incarnation.is_some_and(|it| peer.incarnation != Some(it))
+                && incarnation.is_some_and(|incarnation| peer.incarnation != Some(incarnation))
             {
                 tracing::error!(
                     node = %self.0.node, peer = %node,
@@ -329,7 +330,12 @@ impl PeerTable {
 
     /// Returns the peers that were not removed.
     pub(crate) fn peer_ids(&self) -> Vec<NodeId> {
-        lock(&self.0.inner).peers.iter().filter(|(_, it)| !it.removed).map(|(id, _)| *id).collect()
+        lock(&self.0.inner)
+            .peers
+            .iter()
+            .filter(|(_, peer)| !peer.removed)
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     /// Records the membership of a hosted group.
@@ -346,7 +352,8 @@ impl PeerTable {
             inner.waiting.remove(&node);
             let peer = inner.peers.entry(node).or_default();
             if peer.contact != contact && !contact.is_empty() {
-                (peer.contact, peer.address) = (contact.to_owned(), contact.to_owned());
+                peer.contact = contact.to_owned();
+                peer.address = contact.to_owned();
             }
         }
         inner.update_removed();
@@ -387,8 +394,12 @@ impl PeerTable {
 
     /// Returns the memberships of the hosted groups that have one.
     pub(crate) fn memberships(&self) -> Vec<Membership> {
-        let (inner, directory) = (lock(&self.0.inner), directory_id());
-        let known = inner.memberships.iter().filter(|(id, it)| **id != directory && !it.is_empty());
+        let inner = lock(&self.0.inner);
+        let directory = directory_id();
+        let known = inner
+            .memberships
+            .iter()
+            .filter(|(id, members)| **id != directory && !members.is_empty());
         known.map(|(_, membership)| membership.clone()).collect()
     }
 
@@ -413,7 +424,9 @@ impl PeerTable {
         refused.retain(|node, (_, at)| {
             node.is_some() && *node != caller && at.elapsed() < REFUSED_FOR
         });
-        if let Some(refusal) = refusal.filter(|_| refused.len() < WAITING_MAX) {
+        if let Some(refusal) = refusal
+            && refused.len() < WAITING_MAX
+        {
             refused.insert(caller, (refusal, Instant::now()));
         }
     }
@@ -468,7 +481,8 @@ impl Inner {
         node: NodeId,
         incarnation: u128,
     ) -> Result<(), PeerRejection> {
-        let Some(peer) = self.peers.get(&node).filter(|_| node != here) else {
+        let peer = if node == here { None } else { self.peers.get(&node) };
+        let Some(peer) = peer else {
             let reason = format!(
                 "{node} is not among the peers of {here}; check --peers, or start it with --join \
                  and then run `add {} ADDRESS`",

@@ -105,10 +105,11 @@ impl ClientConfig {
     pub(super) fn not_found(&self, failed: &SortedMap<String, ConnectError>) -> Error {
         let name = &self.name;
         let errors = || self.seeds.iter().filter_map(|seed| failed.get(seed));
-        let worst = errors().max_by_key(|it| (it.is_permanent, it.code != Code::Unreachable));
+        let worst =
+            errors().max_by_key(|error| (error.is_permanent, error.code != Code::Unreachable));
         let code = worst.map_or(Code::Unreachable, |error| error.code);
         let reasons = self.seeds.iter().map(|seed| {
-            let reason = failed.get(seed).map_or("no answer yet", |it| &it.reason);
+            let reason = failed.get(seed).map_or("no answer yet", |error| &error.reason);
             format!("{seed}: {reason}")
         });
         let reasons = reasons.collect::<Vec<_>>().join("; ");

@@ -72,7 +72,8 @@ pub(super) fn connect(
     address: String,
     greeting: &Greeting,
 ) -> ConnectFuture {
-    let (network, greeting) = (Arc::clone(network), greeting.clone());
+    let network = Arc::clone(network);
+    let greeting = greeting.clone();
     Box::pin(async move {
         let result = timeout(CONNECT_TIMEOUT, greet(network.as_ref(), &address, &greeting)).await;
         match result {
@@ -103,7 +104,7 @@ impl ConnectError {
     /// Returns the error for a node that could not be reached, or whose connection was lost.
     pub(super) fn unreachable(error: &io::Error) -> Self {
         let reason = match error.kind() {
-            _ if error.get_ref().is_some_and(|it| it.is::<rustls::Error>()) => {
+            _ if error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>()) => {
                 format!("the node refuses the client's certificate ({error})")
             }
             io::ErrorKind::TimedOut => "it did not answer in time".to_owned(),

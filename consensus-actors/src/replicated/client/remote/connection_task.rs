@@ -174,7 +174,8 @@ impl ConnectionTask {
                 self.on_connection_lost(&io::ErrorKind::TimedOut.into());
             }
             None if framed.last_received().elapsed() > silence_max => {
-                (self.probe_sent_at, self.needs_cluster_info) = (Some(Instant::now()), true);
+                self.probe_sent_at = Some(Instant::now());
+                self.needs_cluster_info = true;
             }
             Some(_) | None => {}
         }
@@ -210,7 +211,8 @@ impl ConnectionTask {
     }
 
     fn on_connect_error(&mut self, error: ConnectError) {
-        let (group, address) = (&self.config.name, &self.address);
+        let group = &self.config.name;
+        let address = &self.address;
         tracing::debug!(%group, %address, reason = %error.reason, "not connected");
         self.errors.insert(address.clone(), error);
         self.connection = Connection::Down;
@@ -286,7 +288,8 @@ impl ConnectionTask {
                     self.client.route(leader);
                 }
             }
-            (self.probe_sent_at, self.needs_cluster_info) = (None, false);
+            self.probe_sent_at = None;
+            self.needs_cluster_info = false;
         }
         let query_target = self.discovery.watched();
         if query_target != self.query_target {
@@ -307,9 +310,10 @@ impl ConnectionTask {
                 }
                 ClientEffect::Finish { caller, result, .. } => {
                     let ClientConfig { group, name, .. } = &self.config;
-                    let answer = match lacks_leader(&result) && self.is_refused() {
-                        true => Err(self.config.not_found(&self.errors)),
-                        false => Answer::from_result(result, *group, name),
+                    let answer = if lacks_leader(&result) && self.is_refused() {
+                        Err(self.config.not_found(&self.errors))
+                    } else {
+                        Answer::from_result(result, *group, name)
                     };
                     caller.send(answer);
                 }

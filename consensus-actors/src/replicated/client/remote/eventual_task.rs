@@ -116,7 +116,8 @@ impl EventualTask {
         (framed, host): (FramedConnection, Host),
     ) -> Self {
         config.greeting = config.greeting.for_cluster(Some(host.cluster.clone()));
-        let (id, name) = (config.group, config.name.clone());
+        let id = config.group;
+        let name = config.name.clone();
         Self {
             group: Addressee { id, name, has_keys, deadline: DEFAULT_DEADLINE },
             connection: Connection::Up(framed, host),
@@ -131,7 +132,8 @@ impl EventualTask {
 
     /// Handles calls until all clones of the client are dropped and all calls are answered.
     pub(super) async fn run(mut self, mut calls: CallReceiver) {
-        let (mut ticks, mut open) = (interval(TICK), true);
+        let mut ticks = interval(TICK);
+        let mut open = true;
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while open || !self.calls.is_empty() {
             tokio::select! {
@@ -141,7 +143,9 @@ impl EventualTask {
                 call = calls.recv(), if open => {
                     open = call.is_some();
                     let waiting = std::iter::from_fn(|| calls.try_recv().ok());
-                    call.into_iter().chain(waiting).for_each(|(call, _permit)| self.start(call));
+                    for (call, _permit) in call.into_iter().chain(waiting) {
+                        self.start(call);
+                    }
                 }
             }
             self.write();
@@ -209,10 +213,11 @@ impl EventualTask {
         match event {
             Event::ConnectFinished(Ok((framed, host))) if host.is_eventual => {
                 let is_elsewhere =
-                    |call: &OpenCall| call.taken_by.is_some_and(|it| it != host.node);
+                    |call: &OpenCall| call.taken_by.is_some_and(|node| node != host.node);
                 self.fail(is_elsewhere, "the node that took the command is lost");
                 self.unsent = self.calls.keys().copied().collect();
-                (self.connection, self.is_probed) = (Connection::Up(framed, host), false);
+                self.connection = Connection::Up(framed, host);
+                self.is_probed = false;
             }
             Event::ConnectFinished(_) => {
                 self.addresses.rotate_left(1);
@@ -235,7 +240,7 @@ impl EventualTask {
     fn on_lost(&mut self, error: &io::Error) {
         tracing::debug!(group = %self.group.name, %error, "the connection is lost");
         let has_no_key =
-            |it: &OpenCall| it.taken_by.is_some() && it.request.idempotency_key.is_none();
+            |call: &OpenCall| call.taken_by.is_some() && call.request.idempotency_key.is_none();
         self.fail(has_no_key, "the connection to the node that took the command is lost");
         self.connection = Connection::Down;
     }

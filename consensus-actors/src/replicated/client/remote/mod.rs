@@ -209,7 +209,8 @@ impl<S: Replicated> Connecting<S> {
     async fn connect(self, is_family: bool) -> Result<Sinks> {
         let tls = self.read_certificates()?;
         let network = Dialer::new(Arc::clone(&self.surroundings.network), tls.as_ref());
-        let (keys, deadline) = (self.read_keys()?, self.deadline?);
+        let keys = self.read_keys()?;
+        let deadline = self.deadline?;
         if self.addresses.is_empty() {
             let message = "a client needs the address of at least one node's peer port";
             return Err(Error::new(Code::Config, message));
@@ -226,7 +227,8 @@ impl<S: Replicated> Connecting<S> {
             clock: NodeClock::start(self.surroundings.clocks),
             tick: TICK,
         };
-        let (is_keyed, is_mergeable) = (S::IS_KEYED, S::MERGE.is_some());
+        let is_keyed = S::IS_KEYED;
+        let is_mergeable = S::MERGE.is_some();
         let found = Search { config, keys, deadline, is_family, is_keyed, is_mergeable }
             .start(self.on_caller_runtime)?;
         found.await.unwrap_or_else(|_| Err(failed_thread()))
@@ -300,7 +302,7 @@ impl Search {
     /// Adds a task for each group to `tasks`, and waits until all have found their groups.
     async fn connect(self, tasks: &mut Vec<tokio::task::JoinHandle<()>>) -> Result<Sinks> {
         let Self { mut config, keys, deadline, is_family, is_keyed, is_mergeable } = self;
-        let channel = |it: &ClientConfig| it.channel(keys.is_some());
+        let channel = |config: &ClientConfig| config.channel(keys.is_some());
         let mut size = 0;
         if is_family || is_mergeable && keys.is_none() {
             config.greeting = config.greeting.knowing_eventual().knowing_families();
@@ -328,8 +330,10 @@ impl Search {
         let mut senders = Vec::new();
         // The names have the number of groups, so a node that lies about it causes only an error.
         for name in (0..size.max(1)).map(|number| group_name(&config.name, number, size)) {
-            let (family, config) = (&config, config.for_group(&name));
-            let ((sender, calls), (found, result)) = (channel(&config), oneshot::channel());
+            let family = &config;
+            let config = config.for_group(&name);
+            let (sender, calls) = channel(&config);
+            let (found, result) = oneshot::channel();
             tasks.push(match keys.clone() {
                 None => tokio::spawn(ConnectionTask::new(config).run(calls, (found, deadline))),
                 Some(keys) => {

@@ -72,7 +72,8 @@ impl NodeCalls {
     /// Returns the next request, which the caller must write.
     pub(super) fn next_request(&mut self, has_leader: bool) -> Option<Attempted> {
         loop {
-            let is_due = |it| has_leader || self.calls.get(it).is_none_or(|it| !it.needs_leader);
+            let is_due =
+                |id| has_leader || self.calls.get(id).is_none_or(|call| !call.needs_leader);
             let place = self.unsent.iter().position(is_due)?;
             let number = self.unsent.remove(place)?;
             if let Some(open) = self.calls.get_mut(&number)
@@ -100,10 +101,9 @@ impl NodeCalls {
                 "the node has no streams and transactions for remote clients; update it",
             )
         };
-        let answer = match result
-            .map_err(older)
-            .and_then(|it| decode(&it.reply).map_err(|it| it.with_outcome(open.outcome)))
-        {
+        let answer = match result.map_err(older).and_then(|answer| {
+            decode(&answer.reply).map_err(|error| error.with_outcome(open.outcome))
+        }) {
             Ok(NodeAnswer::Reply(reply)) => Ok(Answer { reply, token: None, session: None }),
             // The connection ends soon, and the next node takes the request.
             Ok(NodeAnswer::Error(error))

@@ -47,10 +47,11 @@ pub(super) struct SigningTask {
 impl SigningTask {
     /// Begins to connect to all addresses.
     pub(super) fn new(mut config: ClientConfig, keys: Keys) -> Self {
-        let (client, keyring) =
-            (keys.secret.public().to_bytes(), *keys.keyring.digest().as_bytes());
+        let client = keys.secret.public().to_bytes();
+        let keyring = *keys.keyring.digest().as_bytes();
         config.greeting.keys = Some(NamedKeys { client, keyring });
-        let (config, requests) = (Arc::new(config), watch::Sender::default());
+        let config = Arc::new(config);
+        let requests = watch::Sender::default();
         let (sender, events) = mpsc::channel(config.seeds.len());
         let link = |address: &String| ReplicaLink {
             config: Arc::clone(&config),
@@ -122,7 +123,8 @@ impl SigningTask {
             self.on_event(event);
             let names = || self.hosts.values().map(|host| &host.cluster);
             let is_confirmed = |name: &&String| {
-                names().filter(|it| it == name).count() >= self.keys.keyring.one_correct()
+                names().filter(|reported| reported == name).count()
+                    >= self.keys.keyring.one_correct()
             };
             if let Some(name) = names().find(is_confirmed) {
                 return Some(name.clone());
@@ -146,8 +148,11 @@ impl SigningTask {
         }
         // Calls wait while too few replicas could reply. Any replica stands for all as the target.
         let keyring = &self.keys.keyring;
-        let target =
-            keyring.replicas().next().filter(|_| self.hosts.len() >= keyring.one_correct());
+        let target = if self.hosts.len() >= keyring.one_correct() {
+            keyring.replicas().next()
+        } else {
+            None
+        };
         if target != self.client.leader() {
             self.client.route(target);
         }
@@ -156,7 +161,8 @@ impl SigningTask {
 
     fn flush(&mut self, signing: &mut RemoteClient) {
         let ClientConfig { clock, group, name, .. } = &*self.config;
-        let (now, wall) = (clock.now(), clock.wall());
+        let now = clock.now();
+        let wall = clock.wall();
         for Response { attempt, result } in self.responses.drain(..) {
             self.client.answered(now, attempt, result, &mut self.effects);
         }
