@@ -30,9 +30,9 @@ struct Layout {
 #[consensus_actors::main]
 async fn main(node: Node) -> consensus_actors::Result {
     // Each node proposes a different layout.
-    let own = Layout { shards: 2 * node.id(), by: node.id() };
+    let proposal = Layout { shards: 2 * node.id(), by: node.id() };
     let layout: Layout = loop {
-        match node.decide("layout", &own).await {
+        match node.decide("layout", &proposal).await {
             // Most of the other nodes are still starting. It is safe to propose again.
             Err(error) if error.code() == Code::Deadline => eprintln!("{error}"),
             // The node waits to be added to its cluster.

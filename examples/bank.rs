@@ -49,11 +49,12 @@ impl Account {
     /// Opens the account with this balance, unless it is open.
     #[command]
     fn open(&mut self, cents: u64) -> bool {
-        let opens = !self.is_open;
-        if opens {
-            (self.is_open, self.cents) = (true, cents);
+        if self.is_open {
+            return false;
         }
-        opens
+        self.is_open = true;
+        self.cents = cents;
+        true
     }
 
     /// Takes `cents` out of the account, and returns the balance.
@@ -104,12 +105,17 @@ async fn move_money(bank: Family<Account>, node: u64) {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
-    let (mut moved, mut refused, mut failed) = (0, 0, 0);
+    let mut moved = 0;
+    let mut refused = 0;
+    let mut failed = 0;
     for number in 0_u64.. {
         let random = XxHash3_64::oneshot(format!("{node} {number}").as_bytes());
-        let account = |random: u64| ACCOUNTS[random as usize % ACCOUNTS.len()];
-        let (from, to) = (account(random), account(random >> 16));
-        match transfer(&bank, from, to, random >> 32 & 0xff).await {
+        // Different bits of the number choose the two accounts and the amount.
+        let account = |bits: u64| ACCOUNTS[bits as usize % ACCOUNTS.len()];
+        let from = account(random);
+        let to = account(random >> 16);
+        let cents = (random >> 32) & 0xff;
+        match transfer(&bank, from, to, cents).await {
             Ok(_) => moved += 1,
             Err(error) if error.refusal::<BankError>().is_some() => refused += 1,
             Err(_) => failed += 1,
@@ -119,9 +125,9 @@ async fn move_money(bank: Family<Account>, node: u64) {
                 Ok(cents) => format!("{cents} cents"),
                 Err(error) => error.to_string(),
             };
-            let told =
+            let summary =
                 format!("{moved} transfers, {refused} refused, {failed} failed; total: {total}");
-            writeln!(std::io::stdout(), "node {node}: {told}").ok();
+            writeln!(std::io::stdout(), "node {node}: {summary}").ok();
         }
     }
 }

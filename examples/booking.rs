@@ -26,8 +26,9 @@ async fn main(node: Node) -> Result {
     let shows = web::Data::new(node.family::<Show>("shows").await?);
     let wallets = web::Data::new(node.family::<Wallet>("wallets").await?);
     node.sink(MAIL, async |mail| {
-        Ok(std::io::stderr()
-            .write_all(format!("mail {}: {:?}\n", mail.id, mail.value).as_bytes())?)
+        let line = format!("mail {}: {:?}\n", mail.id, mail.value);
+        std::io::stderr().write_all(line.as_bytes())?;
+        Ok(())
     })?;
     node.routes(move |config| {
         let page = async || web::Html::new(include_str!("booking.html"));
@@ -53,16 +54,24 @@ fn guest(caller: Caller) -> String {
 }
 
 async fn hold(shows: Shows, path: SeatPath, caller: Caller) -> Result<HttpResponse> {
-    match shows.at(&path.0).hold(path.1, guest(caller), HOLD).await? {
+    let (show, seat) = path.into_inner();
+    match shows.at(&show).hold(seat, guest(caller), HOLD).await? {
         Ok(()) => Ok(HttpResponse::NoContent().finish()),
         Err(refused) => Ok(HttpResponse::Conflict().json(refused)),
     }
 }
 
-async fn pay(shows: Shows, wallets: Wallets, path: SeatPath, by: Caller) -> Result<HttpResponse> {
-    let guest = guest(by);
-    let payment = shows.transaction().call(wallets.at(&guest).withdraw(PRICE));
-    payment.call(shows.at(&path.0).sell(path.1, guest)).commit().await?;
+async fn pay(
+    shows: Shows,
+    wallets: Wallets,
+    path: SeatPath,
+    caller: Caller,
+) -> Result<HttpResponse> {
+    let (show, seat) = path.into_inner();
+    let guest = guest(caller);
+    let withdraw = wallets.at(&guest).withdraw(PRICE);
+    let sell = shows.at(&show).sell(seat, guest);
+    shows.transaction().call(withdraw).call(sell).commit().await?;
     Ok(HttpResponse::NoContent().finish())
 }
 
@@ -75,8 +84,12 @@ async fn events(shows: Shows, show: web::Path<String>, http: HttpRequest) -> Res
 }
 
 async fn list(shows: Shows, url: web::Query<BTreeMap<String, String>>) -> Result<impl Responder> {
-    let scan = url.get("after").map_or_else(|| shows.scan(), |key| shows.scan().after(key));
-    Ok(web::Json(scan.query(|show| show.seats()).await?.items))
+    let scan = match url.get("after") {
+        Some(key) => shows.scan().after(key),
+        None => shows.scan(),
+    };
+    let page = scan.query(|show| show.seats()).await?;
+    Ok(web::Json(page.items))
 }
 
 async fn cancel(shows: Shows, show: web::Path<String>) -> Result<impl Responder> {
@@ -100,6 +113,7 @@ enum Refused {
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 #[replica(keyed = String, version = 2, events = (u32, Status), outbox)]
 struct Show {
+    /// The guest and the status of each seat that is not free.
     seats: BTreeMap<u32, (String, Status)>,
 }
 
@@ -132,8 +146,12 @@ impl Show {
     /// Sells a seat to the guest who holds it.
     #[command(tx, atomic(since = 2))]
     fn sell(&mut self, seat: u32, guest: String, cx: &mut Cx<Self>) -> Result<(), Refused> {
-        let held = self.seats.get_mut(&seat).filter(|it| it.0 == guest && it.1 == Status::Held);
-        held.ok_or(Refused::NotHeld)?.1 = Status::Paid;
+        let (holder, status) = self.seats.get_mut(&seat).ok_or(Refused::NotHeld)?;
+        let is_held_by_guest = *holder == guest && *status == Status::Held;
+        if !is_held_by_guest {
+            return Err(Refused::NotHeld);
+        }
+        *status = Status::Paid;
         cx.cancel(format!("hold-{seat}"));
         cx.emit((seat, Status::Paid));
         cx.send(MAIL, format!("{guest} has seat {seat} of {}", cx.key()));
@@ -143,8 +161,10 @@ impl Show {
     /// Refunds the seats, and deletes the show.
     #[command(atomic(since = 2))]
     fn cancel(&mut self, cx: &mut Cx<Self>) {
-        for (guest, _) in self.seats.values().filter(|it| it.1 == Status::Paid) {
-            cx.send(WALLETS.at(guest), wallet::Deposit { cents: PRICE });
+        for (guest, status) in self.seats.values() {
+            if *status == Status::Paid {
+                cx.send(WALLETS.at(guest), wallet::Deposit { cents: PRICE });
+            }
         }
         cx.delete();
     }

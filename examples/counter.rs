@@ -43,10 +43,10 @@ impl Counter {
 
 #[simulate(protocols(raft, multi_paxos), faults(crash, partition, drop, duplicate, torn_write))]
 fn counter_is_linearizable(sim: Sim<Counter>) {
-    sim.command(|g| counter::Add { by: g.in_range(-9..=9) }).query(|_| counter::Get {});
+    sim.command(|random| counter::Add { by: random.in_range(-9..=9) }).query(|_| counter::Get {});
 }
 
 #[simulate(protocols(pbft), profile(byzantine), seeds = 20)]
 fn counter_survives_a_lying_node(sim: Sim<Counter>) {
-    sim.command(|g| counter::Add { by: g.in_range(-9..=9) }).query(|_| counter::Get {});
+    sim.command(|random| counter::Add { by: random.in_range(-9..=9) }).query(|_| counter::Get {});
 }

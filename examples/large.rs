@@ -34,8 +34,8 @@ impl Shelf {
     /// items.
     #[command]
     fn fill(&mut self, from: u64, count: u64) -> u64 {
-        let items = from..from.saturating_add(count.min(20_000));
-        self.items.extend(items.map(|at| (at, format!("{at:01024}"))));
+        let positions = from..from.saturating_add(count.min(20_000));
+        self.items.extend(positions.map(|position| (position, format!("{position:01024}"))));
         self.items.len() as u64
     }
 

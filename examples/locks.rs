@@ -20,7 +20,8 @@ const LEASE: Duration = Duration::from_secs(3);
 #[consensus_actors::main]
 async fn main(node: Node) -> Result {
     let lock = node.family::<Lock>("locks").await?.at("report");
-    let (store, id) = (node.host::<Store>("store").await?, node.id());
+    let store = node.host::<Store>("store").await?;
+    let id = node.id();
 
     // A job that runs all the time, on one node, needs no lock.
     node.singleton(&store, "leader", async move |store, token| {
@@ -41,6 +42,7 @@ async fn main(node: Node) -> Result {
     node.run().await
 }
 
+/// Writes a report while holding the lock. Stops the work if the lease is lost.
 async fn report(lock: &LockClient, store: &StoreClient, id: u64) -> Result {
     let (token, expires) = acquire(lock).await?;
     let work = async {
@@ -49,7 +51,10 @@ async fn report(lock: &LockClient, store: &StoreClient, id: u64) -> Result {
         Ok(())
     };
     tokio::select! {
-        done = work => lock.release(token).await.and(done),
+        result = work => {
+            lock.release(token).await?;
+            result
+        }
         lost = keep_alive(lock, token, expires) => lost,
     }
 }
@@ -63,7 +68,12 @@ async fn acquire(lock: &LockClient) -> Result<(u64, Instant)> {
         if let Some(token) = lock.acquire(LEASE).await? {
             return Ok((token, expires));
         }
-        while events.try_next().await?.is_some_and(|event| event.value.is_some()) {}
+        // A release deletes the lock's state, which gives an event without a value.
+        while let Some(event) = events.try_next().await? {
+            if event.value.is_none() {
+                break;
+            }
+        }
     }
 }
 
@@ -72,16 +82,19 @@ async fn keep_alive(lock: &LockClient, token: u64, mut expires: Instant) -> Resu
     loop {
         let renewal = async {
             sleep(LEASE / 3).await;
-            (lease_end(), lock.renew(token, LEASE).await)
+            let new_end = lease_end();
+            let renewed = lock.renew(token, LEASE).await;
+            (new_end, renewed)
         };
         match timeout_at(expires, renewal).await {
-            Ok((later, Ok(true))) => expires = later,
+            Ok((new_end, Ok(true))) => expires = new_end,
             Ok(_) | Err(_) => return Err(Error::application("the lease is lost")),
         }
     }
 }
 
-/// The holder counts from before its call. The command's time may be a second behind the clocks.
+/// Returns until when the holder can rely on a lease that it asks for now. The lock counts from
+/// the command's time, which may be a second behind the clocks.
 fn lease_end() -> Instant {
     Instant::now() + LEASE - Duration::from_secs(1)
 }
@@ -98,7 +111,10 @@ impl Lock {
     /// Takes the lock if it is free. Returns a token that is higher than all earlier ones.
     #[command]
     fn acquire(&mut self, lease: Duration, cx: &mut Cx<Self>) -> Option<u64> {
-        let token = self.token.is_none().then(|| cx.number())?;
+        if self.token.is_some() {
+            return None;
+        }
+        let token = cx.number();
         self.token = Some(token);
         self.renew(token, lease, cx);
         cx.emit(token);
@@ -108,10 +124,12 @@ impl Lock {
     /// Lets the lease end after this time. Returns false if it has expired.
     #[command]
     fn renew(&mut self, token: u64, lease: Duration, cx: &mut Cx<Self>) -> bool {
-        if self.token == Some(token) {
-            cx.schedule("expiry", cx.time() + lease, lock::Release { token });
+        if self.token != Some(token) {
+            return false;
         }
-        self.token == Some(token)
+        // This replaces the earlier timer of the same name.
+        cx.schedule("expiry", cx.time() + lease, lock::Release { token });
+        true
     }
 
     /// Frees the lock, unless it has another holder.
@@ -129,9 +147,11 @@ impl Lock {
     }
 }
 
-/// It stands for any storage: a paused holder may write after its lease has expired.
+/// Stands for any storage. It checks tokens, because a paused holder may write after its lease has
+/// expired.
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 struct Store {
+    /// Each value, with the token that has written it.
     entries: BTreeMap<String, (u64, u64)>,
 }
 
@@ -140,11 +160,13 @@ impl Store {
     /// Writes a value, unless a higher token has written this entry.
     #[command]
     fn write(&mut self, name: String, value: u64, token: u64) -> bool {
-        let entry = self.entries.entry(name).or_default();
-        if token >= entry.1 {
-            *entry = (value, token);
+        let (stored_value, highest_token) = self.entries.entry(name).or_default();
+        if token < *highest_token {
+            return false;
         }
-        token == entry.1
+        *stored_value = value;
+        *highest_token = token;
+        true
     }
 
     /// Returns each value with its token.

@@ -13,7 +13,8 @@ use consensus_actors::prelude::*;
 
 #[consensus_actors::main]
 async fn main(node: Node) -> consensus_actors::Result {
-    for name in std::env::var("FAMILIES").as_deref().unwrap_or("pages").split(',') {
+    let families = std::env::var("FAMILIES").unwrap_or_else(|_| "pages".to_owned());
+    for name in families.split(',') {
         node.family::<Page>(name).await?;
     }
     node.run().await
@@ -31,7 +32,8 @@ impl Page {
     /// Replaces the text, and returns how often that was done.
     #[command]
     fn put(&mut self, text: String) -> u64 {
-        (self.text, self.edits) = (text, self.edits + 1);
+        self.text = text;
+        self.edits += 1;
         self.edits
     }
 

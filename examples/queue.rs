@@ -61,9 +61,11 @@ mod state {
         #[command]
         fn take(&mut self, worker: String, at_most: Duration, cx: &mut Cx) -> Option<Job> {
             let now = cx.time();
-            let late = self.taken.iter().find(|(_, taken)| taken.until < now).map(|(id, _)| *id);
-            let late = late.and_then(|id| self.taken.remove(&id)).map(|taken| taken.job);
-            let job = late.or_else(|| self.waiting.pop_front())?;
+            let overdue = self.taken.iter().find(|(_, taken)| taken.until < now);
+            let job = match overdue {
+                Some((&id, _)) => self.taken.remove(&id)?.job,
+                None => self.waiting.pop_front()?,
+            };
             let taken = Taken { job: job.clone(), worker, until: now + at_most };
             self.taken.insert(job.id, taken);
             Some(job)

@@ -57,7 +57,8 @@ impl Account {
         if self.is_open {
             return Err("the account is open".to_owned());
         }
-        (self.is_open, self.cents) = (true, cents);
+        self.is_open = true;
+        self.cents = cents;
         Ok(())
     }
 
@@ -100,8 +101,10 @@ impl Settlement {
         });
         let account = self.accounts.at("settlement").open(FIRST_CENTS);
         match self.accounts.transaction().call(account).branch(row).commit().await {
+            Ok(_) => Ok(()),
+            // The account refuses if it is already open.
             Err(error) if error.refusal::<String>().is_some() => Ok(()),
-            opened => opened.map(drop),
+            Err(error) => Err(error),
         }
     }
 
@@ -132,10 +135,13 @@ impl Settlement {
             writeln!(std::io::stdout(), "node {node}: {error}").ok();
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
-        let (mut moved, mut failed) = (0, 0);
+        let mut moved = 0;
+        let mut failed = 0;
         for number in 1_u64.. {
             let random = XxHash3_64::oneshot(format!("{node} {number}").as_bytes());
-            match self.transfer((random % 201) as i64 - 100).await {
+            // Up to 100 cents move in either direction.
+            let cents = (random % 201) as i64 - 100;
+            match self.transfer(cents).await {
                 Ok(_) => moved += 1,
                 Err(_) => {
                     failed += 1;
@@ -149,8 +155,8 @@ impl Settlement {
                     }
                     Err(error) => error.to_string(),
                 };
-                let told = format!("{moved} transfers, {failed} failed; {total}");
-                writeln!(std::io::stdout(), "node {node}: {told}").ok();
+                let summary = format!("{moved} transfers, {failed} failed; {total}");
+                writeln!(std::io::stdout(), "node {node}: {summary}").ok();
             }
         }
     }

@@ -86,7 +86,8 @@ impl Setup<'_> {
     /// Returns the results as a row.
     pub(crate) fn row(&self, mode: &str, load: &Load, tally: &Tally) -> Row {
         let (ops_per_s, p50_us, p99_us) = tally.figures(load);
-        let (mode, clients) = (mode.to_owned(), self.clients);
+        let mode = mode.to_owned();
+        let clients = self.clients;
         Row { protocol: self.replication.name(), mode, clients, ops_per_s, p50_us, p99_us }
     }
 }
@@ -131,22 +132,23 @@ impl Member {
         // Links can be cut only in a cluster named "dev".
         let cluster = if self.groups == HostedGroups::Eventual { "dev" } else { "bench" };
         let node = Node::builder().id(id).data(data.join(id.to_string())).cluster(cluster);
-        let node = match replication.protocol.is_byzantine() {
-            true => replication.configure(node).keys(data.join("keys")),
-            false => replication.configure(node),
-        };
-        let node = match replication.tls {
-            Some(directory) => node.tls(directory.join(format!("node-{id}"))),
-            None => node,
-        };
-        let node = match self.groups.has_http() {
-            true => node.http(self.http_address(id)),
-            false => node,
-        };
-        let peers = (1..=self.nodes).filter(|_| self.nodes > 1);
-        peers.fold(node.lease(replication.protocol.has(Capability::Leases)), |node, peer| {
-            node.peer(peer, self.address(peer))
-        })
+        let mut node = replication.configure(node);
+        if replication.protocol.is_byzantine() {
+            node = node.keys(data.join("keys"));
+        }
+        if let Some(directory) = replication.tls {
+            node = node.tls(directory.join(format!("node-{id}")));
+        }
+        if self.groups.has_http() {
+            node = node.http(self.http_address(id));
+        }
+        node = node.lease(replication.protocol.has(Capability::Leases));
+        if self.nodes > 1 {
+            for peer in 1..=self.nodes {
+                node = node.peer(peer, self.address(peer));
+            }
+        }
+        node
     }
 
     fn address(&self, id: u64) -> String {
@@ -191,7 +193,8 @@ impl Members {
             generate_keys(data.join("keys"), 1..=nodes, &["bench"])?;
         }
         let options = Member { id: None, port, nodes, groups };
-        let (children, replication) = (BTreeMap::new(), setup.replication);
+        let children = BTreeMap::new();
+        let replication = setup.replication;
         let mut members = Self { children, data, replication, options };
         for id in ids {
             members.spawn(id)?;
@@ -371,7 +374,8 @@ pub(crate) fn group_status(address: &str, name: &str) -> Result<Value> {
     let response = ureq::get(format!("http://{address}/v1/status")).call();
     let mut response = response.map_err(Error::application)?;
     let status: Value = response.body_mut().read_json().map_err(Error::application)?;
-    let group = status["groups"].as_array().into_iter().flatten().find(|it| it["name"] == name);
+    let group =
+        status["groups"].as_array().into_iter().flatten().find(|group| group["name"] == name);
     group.cloned().ok_or_else(|| Error::application(format!("{address} does not host {name}")))
 }
 
@@ -384,7 +388,9 @@ where
     F: Future<Output = Tally> + Send + 'static,
 {
     let mut all = Tally::default();
-    gather(clients, make).iter().for_each(|tally| all.add(tally));
+    for tally in gather(clients, make) {
+        all.add(&tally);
+    }
     all
 }
 

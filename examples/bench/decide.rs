@@ -65,7 +65,8 @@ pub(crate) fn measure(setup: &Setup<'_>, report: &mut Report) -> Result {
                 break;
             }
             for (_, cluster, took) in &mut clusters {
-                let (node, begun) = (&cluster.nodes[(number % nodes) as usize], Instant::now());
+                let node = &cluster.nodes[(number % nodes) as usize];
+                let begun = Instant::now();
                 runtime.block_on(async { node.decide(format!("name-{number}"), &number).await })?;
                 if begun >= from {
                     took.push(begun.elapsed());
@@ -75,7 +76,7 @@ pub(crate) fn measure(setup: &Setup<'_>, report: &mut Report) -> Result {
         let rows = clusters.into_iter().map(|(protocol, _, took)| row(nodes, protocol, took));
         let rows: Vec<Row> = rows.collect();
         let ratio = rounded(rows[1].p50_us / rows[0].p50_us);
-        rows.into_iter().for_each(|row| report.add(row));
+        report.add_all(rows);
         report.add_figures(json!({ "mode": "decide", "nodes": nodes, "fast_to_basic_p50": ratio }));
     }
     Ok(())
@@ -88,7 +89,8 @@ fn row(nodes: u64, protocol: DecisionProtocol, mut took: Vec<Duration>) -> Row {
         took.get(at).map_or(0.0, |took| took.as_secs_f64() * 1e6)
     };
     let ops_per_s = took.len() as f64 / took.iter().sum::<Duration>().as_secs_f64();
-    let (p50_us, p99_us) = (micros(50), micros(99));
+    let p50_us = micros(50);
+    let p99_us = micros(99);
     let mode = format!("decide-{nodes}");
     Row { protocol: protocol.name().to_owned(), mode, clients: 1, ops_per_s, p50_us, p99_us }
 }

@@ -45,7 +45,9 @@ impl Entry {
 
     #[command]
     fn schedule(&mut self, count: u64, at: WallTime, cx: &mut Cx<Self>) -> WallTime {
-        (0..count).for_each(|it| cx.schedule(format!("timer-{it}"), at, entry::Fire {}));
+        for number in 0..count {
+            cx.schedule(format!("timer-{number}"), at, entry::Fire {});
+        }
         cx.time()
     }
 
@@ -76,14 +78,15 @@ fn start(setup: &Setup<'_>) -> Result<Cluster> {
 
 /// Measures three kinds of load in turn, and reports the medians of the rounds.
 pub(crate) fn events(setup: &Setup<'_>, report: &mut Report) -> Result {
-    let (cluster, mut rounds) = (start(setup)?, Vec::new());
+    let cluster = start(setup)?;
+    let mut rounds = Vec::new();
     for _ in 0..ROUNDS {
-        let (plain, emitting) =
-            (rate(setup, &cluster, EntryClient::put), rate(setup, &cluster, EntryClient::publish));
+        let plain = rate(setup, &cluster, EntryClient::put);
+        let emitting = rate(setup, &cluster, EntryClient::publish);
         let subscribe =
             |key| cluster.runtime.block_on(cluster.hosted.at(key).events().into_future());
-        let (mut streams, readers) =
-            ((0..KEYS).map(subscribe).collect::<Result<Vec<_>>>()?, Arbiter::new());
+        let mut streams = (0..KEYS).map(subscribe).collect::<Result<Vec<_>>>()?;
+        let readers = Arbiter::new();
         for mut stream in streams.split_off(STALLED) {
             readers.spawn(async move {
                 while stream.try_next().await.expect("it keeps up").is_some() {}
@@ -112,7 +115,9 @@ fn rate(setup: &Setup<'_>, cluster: &Cluster, put: fn(&EntryClient, String) -> C
     let load = Load::begin(setup.span.warm_up, setup.span.measured);
     let tally = run_clients(setup.clients, |number| {
         let items = cluster.hosted.clone();
-        let call = move |it| put(&items.at(it % KEYS), "v".repeat(VALUE_BYTES)).into_future();
+        let call = move |operation| {
+            put(&items.at(operation % KEYS), "v".repeat(VALUE_BYTES)).into_future()
+        };
         (cluster.arbiter(), Arc::clone(&load).client(number, call))
     });
     tally.figures(&load).0
@@ -124,8 +129,11 @@ pub(crate) fn timers(setup: &Setup<'_>, report: &mut Report) -> Result {
     let schedule = |key, count, at| {
         cluster.runtime.block_on(cluster.hosted.at(key).schedule(count, at).into_future())
     };
-    let (now, due) = (schedule(0, 0, WallTime(0))?, Instant::now() + LEAD_TIME);
-    (0..KEYS).try_for_each(|key| schedule(key, 1_000, now + LEAD_TIME).map(drop))?;
+    let now = schedule(0, 0, WallTime(0))?;
+    let due = Instant::now() + LEAD_TIME;
+    for key in 0..KEYS {
+        schedule(key, 1_000, now + LEAD_TIME)?;
+    }
     thread::sleep(
         due.checked_duration_since(Instant::now()).expect("the timers are set before they are due"),
     );
@@ -134,12 +142,17 @@ pub(crate) fn timers(setup: &Setup<'_>, report: &mut Report) -> Result {
     let seconds = rounded(due.elapsed().as_secs_f64());
     report.add_figures(json!({ "mode": "timers-due", "seconds": seconds, "slowest_ms": slowest }));
 
-    (0..KEYS).try_for_each(|key| schedule(key, 5_000, now + LEAD_TIME * 1_000).map(drop))?;
-    let (http, process) = (cluster.members.options.http_address(1), std::process::id());
-    let applied = || group_status(&http, GROUP).map(|it| it["applied"].clone());
+    for key in 0..KEYS {
+        schedule(key, 5_000, now + LEAD_TIME * 1_000)?;
+    }
+    let http = cluster.members.options.http_address(1);
+    let process = std::process::id();
+    let applied = || group_status(&http, GROUP).map(|status| status["applied"].clone());
     let before = applied()?;
-    let (resident, share) = (resident_bytes(process)?, processor_share(process, LEAD_TIME)?);
-    let (is_log_idle, began) = (applied()? == before, Instant::now());
+    let resident = resident_bytes(process)?;
+    let share = processor_share(process, LEAD_TIME)?;
+    let is_log_idle = applied()? == before;
+    let began = Instant::now();
     let snapshot = thread::spawn(move || {
         ureq::post(format!("http://{http}/v1/groups/{GROUP}/snapshots")).send_empty()
     });

@@ -71,13 +71,16 @@ pub(crate) fn levels(setup: &Setup<'_>, report: &mut Report) -> Result {
         for level in [Level::One, Level::Quorum, Level::All] {
             let load = Load::begin(setup.span.warm_up, setup.span.measured);
             let tally = run_clients(setup.clients, |number| {
-                let (entries, value) = (cluster.hosted.clone(), "v".repeat(load::VALUE_BYTES));
+                let entries = cluster.hosted.clone();
+                let value = "v".repeat(load::VALUE_BYTES);
                 let call = move |operation| {
-                    let (entry, value) = (entries.at(load::key(operation)), value.clone());
+                    let entry = entries.at(load::key(operation));
+                    let value = value.clone();
                     async move {
-                        match is_put {
-                            true => entry.put(value).write(level).await,
-                            false => entry.length().read(level).await.map(drop),
+                        if is_put {
+                            entry.put(value).write(level).await
+                        } else {
+                            entry.length().read(level).await.map(drop)
                         }
                     }
                 };
@@ -109,7 +112,8 @@ pub(crate) fn cut(setup: &Setup<'_>, report: &mut Report) -> Result {
     set_cut("2,3")?;
     let load = Load::begin(Duration::ZERO, CUT);
     let tally = run_clients(setup.clients, |number| {
-        let (entries, value) = (sides[number as usize % 2].clone(), "v".repeat(load::VALUE_BYTES));
+        let entries = sides[number as usize % 2].clone();
+        let value = "v".repeat(load::VALUE_BYTES);
         let put =
             move |operation| entries.at(load::key(operation)).put(value.clone()).into_future();
         (cluster.arbiter(), Arc::clone(&load).client(number, put))

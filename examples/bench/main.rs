@@ -87,7 +87,9 @@ struct Options {
 }
 
 fn protocol(name: &str) -> Result<Protocol, String> {
-    let known = || Protocol::SUPPORTED.iter().map(|it| it.name()).collect::<Vec<_>>().join(", ");
+    let known = || {
+        Protocol::SUPPORTED.iter().map(|protocol| protocol.name()).collect::<Vec<_>>().join(", ")
+    };
     match name.parse() {
         Ok(Protocol::Eventual) => Err("the map cannot be merged; use --mode eventual".to_owned()),
         parsed => parsed.map_err(|()| format!("unknown protocol; the protocols are {}", known())),
@@ -105,10 +107,8 @@ impl Options {
         let mut replications = Vec::new();
         for protocol in self.protocol.iter().copied() {
             let has_one_placement = protocol != Protocol::MultiPaxos;
-            let placements = match has_one_placement {
-                true => &[Placement::Together],
-                false => &self.placement[..],
-            };
+            let placements =
+                if has_one_placement { &[Placement::Together] } else { &self.placement[..] };
             for placement in placements.iter().copied() {
                 replications.push(Replication { protocol, placement, tls: None });
             }
@@ -134,15 +134,9 @@ fn main() -> consensus_actors::Result {
         return floor::disk::write_blocks(block, &options.data, span);
     }
     let mut report = Report::default();
-    let modes = match options.mode.is_empty() {
-        true => Mode::value_variants(),
-        false => &options.mode,
-    };
+    let modes = if options.mode.is_empty() { Mode::value_variants() } else { &options.mode };
     for mode in modes {
-        let counts = match options.clients.is_empty() {
-            true => mode.clients(),
-            false => &options.clients,
-        };
+        let counts = if options.clients.is_empty() { mode.clients() } else { &options.clients };
         for clients in counts.iter().copied() {
             for replication in options.replications().into_iter().take(mode.protocols()) {
                 if !mode.supports(replication.protocol) {

@@ -29,7 +29,8 @@ impl Map {
 
 /// Returns the function with which a client puts `value` under one key after the other.
 pub(crate) fn puts(client: &MapClient, value: &str) -> impl FnMut(u64) -> Calling<()> + use<> {
-    let (client, value) = (client.clone(), value.to_owned());
+    let client = client.clone();
+    let value = value.to_owned();
     move |operation| client.put(load::key(operation), value.clone()).into_future()
 }
 

@@ -16,14 +16,16 @@ pub(crate) fn puts(setup: &Setup<'_>) -> Result<Row> {
     let cluster = MemoryCluster::configured(setup.replication.nodes(), |node| {
         setup.replication.configure(node)
     })?;
-    let (runtime, second) = (actix_rt::System::new(), actix_rt::Arbiter::new());
+    let runtime = actix_rt::System::new();
+    let second = actix_rt::Arbiter::new();
     let clients: Vec<MapClient> = runtime.block_on(async {
         let mut clients = Vec::new();
         for node in cluster.nodes() {
             let hosting = node.host::<Map>("map");
-            clients.push(match node.id() > 1 {
-                true => hosting.on_arbiter(second.handle()).await?,
-                false => hosting.await?,
+            clients.push(if node.id() > 1 {
+                hosting.on_arbiter(second.handle()).await?
+            } else {
+                hosting.await?
             });
         }
         Ok::<_, consensus_actors::Error>(clients)

@@ -177,9 +177,9 @@ impl Mode {
             #[cfg(feature = "postgres")]
             Self::TransfersPostgres => transfers::postgres::measure(setup, report)?,
             Self::Decide => decide::measure(setup, report)?,
-            Self::FloorDurable => floor::disk::rows(setup)?.into_iter().for_each(|r| report.add(r)),
-            Self::FloorMpsc => floor::channel::rows(setup).into_iter().for_each(|r| report.add(r)),
-            Self::FloorActix => floor::mailbox::rows(setup).into_iter().for_each(|r| report.add(r)),
+            Self::FloorDurable => report.add_all(floor::disk::rows(setup)?),
+            Self::FloorMpsc => report.add_all(floor::channel::rows(setup).into()),
+            Self::FloorActix => report.add_all(floor::mailbox::rows(setup).into()),
             Self::GrowthLog => growth::log::measure(setup, report)?,
             Self::IdleGroups => growth::idle::measure(setup, report)?,
             Self::Recovery => growth::recovery::measure(setup, report)?,

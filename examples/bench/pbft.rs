@@ -33,8 +33,10 @@ pub(crate) fn measure(setup: &Setup<'_>, report: &mut Report) -> Result {
         puts(&Setup { replication, ..*setup }, nodes, report)?;
     }
     report.add(puts_signed_singly(setup)?);
-    let (key, vote) = (SigningKey::from_bytes(&[7; 32]), [1; VOTE_BYTES]);
-    let (public, signature) = (key.verifying_key(), key.sign(&vote));
+    let key = SigningKey::from_bytes(&[7; 32]);
+    let vote = [1; VOTE_BYTES];
+    let public = key.verifying_key();
+    let signature = key.sign(&vote);
     report.add_figures(json!({
         "mode": "floor-signatures",
         "signed_per_s": per_second(|| key.sign(black_box(&vote))),
@@ -50,9 +52,11 @@ fn puts(setup: &Setup<'_>, nodes: u64, report: &mut Report) -> Result {
         setup.replication.client_of_leader(&[node.host::<Map>("map").await?]).await
     })?;
     let load = Load::begin(setup.span.warm_up, setup.span.measured);
-    let (value, commands) = ("v".repeat(VALUE_BYTES), Arc::new(AtomicU64::new(0)));
+    let value = "v".repeat(VALUE_BYTES);
+    let commands = Arc::new(AtomicU64::new(0));
     let tally = run_clients(setup.clients, |number| {
-        let (mut put, commands) = (map::puts(&cluster.hosted, &value), Arc::clone(&commands));
+        let mut put = map::puts(&cluster.hosted, &value);
+        let commands = Arc::clone(&commands);
         let counted = move |operation| {
             commands.fetch_add(1, Ordering::Relaxed);
             put(operation)
@@ -67,7 +71,7 @@ fn puts(setup: &Setup<'_>, nodes: u64, report: &mut Report) -> Result {
     let status = |id| group_status(&cluster.members.options.http_address(id), "map");
     let statuses = (1..=nodes).map(status).collect::<Result<Vec<_>>>()?;
     let per_command = |name: &str| -> Result<f64> {
-        let sum: Option<f64> = statuses.iter().map(|it| it["pbft"][name].as_f64()).sum();
+        let sum: Option<f64> = statuses.iter().map(|status| status["pbft"][name].as_f64()).sum();
         let sum = sum.ok_or_else(|| Error::application(format!("a status lacks {name}")))?;
         Ok(rounded(sum / commands.load(Ordering::Relaxed) as f64))
     };
@@ -97,7 +101,8 @@ fn puts_signed_singly(setup: &Setup<'_>) -> Result<Row> {
 
 /// Returns how often this thread can call `work` in a second.
 fn per_second<T>(work: impl Fn() -> T) -> u64 {
-    let (begun, mut count) = (Instant::now(), 0);
+    let begun = Instant::now();
+    let mut count = 0;
     while begun.elapsed() < Duration::from_secs(1) {
         black_box(work());
         count += 1;

@@ -51,6 +51,13 @@ impl Report {
         self.figures.push(figures);
     }
 
+    /// Adds each row, as [`Self::add`] does.
+    pub(crate) fn add_all(&mut self, rows: Vec<Row>) {
+        for row in rows {
+            self.add(row);
+        }
+    }
+
     /// Prints all results as a table and text.
     pub(crate) fn print(&self) {
         if !self.rows.is_empty() {
@@ -74,7 +81,9 @@ impl Report {
             column.set_cell_alignment(CellAlignment::Right);
         }
         for row in &self.rows {
-            let (ops, p50, p99) = (row.ops_per_s.round(), tenths(row.p50_us), tenths(row.p99_us));
+            let ops = row.ops_per_s.round();
+            let p50 = tenths(row.p50_us);
+            let p99 = tenths(row.p99_us);
             let numbers = [row.clients.to_string(), ops.to_string(), p50.to_string()];
             let [clients, ops, p50] = numbers;
             let protocol = row.protocol.clone();

@@ -85,12 +85,15 @@ pub(crate) fn trips(setup: &Setup<'_>, mode: &str, nodes: u64, report: &mut Repo
         Ok(sagas)
     })?;
     let address = cluster.members.options.http_address(1);
-    let (before, ended) = (committed(&address)?, Arc::new(AtomicU64::new(0)));
+    let before = committed(&address)?;
+    let ended = Arc::new(AtomicU64::new(0));
     let load = Load::begin(setup.span.warm_up, setup.span.measured);
     let tally = run_clients(setup.clients, |number| {
-        let (sagas, count) = (cluster.hosted.clone(), Arc::clone(&ended));
+        let sagas = cluster.hosted.clone();
+        let count = Arc::clone(&ended);
         let trip = move |number| {
-            let (sagas, count) = (sagas.clone(), Arc::clone(&count));
+            let sagas = sagas.clone();
+            let count = Arc::clone(&count);
             async move {
                 let ended = sagas.start(Trip { number }).await?.wait().await?;
                 assert!(matches!(ended, Saga::Completed(of) if of == number), "{ended:?}");

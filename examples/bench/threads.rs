@@ -14,7 +14,8 @@ use crate::{
 
 /// Measures puts. Each group has its own clients, which run on the group's thread.
 pub(crate) fn measure(setup: &Setup<'_>, report: &mut Report) -> Result {
-    let (cores, runtime) = (thread::available_parallelism()?.get(), actix_rt::System::new());
+    let cores = thread::available_parallelism()?.get();
+    let runtime = actix_rt::System::new();
     let value = "v".repeat(load::VALUE_BYTES);
     fs::create_dir_all(setup.data)?;
     for threads in [1, cores] {
@@ -26,7 +27,7 @@ pub(crate) fn measure(setup: &Setup<'_>, report: &mut Report) -> Result {
             setup.replication.client_of_leader(&clients).await
         };
         let maps: Vec<_> =
-            (0..cores).map(|it| runtime.block_on(host(it))).collect::<Result<_>>()?;
+            (0..cores).map(|group| runtime.block_on(host(group))).collect::<Result<_>>()?;
         let load = Load::begin(setup.span.warm_up, setup.span.measured);
         let tally = run_clients(setup.clients * cores, |number| {
             let map = &maps[number as usize % cores];

@@ -60,13 +60,12 @@ pub(crate) fn audit(
             errors.push(format!("{id}: {error}"));
         }
     }
-    let known = [
-        books.orders.lines.keys().collect::<BTreeSet<_>>(),
-        books.payment.lines.keys().collect(),
-        books.stock.takings.lines.keys().collect(),
-        books.shipping.lines.keys().collect(),
-    ];
-    for id in known.into_iter().flatten().collect::<BTreeSet<_>>() {
+    let mut booked_orders = BTreeSet::new();
+    booked_orders.extend(books.orders.lines.keys());
+    booked_orders.extend(books.payment.lines.keys());
+    booked_orders.extend(books.stock.takings.lines.keys());
+    booked_orders.extend(books.shipping.lines.keys());
+    for id in booked_orders {
         if !results.contains_key(id) {
             errors.push(format!("{id}: no customer has placed this order"));
         }
@@ -77,28 +76,28 @@ pub(crate) fn audit(
 
 /// Checks all entries for an order.
 fn check_order(result: &CustomerResult, books: &Books, id: &str) -> Vec<String> {
-    let nothing = (Charge::default(), StockMovement::default(), Parcel::default());
-    let charge = books.payment.lines.get(id).unwrap_or(&nothing.0);
-    let movement = books.stock.takings.lines.get(id).unwrap_or(&nothing.1);
-    let parcel = books.shipping.lines.get(id).unwrap_or(&nothing.2);
+    // A service that has done nothing for an order has no line for it.
+    let charge = &books.payment.lines.get(id).cloned().unwrap_or_default();
+    let movement = &books.stock.takings.lines.get(id).cloned().unwrap_or_default();
+    let parcel = &books.shipping.lines.get(id).cloned().unwrap_or_default();
     let order = books.orders.lines.get(id);
     let purchase = &result.purchase;
     let found = match &result.outcome {
-        CheckoutOutcome::Completed { parcel: number } => [
+        CheckoutOutcome::Completed { parcel: number } => vec![
             check_confirmed(order, number),
             check_paid(charge, purchase.cents),
             check_taken(movement, purchase),
             check_sent(parcel, purchase, number),
         ],
-        CheckoutOutcome::Compensated { .. } => [
+        CheckoutOutcome::Compensated { .. } => vec![
             check_cancelled(order),
             check_refunded(charge, purchase.cents),
             check_put_back(movement, purchase),
-            (*parcel != nothing.2).then(|| format!("undone, but sent: {parcel:?}")),
+            check_not_sent(parcel),
         ],
-        CheckoutOutcome::Stuck { cause } => [Some(format!("stuck: {cause}")), None, None, None],
+        CheckoutOutcome::Stuck { cause } => vec![Some(format!("stuck: {cause}"))],
         CheckoutOutcome::Unknown { last } => {
-            [Some(format!("the customer received no result: {last}")), None, None, None]
+            vec![Some(format!("the customer received no result: {last}"))]
         }
     };
     let mut errors: Vec<String> = found.into_iter().flatten().collect();
@@ -137,22 +136,29 @@ fn check_refunded(charge: &Charge, cents: u64) -> Option<String> {
 }
 
 fn check_taken(movement: &StockMovement, purchase: &Purchase) -> Option<String> {
-    let (sku, taken) = (purchase.sku.clone(), u64::from(purchase.quantity));
+    let sku = purchase.sku.clone();
+    let taken = u64::from(purchase.quantity);
     let once = StockMovement { sku, takes: 1, taken, returns: 0, returned: 0 };
     (*movement != once).then(|| format!("expected {once:?}, found {movement:?}"))
 }
 
 fn check_put_back(movement: &StockMovement, purchase: &Purchase) -> Option<String> {
-    let (sku, taken) = (purchase.sku.clone(), u64::from(purchase.quantity));
+    let sku = purchase.sku.clone();
+    let taken = u64::from(purchase.quantity);
     let back = StockMovement { sku, takes: 1, taken, returns: 1, returned: taken };
     let is_right = *movement == StockMovement::default() || *movement == back;
     (!is_right).then(|| format!("expected nothing, or {back:?}, found {movement:?}"))
 }
 
 fn check_sent(parcel: &Parcel, purchase: &Purchase, number: &str) -> Option<String> {
-    let (sku, units) = (purchase.sku.clone(), u64::from(purchase.quantity));
+    let sku = purchase.sku.clone();
+    let units = u64::from(purchase.quantity);
     let once = Parcel { number: number.to_owned(), sku, parcels: 1, units };
     (*parcel != once).then(|| format!("expected {once:?}, found {parcel:?}"))
+}
+
+fn check_not_sent(parcel: &Parcel) -> Option<String> {
+    (*parcel != Parcel::default()).then(|| format!("undone, but sent: {parcel:?}"))
 }
 
 /// Checks that the initial stock is the sum of what is left and what was taken.
@@ -168,8 +174,9 @@ fn check_stock(stock: &Inventory, shelf: u32) -> Vec<String> {
             errors.push(format!("{sku}: {shelf} units, {taken} taken, but {left} left"));
         }
     }
-    let unknown = |sku| format!("{sku}: taken, but not a product of the shop");
-    errors.extend(taken_units.into_keys().map(unknown));
+    for sku in taken_units.into_keys() {
+        errors.push(format!("{sku}: taken, but not a product of the shop"));
+    }
     errors
 }
 
@@ -192,7 +199,8 @@ mod tests {
             quantity,
             cents,
         };
-        let (kept, undone) = (purchase(2, 500), purchase(3, 700));
+        let kept = purchase(2, 500);
+        let undone = purchase(3, 700);
         let order = |purchase: &Purchase, standing, (confirmed, cancelled)| Order {
             purchase: purchase.clone(),
             standing,

@@ -43,9 +43,9 @@ pub(crate) async fn read<T>(
     asked: u64,
     page: impl AsyncFn(String) -> Result<Vec<(String, T)>>,
 ) -> Result<Book<T>> {
-    let mut lines = BTreeMap::new();
+    let mut lines: BTreeMap<String, T> = BTreeMap::new();
     loop {
-        let after = lines.last_key_value().map(|(id, _): (&String, _)| id.clone());
+        let after = lines.last_key_value().map(|(id, _)| id.clone());
         let more = page(after.unwrap_or_default()).await?;
         if more.is_empty() {
             return Ok(Book { asked, lines });

@@ -40,7 +40,8 @@ impl Checkout {
     /// The book of orders is replicated by the nodes that run the sagas, so it is called directly.
     #[step(undo = cancel, retry(max = 2000, backoff = "50ms..2s"))]
     async fn place(&self, cx: &SagaCx) -> Outcome<()> {
-        let (order, purchase) = (self.order.clone(), self.purchase.clone());
+        let order = self.order.clone();
+        let purchase = self.purchase.clone();
         cx.get::<OrdersClient>().place(cx.request(), order, purchase).await.into()
     }
 
@@ -50,37 +51,38 @@ impl Checkout {
 
     #[step(undo = put_back, after(place), retry(max = 2000, backoff = "50ms..2s"))]
     async fn reserve(&self, cx: &SagaCx) -> Outcome<u32> {
-        let to = (Service::Stock, "take");
-        cx.get::<Services>().request(cx, to, &self.order, &self.purchase.goods()).await
+        let endpoint = (Service::Stock, "take");
+        cx.get::<Services>().request(cx, endpoint, &self.order, &self.purchase.goods()).await
     }
 
     async fn put_back(&self, cx: &SagaCx) -> Undo {
-        let to = (Service::Stock, "put-back");
-        cx.get::<Services>().request::<()>(cx, to, &self.order, &()).await.into()
+        let endpoint = (Service::Stock, "put-back");
+        cx.get::<Services>().request::<()>(cx, endpoint, &self.order, &()).await.into()
     }
 
     #[step(undo = refund, after(place), retry(max = 2000, backoff = "50ms..2s"))]
     async fn charge(&self, cx: &SagaCx) -> Outcome<u64> {
-        let to = (Service::Payment, "charge");
+        let endpoint = (Service::Payment, "charge");
         let bill = Bill { cents: self.purchase.cents };
-        cx.get::<Services>().request(cx, to, &self.order, &bill).await
+        cx.get::<Services>().request(cx, endpoint, &self.order, &bill).await
     }
 
     async fn refund(&self, cx: &SagaCx) -> Undo {
-        let to = (Service::Payment, "refund");
-        cx.get::<Services>().request::<()>(cx, to, &self.order, &()).await.into()
+        let endpoint = (Service::Payment, "refund");
+        cx.get::<Services>().request::<()>(cx, endpoint, &self.order, &()).await.into()
     }
 
     /// Nothing is undone once the parcel may have been sent.
     #[step(pivot, retry(max = 2000, backoff = "50ms..2s"))]
     async fn ship(&self, cx: &SagaCx) -> Outcome<String> {
-        let to = (Service::Shipping, "ship");
-        cx.get::<Services>().request(cx, to, &self.order, &self.purchase.goods()).await
+        let endpoint = (Service::Shipping, "ship");
+        cx.get::<Services>().request(cx, endpoint, &self.order, &self.purchase.goods()).await
     }
 
     #[step(retriable, retry(max = 2000, backoff = "50ms..2s"))]
     async fn confirm(&self, cx: &SagaCx, ship: &str) -> Outcome<String> {
-        let (order, parcel) = (self.order.clone(), ship.to_owned());
+        let order = self.order.clone();
+        let parcel = ship.to_owned();
         cx.get::<OrdersClient>().confirm(cx.request(), order, parcel).await.into()
     }
 }

@@ -1,6 +1,7 @@
 //! The HTTP client of the saga's steps and of the simulated customers.
 
 use std::{
+    net::SocketAddr,
     sync::atomic::{AtomicUsize, Ordering},
     time::Duration,
 };
@@ -31,9 +32,10 @@ pub(crate) fn post(
     headers: &[(&'static str, String)],
     body: &[u8],
 ) -> Result<Answer, ureq::Error> {
-    let request = agent.post(url).header("content-type", "application/json");
-    let request =
-        headers.iter().fold(request, |request, (name, value)| request.header(*name, value));
+    let mut request = agent.post(url).header("content-type", "application/json");
+    for (name, value) in headers {
+        request = request.header(*name, value);
+    }
     read(request.send(body)?)
 }
 
@@ -78,38 +80,55 @@ impl Services {
             Ok(body) => body,
             Err(error) => return Outcome::unknown(error),
         };
-        let (agent, headers, path) =
-            (self.agent.clone(), cx.headers(), format!("/orders/{order}/{action}"));
-        let last_index = self.last_index.get(service as usize);
-        let first = last_index.map_or(0, |last_index| last_index.load(Ordering::Relaxed));
+        let request =
+            StepRequest { path: format!("/orders/{order}/{action}"), headers: cx.headers(), body };
+        let agent = self.agent.clone();
         let replicas: Vec<_> = service.members().map(|member| self.layout.http(member)).collect();
-        let mut indices: Vec<usize> = (0..replicas.len()).collect();
-        indices.rotate_left(first);
+        let last_index = &self.last_index[service as usize];
+        let first = last_index.load(Ordering::Relaxed);
+
         // The client blocks. On the node's own thread, it would delay the node's groups.
-        let answered = tokio::task::spawn_blocking(move || {
-            let mut answer = Err("it has no replica".to_owned());
-            for index in indices {
-                let Some(replica) = replicas.get(index) else { continue };
-                answer = post(&agent, &format!("http://{replica}{path}"), &headers, &body)
-                    .map(|answer| (index, answer))
-                    .map_err(|error| format!("{replica} did not answer: {error}"));
-                // A replica that answers 5xx has no leader or is shutting down. Another one may be
-                // able to answer.
-                if answer.as_ref().is_ok_and(|(_, (status, _))| *status < 500) {
-                    break;
-                }
-            }
-            answer
-        });
-        match answered.await.map_err(|error| error.to_string()).flatten() {
+        let sending = tokio::task::spawn_blocking(move || request.send(&agent, &replicas, first));
+        let result = sending.await.unwrap_or_else(|error| Err(error.to_string()));
+        match result {
             Ok((index, (status, body))) => {
-                if let Some(last_index) = last_index {
-                    last_index.store(index, Ordering::Relaxed);
-                }
+                last_index.store(index, Ordering::Relaxed);
                 Outcome::from_service(service.name(), status, &body)
             }
             Err(error) => Outcome::unknown(format_args!("{}: {error}", service.name())),
         }
+    }
+}
+
+/// The request of a step, which any replica of a service can answer.
+struct StepRequest {
+    path: String,
+    headers: [(&'static str, String); 6],
+    body: Vec<u8>,
+}
+
+impl StepRequest {
+    /// Tries the replicas in turn, from the index `first` on. Returns the index and the answer of
+    /// the last one that was tried. Blocks the thread.
+    fn send(
+        &self,
+        agent: &ureq::Agent,
+        replicas: &[SocketAddr],
+        first: usize,
+    ) -> Result<(usize, Answer), String> {
+        let mut last_result = Err("it has no replica".to_owned());
+        for index in (first..replicas.len()).chain(0..first) {
+            let replica = replicas[index];
+            let url = format!("http://{replica}{}", self.path);
+            match post(agent, &url, &self.headers, &self.body) {
+                Ok((status, body)) if status < 500 => return Ok((index, (status, body))),
+                // A replica that answers 5xx has no leader or is shutting down. Another one may be
+                // able to answer.
+                Ok(answer) => last_result = Ok((index, answer)),
+                Err(error) => last_result = Err(format!("{replica} did not answer: {error}")),
+            }
+        }
+        last_result
     }
 }
 

@@ -41,20 +41,19 @@ pub(crate) fn run(options: &Dev) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Starts all processes, and restarts those that die, until a signal arrives.
 async fn supervise(
     options: &Dev,
     layout: Layout,
     database: Option<Database>,
     data: PathBuf,
 ) -> Result {
-    let (mut interrupt, mut terminate, mut hangup) = (
-        signal(SignalKind::interrupt())?,
-        signal(SignalKind::terminate())?,
-        signal(SignalKind::hangup())?,
-    );
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut hangup = signal(SignalKind::hangup())?;
     let mut fleet = Fleet::start(layout, options.settings.clone(), database, &data)?;
     print_introduction(&fleet, &data);
-    let mut waiting: Vec<(Member, Instant)> = Vec::new();
+    let mut restarts: Vec<(Member, Instant)> = Vec::new();
     let mut is_ready = false;
     loop {
         tokio::select! {
@@ -66,19 +65,19 @@ async fn supervise(
         }
         for (member, status) in fleet.ended() {
             say(format_args!("{member} died ({status}); it restarts in a second"));
-            waiting.push((member, Instant::now() + RESTART_AFTER));
+            restarts.push((member, Instant::now() + RESTART_AFTER));
         }
         let now = Instant::now();
-        for (member, _) in waiting.extract_if(.., |(_, at)| now >= *at) {
+        for (member, _) in restarts.extract_if(.., |(_, due)| now >= *due) {
             fleet.start_one(member)?;
             let pid = fleet.pid(member).unwrap_or_default();
             say(format_args!("{member} is back, pid {pid}"));
         }
         if !is_ready {
-            let all = tokio::task::spawn_blocking(move || {
+            let all_answer = tokio::task::spawn_blocking(move || {
                 Member::all().all(|member| answers(layout, member))
             });
-            is_ready = all.await.map_err(Error::application)?;
+            is_ready = all_answer.await.map_err(Error::application)?;
             if is_ready {
                 say("all processes are ready; Ctrl-C stops them");
             }
@@ -91,13 +90,15 @@ fn print_introduction(fleet: &Fleet, data: &Path) {
     let layout = fleet.layout();
     say(format_args!("{:<12}{:<24}{:<24}PID", "PROCESS", "CUSTOMERS", "OPERATORS"));
     for member in Member::all() {
-        let (name, pid) = (member.to_string(), fleet.pid(member).unwrap_or_default());
+        let name = member.to_string();
+        let pid = fleet.pid(member).unwrap_or_default();
         let http = format!("http://{}", layout.http(member));
         let admin = format!("http://{}", layout.admin(member));
         say(format_args!("{name:<12}{http:<24}{admin:<24}{pid}"));
     }
     let first = Member { service: Service::Orders, node: 1 };
-    let (shop, admin) = (layout.http(first), layout.admin(first));
+    let shop = layout.http(first);
+    let admin = layout.admin(first);
     say(format_args!(
         "data and logs in {}\n\n\
          try:  curl {shop}/orders/17 -d '{{\"customer\":\"ada\",\"sku\":\"tea\",\"quantity\":2,\"cents\":1200}}'\n\

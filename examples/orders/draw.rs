@@ -8,8 +8,8 @@ pub(crate) fn draw(seed: u64, name: &str) -> u64 {
     XxHash3_64::oneshot_with_seed(seed, name.as_bytes())
 }
 
-/// Returns a random element.
-pub(crate) fn one_of<T: Copy>(all: &[T], seed: u64, name: &str) -> Option<T> {
-    let count = u64::try_from(all.len()).ok().filter(|count| *count > 0)?;
-    usize::try_from(draw(seed, name) % count).ok().and_then(|place| all.get(place).copied())
+/// Returns a random element, or `None` if there are no choices.
+pub(crate) fn one_of<T: Copy>(choices: &[T], seed: u64, name: &str) -> Option<T> {
+    let index = draw(seed, name).checked_rem(choices.len() as u64)?;
+    choices.get(index as usize).copied()
 }

@@ -56,7 +56,8 @@ impl Fleet {
             return Err(Error::new(ErrorKind::AddrInUse, message));
         }
         fs::create_dir_all(data)?;
-        let (program, data) = (std::env::current_exe()?, data.to_owned());
+        let program = std::env::current_exe()?;
+        let data = data.to_owned();
         let children = BTreeMap::new();
         let mut fleet = Self { program, layout, settings, database, data, children };
         for member in Member::all() {
@@ -116,11 +117,12 @@ impl Fleet {
     /// Returns the processes that have ended by themselves since the last call, with their exit
     /// statuses.
     pub(crate) fn ended(&mut self) -> Vec<(Member, ExitStatus)> {
-        let children = self.children.iter_mut();
-        let ended = children.filter_map(|(member, child)| {
-            child.try_wait().ok().flatten().map(|status| (*member, status))
-        });
-        let ended: Vec<_> = ended.collect();
+        let mut ended = Vec::new();
+        for (member, child) in &mut self.children {
+            if let Ok(Some(status)) = child.try_wait() {
+                ended.push((*member, status));
+            }
+        }
         for (member, _) in &ended {
             self.children.remove(member);
         }
@@ -131,16 +133,19 @@ impl Fleet {
     pub(crate) fn kill(&mut self, member: Member) -> Result<()> {
         let Some(mut child) = self.children.remove(&member) else { return Ok(()) };
         child.kill()?;
-        child.wait().map(drop)
+        child.wait()?;
+        Ok(())
     }
 
     /// Ends all processes: closes their standard input, and kills those that are still running
     /// after [`GRACE`].
     pub(crate) fn end(&mut self) {
-        self.children.values_mut().for_each(|child| drop(child.stdin.take()));
-        let patience = Instant::now() + GRACE;
         for child in self.children.values_mut() {
-            while matches!(child.try_wait(), Ok(None)) && Instant::now() < patience {
+            drop(child.stdin.take());
+        }
+        let deadline = Instant::now() + GRACE;
+        for child in self.children.values_mut() {
+            while matches!(child.try_wait(), Ok(None)) && Instant::now() < deadline {
                 thread::sleep(CHECK_INTERVAL);
             }
             child.kill().ok();
@@ -159,7 +164,7 @@ impl Drop for Fleet {
 /// Returns whether a process is ready, and answers on its port for customers.
 pub(crate) fn answers(layout: Layout, member: Member) -> bool {
     let agent = agent(Duration::from_secs(2));
-    let is_ready = format!("http://{}/readyz", layout.admin(member));
-    let anything = format!("http://{}/", layout.http(member));
-    matches!(get(&agent, &is_ready), Ok((200, _))) && get(&agent, &anything).is_ok()
+    let readiness_url = format!("http://{}/readyz", layout.admin(member));
+    let customer_url = format!("http://{}/", layout.http(member));
+    matches!(get(&agent, &readiness_url), Ok((200, _))) && get(&agent, &customer_url).is_ok()
 }

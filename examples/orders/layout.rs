@@ -40,16 +40,18 @@ impl Service {
     }
 
     fn nodes(self) -> u16 {
+        if uses_pbft() {
+            return 4;
+        }
         match self {
-            _ if uses_pbft() => 4,
             Self::Orders | Self::Payment | Self::Stock => 3,
             Self::Shipping => 1,
         }
     }
 
     /// Returns the number of processes of all services before this one.
-    fn before(self) -> u16 {
-        Self::ALL.into_iter().filter(|other| *other < self).map(Self::nodes).sum()
+    fn processes_before(self) -> u16 {
+        Self::ALL.into_iter().filter(|service| *service < self).map(Self::nodes).sum()
     }
 }
 
@@ -91,10 +93,15 @@ impl Layout {
 
     /// Finds a free range of ports. Different processes start to search at different ports.
     pub(crate) fn free() -> Option<Self> {
+        const BLOCKS: u32 = 50;
+        const PORTS_PER_BLOCK: u32 = 200;
         // These ports are below the range for outgoing connections. Otherwise such a connection
         // could take the port of a process that is down.
-        let first = std::process::id().wrapping_mul(7_919) % 50;
-        let bases = (0..50).map(|row| 12_000 + (first + row) % 50 * 200);
+        const FIRST_PORT: u32 = 12_000;
+
+        let first_block = std::process::id().wrapping_mul(7_919) % BLOCKS;
+        let blocks = (first_block..BLOCKS).chain(0..first_block);
+        let bases = blocks.map(|block| FIRST_PORT + block * PORTS_PER_BLOCK);
         let mut layouts = bases.filter_map(|base| u16::try_from(base).ok()).map(Self::new);
         layouts.find(|layout| layout.taken().is_none())
     }
@@ -124,7 +131,7 @@ impl Layout {
         self.address(member, 100)
     }
 
-    fn address(self, Member { service, node }: Member, row: u16) -> SocketAddr {
-        (Ipv4Addr::LOCALHOST, self.base_port + row + service.before() + node).into()
+    fn address(self, Member { service, node }: Member, offset: u16) -> SocketAddr {
+        (Ipv4Addr::LOCALHOST, self.base_port + offset + service.processes_before() + node).into()
     }
 }

@@ -106,17 +106,26 @@ fn run_and_audit(
     database: Option<Database>,
     folder: &Path,
 ) -> Result<bool> {
-    let (shelf, in_database) = (settings.shelf, database.is_some());
+    let shelf = settings.shelf;
+    let in_database = database.is_some();
     let mut fleet = Fleet::start(layout, settings, database, folder)?;
     await_all_ready(layout, START_TIME_LIMIT)?;
-    let [next, allowed, repeats] = [0, 0, 0].map(AtomicU32::new);
-    let (started, results) = (Instant::now(), Mutex::default());
-    let run = Run { options, seed, layout, started, next, allowed, results, repeats };
+    let run = Run {
+        options,
+        seed,
+        layout,
+        started: Instant::now(),
+        next: AtomicU32::new(0),
+        allowed: AtomicU32::new(0),
+        results: Mutex::default(),
+        repeats: AtomicU32::new(0),
+    };
     let kills = thread::scope(|scope| {
         for _ in 0..options.in_flight {
             scope.spawn(|| run.place_orders());
         }
-        let kills = run.kill(&mut fleet);
+        let kills = run.kill_processes(&mut fleet);
+        // Even after an error, the customers must finish, or the scope would never end.
         run.allow_orders(options.orders.into());
         kills
     })?;
@@ -127,9 +136,16 @@ fn run_and_audit(
     let books = read_books(layout)?;
     fleet.end();
     errors.extend(audit(&results, &books, shelf));
-    let repeats = run.repeats.into_inner();
-    let (results, books, kills) = (&results, &books, &kills);
-    Report { results, books, kills, errors: &errors, duration, repeats, in_database }.print();
+    let report = Report {
+        results: &results,
+        books: &books,
+        kills: &kills,
+        errors: &errors,
+        duration,
+        repeats: run.repeats.into_inner(),
+        in_database,
+    };
+    report.print();
     Ok(errors.is_empty())
 }
 
@@ -176,15 +192,20 @@ impl Run<'_> {
         let mut last = String::new();
         for attempt in 0_u64.. {
             let node = one_of(&nodes, self.seed, &format!("{id} attempt {attempt}"));
-            let Some(node) = node.filter(|_| Instant::now() < deadline) else { break };
+            let Some(node) = node else { break };
+            if Instant::now() >= deadline {
+                break;
+            }
             let url = format!("http://{}/orders/{id}", self.layout.http(node));
             let answer = post(agent, &url, &[], &body);
             match &answer {
-                Ok((status @ (200 | 202), body)) => {
-                    if let Some(outcome) = (*status == 200).then(|| read_outcome(body)).flatten() {
+                Ok((200, body)) => {
+                    if let Some(outcome) = read_outcome(body) {
                         return outcome;
                     }
                 }
+                // The order is in progress. The node has waited for it, so no pause is needed.
+                Ok((202, _)) => {}
                 Ok((429 | 500.., _)) | Err(_) => thread::sleep(PAUSE),
                 // The order is refused, and a retry would not change that.
                 Ok((_, body)) => {
@@ -202,25 +223,27 @@ impl Run<'_> {
     }
 
     /// Kills and restarts one process after the other, each within its share of the orders.
-    fn kill(&self, fleet: &mut Fleet) -> Result<Kills> {
+    fn kill_processes(&self, fleet: &mut Fleet) -> Result<Kills> {
         let mut kills = Kills::default();
         let count = self.options.kills.unwrap_or(self.options.orders / ORDERS_PER_KILL);
-        let share = |kill| u64::from(self.options.orders) * kill / u64::from(count.max(1));
+        let share_start = |kill| u64::from(self.options.orders) * kill / u64::from(count.max(1));
         for kill in 0..u64::from(count) {
             let Some((process, ran_sagas)) = self.choose_process(kill) else { break };
-            let (share, upto) = (share(kill + 1) - share(kill), share(kill + 1));
+            let share_end = share_start(kill + 1);
+            let share = share_end - share_start(kill);
             let draw = |what: &str| draw(self.seed, &format!("kill {kill} {what}"));
             // Orders that start together run in step with each other. The random number of
             // completed orders and the random pause below let kills hit any step, while at least
             // half of the share is in progress.
             let orders = draw("after how many") % (share / 2).max(1);
             let kill_at = u64::from(self.finished_orders()) + orders;
-            self.allow_orders(upto);
-            while u64::from(self.finished_orders()) < kill_at.min(upto) {
+            self.allow_orders(share_end);
+            while u64::from(self.finished_orders()) < kill_at.min(share_end) {
                 thread::sleep(POLL_INTERVAL);
             }
             thread::sleep(Duration::from_micros(draw("after how long") % 10_000));
-            let (at, done) = (self.started.elapsed(), self.finished_orders());
+            let killed_at = self.started.elapsed();
+            let done = self.finished_orders();
             fleet.kill(process)?;
             thread::sleep(Duration::from_millis(200 + draw("for how long") % 1_000));
             fleet.start_one(process)?;
@@ -232,9 +255,9 @@ impl Run<'_> {
             }
             say(format_args!(
                 "{:6.1} s: {done} orders have ended; killed {process}{}, back after {:.1} s",
-                at.as_secs_f64(),
+                killed_at.as_secs_f64(),
                 if ran_sagas { ", which ran the sagas" } else { "" },
-                (self.started.elapsed() - at).as_secs_f64(),
+                (self.started.elapsed() - killed_at).as_secs_f64(),
             ));
             kills.add(process.service, ran_sagas);
         }

@@ -83,10 +83,16 @@ impl Orders {
             if self.orders.len() >= ORDERS_MAX {
                 return Err("the book of orders is full");
             }
-            let saga = format!("{:032x}", of.key.saga.0);
-            let (standing, parcel) = (OrderState::Placed, None);
-            let (placed, confirmed, cancelled) = (0, 0, 0);
-            let order = Order { purchase, standing, parcel, saga, placed, confirmed, cancelled };
+            let order = Order {
+                purchase,
+                standing: OrderState::Placed,
+                parcel: None,
+                saga: format!("{:032x}", of.key.saga.0),
+                placed: 0,
+                confirmed: 0,
+                cancelled: 0,
+            };
+            // If the guard ever let a repeat through, the audit would see it in this count.
             self.orders.entry(id).or_insert(order).placed += 1;
             Ok(())
         })
@@ -157,11 +163,7 @@ async fn place(
     id: Path<String>,
     body: Result<web::Bytes, actix_web::Error>,
 ) -> Result<HttpResponse, Refusal> {
-    let purchase = body.and_then(|body| {
-        // Some editors save JSON with a byte order mark.
-        Ok(serde_json::from_slice(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&body))?)
-    });
-    let purchase: Purchase = purchase.map_err(|error| {
+    let purchase = body.and_then(|body| parse_purchase(&body)).map_err(|error| {
         let message = format!("the order cannot be read: {error}; send {EXAMPLE}");
         Refusal::new(StatusCode::BAD_REQUEST, message)
     })?;
@@ -191,6 +193,12 @@ async fn place(
     Ok(HttpResponse::build(status).json(answer))
 }
 
+fn parse_purchase(body: &[u8]) -> actix_web::Result<Purchase> {
+    // Some editors save JSON with a byte order mark.
+    let json = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    Ok(serde_json::from_slice(json)?)
+}
+
 /// Returns the HTTP status and the result of a checkout, which may still be in progress.
 fn describe_result(ended: Option<Saga<String>>) -> (StatusCode, Value) {
     match ended {
@@ -215,7 +223,8 @@ const EXAMPLE: &str = r#"{"customer":"ada","sku":"tea","quantity":2,"cents":1200
 fn check(id: &str, purchase: &Purchase) -> Result<(), String> {
     let is_plain = |character: char| character.is_ascii_alphanumeric() || character == '-';
     let Purchase { customer, sku, quantity, cents } = purchase;
-    if id.len() > TEXT_BYTES_MAX || id.is_empty() || !id.chars().all(is_plain) {
+    let is_valid_id = (1..=TEXT_BYTES_MAX).contains(&id.len()) && id.chars().all(is_plain);
+    if !is_valid_id {
         return Err(format!(
             "{id:?} is not an order id; use up to {TEXT_BYTES_MAX} letters, digits and hyphens"
         ));

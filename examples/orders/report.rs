@@ -62,7 +62,8 @@ impl Report<'_> {
         say("");
         say(self.services());
         if self.errors.is_empty() {
-            return say("the books agree, order by order");
+            say("the books agree, order by order");
+            return;
         }
         for error in self.errors.iter().take(ERRORS_MAX) {
             say(format_args!("error: {error}"));
@@ -71,8 +72,8 @@ impl Report<'_> {
     }
 
     fn sagas(&self) -> Table {
-        let count = |is: fn(&CheckoutOutcome) -> bool| {
-            self.results.values().filter(|result| is(&result.outcome)).count().to_string()
+        let count = |is_counted: fn(&CheckoutOutcome) -> bool| {
+            self.results.values().filter(|result| is_counted(&result.outcome)).count().to_string()
         };
         let mut causes: BTreeMap<&str, u32> = BTreeMap::new();
         for result in self.results.values() {
@@ -84,7 +85,7 @@ impl Report<'_> {
             causes.iter().map(|(cause, count)| format!("{count} {cause}")).collect();
         let kills = self.kills.by_service.values().sum::<u32>();
         let ran_sagas = self.kills.ran_sagas;
-        let mut table = plain();
+        let mut table = borderless_table();
         table.add_row(["orders placed", &self.results.len().to_string(), ""]);
         let completed = count(|outcome| matches!(outcome, CheckoutOutcome::Completed { .. }));
         table.add_row(["completed", &completed, ""]);
@@ -98,29 +99,34 @@ impl Report<'_> {
         table.add_row(["kills", &kills.to_string(), &format!("{ran_sagas} of them ran the sagas")]);
         let seconds = format!("{:.1}", self.duration.as_secs_f64());
         table.add_row(["duration", &seconds, "seconds"]);
-        align(&mut table, 1..2);
+        align_right(&mut table, 1..2);
         table
     }
 
     fn services(&self) -> Table {
-        let mut table = plain();
+        let mut table = borderless_table();
         let header =
             ["SERVICE", "KILLS", "REQUESTS", "DONE", "UNDONE", "UNITS", "CENTS", "STATE IN"];
         table.set_header(header);
-        let text = |number: Option<u64>| number.map(|it| it.to_string()).unwrap_or_default();
+        let text = |sum: Option<u64>| sum.map(|sum| sum.to_string()).unwrap_or_default();
         for service in Service::ALL {
-            let Sum { asked, done, undone, units, cents } = self.sum(service);
-            let name = service.name().to_owned();
-            let counts = [self.kills.of(service).into(), asked, done, undone];
-            let [kills, asked, done, undone] = counts.map(|count: u64| count.to_string());
+            let sum = self.sum(service);
             let store = match (service, self.in_database) {
                 (Service::Shipping, true) => "PostgreSQL",
                 _ => "actor",
             };
-            let (units, cents) = (text(units), text(cents));
-            table.add_row([name, kills, asked, done, undone, units, cents, store.to_owned()]);
+            table.add_row([
+                service.name().to_owned(),
+                self.kills.of(service).to_string(),
+                sum.asked.to_string(),
+                sum.done.to_string(),
+                sum.undone.to_string(),
+                text(sum.units),
+                text(sum.cents),
+                store.to_owned(),
+            ]);
         }
-        align(&mut table, 1..7);
+        align_right(&mut table, 1..7);
         table
     }
 
@@ -129,25 +135,22 @@ impl Report<'_> {
         let books = self.books;
         match service {
             Service::Orders => {
-                let is = |standing| {
-                    books.orders.lines.values().filter(move |it| it.standing == standing)
+                let orders_in = |standing| {
+                    books.orders.lines.values().filter(move |order| order.standing == standing)
                 };
-                let kept = || is(OrderState::Confirmed).map(|order| &order.purchase);
+                let kept = || orders_in(OrderState::Confirmed).map(|order| &order.purchase);
                 Sum {
                     asked: books.orders.asked,
-                    done: is(OrderState::Confirmed).count() as u64,
-                    undone: is(OrderState::Cancelled).count() as u64,
+                    done: orders_in(OrderState::Confirmed).count() as u64,
+                    undone: orders_in(OrderState::Cancelled).count() as u64,
                     units: Some(kept().map(|purchase| u64::from(purchase.quantity)).sum()),
                     cents: Some(kept().map(|purchase| purchase.cents).sum()),
                 }
             }
             Service::Payment => {
                 let charges = || books.payment.lines.values();
-                let (charged, refunded): (u64, u64) = charges()
-                    .map(|charge| (charge.charged, charge.refunded))
-                    .fold((0, 0), |(all, back), (charged, refunded)| {
-                        (all + charged, back + refunded)
-                    });
+                let charged: u64 = charges().map(|charge| charge.charged).sum();
+                let refunded: u64 = charges().map(|charge| charge.refunded).sum();
                 Sum {
                     asked: books.payment.asked,
                     done: charges().map(|charge| u64::from(charge.charges)).sum(),
@@ -179,13 +182,13 @@ impl Report<'_> {
     }
 }
 
-fn plain() -> Table {
+fn borderless_table() -> Table {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
     table
 }
 
-fn align(table: &mut Table, columns: std::ops::Range<usize>) {
+fn align_right(table: &mut Table, columns: std::ops::Range<usize>) {
     for column in table.column_iter_mut().skip(columns.start).take(columns.len()) {
         column.set_cell_alignment(CellAlignment::Right);
     }

@@ -7,7 +7,7 @@ use actix_web::{
     http::StatusCode,
     web::{self, JsonConfig, ServiceConfig},
 };
-use consensus_actors::{Error, Node, NodeBuilder, Result};
+use consensus_actors::{Error, Node, Result};
 use serde_json::json;
 use tracing_subscriber::EnvFilter;
 
@@ -76,14 +76,15 @@ impl ResponseError for Refusal {
 
 /// Runs a process until it receives a signal to end.
 pub(crate) fn run(options: Serve) -> Result<ExitCode> {
-    trace();
+    start_logging();
     actix_web::rt::System::new().block_on(serve(options))?;
     Ok(ExitCode::SUCCESS)
 }
 
 async fn serve(options: Serve) -> Result {
     let Serve { service, node, base_port, settings, .. } = &options;
-    let (layout, member) = (Layout::new(*base_port), Member { service: *service, node: *node });
+    let layout = Layout::new(*base_port);
+    let member = Member { service: *service, node: *node };
     if !service.members().any(|known| known == member) {
         let message = format!("there is no process {member}; `orders dev` lists all processes");
         return Err(Error::application(message));
@@ -97,11 +98,10 @@ async fn serve(options: Serve) -> Result {
         Service::Payment => payment::host(&node, settings).await?,
         Service::Stock => stock::host(&node, settings).await?,
         Service::Shipping => {
-            let (database, schema) = (options.stores.postgres.clone(), options.schema.clone());
-            let database = database.map(|database| match schema {
-                Some(schema) => database.with_schema(schema),
-                None => database,
-            });
+            let database = match (options.stores.postgres.clone(), &options.schema) {
+                (Some(database), Some(schema)) => Some(database.with_schema(schema.clone())),
+                (database, _) => database,
+            };
             shipping::host(&node, database).await?
         }
     };
@@ -125,7 +125,7 @@ async fn serve(options: Serve) -> Result {
 
 /// Starts the node.
 fn start(options: &Serve, layout: Layout, member: Member) -> Result<Node> {
-    let builder = Node::builder()
+    let mut builder = Node::builder()
         .environment()?
         .id(member.node.into())
         .cluster(member.service.name())
@@ -134,14 +134,14 @@ fn start(options: &Serve, layout: Layout, member: Member) -> Result<Node> {
         // All nodes are on one machine, so short timeouts are enough.
         .election_timeout(Duration::from_millis(300))
         .heartbeat(Duration::from_millis(60));
-    let founder = |builder: NodeBuilder, peer: Member| {
-        builder.peer(peer.node.into(), layout.peer(peer).to_string())
-    };
-    member.service.members().fold(builder, founder).start()
+    for peer in member.service.members() {
+        builder = builder.peer(peer.node.into(), layout.peer(peer).to_string());
+    }
+    builder.start()
 }
 
 /// Writes log messages to the standard error.
-fn trace() {
+fn start_logging() {
     let filter = EnvFilter::try_from_default_env();
     let filter = filter.unwrap_or_else(|_| EnvFilter::new("warn"));
     let events = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);

@@ -114,7 +114,7 @@ enum Refusal {
 }
 
 async fn who(caller: Option<Caller>) -> web::Json<Option<String>> {
-    web::Json(caller.and_then(|it| it.name))
+    web::Json(caller.and_then(|caller| caller.name))
 }
 
 async fn news(post: web::Data<PostClient>, request: HttpRequest) -> Result<HttpResponse, Error> {
@@ -133,7 +133,7 @@ fn process() -> u32 {
 
 /// Stands for a bug: what a command does depends on the node.
 fn skew() -> i64 {
-    env::var("SKEW").map_or(0, |it| it.parse().expect("a number"))
+    env::var("SKEW").map_or(0, |skew| skew.parse().expect("a number"))
 }
 
 #[replicated]

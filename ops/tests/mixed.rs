@@ -27,7 +27,7 @@ async fn main(node: Node) -> consensus_actors::Result {
     DIARY.set(node.host::<Diary>("diary").await?).ok();
     node.family::<Account>("bank").groups(2).await?;
     // PBFT has no messages.
-    node.family::<Relay>("relays").groups(2).each(|it| it.protocol(Protocol::Raft)).await?;
+    node.family::<Relay>("relays").groups(2).each(|group| group.protocol(Protocol::Raft)).await?;
     for name in ["carts", "notes"] {
         node.family::<Cart>(name).each(|group| group.protocol(Protocol::Eventual)).await?;
     }
@@ -35,7 +35,7 @@ async fn main(node: Node) -> consensus_actors::Result {
     for name in std::env::var("LATER_GROUPS").unwrap_or_default().split_whitespace() {
         node.host::<Diary>(name).await?;
         node.family::<Cart>(format!("{name}-carts"))
-            .each(|it| it.protocol(Protocol::Eventual))
+            .each(|group| group.protocol(Protocol::Eventual))
             .await?;
     }
     node.participant(format!("tally{}", node.id()), Tally::default())?;
@@ -250,20 +250,30 @@ impl Tally {
 
 impl Participant for Tally {
     fn prepare(&self, info: BranchInfo, _: Bytes) -> Answer<'_, Vote> {
-        self.with(|count, prepared| match *prepared.get_or_insert(info) == info {
-            true => Vote::yes(count).expect("a number can be encoded"),
-            false => Vote::Conflict,
+        self.with(|count, prepared| {
+            let holder = prepared.get_or_insert(info);
+            if *holder != info {
+                return Vote::Conflict;
+            }
+            Vote::yes(count).expect("a number can be encoded")
         })
     }
 
     fn commit(&self, id: TransactionId) -> Answer<'_, ()> {
         self.with(|count, prepared| {
-            *count += u64::from(prepared.take_if(|it| it.id == id).is_some())
+            if prepared.is_some_and(|branch| branch.id == id) {
+                *prepared = None;
+                *count += 1;
+            }
         })
     }
 
     fn abort(&self, id: TransactionId) -> Answer<'_, ()> {
-        self.with(|_, prepared| *prepared = prepared.filter(|it| it.id != id))
+        self.with(|_, prepared| {
+            if prepared.is_some_and(|branch| branch.id == id) {
+                *prepared = None;
+            }
+        })
     }
 
     fn in_doubt(&self) -> Answer<'_, Vec<BranchInfo>> {

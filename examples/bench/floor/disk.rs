@@ -46,7 +46,8 @@ pub(crate) fn rows(setup: &Setup<'_>) -> Result<Vec<Row>> {
     rows.push(round_trips(setup.span)?);
     let parts = [rows.first(), rows.last()];
     let sum = |part: fn(&Row) -> f64| parts.into_iter().flatten().map(part).sum::<f64>();
-    let (p50_us, p99_us) = (sum(|row| row.p50_us), sum(|row| row.p99_us));
+    let p50_us = sum(|row| row.p50_us);
+    let p99_us = sum(|row| row.p99_us);
     rows.push(Row {
         p50_us,
         p99_us,
@@ -104,11 +105,9 @@ impl Writer {
     /// Waits until the process has ended, and returns its results.
     fn results(&mut self) -> Result<Value> {
         let mut output = String::new();
-        self.0
-            .stdout
-            .take()
-            .into_iter()
-            .try_for_each(|mut out| out.read_to_string(&mut output).map(drop))?;
+        if let Some(mut stdout) = self.0.stdout.take() {
+            stdout.read_to_string(&mut output)?;
+        }
         Ok(serde_json::from_str(&output).map_err(io::Error::other)?)
     }
 }

@@ -64,7 +64,8 @@ fn idle(setup: &Setup<'_>, groups: HostedGroups) -> Result<Idle> {
         members.output(id).await_line(SERVED);
     }
     let processes: Vec<u32> = members.processes().map(|(_, process)| process).collect();
-    let (served, began) = (started.elapsed(), Instant::now());
+    let served = started.elapsed();
+    let began = Instant::now();
     let mut before = f64::MAX;
     loop {
         let share = maximum(shares(&processes, Duration::from_secs(1))?);

@@ -78,13 +78,15 @@ fn measure_positions(
         let resident = resident_bytes(std::process::id())?;
         // Measures a cluster with a short log in turn with this one, so that other load on the
         // machine affects both.
-        let (mut first, mut later) = (Vec::new(), Vec::new());
+        let mut first = Vec::new();
+        let mut later = Vec::new();
         for _ in 0..ROUNDS {
             first.push(at_first()?.0);
             later.push(log.cost());
         }
         let ratio = ratio(&first, &later);
-        let (first, later) = (Cost::middle(first), Cost::middle(later));
+        let first = Cost::middle(first);
+        let later = Cost::middle(later);
         report.add_figures(json!({
             "mode": "growth-log",
             "cluster": cluster,
@@ -157,9 +159,11 @@ impl GrowingLog {
 
     /// Puts [`WINDOW`] values, and returns their cost for this process, which is the leader's.
     fn cost(&mut self) -> Cost {
-        let (began, before) = (Instant::now(), own_processor_time());
+        let began = Instant::now();
+        let before = own_processor_time();
         self.put(WINDOW);
-        let (used, took) = (own_processor_time() - before, began.elapsed());
+        let used = own_processor_time() - before;
+        let took = began.elapsed();
         let window = WINDOW as f64;
         Cost { cpu_us: used.as_secs_f64() * 1e6 / window, ops_per_s: window / took.as_secs_f64() }
     }
@@ -170,7 +174,9 @@ impl GrowingLog {
         let upto = self.position + count;
         let next = Arc::new(AtomicU64::new(self.position));
         gather(self.clients, |_| {
-            let (client, value, next) = (self.client.clone(), value.clone(), Arc::clone(&next));
+            let client = self.client.clone();
+            let value = value.clone();
+            let next = Arc::clone(&next);
             let puts = async move {
                 loop {
                     let number = next.fetch_add(1, Ordering::Relaxed);

@@ -10,7 +10,8 @@ use rustix::time::{ClockId, clock_gettime};
 /// Returns the processor time of this process, including threads that have ended.
 pub(crate) fn own_processor_time() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
-    let (seconds, nanos) = (u64::try_from(time.tv_sec), u32::try_from(time.tv_nsec));
+    let seconds = u64::try_from(time.tv_sec);
+    let nanos = u32::try_from(time.tv_nsec);
     Duration::new(seconds.unwrap_or_default(), nanos.unwrap_or_default())
 }
 
@@ -45,7 +46,8 @@ pub(crate) fn resident_bytes(process: u32) -> io::Result<u64> {
 /// # Errors
 /// If the process ends.
 pub(crate) fn processor_share(process: u32, span: Duration) -> io::Result<f64> {
-    let (began, before) = (Instant::now(), processor_time(process)?);
+    let began = Instant::now();
+    let before = processor_time(process)?;
     std::thread::sleep(span);
     let used = processor_time(process)?.saturating_sub(before);
     Ok(used.as_secs_f64() / began.elapsed().as_secs_f64())

@@ -107,7 +107,9 @@ fn fill(setup: &Setup<'_>, nodes: u64, entries: u64) -> Result<Members> {
     let next = Arc::new(AtomicU64::new(0));
     let value = "v".repeat(load::VALUE_BYTES);
     gather(setup.clients, |_| {
-        let (client, value, next) = (cluster.hosted.clone(), value.clone(), Arc::clone(&next));
+        let client = cluster.hosted.clone();
+        let value = value.clone();
+        let next = Arc::clone(&next);
         let puts = async move {
             loop {
                 let number = next.fetch_add(1, Ordering::Relaxed);

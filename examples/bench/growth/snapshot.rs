@@ -140,9 +140,10 @@ fn measure_state<S: LargeStateClient>(setup: &Setup<'_>, report: &mut Report) ->
     let took = |ids: &[u64]| {
         statistics.begin();
         let began = Instant::now();
-        match ids.is_empty() {
-            true => thread::sleep(setup.span.measured),
-            false => take_snapshots(&options, ids)?,
+        if ids.is_empty() {
+            thread::sleep(setup.span.measured)
+        } else {
+            take_snapshots(&options, ids)?
         }
         Ok::<_, Error>(began.elapsed())
     };

@@ -117,7 +117,8 @@ impl Parcels {
                 let asked = asked.try_get::<_, i64>(0)?.unsigned_abs();
                 let mut book = Book { asked, ..Book::default() };
                 for row in client.query_typed(&self.select_parcels, &[]).await? {
-                    let (number, parcels): (i64, i64) = (row.try_get(1)?, row.try_get(3)?);
+                    let number: i64 = row.try_get(1)?;
+                    let parcels: i64 = row.try_get(3)?;
                     let parcel = Parcel {
                         number: format!("parcel-{number}"),
                         sku: row.try_get(2)?,
