@@ -13,63 +13,137 @@ const PAUSE = 50;
 /** The number of keys that the load calls in a family. */
 const KEYS = 10;
 
-/** @param {number} a @param {number} b */
-export const isCut = (a, b) => Boolean(nodeOf(a)?.cut_from.includes(b) || nodeOf(b)?.cut_from.includes(a));
+/**
+ * @param {number} a
+ * @param {number} b
+ */
+export const isCut = (a, b) =>
+  Boolean(nodeOf(a)?.cut_from.includes(b) || nodeOf(b)?.cut_from.includes(a));
 
 /** Each change reads the result of the one before. */
 let changes = Promise.resolve();
 
-/** Cuts or heals the links of a node at both ends. @param {number} id @param {number[]} peers @param {boolean} cuts */
-export function setLinks(id, peers, cuts) {
-  /** @param {number} end */
-  const change = async (end) => {
-    const [options, others] = [{ origin: originOf(end), signal: AbortSignal.timeout(2000) }, end === id ? peers : [id]];
-    /** @type {number[]} */
-    const before = (await request(["v1", "overview"], { ...options, query: { peers: "false" } })).nodes[0].cut_from;
-    const after = cuts ? [...before, ...others] : before.filter((it) => !others.includes(it));
-    await request(["v1", "dev", "cut"], { ...options, method: "POST", query: { peers: after.join() } });
-  };
-  // A node that is down restarts without cuts.
-  changes = changes.then(() => Promise.allSettled([id, ...peers].map(change))).then(() => void refresh());
+/**
+ * Adds peers to those from which one node is cut off, or removes them.
+ * @param {number} id
+ * @param {number[]} peers
+ * @param {boolean} cuts
+ */
+async function changeCuts(id, peers, cuts) {
+  const options = { origin: originOf(id), signal: AbortSignal.timeout(2000) };
+  const overview = await request(["v1", "overview"], { ...options, query: { peers: "false" } });
+  /** @type {number[]} */
+  const before = overview.nodes[0].cut_from;
+  const after = cuts ? [...before, ...peers] : before.filter((peer) => !peers.includes(peer));
+  await request(["v1", "dev", "cut"], {
+    ...options,
+    method: "POST",
+    query: { peers: after.join() },
+  });
 }
 
-/** The node ends without an answer. @param {number} id */
-export const kill = (id) => request(["v1", "dev", "kill"], { method: "POST", origin: originOf(id) }).catch(refresh);
+/**
+ * Cuts or heals the links of a node at both ends.
+ * @param {number} id
+ * @param {number[]} peers
+ * @param {boolean} cuts
+ */
+export function setLinks(id, peers, cuts) {
+  changes = changes.then(async () => {
+    const nearEnd = changeCuts(id, peers, cuts);
+    const farEnds = peers.map((peer) => changeCuts(peer, [id], cuts));
+    // Failures are ignored: a node that is down restarts without cuts.
+    await Promise.allSettled([nearEnd, ...farEnds]);
+    refresh();
+  });
+}
 
-/** The load goes on in other views. */
-const load = { choice: 0, run: /** @type {AbortController | null} */ (null), status: note("") };
+/**
+ * Kills a node. It ends without an answer, so the request fails.
+ * @param {number} id
+ */
+export const kill = (id) =>
+  request(["v1", "dev", "kill"], { method: "POST", origin: originOf(id) }).catch(refresh);
 
-/** @param {Actor} actor @param {Operation} command @param {AbortSignal} signal */
+/**
+ * The state of the load. It is kept here, because the load goes on in other views.
+ * @type {{choice: number, run: AbortController | null, status: HTMLElement}}
+ */
+const load = { choice: 0, run: null, status: note("") };
+
+/**
+ * Sends a command again and again, until the signal or an error that a retry cannot mend.
+ * @param {Actor} actor
+ * @param {Operation} command
+ * @param {AbortSignal} signal
+ */
 async function runLoad(actor, command, signal) {
-  const [run, body] = [crypto.randomUUID(), sampleArguments(actor, command)];
-  for (let done = 0; !signal.aborted; await sleep(PAUSE)) {
+  const run = crypto.randomUUID();
+  const body = sampleArguments(actor, command);
+  let done = 0;
+  while (!signal.aborted) {
+    // The key changes only after a reply, so a retry cannot apply a command twice.
     const headers = { "Idempotency-Key": `${run}-${done}`, "Consensus-Deadline": "500ms" };
     try {
       const options = { method: "POST", body, headers, signal: AbortSignal.timeout(1500) };
-      const { reply } = await request(callPath(actor, String(done % KEYS), "commands", command.name), options);
+      const path = callPath(actor, String(done % KEYS), "commands", command.name);
+      const { reply } = await request(path, options);
       done += 1;
       update(load.status, "last reply ", html("strong", {}, clip(JSON.stringify(reply), 40)));
     } catch (error) {
-      if (error instanceof Problem && ![0, 429, 503, 504].includes(error.status)) return update(load.status, failure(error));
+      const isPermanent = error instanceof Problem && ![0, 429, 503, 504].includes(error.status);
+      if (isPermanent) {
+        update(load.status, failure(error));
+        return;
+      }
       update(load.status, "waits for a leader");
     }
+    await sleep(PAUSE);
   }
 }
 
-/** @param {AbortSignal} signal */
+/** Returns the commands of all actors, each with its actor. */
+async function allCommands() {
+  const actors = cluster.actors.filter((actor) => !actor.sagas);
+  const byActor = actors.map(async (actor) => {
+    const { commands } = await describe(actor);
+    return commands.map((command) => ({ actor, command }));
+  });
+  return (await Promise.all(byActor)).flat();
+}
+
+/**
+ * Returns the controls that start the load and choose its command.
+ * @param {AbortSignal} signal
+ */
 export function loadSwitch(signal) {
-  const [toggle, select] = [html("input", { type: "checkbox", role: "switch", checked: Boolean(load.run), disabled: true }), html("select")];
+  const toggle = html("input", {
+    type: "checkbox",
+    role: "switch",
+    checked: Boolean(load.run),
+    disabled: true,
+  });
+  const select = html("select");
   select.ariaLabel = "The command of the load";
-  const actors = cluster.actors.filter((it) => !it.sagas);
-  Promise.all(actors.map(async (actor) => (await describe(actor)).commands.map((command) => ({ actor, command })))).then((found) => {
-    const all = signal.aborted ? [] : found.flat();
-    update(select, all.map((it, at) => html("option", { selected: at === load.choice }, `${it.actor.name}.${it.command.name}`)));
-    toggle.disabled = !all.length;
-    toggle.onchange = select.onchange = () => {
+  /** @param {{actor: Actor, command: Operation}[]} choices */
+  const offer = (choices) => {
+    if (signal.aborted) return;
+    const options = choices.map(({ actor, command }, index) =>
+      html("option", { selected: index === load.choice }, `${actor.name}.${command.name}`),
+    );
+    update(select, options);
+    const restartLoad = () => {
       load.run?.abort();
-      [load.choice, load.run] = [select.selectedIndex, toggle.checked ? new AbortController() : null];
-      if (load.run) runLoad(all[load.choice].actor, all[load.choice].command, load.run.signal);
+      load.choice = select.selectedIndex;
+      load.run = toggle.checked ? new AbortController() : null;
+      if (!load.run) return;
+      const { actor, command } = choices[load.choice];
+      runLoad(actor, command, load.run.signal);
     };
-  }, (error) => update(load.status, failure(error)));
+    toggle.disabled = choices.length === 0;
+    toggle.onchange = restartLoad;
+    select.onchange = restartLoad;
+  };
+  allCommands().then(offer, (error) => update(load.status, failure(error)));
   return row(html("label", { class: "inline" }, toggle, "Load"), select, load.status);
 }

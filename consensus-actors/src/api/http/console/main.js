@@ -7,34 +7,60 @@ import { Problem, poll, refresh, token } from "./api.js";
 import { clusterView } from "./cluster.js";
 import { html, update } from "./dom.js";
 import { groupsView } from "./groups.js";
-import { badge, card, failure, href, note } from "./parts.js";
+import { badge, card, failure, href, navLink, note } from "./parts.js";
 import { sagasView } from "./sagas.js";
 import { cluster, every, focus, readCluster } from "./state.js";
 import { transactionsView } from "./transactions.js";
 
 /** @type {Record<string, (place: Place) => Child[]>} */
-const VIEWS = { Cluster: clusterView, Groups: groupsView, Actors: actorView, Sagas: sagasView, Transactions: transactionsView };
+const VIEWS = {
+  Cluster: clusterView,
+  Groups: groupsView,
+  Actors: actorView,
+  Sagas: sagasView,
+  Transactions: transactionsView,
+};
 
-const [header, banner, main] = [html("header"), html("div", { class: "banner" }), html("main", { tabindex: -1 })];
+const header = html("header");
+const banner = html("div", { class: "banner" });
+const main = html("main", { tabindex: -1 });
+
+/** Aborting it ends the polls and listeners of the open view. */
 let view = new AbortController();
 
 /** The role and the actors for which the view was made; empty while there is none. */
 let shownFor = "";
 
+/** Returns the first segment of the URL's fragment, which names the view. */
 const section = () => location.hash.split(/[/?]/)[1] || "cluster";
 
-function showHeader() {
-  const signOut = () => {
-    token.set("");
-    location.reload();
-  };
-  const tab = (/** @type {string} */ name) =>
-    html("a", { href: href([name.toLowerCase()]), "aria-current": name.toLowerCase() === section() && "page" }, name);
-  update(header, html("strong", {}, html("img", { src: "/console/icon.svg", alt: "" }), cluster.cluster || "Console"), shownFor && [
-    html("nav", {}, Object.keys(VIEWS).map(tab)), note(`through node ${cluster.node}`),
-    cluster.caller && badge(`${cluster.caller}: ${cluster.role}`), token.get() && html("a", { href: "#/", onclick: signOut }, "Sign out")]);
+function signOut() {
+  token.set("");
+  location.reload();
 }
 
+function showHeader() {
+  const icon = html("img", { src: "/console/icon.svg", alt: "" });
+  const title = html("strong", {}, icon, cluster.cluster || "Console");
+  if (!shownFor) {
+    update(header, title);
+    return;
+  }
+  const tabs = Object.keys(VIEWS).map((name) => {
+    const segment = name.toLowerCase();
+    return navLink(name, href([segment]), segment === section());
+  });
+  update(
+    header,
+    title,
+    html("nav", {}, tabs),
+    note(`through node ${cluster.node}`),
+    cluster.caller && badge(`${cluster.caller}: ${cluster.role}`),
+    token.get() && html("a", { href: "#/", onclick: signOut }, "Sign out"),
+  );
+}
+
+/** Ends the open view, and opens the one that the URL names. */
 function showView() {
   view.abort();
   view = new AbortController();
@@ -43,35 +69,80 @@ function showView() {
   try {
     const url = new URL(location.hash.slice(1), location.origin);
     const path = url.pathname.split("/").slice(2).map(decodeURIComponent);
-    const name = Object.keys(VIEWS).find((it) => it.toLowerCase() === section());
+    const name = Object.keys(VIEWS).find((title) => title.toLowerCase() === section());
     if (!name) throw new Error("There is no such view. Choose one above.");
     document.title = [...path.slice(0, 1), name, cluster.cluster].join(" · ");
-    main.replaceChildren(html("div", { class: "stack" }, VIEWS[name]({ path, parameters: url.searchParams, signal: view.signal })));
+    const content = VIEWS[name]({ path, parameters: url.searchParams, signal: view.signal });
+    main.replaceChildren(html("div", { class: "stack" }, content));
   } catch (error) {
     main.replaceChildren(failure(error));
   }
   showHeader();
 }
 
-/** Returns when a token was entered. @param {Problem} problem @returns {Promise<void>} */
+/**
+ * Returns when a token was entered.
+ * @param {Problem} problem
+ * @returns {Promise<void>}
+ */
 function signIn(problem) {
   view.abort();
   shownFor = "";
   showHeader();
   update(banner);
   return new Promise((resolve) => {
-    const input = html("input", { type: "password", required: true, autocomplete: "off", pattern: "\\s*[!-~]+\\s*" });
-    const onsubmit = (/** @type {Event} */ event) => {
+    const input = html("input", {
+      type: "password",
+      required: true,
+      autocomplete: "off",
+      pattern: "\\s*[!-~]+\\s*",
+    });
+    /** @param {Event} event */
+    const onsubmit = (event) => {
       event.preventDefault();
       token.set(input.value.trim());
       refresh();
       resolve();
     };
-    main.replaceChildren(html("form", { class: "narrow", onsubmit }, card("This node needs a token",
-      note("An operator makes one with ", html("code", {}, "tls token DIR NAME --role read"), ". It is kept until you close this tab."),
-      (token.get() || problem.status === 403) && failure(problem), html("label", {}, "Token", input), html("button", { class: "primary" }, "Sign in"))));
+    const command = html("code", {}, "tls token DIR NAME --role read");
+    const wasRefused = token.get() || problem.status === 403;
+    const content = card(
+      "This node needs a token",
+      note("An operator makes one with ", command, ". It is kept until you close this tab."),
+      wasRefused && failure(problem),
+      html("label", {}, "Token", input),
+      html("button", { class: "primary" }, "Sign in"),
+    );
+    main.replaceChildren(html("form", { class: "narrow", onsubmit }, content));
     input.focus();
   });
+}
+
+/** Reads the cluster. Makes the view anew only if the role or the actors have changed. */
+async function updatePage() {
+  try {
+    await readCluster();
+  } catch (error) {
+    const needsToken = error instanceof Problem && [401, 403].includes(error.status);
+    if (needsToken) {
+      await signIn(error);
+    } else {
+      const reason = error instanceof Error ? error.message : error;
+      update(banner, failure(`This page is out of date: ${reason}. It keeps trying.`));
+    }
+    return;
+  }
+  update(banner);
+
+  const roleAndActors = [cluster.role, ...cluster.actors.map((actor) => actor.name)].join();
+  // A node that has just restarted has no actors yet.
+  const hasRestarted = shownFor && cluster.actors.length === 0;
+  if (roleAndActors === shownFor || hasRestarted) {
+    showHeader();
+    return;
+  }
+  shownFor = roleAndActors;
+  showView();
 }
 
 document.body.append(header, banner, main);
@@ -82,17 +153,4 @@ addEventListener("hashchange", () => {
   scrollTo(0, 0);
   if (focus.group) refresh();
 });
-poll(new AbortController().signal, every(1000), async () => {
-  try {
-    await readCluster();
-  } catch (error) {
-    if (error instanceof Problem && [401, 403].includes(error.status)) return signIn(error);
-    return update(banner, failure(`This page is out of date: ${error instanceof Error ? error.message : error}. It keeps trying.`));
-  }
-  update(banner);
-  const wanted = [cluster.role, ...cluster.actors.map((it) => it.name)].join();
-  // A node that has just restarted has no actors yet.
-  if (wanted === shownFor || (shownFor && !cluster.actors.length)) return showHeader();
-  shownFor = wanted;
-  showView();
-});
+poll(new AbortController().signal, every(1000), updatePage);

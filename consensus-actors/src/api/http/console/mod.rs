@@ -44,15 +44,18 @@ pub(super) fn answer(node: &Shared, request: &HttpRequest) -> Option<HttpRespons
         "/console" | "/console/" => "index.html",
         path => path.strip_prefix("/console/")?,
     };
-    let (_, text) = FILES.iter().find(|(it, _)| *it == name)?;
+    let (_, text) = FILES.iter().find(|(file, _)| *file == name)?;
     let kind = match name.rsplit_once('.')?.1 {
         "html" => "text/html",
         "css" => "text/css",
         "svg" => "image/svg+xml",
         _ => "text/javascript",
     };
-    let policy = super::dev::ports(node)
-        .fold(POLICY.to_owned(), |all, port| format!("{all} http://127.0.0.1:{port}"));
+    // Under `dev`, the page asks each node directly. The policy ends with `connect-src`.
+    let mut policy = POLICY.to_owned();
+    for port in super::dev::ports(node) {
+        policy += &format!(" http://127.0.0.1:{port}");
+    }
     Some(
         HttpResponse::Ok()
             .content_type(format!("{kind}; charset=utf-8"))

@@ -1,75 +1,259 @@
-// The regions of a family: a map of ranges by node, and a list.
+// The regions of a family: a map of their spans by node, and a list.
 
 /** @import { Place, Region, Regions } from "./answers" */
 import { post, request } from "./api.js";
 import { html, svg } from "./dom.js";
-import { badge, bytes, card, clip, count, figures, filter, href, isFound, legend, link, live, note, quoted, row, table, verb } from "./parts.js";
+import {
+  badge,
+  bytes,
+  card,
+  clip,
+  count,
+  figures,
+  filter,
+  href,
+  isFound,
+  legend,
+  link,
+  live,
+  note,
+  quoted,
+  row,
+  table,
+  verb,
+} from "./parts.js";
 
 const ROWS_MAX = 50;
 
-/** @param {Region} it */
-const range = ({ span }) => {
-  const bound = (/** @type {string} */ word, /** @type {string | null} */ it) => (it ? `${word} ${clip(quoted(it), 40)}` : "");
-  return span ? `${bound("from", span.start)} ${bound("below", span.end)}`.trim() || "not split" : "none";
-};
+/** The width of the map, in the units of its drawing. */
+const MAP_WIDTH = 1000;
 
-/** @param {Region} it */
-function remark({ moving, ...it }) {
-  if (!moving) return it.hand_over ?? it.warning ?? (it.serves ? (it.leader ? "" : "no leader") : "merged");
-  return ["moves", moving.from && `from node ${moving.from}`, moving.to && `to node ${moving.to}`, `(${moving.reason})`, moving.obstacle].filter(Boolean).join(" ");
+/** @param {Region} region */
+function spanText({ span }) {
+  if (!span) return "none";
+  const bounds = [];
+  if (span.start) bounds.push(`from ${clip(quoted(span.start), 40)}`);
+  if (span.end) bounds.push(`below ${clip(quoted(span.end), 40)}`);
+  return bounds.join(" ") || "not split";
 }
 
-/** @param {Place} place @param {Region} it */
-const matches = (place, it) => isFound(place, [it.name, range(it), remark(it)]);
+/**
+ * Says what is unusual about a region. Returns an empty text if nothing is.
+ * @param {Region} region
+ */
+function remark(region) {
+  if (region.moving) {
+    const { from, to, reason, obstacle } = region.moving;
+    const words = [
+      "moves",
+      from && `from node ${from}`,
+      to && `to node ${to}`,
+      `(${reason})`,
+      obstacle,
+    ];
+    return words.filter(Boolean).join(" ");
+  }
+  const reported = region.hand_over ?? region.warning;
+  if (typeof reported === "string") return reported;
+  if (!region.serves) return "merged";
+  return region.leader ? "" : "no leader";
+}
 
-/** @param {string} family @param {Regions} list @param {Place} place */
+/**
+ * @param {Place} place
+ * @param {Region} region
+ */
+const matchesFilter = (place, region) =>
+  isFound(place, [region.name, spanText(region), remark(region)]);
+
+/**
+ * Gives each region a column of the map, which is wider if the region is larger.
+ * @param {Region[]} regions
+ * @param {Place} place
+ */
+function layOut(regions, place) {
+  const totalBytes = regions.reduce((sum, region) => sum + region.bytes, 0);
+  // Each region counts as a little larger than it is, so that empty ones show.
+  const padding = totalBytes / regions.length / 4 || 1;
+  const extents = [];
+  let total = 0;
+  for (const region of regions) {
+    const start = total;
+    total += region.bytes + padding;
+    extents.push({ region, start, end: total });
+  }
+  const gap = regions.length > 200 ? 0 : Math.min(total / 400, padding / 2);
+  return extents.map(({ region, start, end }) => ({
+    region,
+    x: (start / total) * MAP_WIDTH,
+    width: ((end - start - gap) / total) * MAP_WIDTH,
+    opacity: matchesFilter(place, region) ? 1 : 0.15,
+  }));
+}
+
+/**
+ * @param {Region} region
+ * @param {number} id the replica's node
+ */
+function replicaTone(region, id) {
+  const moves = region.hand_over || region.moving?.from === id || region.moving?.to === id;
+  if (moves) return "warn";
+  if (!region.leader) return "bad";
+  return region.leader === id ? "accent" : "muted";
+}
+
+/**
+ * Draws a strip for each node, with a cell in the column of each region that it hosts.
+ * @param {string} family
+ * @param {Regions} list
+ * @param {Place} place
+ */
 function drawMap(family, { regions, nodes }, place) {
-  // Each region gets some width, so that empty ones show.
-  const least = regions.reduce((sum, it) => sum + it.bytes, 0) / regions.length / 4 || 1;
-  let end = 0;
-  const columns = regions.map((it) => ({ it, x: end, width: -end + (end += it.bytes + least), isWanted: matches(place, it) }));
-  const gap = regions.length > 200 ? 0 : Math.min(end / 400, least / 2);
-  /** @param {number} id */
-  const cells = (id) => columns.filter(({ it }) => it.nodes.includes(id)).map(({ it, x, width, isWanted }) => {
-    const moves = it.hand_over || it.moving?.from === id || it.moving?.to === id;
-    const tone = moves ? "warn" : !it.leader ? "bad" : it.leader === id ? "accent" : "muted";
-    return svg("a", { href: href(["groups", family, it.name]), tabindex: -1 }, svg("title", {}, `${it.name}\n${range(it)}\n${bytes(it.bytes)} ${remark(it)}`),
-      svg("rect", { class: tone, x: (x / end) * 1000, width: ((width - gap) / end) * 1000, height: 1, opacity: isWanted ? 1 : 0.15 }));
+  const columns = layOut(regions, place);
+  const strips = nodes.flatMap((node) => {
+    const hosted = columns.filter(({ region }) => region.nodes.includes(node.id));
+    const cells = hosted.map(({ region, x, width, opacity }) => {
+      const title = `${region.name}\n${spanText(region)}\n${bytes(region.bytes)} ${remark(region)}`;
+      return svg(
+        "a",
+        { href: href(["groups", family, region.name]), tabindex: -1 },
+        svg("title", {}, title),
+        svg("rect", { class: replicaTone(region, node.id), x, width, height: 1, opacity }),
+      );
+    });
+    const strip = svg(
+      "svg",
+      { viewBox: `0 0 ${MAP_WIDTH} 1`, preserveAspectRatio: "none", "aria-hidden": "true" },
+      cells,
+    );
+    return [nodeLabel(node), strip];
   });
-  return html("div", { class: "map" }, nodes.flatMap((it) => [
-    html("div", {}, row(html("strong", {}, `node ${it.id}`), !it.up && badge("down", "bad"), it.draining && badge("draining", "warn")),
-      note(`${bytes(it.bytes)} · leads ${it.leaders} of ${it.replicas}`)),
-    svg("svg", { viewBox: "0 0 1000 1", preserveAspectRatio: "none", "aria-hidden": "true" }, cells(it.id))]));
+  return html("div", { class: "map" }, strips);
 }
 
-/** @param {string} family @param {Place} place */
+/** @param {Regions["nodes"][number]} node */
+function nodeLabel(node) {
+  const name = row(
+    html("strong", {}, `node ${node.id}`),
+    !node.up && badge("down", "bad"),
+    node.draining && badge("draining", "warn"),
+  );
+  const load = note(`${bytes(node.bytes)} · leads ${node.leaders} of ${node.replicas}`);
+  return html("div", {}, name, load);
+}
+
+/** @param {boolean} isPaused */
+function placementButton(isPaused) {
+  if (isPaused) {
+    return verb(
+      "Resume placement",
+      "The regions of all families are repaired, balanced, split and merged again.",
+      () => post(["v1", "regions", "resume"]),
+    );
+  }
+  return verb(
+    "Pause placement",
+    "Until you resume, no region of any family is repaired, moved, split or merged by itself.",
+    () => post(["v1", "regions", "pause"]),
+  );
+}
+
+/**
+ * Lists the regions that match the filter. Those with a remark come first.
+ * @param {string} family
+ * @param {Region[]} regions
+ * @param {Place} place
+ */
+function regionList(family, regions, place) {
+  const found = regions.filter((region) => matchesFilter(place, region));
+  found.sort((a, b) => Number(!remark(a)) - Number(!remark(b)));
+  const heads = ["Region", "Range", "Leader", "Nodes", "Keys", "Size", "Calls/s", "Note"];
+  const shown = found.slice(0, ROWS_MAX);
+  const rows = shown.map((region) => [
+    link(region.name, ["groups", family, region.name]),
+    html("code", {}, spanText(region)),
+    region.leader ? `node ${region.leader}` : badge("none", "bad"),
+    region.nodes.join(", "),
+    count(region.keys),
+    bytes(region.bytes),
+    count(region.calls),
+    clip(remark(region), 200),
+  ]);
+  const names = shown.map((region) => region.name);
+  const hidden = found.length - shown.length;
+  return card(
+    null,
+    table(heads, rows, "No region matches.", names),
+    hidden > 0 && note(`${count(hidden)} more match. Use the filter to find one.`),
+  );
+}
+
+/**
+ * Shows the totals, the map and the list of a sharded family.
+ * @param {string} family
+ * @param {Place} place
+ */
 export function regionMap(family, place) {
+  const load = () => request(["v1", "groups", family, "regions"]);
   /** @param {Regions} list */
   const render = (list) => {
     const [sums] = list.families;
     if (!sums) return note("The node is starting.");
-    const found = list.regions.filter((it) => matches(place, it)).sort((a, b) => Number(!remark(a)) - Number(!remark(b)));
-    const rows = found.slice(0, ROWS_MAX).map((it) => [link(it.name, ["groups", family, it.name]), html("code", {}, range(it)),
-      it.leader ? `node ${it.leader}` : badge("none", "bad"), it.nodes.join(", "), count(it.keys), bytes(it.bytes), count(it.calls), clip(remark(it), 200)]);
-    return [
-      card(null, figures({ Regions: count(sums.regions), Keys: count(sums.keys), Size: bytes(sums.bytes), Moving: sums.moving,
-        "Without a leader": sums.leaderless, "Lack replicas": sums.under_replicated, Placement: list.paused ? "paused" : "runs" })),
-      card("Ranges by node", note("Ranges of keys or hashes are in order from left to right, and wider if they are larger."), drawMap(family, list, place),
-        html("div", { class: "axis" }, legend({ leader: "accent", follower: "muted", moving: "warn", "no leader": "bad" }), list.paused
-          ? verb("Resume placement", "The regions of all families are repaired, balanced, split and merged again.", () => post(["v1", "regions", "resume"]))
-          : verb("Pause placement", "Until you resume, no region of any family is repaired, moved, split or merged by itself.", () => post(["v1", "regions", "pause"])))),
-      card(null, table(["Region", "Range", "Leader", "Nodes", "Keys", "Size", "Calls/s", "Note"], rows, "No region matches.", found.map((region) => region.name)),
-        found.length > ROWS_MAX && note(`${count(found.length - ROWS_MAX)} more match. Use the filter to find one.`))];
+    const totals = figures({
+      Regions: count(sums.regions),
+      Keys: count(sums.keys),
+      Size: bytes(sums.bytes),
+      Moving: sums.moving,
+      "Without a leader": sums.leaderless,
+      "Lack replicas": sums.under_replicated,
+      Placement: list.paused ? "paused" : "runs",
+    });
+    const tones = { leader: "accent", follower: "muted", moving: "warn", "no leader": "bad" };
+    const map = card(
+      "Ranges by node",
+      note(
+        "Ranges of keys or hashes are in order from left to right, and wider if they are larger.",
+      ),
+      drawMap(family, list, place),
+      html("div", { class: "axis" }, legend(tones), placementButton(list.paused)),
+    );
+    return [card(null, totals), map, regionList(family, list.regions, place)];
   };
-  return [row(filter(place, "find", "Filter by name, range or note")), live(place.signal, 1500, () => request(["v1", "groups", family, "regions"]), render)];
+  return [
+    row(filter(place, "find", "Filter by name, range or note")),
+    live(place.signal, 1500, load, render),
+  ];
 }
 
-/** @param {string} name @param {Place} place */
+/**
+ * Shows one region, with the buttons that split and merge it.
+ * @param {string} name
+ * @param {Place} place
+ */
 export function regionCard(name, place) {
   const path = ["v1", "regions", name];
-  /** @param {Region} it */
-  const render = (it) => [figures({ Range: range(it), Keys: count(it.keys), Size: bytes(it.bytes), "Calls/s": count(it.calls) }), note(remark(it)), row(
-    it.serves && verb("Split region", `The upper half of ${name} moves to a new region. The two stay apart until you merge them.`, () => post([...path, "split"])),
-    it.span?.start && verb("Merge region", `All keys of ${name} move to the region before it.`, () => post([...path, "merge"])))];
-  return card(null, live(place.signal, 1500, () => request(path), render));
+  const load = () => request(path);
+  /** @param {Region} region */
+  const render = (region) => {
+    const split = verb(
+      "Split region",
+      `The upper half of ${name} moves to a new region. The two stay apart until you merge them.`,
+      () => post([...path, "split"]),
+    );
+    const merge = verb("Merge region", `All keys of ${name} move to the region before it.`, () =>
+      post([...path, "merge"]),
+    );
+    const hasRegionBefore = Boolean(region.span?.start);
+    return [
+      figures({
+        Range: spanText(region),
+        Keys: count(region.keys),
+        Size: bytes(region.bytes),
+        "Calls/s": count(region.calls),
+      }),
+      note(remark(region)),
+      row(region.serves && split, hasRegionBefore && merge),
+    ];
+  };
+  return card(null, live(place.signal, 1500, load, render));
 }
