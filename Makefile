@@ -38,6 +38,7 @@ verify-lints:
 fix:
 	cargo clippy $(EVERYTHING) --all-targets --fix --allow-dirty --allow-staged
 	cargo fmt --all
+	.ci/prettier --write
 
 # `cargo test` builds an example that has tests only as a test. Those in `ops` also run `kv`.
 build-tests:
