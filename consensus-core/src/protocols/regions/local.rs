@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Mutant, RegionMap, ReplicaId};
+use super::{Mutant, Region, RegionMap, ReplicaId};
 use crate::{
     base::sorted::SortedMap,
     contract::{
@@ -32,7 +32,12 @@ pub struct LocalReplica {
 impl LocalReplica {
     /// Returns the membership with which a replica of a generation above 0 starts.
     pub fn first_members(&self) -> Membership {
-        self.first.iter().map(|it| it.member()).collect::<Members>().into()
+        self.first.iter().map(|founder| founder.member()).collect::<Members>().into()
+    }
+
+    /// Returns the record that remains of this replica once it is deleted.
+    fn tombstone(&self) -> Self {
+        Self { generation: self.generation, first: Vec::new(), is_deleted: true }
     }
 }
 
@@ -40,57 +45,76 @@ impl LocalReplicas {
     /// Returns the replica that must run. `is_unsharded` tells whether this node has had the group
     /// from before its family was sharded.
     pub fn running(&self, group: GroupId, is_unsharded: bool) -> Option<LocalReplica> {
-        self.0
-            .get(&group)
-            .cloned()
-            .or_else(|| is_unsharded.then(LocalReplica::default))
-            .filter(|it| !it.is_deleted)
+        match self.0.get(&group) {
+            Some(replica) if replica.is_deleted => None,
+            Some(replica) => Some(replica.clone()),
+            None => is_unsharded.then(LocalReplica::default),
+        }
     }
 
     /// Returns the region of the files with this id, and whether their replica is deleted.
     pub fn owner(&self, storage: GroupId) -> Option<(GroupId, bool)> {
+        // The id of the files is that of the group plus the generation; see `ReplicaId::storage`.
         let (group, latest) = self.0.range(..=storage).next_back()?;
-        let age = u64::from(latest.generation).checked_sub(storage.0 - group.0)?;
-        Some((*group, age > 0 || latest.is_deleted))
+        let generation = storage.0 - group.0;
+        let generations_behind = u64::from(latest.generation).checked_sub(generation)?;
+        let is_deleted = generations_behind > 0 || latest.is_deleted;
+        Some((*group, is_deleted))
     }
 
-    /// Follows a map of any age. Returns whether the table has changed.
+    /// Adds and deletes the replicas of `node` as a map says, which may be outdated. Returns
+    /// whether the table has changed.
     pub fn follow(&mut self, node: NodeId, map: &RegionMap) -> bool {
         let mut has_changed = false;
-        for (_, own) in
-            self.0.iter_mut().filter(|(group, it)| !it.is_deleted && map.deleted.contains(group))
-        {
-            (own.first, own.is_deleted, has_changed) = (Vec::new(), true, true);
+        for (group, replica) in self.0.iter_mut() {
+            if !replica.is_deleted && map.deleted.contains(group) {
+                *replica = replica.tombstone();
+                has_changed = true;
+            }
         }
         for (group, region) in &map.regions {
-            let unsharded = LocalReplica::default();
-            let own = self.0.get(group).or_else(|| region.first.is_empty().then_some(&unsharded));
-            let may_restart =
-                |it: &LocalReplica| it.is_deleted && map.bugs.has(Mutant::NoTombstone);
-            let next = match (region.replica_on(node), own) {
-                (Some(listed), own)
-                    if own
-                        .is_none_or(|it| it.generation < listed.generation || may_restart(it)) =>
-                {
-                    let first = match region.first.contains(&listed) {
-                        true => region.first.clone(),
-                        false if map.bugs.has(Mutant::JoinerFounds) => region.wanted().collect(),
-                        false => Vec::new(),
-                    };
-                    LocalReplica { generation: listed.generation, first, is_deleted: false }
-                }
-                (None, Some(own))
-                    if !own.is_deleted
-                        && (own.generation <= region.generation
-                            || map.bugs.has(Mutant::OldMapDeletes)) =>
-                {
-                    LocalReplica { generation: own.generation, first: Vec::new(), is_deleted: true }
-                }
-                _ => continue,
-            };
-            self.0.insert(*group, next);
-            has_changed = true;
+            if let Some(replica) = self.changed_replica(node, *group, region, map) {
+                self.0.insert(*group, replica);
+                has_changed = true;
+            }
         }
         has_changed
+    }
+
+    /// Returns the new record for a region, if `node` must start or delete a replica of it.
+    fn changed_replica(
+        &self,
+        node: NodeId,
+        group: GroupId,
+        region: &Region,
+        map: &RegionMap,
+    ) -> Option<LocalReplica> {
+        // A group that is older than its region runs in generation 0, without a record.
+        let unsharded = LocalReplica::default();
+        let local = self.0.get(&group).or_else(|| region.first.is_empty().then_some(&unsharded));
+
+        let Some(listed) = region.replica_on(node) else {
+            let local = local.filter(|local| !local.is_deleted)?;
+            // A map from before the replica was added lacks it too, and must not delete it.
+            let was_removed =
+                local.generation <= region.generation || map.bugs.has(Mutant::OldMapDeletes);
+            return was_removed.then(|| local.tombstone());
+        };
+
+        let is_new = local.is_none_or(|local| {
+            local.generation < listed.generation
+                || (local.is_deleted && map.bugs.has(Mutant::NoTombstone))
+        });
+        if !is_new {
+            return None;
+        }
+        let first = if region.first.contains(&listed) {
+            region.first.clone()
+        } else if map.bugs.has(Mutant::JoinerFounds) {
+            region.wanted().collect()
+        } else {
+            Vec::new()
+        };
+        Some(LocalReplica { generation: listed.generation, first, is_deleted: false })
     }
 }

@@ -186,27 +186,36 @@ impl RegionKeys {
 impl Region {
     /// Returns the replica on a node.
     pub fn replica_on(&self, node: NodeId) -> Option<ReplicaId> {
-        self.replicas.iter().copied().find(|it| it.node == node)
+        self.replicas.iter().copied().find(|replica| replica.node == node)
     }
 
     /// Returns the replicas that the region has after its move.
     pub fn wanted(&self) -> impl Iterator<Item = ReplicaId> + Clone {
-        let leaving = self.moving.and_then(|it| it.from);
-        self.replicas.iter().copied().filter(move |it| Some(it.node) != leaving)
+        let leaving = self.moving.and_then(|change| change.from);
+        self.replicas.iter().copied().filter(move |replica| Some(replica.node) != leaving)
     }
 
+    /// Returns whether the region has no span, and is not about to get one.
+    pub(super) fn is_unused(&self) -> bool {
+        self.keys.span.is_none() && self.hand_over.is_none()
+    }
+
+    /// Drops the replicas that the region has removed, and ends the move if nothing is left to do.
     fn on_committed(&mut self, voters: &[ReplicaId], removed: &[ReplicaId]) {
-        let before = (self.replicas.len(), self.moving);
+        let count_before = self.replicas.len();
+        let move_before = self.moving;
         // The region has finished a move that the map has cancelled, or the other way round.
-        let is_overtaken = self.wanted().any(|it| removed.contains(&it));
-        self.replicas.retain(|it| !removed.contains(it));
-        if is_overtaken
-            || self.wanted().count() == self.replicas.len()
-                && self.replicas.iter().all(|it| voters.contains(it))
-        {
+        let is_overtaken = self.wanted().any(|replica| removed.contains(&replica));
+        self.replicas.retain(|replica| !removed.contains(replica));
+
+        let none_leaves = self.wanted().count() == self.replicas.len();
+        let all_vote = self.replicas.iter().all(|replica| voters.contains(replica));
+        if is_overtaken || (none_leaves && all_vote) {
             self.moving = None;
         }
-        self.generation += u32::from(before != (self.replicas.len(), self.moving));
+        if self.replicas.len() != count_before || self.moving != move_before {
+            self.generation += 1;
+        }
     }
 }
 
@@ -220,10 +229,11 @@ impl RegionMap {
 
     /// Returns whether the map has the regions of a family.
     pub fn has_family(&self, family: &str) -> bool {
-        self.regions.values().any(|it| it.family == family)
+        self.regions.values().any(|region| region.family == family)
     }
 
-    /// Returns whether a node has registered a family, and then whether it has data from a backup.
+    /// Returns whether a node has the data of a family from a backup; `None` if the node has not
+    /// registered the family.
     pub fn registration(&self, node: NodeId, family: &str) -> Option<bool> {
         self.nodes.get(&node)?.families.get(family).copied()
     }
@@ -246,9 +256,15 @@ impl RegionMap {
     /// Returns whether all members have registered a family, and `node` has its data from a backup
     /// if any of them has.
     fn knows_first_regions(&self, node: NodeId, family: &str, members: &Membership) -> bool {
-        let own = self.registration(node, family);
-        let is_covered = |member| (Some(false)..=own).contains(&self.registration(member, family));
-        members.members().all(is_covered)
+        let node_registration = self.registration(node, family);
+        members.members().all(|member| {
+            match (node_registration, self.registration(member, family)) {
+                (Some(node_has_backup), Some(member_has_backup)) => {
+                    node_has_backup || !member_has_backup
+                }
+                (None, _) | (_, None) => false,
+            }
+        })
     }
 
     /// Checks that a move can begin. `members` are those of the cluster.
@@ -261,32 +277,37 @@ impl RegionMap {
         change: Move,
         members: &Membership,
     ) -> Result<(), String> {
-        let name = &region.name;
-        Err(match (change.from, change.to) {
-            _ if region.moving.is_some() => {
-                format!("{name} is being moved; wait until that has ended")
+        let Region { name, family, .. } = region;
+        if region.moving.is_some() {
+            return Err(format!("{name} is being moved; wait until that has ended"));
+        }
+        if region.generation >= GENERATION_MAX {
+            return Err(format!("{name} was moved too often; restore a backup"));
+        }
+        if let Some(from) = change.from
+            && region.replica_on(from).is_none()
+        {
+            return Err(format!("{from} has no replica of {name}; see `regions show`"));
+        }
+        let Some(to) = change.to else {
+            if region.replicas.len() < 2 {
+                return Err(format!("{name} needs its last replica"));
             }
-            _ if region.generation >= GENERATION_MAX => {
-                format!("{name} was moved too often; restore a backup")
-            }
-            (Some(from), _) if region.replica_on(from).is_none() => {
-                format!("{from} has no replica of {name}; see `regions show`")
-            }
-            (_, Some(to)) if region.replica_on(to).is_some() => {
-                format!("{to} has a replica of {name} already; choose another node")
-            }
-            (_, Some(to)) if !members.is_voter(to) => {
-                format!("{to} is not a voter of the cluster; `add` or `promote` it first")
-            }
-            (_, Some(to)) if self.draining.contains(&to) => {
-                format!("{to} is being drained; choose another node")
-            }
-            (_, Some(to)) if self.registration(to, &region.family).is_none() => {
-                format!("{to} does not host {}; start the same program there", region.family)
-            }
-            (_, None) if region.replicas.len() < 2 => format!("{name} needs its last replica"),
-            _ => return Ok(()),
-        })
+            return Ok(());
+        };
+        if region.replica_on(to).is_some() {
+            return Err(format!("{to} has a replica of {name} already; choose another node"));
+        }
+        if !members.is_voter(to) {
+            return Err(format!("{to} is not a voter of the cluster; `add` or `promote` it first"));
+        }
+        if self.draining.contains(&to) {
+            return Err(format!("{to} is being drained; choose another node"));
+        }
+        if self.registration(to, family).is_none() {
+            return Err(format!("{to} does not host {family}; start the same program there"));
+        }
+        Ok(())
     }
 
     /// Applies a command. `exists` tells whether a group was founded on all nodes.
@@ -297,48 +318,44 @@ impl RegionMap {
         exists: &dyn Fn(GroupId) -> bool,
     ) {
         match command {
-            Command::Register(node, record) => drop(self.nodes.insert(node, record)),
+            Command::Register(node, record) => {
+                self.nodes.insert(node, record);
+            }
             Command::AddFamily { by, family, regions, replicas } => {
                 if self.may_add_family(by, &family, members) {
-                    self.on_add_family(&family, regions, replicas, members, exists);
+                    self.add_regions(&family, regions, replicas, members, exists);
                 }
             }
             Command::AddRegions { by, family, mut regions, replicas } => {
                 if self.may_add_regions(by, &family, members) {
                     regions.retain(|(name, _)| !self.has_had(GroupId::named(name)));
-                    self.on_add_family(&family, regions, replicas, members, exists);
+                    self.add_regions(&family, regions, replicas, members, exists);
                 }
             }
             Command::Move(group, generation, change) => {
                 self.on_move(group, generation, change, members)
             }
-            Command::Cancel(group, generation) => {
-                if let Some(region) =
-                    self.regions.get_mut(&group).filter(|it| it.generation == generation)
-                    && let Some(Move { from, to, .. }) = region.moving
-                {
-                    region.moving = Some(Move { from: to, to: from, reason: Reason::Cancel });
-                    region.generation += 1;
-                }
-            }
+            Command::Cancel(group, generation) => self.on_cancel(group, generation),
             Command::Committed { group, voters, removed } => {
                 if let Some(region) = self.regions.get_mut(&group) {
                     region.on_committed(&voters, &removed);
                 }
             }
             Command::Split { source, at, nodes, is_pinned } => {
-                _ = self.on_split(source, &at, &nodes, is_pinned, members)
+                self.on_split(source, &at, &nodes, is_pinned, members)
             }
-            Command::Merge(source, epoch) => _ = self.on_merge(source, epoch),
-            Command::Ended(source, id, result) => _ = self.on_ended(source, id, result),
+            Command::Merge(source, epoch) => self.on_merge(source, epoch),
+            Command::Ended(source, id, result) => self.on_ended(source, id, result),
             Command::Delete(group) => self.on_delete(group),
             Command::Inherit(id, deleted) => {
                 self.last_id = self.last_id.max(id);
                 self.deleted.extend(deleted);
             }
             Command::Drain(node, is_on) => {
-                self.draining.retain(|it| *it != node);
-                self.draining.extend(is_on.then_some(node));
+                self.draining.retain(|drained| *drained != node);
+                if is_on {
+                    self.draining.push(node);
+                }
             }
             Command::Pause(is_on) => self.is_paused = is_on,
         }
@@ -346,27 +363,16 @@ impl RegionMap {
         self.draining.retain(|node| members.is_member(*node));
     }
 
-    fn on_add_family(
+    /// Adds regions to a family. Each that is a new group gets `replica_count` replicas.
+    fn add_regions(
         &mut self,
         family: &str,
         regions: Vec<(String, RegionKeys)>,
-        count: usize,
+        replica_count: usize,
         members: &Membership,
         exists: &dyn Fn(GroupId) -> bool,
     ) {
-        let rank = |node| {
-            (
-                self.registration(node, family),
-                members.is_voter(node),
-                !self.draining.contains(&node),
-            )
-        };
-        let best = members.members().map(rank).max();
-        let mut loads: SortedMap<_, _> =
-            members.members().filter(|it| Some(rank(*it)) == best).map(|it| (it, 0)).collect();
-        for replica in self.regions.values().flat_map(Region::wanted) {
-            loads.get_mut(&replica.node).into_iter().for_each(|load| *load += 1);
-        }
+        let mut loads = self.candidate_loads(family, members);
         for (name, keys) in regions {
             let group = GroupId::named(&name);
             let mut region = Region {
@@ -377,14 +383,35 @@ impl RegionMap {
                 ..Region::default()
             };
             if exists(group) {
+                // The group was founded on all nodes, and its replicas keep their ids.
                 region.replicas =
                     members.members().map(|node| ReplicaId { node, generation: 0 }).collect();
             } else {
-                region.first = self.first_replicas(group, count, &mut loads);
+                region.first = self.first_replicas(group, replica_count, &mut loads);
                 region.replicas.clone_from(&region.first);
             }
             self.regions.insert(group, region);
         }
+    }
+
+    /// Returns the nodes that may get the first replicas of a family, each with the number of
+    /// replicas that it has now.
+    fn candidate_loads(&self, family: &str, members: &Membership) -> SortedMap<NodeId, usize> {
+        // Only the nodes of the best rank are candidates. Data from a backup counts most.
+        let rank = |node| {
+            let has_backup = self.registration(node, family);
+            let keeps_replicas = !self.draining.contains(&node);
+            (has_backup, members.is_voter(node), keeps_replicas)
+        };
+        let best_rank = members.members().map(rank).max();
+        let candidates = members.members().filter(|node| Some(rank(*node)) == best_rank);
+        let mut loads: SortedMap<_, _> = candidates.map(|node| (node, 0)).collect();
+        for replica in self.regions.values().flat_map(Region::wanted) {
+            if let Some(load) = loads.get_mut(&replica.node) {
+                *load += 1;
+            }
+        }
+        loads
     }
 
     /// Chooses nodes in different zones, with few replicas. Ties are broken differently for each
@@ -395,21 +422,20 @@ impl RegionMap {
         count: usize,
         loads: &mut SortedMap<NodeId, usize>,
     ) -> Vec<ReplicaId> {
-        let zone = |node: NodeId| self.nodes.get(&node).map(|it| &it.zone);
+        let zone = |node: NodeId| self.nodes.get(&node).map(|record| &record.zone);
         let mut chosen: Vec<ReplicaId> = Vec::new();
         for _ in 0..count.max(1) {
-            let free =
-                loads.iter_mut().filter(|(node, _)| chosen.iter().all(|it| it.node != **node));
-            let Some((node, load)) = free.min_by_key(|(node, load)| {
-                let in_zone = chosen.iter().filter(|it| zone(it.node) == zone(**node)).count();
-                (
-                    in_zone,
-                    **load,
-                    twox_hash::XxHash3_64::oneshot_with_seed(group.0, &node.number().to_le_bytes()),
-                )
-            }) else {
-                break;
-            };
+            let free = loads
+                .iter_mut()
+                .filter(|(node, _)| chosen.iter().all(|replica| replica.node != **node));
+            let best = free.min_by_key(|(node, load)| {
+                let in_zone =
+                    chosen.iter().filter(|replica| zone(replica.node) == zone(**node)).count();
+                let tie_break =
+                    twox_hash::XxHash3_64::oneshot_with_seed(group.0, &node.number().to_le_bytes());
+                (in_zone, **load, tie_break)
+            });
+            let Some((node, load)) = best else { break };
             *load += 1;
             chosen.push(ReplicaId { node: *node, generation: 1 });
         }
@@ -417,18 +443,35 @@ impl RegionMap {
     }
 
     fn on_move(&mut self, group: GroupId, generation: u32, change: Move, members: &Membership) {
-        let fits = self.regions.get(&group).is_some_and(|region| {
-            (region.generation == generation || self.bugs.has(Mutant::OldPlanAccepted))
-                && self.check_move(region, change, members).is_ok()
-        });
-        let Some(region) = self.regions.get_mut(&group).filter(|_| fits) else { return };
+        let Some(region) = self.regions.get(&group) else { return };
+        let is_outdated =
+            region.generation != generation && !self.bugs.has(Mutant::OldPlanAccepted);
+        if is_outdated || self.check_move(region, change, members).is_err() {
+            return;
+        }
+
+        let Some(region) = self.regions.get_mut(&group) else { return };
         region.generation += 1;
-        let generation =
-            if self.bugs.has(Mutant::GenerationReused) { 1 } else { region.generation };
-        region.replicas.extend(change.to.map(|node| ReplicaId { node, generation }));
+        if let Some(node) = change.to {
+            // The new generation gives the replica an id that no earlier one on this node has had.
+            let generation =
+                if self.bugs.has(Mutant::GenerationReused) { 1 } else { region.generation };
+            region.replicas.push(ReplicaId { node, generation });
+        }
         region.moving = Some(change);
         if self.bugs.has(Mutant::DroppedBeforeRemoval) {
             region.replicas = region.wanted().collect();
         }
+    }
+
+    /// Replaces the move of a region by the opposite one.
+    fn on_cancel(&mut self, group: GroupId, generation: u32) {
+        let Some(region) = self.regions.get_mut(&group) else { return };
+        if region.generation != generation {
+            return;
+        }
+        let Some(Move { from, to, .. }) = region.moving else { return };
+        region.moving = Some(Move { from: to, to: from, reason: Reason::Cancel });
+        region.generation += 1;
     }
 }

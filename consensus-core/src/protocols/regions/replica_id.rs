@@ -30,8 +30,8 @@ pub struct ReplicaId {
 impl ReplicaId {
     /// Returns the id that the protocol uses.
     pub fn member(self) -> NodeId {
-        NodeId::new(self.node.number() | u64::from(self.generation) << NODE_BITS)
-            .unwrap_or(self.node)
+        let generation_bits = u64::from(self.generation) << NODE_BITS;
+        NodeId::new(self.node.number() | generation_bits).unwrap_or(self.node)
     }
 
     /// Returns the id of the replica's records and snapshots on its node.

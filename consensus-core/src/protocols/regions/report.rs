@@ -96,14 +96,20 @@ impl Led {
 impl Report {
     /// Returns whether two reports differ in more than the sizes of groups.
     pub fn differs_beyond_sizes(&self, other: &Self) -> bool {
-        let is_same = |(a, b): (&Led, &Led)| {
-            (a.term, &a.voters, a.versions, &a.owned, a.size.epoch)
-                == (b.term, &b.voters, b.versions, &b.owned, b.size.epoch)
+        let is_same_group = |(ours, theirs): (&Led, &Led)| {
+            ours.term == theirs.term
+                && ours.voters == theirs.voters
+                && ours.versions == theirs.versions
+                && ours.owned == theirs.owned
+                && ours.size.epoch == theirs.size.epoch
         };
-        (self.capacity, &self.families, &self.behind, &self.ready)
-            != (other.capacity, &other.families, &other.behind, &other.ready)
+        let node_differs = self.capacity != other.capacity
+            || self.families != other.families
+            || self.behind != other.behind
+            || self.ready != other.ready;
+        node_differs
             || self.led.keys().ne(other.led.keys())
-            || !self.led.values().zip(other.led.values()).all(is_same)
+            || !self.led.values().zip(other.led.values()).all(is_same_group)
     }
 }
 
@@ -111,21 +117,22 @@ impl ReplicaId {
     /// Returns whether this replica, with its `members` and `term`, handles the calls of its node. A
     /// new one may lack the state for long, and a removed one may never learn of its removal.
     pub fn serves(self, members: &Membership, term: u64, leader: Option<&Led>) -> bool {
-        members.is_voter(self.member())
-            && leader.is_none_or(|it| it.term < term || it.voters.contains(&self.member()))
+        // The report of a leader from an earlier term says nothing about the present voters.
+        let is_left_out = |led: &Led| led.term >= term && !led.voters.contains(&self.member());
+        members.is_voter(self.member()) && !leader.is_some_and(is_left_out)
     }
 }
 
 /// Returns the leader with the highest term of each group.
 pub fn leaders(reports: &Reports) -> SortedMap<GroupId, (NodeId, &Led)> {
-    let mut all = Vec::from_iter(
-        reports
-            .iter()
-            .flat_map(|(node, it)| it.led.iter().map(|(group, led)| (*group, (*node, led)))),
-    );
-    all.sort_unstable_by_key(|(group, (node, led))| (*group, led.term, *node));
+    let mut claims = Vec::new();
+    for (node, report) in reports {
+        claims.extend(report.led.iter().map(|(group, led)| (*group, (*node, led))));
+    }
+    // The highest term of a group comes last, and so replaces the others.
+    claims.sort_unstable_by_key(|(group, (node, led))| (*group, led.term, *node));
     let mut leaders = SortedMap::new();
-    for (group, leader) in all {
+    for (group, leader) in claims {
         leaders.insert(group, leader);
     }
     leaders

@@ -17,20 +17,31 @@ pub fn root_of(region: &str) -> (&str, u64) {
         .unwrap_or((region, 0))
 }
 
+/// Returns the name of the region that the split with this id makes from the region `source`.
+pub(super) fn name_after_split(source: &str, id: u64) -> String {
+    let (root, _) = root_of(source);
+    format!("{root}.r{id}")
+}
+
 impl RegionMap {
     /// Returns the region whose span ends where that of `upper` begins.
     pub fn below(&self, upper: &Region) -> Option<&Region> {
-        let (root, start) = (root_of(&upper.name).0, &upper.keys.span.as_ref()?.start);
-        self.regions.values().find(|it| {
-            it.keys.span.as_ref().is_some_and(|it| it.end.as_ref() == Some(start))
-                && root_of(&it.name).0 == root
+        let (root, _) = root_of(&upper.name);
+        let bound = &upper.keys.span.as_ref()?.start;
+        self.regions.values().find(|region| {
+            let end = region.keys.span.as_ref().and_then(|span| span.end.as_ref());
+            end == Some(bound) && root_of(&region.name).0 == root
         })
     }
 
-    fn free(&self, group: GroupId, epoch: u64) -> Option<&Region> {
-        self.regions.get(&group).filter(|it| it.keys.epoch == epoch && it.hand_over.is_none())
+    /// Returns a region if it has this epoch, and takes part in no hand-over.
+    fn idle_region(&self, group: GroupId, epoch: u64) -> Option<&Region> {
+        self.regions
+            .get(&group)
+            .filter(|region| region.keys.epoch == epoch && region.hand_over.is_none())
     }
 
+    /// Creates a region on `nodes`, and plans to hand the positions from `at` on over to it.
     pub(super) fn on_split(
         &mut self,
         (source, epoch): (GroupId, u64),
@@ -38,83 +49,80 @@ impl RegionMap {
         nodes: &[NodeId],
         is_pinned: bool,
         members: &Membership,
-    ) -> Option<()> {
-        let region = self.free(source, epoch)?;
-        let span = region.keys.span.as_ref().filter(|it| *it.start < *at)?.from(at)?;
-        if nodes.is_empty()
-            || nodes.iter().any(|it| !members.is_voter(*it) || self.draining.contains(it))
-        {
-            return None;
+    ) {
+        let Some(region) = self.idle_region(source, epoch) else { return };
+        let Some(whole) = &region.keys.span else { return };
+        let Some(span) = whole.from(at) else { return };
+        let source_keeps_a_part = whole.start.as_str() < at;
+        let takes_replicas =
+            |node: &NodeId| members.is_voter(*node) && !self.draining.contains(node);
+        if !source_keeps_a_part || nodes.is_empty() || !nodes.iter().all(takes_replicas) {
+            return;
         }
-        let (id, first) = (
-            self.last_id + 1,
-            Vec::from_iter(nodes.iter().map(|node| ReplicaId { node: *node, generation: 1 })),
-        );
-        let target = format!("{}.r{id}", root_of(&region.name).0);
-        let keys = RegionKeys { is_pinned, ..RegionKeys::default() };
-        let new = Region {
+
+        let id = self.last_id + 1;
+        let target = name_after_split(&region.name, id);
+        let first = Vec::from_iter(nodes.iter().map(|&node| ReplicaId { node, generation: 1 }));
+        let new_region = Region {
             name: target.clone(),
             family: region.family.clone(),
             replicas: first.clone(),
             first,
             generation: 1,
-            keys,
+            keys: RegionKeys { is_pinned, ..RegionKeys::default() },
             ..Region::default()
         };
-        self.regions.insert(GroupId::named(&target), new);
-        self.begin(&Plan { id, source, target, span, is_merge: false })
+        self.regions.insert(GroupId::named(&target), new_region);
+        self.begin_hand_over(&Plan { id, source, target, span, is_merge: false });
     }
 
-    pub(super) fn on_merge(&mut self, source: GroupId, epoch: u64) -> Option<()> {
-        let region = self.free(source, epoch)?;
-        let target = self.below(region).filter(|it| it.hand_over.is_none())?.name.clone();
-        self.begin(&Plan {
-            id: self.last_id + 1,
-            source,
-            target,
-            span: region.keys.span.clone()?,
-            is_merge: true,
-        })
+    /// Plans to hand the whole span of a region over to the region below it.
+    pub(super) fn on_merge(&mut self, source: GroupId, epoch: u64) {
+        let Some(upper) = self.idle_region(source, epoch) else { return };
+        let Some(lower) = self.below(upper) else { return };
+        if lower.hand_over.is_some() {
+            return;
+        }
+        let Some(span) = upper.keys.span.clone() else { return };
+        let target = lower.name.clone();
+        self.begin_hand_over(&Plan { id: self.last_id + 1, source, target, span, is_merge: true });
     }
 
-    fn begin(&mut self, plan: &Plan) -> Option<()> {
+    /// Stores a plan in its source and in its target.
+    fn begin_hand_over(&mut self, plan: &Plan) {
         self.last_id = plan.id;
         for group in [plan.source, GroupId::named(&plan.target)] {
-            self.regions.get_mut(&group)?.hand_over = Some(plan.clone());
+            let Some(region) = self.regions.get_mut(&group) else { return };
+            region.hand_over = Some(plan.clone());
         }
-        Some(())
     }
 
-    pub(super) fn on_ended(
-        &mut self,
-        source: GroupId,
-        id: u64,
-        result: Result<(), String>,
-    ) -> Option<()> {
-        let region = self.regions.get_mut(&source)?;
-        let Plan { target, span, .. } = region.hand_over.take_if(|it| it.id == id)?;
-        let (target, is_released) = (GroupId::named(&target), result.is_ok());
-        region.failure = result.err().map(|reason| (id, reason));
+    /// Ends a hand-over in both of its regions. Unless it was aborted, the span changes its owner.
+    pub(super) fn on_ended(&mut self, source: GroupId, id: u64, result: Result<(), String>) {
+        let Some(source) = self.regions.get_mut(&source) else { return };
+        let Some(plan) = source.hand_over.take_if(|plan| plan.id == id) else { return };
+        let is_released = result.is_ok();
+        source.failure = result.err().map(|reason| (id, reason));
         if is_released {
-            (region.keys.span, region.keys.epoch) =
-                (region.keys.span.as_ref().and_then(|it| it.below(&span.start)), id);
+            source.keys.span =
+                source.keys.span.as_ref().and_then(|whole| whole.below(&plan.span.start));
+            source.keys.epoch = id;
         }
-        let region = self.regions.get_mut(&target)?;
-        region.hand_over = None;
+
+        let target_group = GroupId::named(&plan.target);
+        let Some(target) = self.regions.get_mut(&target_group) else { return };
+        target.hand_over = None;
         if is_released {
-            (region.keys.span, region.keys.epoch) =
-                (Some(span.joined_to(region.keys.span.as_ref())), id);
+            target.keys.span = Some(plan.span.joined_to(target.keys.span.as_ref()));
+            target.keys.epoch = id;
         }
-        self.on_delete(target);
-        Some(())
+        // This deletes only the target of an aborted split, which has never got a span.
+        self.on_delete(target_group);
     }
 
+    /// Deletes a region, if it is unused.
     pub(super) fn on_delete(&mut self, group: GroupId) {
-        if self
-            .regions
-            .get(&group)
-            .is_some_and(|it| it.keys.span.is_none() && it.hand_over.is_none())
-        {
+        if self.regions.get(&group).is_some_and(Region::is_unused) {
             self.regions.remove(&group);
             self.deleted.insert(group);
         }

@@ -6,7 +6,7 @@
 use std::{cmp::Reverse, collections::VecDeque, time::Duration};
 
 use super::{
-    Action, Round,
+    Action, RecentTransfer, Round,
     places::{List, NodeAt, OfNode},
 };
 use crate::{
@@ -32,43 +32,65 @@ struct Leading {
     offers: SortedMap<NodeAt, Vec<GroupId>>,
 }
 
+/// A link of a chain: one node gives the leadership of a group to another.
+#[derive(Clone, Copy)]
+struct Link {
+    from: NodeAt,
+    to: NodeAt,
+}
+
+/// The leader of each group, with its report.
+type Leaders<'a> = SortedMap<GroupId, (NodeId, &'a Led)>;
+
 impl Round<'_> {
-    pub(super) fn balance_leaders(&mut self, leaders: &SortedMap<GroupId, (NodeId, &Led)>) {
-        self.driver.transfers.retain(|_, (_, at)| self.now.since(*at) < REST);
-        let mut regions = self.nodes.alike();
-        let mut others = self.nodes.alike();
-        for row in self.rows.iter().filter(|it| it.weight() > 0) {
-            let candidates = &Vec::from_iter(
-                row.nodes
-                    .iter()
-                    .copied()
-                    .filter(|it| row.is_steady() && self.nodes[*it].hosts(row)),
-            );
-            self.count(&mut regions, row.group, leaders.get(&row.group).map(|it| it.0), candidates);
-        }
-        for (group, (leader, led)) in leaders
-            .iter()
-            .filter(|(it, _)| !self.map.regions.contains_key(it) && !self.map.deleted.contains(it))
-        {
-            let is_free = self
-                .nodes
-                .iter()
-                .filter_map(|it| it.report)
-                .all(|it| !it.keeps_leaders && !it.prioritized.contains(group));
-            let candidates = Vec::from_iter(
-                led.voters.iter().filter_map(|it| self.place(*it)).filter(|_| is_free),
-            );
-            self.count(&mut others, *group, Some(*leader), &candidates);
-        }
-        for mut table in [regions, others] {
+    /// Plans transfers, so that all nodes lead about the same number of groups.
+    pub(super) fn balance_leaders(&mut self, leaders: &Leaders<'_>) {
+        self.driver.transfers.retain(|_, transfer| self.now.since(transfer.ordered_at) < REST);
+        for mut table in [self.table_of_regions(leaders), self.table_of_other_groups(leaders)] {
             for _ in 0..CHAINS_MAX {
                 let Some(chain) = self.find_chain(&table) else { break };
-                chain.into_iter().for_each(|(from, to)| self.transfer(&mut table, from, to));
+                for link in chain {
+                    self.transfer(&mut table, link);
+                }
             }
         }
     }
 
-    fn count(
+    /// Returns how many regions each node leads, and which of them it can give away.
+    fn table_of_regions(&self, leaders: &Leaders<'_>) -> List<OfNode, Leading> {
+        let mut table = self.nodes.alike();
+        for row in self.rows.iter().filter(|row| !row.region.is_unused()) {
+            let mut candidates = Vec::new();
+            if row.is_steady() {
+                candidates.extend(row.nodes.iter().filter(|&&place| self.nodes[place].hosts(row)));
+            }
+            let leader = leaders.get(&row.group).map(|(leader, _)| *leader);
+            self.add_group(&mut table, row.group, leader, &candidates);
+        }
+        table
+    }
+
+    /// Returns how many groups that are no regions each node leads, and which it can give away.
+    fn table_of_other_groups(&self, leaders: &Leaders<'_>) -> List<OfNode, Leading> {
+        let mut table = self.nodes.alike();
+        for (group, (leader, led)) in leaders {
+            if self.map.has_had(*group) {
+                continue;
+            }
+            let leader_must_stay = self
+                .reports()
+                .any(|report| report.keeps_leaders || report.prioritized.contains(group));
+            let mut candidates = Vec::new();
+            if !leader_must_stay {
+                candidates.extend(led.voters.iter().filter_map(|voter| self.place(*voter)));
+            }
+            self.add_group(&mut table, *group, Some(*leader), &candidates);
+        }
+        table
+    }
+
+    /// Counts a group for its leader, and offers it to those `candidates` that can lead it.
+    fn add_group(
         &self,
         table: &mut List<OfNode, Leading>,
         group: GroupId,
@@ -76,40 +98,53 @@ impl Round<'_> {
         candidates: &[NodeAt],
     ) {
         let recent = self.driver.transfers.get(&group);
-        let pending = recent.filter(|(_, at)| self.now.since(*at) < PENDING).map(|(to, _)| *to);
-        let Some(from) = pending.or(leader).and_then(|it| self.place(it)) else { return };
+        let leader = match recent {
+            // The reports may not show the transfer yet.
+            Some(transfer) if self.now.since(transfer.ordered_at) < PENDING => Some(transfer.to),
+            Some(_) | None => leader,
+        };
+        let Some(from) = leader.and_then(|node| self.place(node)) else { return };
         table[from].count += 1;
-        for to in candidates.iter().copied().filter(|to| *to != from && recent.is_none()) {
+
+        // A group rests after a transfer.
+        if recent.is_some() {
+            return;
+        }
+        for &to in candidates {
             let node = &self.nodes[to];
-            if node.takes && node.report.is_some_and(|it| !it.behind.contains(&group)) {
+            let is_up_to_date = node.report.is_some_and(|report| !report.behind.contains(&group));
+            if to != from && node.takes_more && is_up_to_date {
                 table[from].offers.entry(to).or_default().push(group);
             }
         }
     }
 
     /// Returns the shortest chain from a node with many leaders to one with at least two fewer.
-    fn find_chain(&self, table: &List<OfNode, Leading>) -> Option<Vec<(NodeAt, NodeAt)>> {
+    fn find_chain(&self, table: &List<OfNode, Leading>) -> Option<Vec<Link>> {
+        // A node that does not stay counts as the busiest, so that it gives all its groups away.
         let load = |at: NodeAt| if self.nodes[at].stays { table[at].count } else { usize::MAX };
-        let mut starts = Vec::from_iter(table.places());
-        starts.sort_by_key(|it| Reverse(load(*it)));
-        // A node that one search has reached is of no use to the later ones.
-        let mut previous = table.alike::<Option<NodeAt>>();
-        for start in starts {
-            let mut queue =
-                VecDeque::from_iter(previous[start].replace(start).is_none().then_some(start));
+        let mut busiest_first = Vec::from_iter(table.places());
+        busiest_first.sort_by_key(|place| Reverse(load(*place)));
+
+        // The searches go breadth first. A node that one has reached is of no use to later ones.
+        let mut reached_from = table.alike::<Option<NodeAt>>();
+        for start in busiest_first {
+            if reached_from[start].is_some() {
+                continue;
+            }
+            reached_from[start] = Some(start);
+            let mut queue = VecDeque::from([start]);
             while let Some(from) = queue.pop_front() {
-                if let Some(end) = table[from].offers.keys().copied().min_by_key(|it| load(*it))
-                    && load(end) + 2 <= load(start)
+                let least_busy = table[from].offers.keys().copied().min_by_key(|to| load(*to));
+                if let Some(to) = least_busy
+                    && load(to) + 2 <= load(start)
                 {
-                    let back = |(from, _): &(NodeAt, NodeAt)| {
-                        Some((previous[*from].filter(|_| *from != start)?, *from))
-                    };
-                    return Some(std::iter::successors(Some((from, end)), back).collect());
+                    return Some(chain_back(Link { from, to }, start, &reached_from));
                 }
-                for to in table[from].offers.keys() {
-                    if previous[*to].is_none() {
-                        previous[*to] = Some(from);
-                        queue.push_back(*to);
+                for &to in table[from].offers.keys() {
+                    if reached_from[to].is_none() {
+                        reached_from[to] = Some(from);
+                        queue.push_back(to);
                     }
                 }
             }
@@ -117,17 +152,33 @@ impl Round<'_> {
         None
     }
 
-    fn transfer(&mut self, table: &mut List<OfNode, Leading>, from: NodeAt, to: NodeAt) {
-        let Some(group) = table[from].offers.get(&to).and_then(|it| it.last().copied()) else {
+    /// Plans the transfer of one of the groups that `from` offers to `to`.
+    fn transfer(&mut self, table: &mut List<OfNode, Leading>, Link { from, to }: Link) {
+        let Some(&group) = table[from].offers.get(&to).and_then(|groups| groups.last()) else {
             return;
         };
+        // The group may be on offer to other nodes too.
         table[from].offers.retain(|_, groups| {
-            groups.retain(|it| *it != group);
+            groups.retain(|offered| *offered != group);
             !groups.is_empty()
         });
         table[from].count -= 1;
         table[to].count += 1;
-        self.driver.transfers.insert(group, (self.nodes[to].id, self.now));
-        self.actions.push(Action::Transfer(group, self.nodes[to].id));
+        let successor = self.nodes[to].id;
+        self.driver.transfers.insert(group, RecentTransfer { to: successor, ordered_at: self.now });
+        self.actions.push(Action::Transfer(group, successor));
     }
+}
+
+/// Returns the links by which a search has come from `start` to `last`, beginning with `last`.
+fn chain_back(last: Link, start: NodeAt, reached_from: &List<OfNode, Option<NodeAt>>) -> Vec<Link> {
+    let mut chain = vec![last];
+    let mut to = last.from;
+    while to != start
+        && let Some(from) = reached_from[to]
+    {
+        chain.push(Link { from, to });
+        to = from;
+    }
+    chain
 }

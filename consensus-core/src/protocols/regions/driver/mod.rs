@@ -11,7 +11,7 @@ mod spans;
 use std::time::Duration;
 
 use self::places::{List, NodeAt, OfNode, OfRow, RowAt};
-use super::{Command, Led, Reason, Region, RegionMap, Report, Reports, leaders};
+use super::{Command, Led, Move, Reason, Region, RegionMap, Report, Reports, leaders};
 use crate::{
     base::{bug_switch::Bugs, node_mutant::Mutant as NodeMutant, sorted::SortedMap, time::Time},
     contract::{
@@ -81,18 +81,31 @@ pub enum Action {
 pub struct Driver {
     limits: Limits,
     nodes: SortedMap<NodeId, NodeTimes>,
-    /// The generation of each moving region, and when it was first seen.
-    moves: SortedMap<GroupId, (u32, Time)>,
+    moves: SortedMap<GroupId, RunningMove>,
     /// Until when a region avoids a node.
     avoided: SortedMap<(GroupId, NodeId), Time>,
-    /// The target and the time of each recent transfer.
-    transfers: SortedMap<GroupId, (NodeId, Time)>,
+    transfers: SortedMap<GroupId, RecentTransfer>,
     /// The size of each region when it last had a leader.
     bytes: SortedMap<GroupId, u64>,
     spans: SortedMap<GroupId, spans::SpanTimes>,
     /// Since when a node runs without a family that it has registered.
     absent: SortedMap<(NodeId, String), Time>,
     node_bugs: Bugs<NodeMutant>,
+}
+
+/// A move that the driver has seen in the map.
+#[derive(Clone, Copy, Debug)]
+struct RunningMove {
+    /// The generation of the region during the move.
+    generation: u32,
+    first_seen: Time,
+}
+
+/// A transfer of leadership that the driver has ordered.
+#[derive(Clone, Copy, Debug)]
+struct RecentTransfer {
+    to: NodeId,
+    ordered_at: Time,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -104,11 +117,14 @@ struct NodeTimes {
     copies_from: Time,
 }
 
+/// A zone, as the index of its first node in the map. Nodes that have not registered share `None`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Zone(Option<usize>);
+
 /// A member of the cluster in one round.
 struct Node<'a> {
     id: NodeId,
-    /// Nodes of one zone have the same number.
-    zone: usize,
+    zone: Zone,
     /// `None` while it is down.
     report: Option<&'a Report>,
     is_dead: bool,
@@ -117,11 +133,13 @@ struct Node<'a> {
     /// Whether it keeps its replicas: it votes, and is not drained.
     stays: bool,
     /// Whether it takes more replicas and leaders.
-    takes: bool,
+    takes_more: bool,
     /// The weights and the sizes of its replicas.
     weight: u64,
     bytes: u64,
+    /// The number of replicas that it is sending or receiving.
     copies: usize,
+    /// The number of hand-overs whose source it leads.
     hand_overs: usize,
     /// The places of its regions among the rows.
     rows: Vec<RowAt>,
@@ -131,7 +149,8 @@ struct Node<'a> {
 struct Row<'a> {
     group: GroupId,
     region: &'a Region,
-    /// The place of the leader among the nodes. `None` if there is none, or the region moves.
+    /// The leader's place among the nodes, and its report. `None` if there is no leader, if the
+    /// region moves, or if this round has planned a change of it. It then gets no further change.
     leader: Option<(NodeAt, &'a Led)>,
     /// The places of its nodes.
     nodes: Vec<NodeAt>,
@@ -141,7 +160,7 @@ struct Row<'a> {
 impl Node<'_> {
     /// Returns whether it is up, and runs the family of a region.
     fn hosts(&self, row: &Row<'_>) -> bool {
-        self.report.is_some_and(|it| it.families.contains_key(&row.region.family))
+        self.report.is_some_and(|report| report.families.contains_key(&row.region.family))
     }
 
     fn is_dead_for(&self, row: &Row<'_>) -> bool {
@@ -150,12 +169,9 @@ impl Node<'_> {
 }
 
 impl Row<'_> {
+    /// Returns how much each replica counts when the nodes are balanced.
     fn weight(&self) -> u64 {
-        if self.region.keys.span.is_none() && self.region.hand_over.is_none() {
-            0
-        } else {
-            self.bytes.max(WEIGHT_MIN)
-        }
+        if self.region.is_unused() { 0 } else { self.bytes.max(WEIGHT_MIN) }
     }
 
     /// Returns whether the region serves keys, and nothing changes it.
@@ -164,6 +180,7 @@ impl Row<'_> {
     }
 }
 
+/// The cluster as it will be after the running moves, and the actions that are planned so far.
 struct Round<'a> {
     driver: &'a mut Driver,
     now: Time,
@@ -206,12 +223,7 @@ impl Driver {
         members: &Membership,
         reports: &Reports,
     ) -> Vec<Action> {
-        self.bytes.retain(|group, _| map.regions.contains_key(group));
-        self.spans.retain(|group, _| map.regions.contains_key(group));
-        self.avoided.retain(|_, until| now < *until);
-        self.moves.retain(|group, (generation, _)| {
-            map.regions.get(group).is_some_and(|it| it.generation == *generation)
-        });
+        self.forget_outdated(now, map);
         let nodes =
             members.members().map(|id| self.observe(now, id, map, members, reports)).collect();
         let mut round = Round {
@@ -232,8 +244,7 @@ impl Driver {
         }
         let is_mended = round.mend_replicas();
         round.split_and_delete();
-        let mut releases = round.nodes.iter().filter_map(|it| Some(it.report?.release));
-        if releases.next().is_some_and(|first| releases.all(|it| it == first)) {
+        if round.has_one_release() {
             if is_mended {
                 round.relieve_full_nodes();
                 round.merge();
@@ -244,6 +255,17 @@ impl Driver {
         round.actions
     }
 
+    /// Forgets deleted regions, back-offs that have passed, and moves that have ended.
+    fn forget_outdated(&mut self, now: Time, map: &RegionMap) {
+        self.bytes.retain(|group, _| map.regions.contains_key(group));
+        self.spans.retain(|group, _| map.regions.contains_key(group));
+        self.avoided.retain(|_, until| now < *until);
+        self.moves.retain(|group, running| {
+            map.regions.get(group).is_some_and(|region| region.generation == running.generation)
+        });
+    }
+
+    /// Notes whether a node is up, and returns it for this round, as yet without its replicas.
     fn observe<'a>(
         &mut self,
         now: Time,
@@ -252,40 +274,30 @@ impl Driver {
         members: &Membership,
         reports: &'a Reports,
     ) -> Node<'a> {
-        let report = reports.get(&id).map(|it| &**it);
+        let report = reports.get(&id).map(|report| &**report);
         let is_up = report.is_some();
         let times =
             self.nodes.entry(id).or_insert(NodeTimes { is_up, since: now, copies_from: now });
         if times.is_up != is_up {
-            (times.is_up, times.since) = (is_up, now);
+            times.is_up = is_up;
+            times.since = now;
         }
+        let unchanged_for = now.since(times.since);
+
         let zone = map
             .nodes
             .get(&id)
-            .and_then(|own| map.nodes.values().position(|it| it.zone == own.zone));
-        let (age, stays) =
-            (now.since(times.since), members.is_voter(id) && !map.draining.contains(&id));
-        let lacks = |family: &String| report.is_some_and(|it| !it.families.contains_key(family));
-        self.absent.retain(|(node, family), _| *node != id || lacks(family));
-        let mut dead_for = Vec::from_iter(
-            map.nodes
-                .get(&id)
-                .into_iter()
-                .flat_map(|it| it.families.keys())
-                .filter(|it| lacks(it))
-                .cloned(),
-        );
-        dead_for.retain(|it| {
-            now.since(*self.absent.entry((id, it.clone())).or_insert(now)) >= self.limits.dead_after
-        });
+            .and_then(|record| map.nodes.values().position(|peer| peer.zone == record.zone));
+        let stays = members.is_voter(id) && !map.draining.contains(&id);
+        let has_capacity = report.is_some_and(|report| report.capacity > 0);
         Node {
             id,
-            dead_for,
-            zone: zone.unwrap_or(usize::MAX),
+            dead_for: self.observe_families(now, id, map, report),
+            zone: Zone(zone),
             report,
-            is_dead: !is_up && age >= self.limits.dead_after,
+            is_dead: !is_up && unchanged_for >= self.limits.dead_after,
             stays,
-            takes: stays && age >= UP_MIN && report.is_some_and(|it| it.capacity > 0),
+            takes_more: stays && unchanged_for >= UP_MIN && has_capacity,
             weight: 0,
             bytes: 0,
             copies: 0,
@@ -293,64 +305,128 @@ impl Driver {
             rows: Vec::new(),
         }
     }
+
+    /// Notes which of its registered families a running node lacks. Returns those that it has
+    /// lacked for so long that it counts as dead for them.
+    fn observe_families(
+        &mut self,
+        now: Time,
+        id: NodeId,
+        map: &RegionMap,
+        report: Option<&Report>,
+    ) -> Vec<String> {
+        let lacks =
+            |family: &String| report.is_some_and(|report| !report.families.contains_key(family));
+        self.absent.retain(|(node, family), _| *node != id || lacks(family));
+
+        let Some(record) = map.nodes.get(&id) else { return Vec::new() };
+        let mut dead_for = Vec::new();
+        for family in record.families.keys().filter(|family| lacks(family)) {
+            let absent_since = *self.absent.entry((id, family.clone())).or_insert(now);
+            if now.since(absent_since) >= self.limits.dead_after {
+                dead_for.push(family.clone());
+            }
+        }
+        dead_for
+    }
 }
 
 impl<'a> Round<'a> {
-    fn place(&self, node: NodeId) -> Option<NodeAt> {
-        self.nodes.search(|it| it.id.cmp(&node))
+    /// Returns the place of a node; `None` if it is no member of the cluster.
+    fn place(&self, id: NodeId) -> Option<NodeAt> {
+        self.nodes.search(|node| node.id.cmp(&id))
     }
 
+    /// Returns the reports of the nodes that are up.
+    fn reports(&self) -> impl Iterator<Item = &'a Report> {
+        self.nodes.iter().filter_map(|node| node.report)
+    }
+
+    /// Returns the nodes that have the replicas of a region.
+    fn nodes_of(&self, row: &Row<'_>) -> impl Iterator<Item = &Node<'a>> {
+        row.nodes.iter().map(|place| &self.nodes[*place])
+    }
+
+    /// Returns whether some nodes are up, and all of these run the same release.
+    fn has_one_release(&self) -> bool {
+        let mut releases = self.reports().map(|report| report.release);
+        releases.next().is_some_and(|first| releases.all(|release| release == first))
+    }
+
+    /// Adds a region to the round, and charges its nodes for its size, hand-over and move.
     fn add_row(&mut self, group: GroupId, region: &'a Region, leader: Option<(NodeId, &'a Led)>) {
-        let known = self.driver.bytes.entry(group).or_default();
-        let is_current = |(_, led): &(_, &Led)| {
-            region.hand_over.is_none() && led.size.epoch == region.keys.epoch
-        };
-        *known = leader.filter(is_current).map_or(*known, |(_, led)| led.size.bytes);
-        let bytes = *known;
+        // A reported size counts only if it was measured for the span that the map has.
+        let known_bytes = self.driver.bytes.entry(group).or_default();
+        if let Some((_, led)) = leader
+            && region.hand_over.is_none()
+            && led.size.epoch == region.keys.epoch
+        {
+            *known_bytes = led.size.bytes;
+        }
+        let bytes = *known_bytes;
+
         let leader = leader.and_then(|(node, led)| Some((self.place(node)?, led)));
-        let nodes = region.wanted().filter_map(|it| self.place(it.node)).collect();
+        let nodes = region.wanted().filter_map(|replica| self.place(replica.node)).collect();
         let mut row = Row { group, region, leader, nodes, bytes };
-        for place in &row.nodes {
-            let node = &mut self.nodes[*place];
-            (node.weight, node.bytes) = (node.weight + row.weight(), node.bytes + bytes);
-        }
-        if let Some((leader, _)) =
-            row.leader.filter(|_| region.hand_over.as_ref().is_some_and(|it| it.source == group))
-        {
-            self.nodes[leader].hand_overs += 1;
-        }
         // A region without a leader copies nothing, and must not hold up the others.
-        if let Some(change) = region.moving
-            && let Some((leader, _)) = row.leader.take()
-        {
-            self.moves += 1;
-            if change.reason != Reason::Cancel {
-                if let Some(to) = change.to.and_then(|it| self.place(it)) {
-                    self.nodes[to].copies += 1;
-                    self.nodes[leader].copies += 1;
-                }
-                self.cancel_if_stuck(&row, change.to);
+        if let Some((leader, _)) = leader {
+            let gives_span = region.hand_over.as_ref().is_some_and(|plan| plan.source == group);
+            if gives_span {
+                self.nodes[leader].hand_overs += 1;
+            }
+            if let Some(change) = region.moving {
+                row.leader = None;
+                self.watch_move(&row, leader, change);
             }
         }
-        let at = self.rows.push(row);
-        self.rows[at].nodes.iter().for_each(|it| self.nodes[*it].rows.push(at));
+
+        let row_at = self.rows.push(row);
+        let row = &self.rows[row_at];
+        for place in &row.nodes {
+            let node = &mut self.nodes[*place];
+            node.weight += row.weight();
+            node.bytes += bytes;
+            node.rows.push(row_at);
+        }
     }
 
+    /// Counts a running move and its copy, and cancels the move if it is stuck.
+    fn watch_move(&mut self, row: &Row<'_>, leader: NodeAt, change: Move) {
+        self.moves += 1;
+        if change.reason == Reason::Cancel {
+            return;
+        }
+        if let Some(to) = change.to.and_then(|node| self.place(node)) {
+            self.nodes[to].copies += 1;
+            self.nodes[leader].copies += 1;
+        }
+        self.cancel_if_stuck(row, change.to);
+    }
+
+    /// Cancels the move of a region to the node `to`, if it lacks nodes or takes too long.
     fn cancel_if_stuck(&mut self, row: &Row<'_>, to: Option<NodeId>) {
         let Row { group, region, bytes, .. } = *row;
-        let (_, began) = *self.driver.moves.entry(group).or_insert((region.generation, self.now));
-        let is_gone = |node: NodeId| {
-            let times = self.driver.nodes.get(&node).filter(|_| self.place(node).is_some());
-            times.is_none_or(|it| {
-                !it.is_up && self.now.since(it.since) >= DOWN_MAX.min(self.driver.limits.dead_after)
-            })
-        };
-        if to.is_some_and(is_gone)
-            || region.wanted().filter(|it| is_gone(it.node)).count() * 2 >= region.wanted().count()
-            || self.now.since(began) >= MOVE_MAX + Duration::from_secs(bytes >> 20)
-        {
-            self.driver.avoided.extend(to.map(|to| ((group, to), self.now + BACKOFF)));
+        let seen_now = RunningMove { generation: region.generation, first_seen: self.now };
+        let began = self.driver.moves.entry(group).or_insert(seen_now).first_seen;
+
+        let is_target_gone = to.is_some_and(|node| self.is_gone(node));
+        let gone_count = region.wanted().filter(|replica| self.is_gone(replica.node)).count();
+        let would_lack_majority = gone_count * 2 >= region.wanted().count();
+        let mebibytes = bytes >> 20;
+        let is_overdue = self.now.since(began) >= MOVE_MAX + Duration::from_secs(mebibytes);
+        if is_target_gone || would_lack_majority || is_overdue {
+            if let Some(to) = to {
+                self.driver.avoided.insert((group, to), self.now + BACKOFF);
+            }
             self.actions.push(Action::Send(Command::Cancel(group, region.generation)));
         }
+    }
+
+    /// Returns whether a node has left the cluster, or has been down for longer than a move waits.
+    fn is_gone(&self, node: NodeId) -> bool {
+        let Some(times) = self.driver.nodes.get(&node) else { return true };
+        let has_left = self.place(node).is_none();
+        let down_max = DOWN_MAX.min(self.driver.limits.dead_after);
+        has_left || (!times.is_up && self.now.since(times.since) >= down_max)
     }
 }

@@ -24,7 +24,7 @@ impl<K, T> List<K, T> {
         Self(items, PhantomData)
     }
 
-    /// Returns a list with the same places.
+    /// Returns a list with the same places, and the default value at each.
     pub(super) fn alike<U: Default>(&self) -> List<K, U> {
         List::new(self.iter().map(|_| U::default()).collect())
     }
@@ -39,12 +39,12 @@ impl<K, T> List<K, T> {
     }
 
     pub(super) fn places(&self) -> impl Iterator<Item = Place<K>> + use<K, T> {
-        (0..self.0.len()).map(|it| Place(it, PhantomData))
+        (0..self.0.len()).map(|index| Place(index, PhantomData))
     }
 
     /// Finds an item in a sorted list.
     pub(super) fn search(&self, compare: impl Fn(&T) -> std::cmp::Ordering) -> Option<Place<K>> {
-        self.0.binary_search_by(compare).ok().map(|it| Place(it, PhantomData))
+        self.0.binary_search_by(compare).ok().map(|index| Place(index, PhantomData))
     }
 }
 

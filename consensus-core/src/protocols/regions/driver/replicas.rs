@@ -3,7 +3,7 @@
 use std::{cmp::Reverse, time::Duration};
 
 use super::{
-    Action, Round, Row,
+    Action, Round, Row, Zone,
     places::{NodeAt, RowAt},
 };
 use crate::{
@@ -22,126 +22,147 @@ const TOLERANCE: u64 = 20;
 #[derive(Clone, Copy)]
 struct Need {
     reason: Reason,
+    /// The node that must lose its replica.
     from: Option<NodeId>,
     /// Whether it needs a new replica.
     adds: bool,
 }
 
+/// The state of one pass that evens out the bytes of the nodes.
+struct Balancing {
+    /// How many copies a node may have at once.
+    slots: usize,
+    /// Two nodes are even if their weights differ by at most this.
+    tolerated_gap: u64,
+    /// The sources that have no region to give to a zone, and are not searched again for it.
+    exhausted: Vec<(NodeAt, Zone)>,
+}
+
 impl Round<'_> {
     /// Plans repairs, drains and moves to other zones. Returns false if some wait for a copy.
     pub(super) fn mend_replicas(&mut self) -> bool {
-        let mut counts = SortedMap::<&str, usize>::new();
-        for (name, family) in
-            self.nodes.iter().filter_map(|it| it.report).flat_map(|it| &it.families)
-        {
-            let count = counts.entry(name).or_default();
+        // If the nodes disagree on the number of a family's replicas, the highest one counts.
+        let mut replica_counts = SortedMap::<&str, usize>::new();
+        for (name, family) in self.reports().flat_map(|report| &report.families) {
+            let count = replica_counts.entry(name).or_default();
             *count = family.replicas.max(*count);
         }
-        let staying = self.nodes.iter().filter(|it| it.stays).count().max(1);
-        let needs = Vec::from_iter(
-            self.rows
-                .places()
-                .zip(self.rows.iter())
-                .filter_map(|(at, row)| {
-                    Some((
-                        at,
-                        row.leader.and_then(|_| counts.get(&*row.region.family))?.min(&staying),
-                    ))
-                })
-                .filter_map(|(at, count)| {
-                    Some((at, *count, self.need(&self.rows[at], *count)?.reason))
-                }),
-        );
+        let staying_nodes = self.nodes.iter().filter(|node| node.stays).count().max(1);
+
+        let mut needs = Vec::new();
+        for at in self.rows.places().filter(|at| self.rows[*at].leader.is_some()) {
+            let row = &self.rows[at];
+            let Some(&configured) = replica_counts.get(&*row.region.family) else { continue };
+            let wanted_count = configured.min(staying_nodes);
+            if let Some(need) = self.need(row, wanted_count) {
+                needs.push((at, wanted_count, need.reason));
+            }
+        }
+
         let mut is_mended = true;
-        for reason in [Reason::Repair, Reason::Drain, Reason::Zones] {
-            for (at, count, _) in needs.iter().filter(|it| it.2 == reason) {
-                // Earlier moves of this round have changed the weights.
-                is_mended &=
-                    self.need(&self.rows[*at], *count).is_none_or(|need| self.mend(*at, need));
+        for urgency in [Reason::Repair, Reason::Drain, Reason::Zones] {
+            for &(at, wanted_count, reason) in &needs {
+                // The need is found anew, since earlier moves of this round have changed weights.
+                if reason == urgency
+                    && let Some(need) = self.need(&self.rows[at], wanted_count)
+                {
+                    is_mended &= self.mend(at, need);
+                }
             }
         }
         is_mended
     }
 
-    fn need(&self, row: &Row<'_>, count: usize) -> Option<Need> {
-        let has = row.region.replicas.len();
-        let removed = (row.nodes.len() < has)
-            .then(|| row.region.wanted().find(|it| self.place(it.node).is_none()))
-            .flatten();
-        if removed.is_some() || has < count {
+    /// Returns the most urgent change of a region that should have `wanted_count` replicas.
+    fn need(&self, row: &Row<'_>, wanted_count: usize) -> Option<Need> {
+        let count = row.region.replicas.len();
+        let former_member = self.former_member(row);
+        if former_member.is_some() || count < wanted_count {
             return Some(Need {
                 reason: Reason::Repair,
-                from: removed.map(|it| it.node),
-                adds: has <= count,
+                from: former_member,
+                adds: count <= wanted_count,
             });
         }
-        let nodes = row.nodes.iter().map(|it| &self.nodes[*it]);
-        let worst = nodes.clone().max_by_key(|it| {
-            (
-                it.is_dead_for(row),
-                !it.stays,
-                self.in_zone(row, it.zone, None),
-                !it.hosts(row),
-                it.weight,
-            )
+
+        // If any node must give up its replica, it is this one.
+        let worst = self.nodes_of(row).max_by_key(|node| {
+            let in_zone = self.replicas_in_zone(row, node.zone, None);
+            (node.is_dead_for(row), !node.stays, in_zone, !node.hosts(row), node.weight)
         })?;
         // A node that is down may return, so the others keep their data.
-        let may_leave = !worst.hosts(row) || nodes.filter(|it| it.hosts(row)).count() > count;
-        let reason = if worst.is_dead_for(row) || has > count && may_leave {
+        let running = self.nodes_of(row).filter(|node| node.hosts(row)).count();
+        let may_leave = !worst.hosts(row) || running > wanted_count;
+        let is_surplus = count > wanted_count && may_leave;
+        let reason = if worst.is_dead_for(row) || is_surplus {
             Reason::Repair
         } else if !worst.stays {
             Reason::Drain
-        } else if has == count && self.in_zone(row, worst.zone, None) > 1 {
+        } else if count == wanted_count && self.replicas_in_zone(row, worst.zone, None) > 1 {
             Reason::Zones
         } else {
             return None;
         };
-        Some(Need { reason, from: Some(worst.id), adds: has == count })
+        Some(Need { reason, from: Some(worst.id), adds: count == wanted_count })
     }
 
-    /// Returns false if the move must wait for another.
-    fn mend(&mut self, at: RowAt, Need { reason, from, adds }: Need) -> bool {
+    /// Returns a node that has left the cluster, and for which a region still lists a replica.
+    fn former_member(&self, row: &Row<'_>) -> Option<NodeId> {
+        let all_are_members = row.nodes.len() >= row.region.replicas.len();
+        if all_are_members {
+            return None;
+        }
+        row.region.wanted().map(|replica| replica.node).find(|node| self.place(*node).is_none())
+    }
+
+    /// Begins the move that a region needs, if one is possible. Returns false only if the move
+    /// must wait for others to end.
+    fn mend(&mut self, at: RowAt, need: Need) -> bool {
         let row = &self.rows[at];
-        if !adds {
-            let up = row
-                .nodes
-                .iter()
-                .map(|it| &self.nodes[*it])
-                .filter(|it| it.hosts(row) && Some(it.id) != from);
-            let has_room = self.moves < MOVES_MAX;
-            if has_room && up.count() * 2 >= row.region.replicas.len() {
-                self.begin(at, from, None, reason);
+        if !need.adds {
+            if self.moves >= MOVES_MAX {
+                return false;
             }
-            return has_room;
+            let remaining = self.nodes_of(row).filter(|node| Some(node.id) != need.from);
+            let running = remaining.filter(|node| node.hosts(row)).count();
+            // Half of the present replicas are a majority once one has left.
+            if running * 2 >= row.region.replicas.len() {
+                self.begin_move(at, need.from, None, need.reason);
+            }
+            return true;
         }
+
         let Some((leader, _)) = row.leader else { return true };
-        let crowd = |place: NodeAt| self.in_zone(row, self.nodes[place].zone, from);
-        let release = |place: NodeAt| self.nodes[place].report.map(|it| it.release);
-        // The target's zone must have fewer replicas than this.
-        let limit = match (reason, from.and_then(|node| self.place(node))) {
-            (Reason::Zones, Some(source)) => crowd(source),
-            (Reason::Balance, Some(source)) => crowd(source) + 1,
-            _ => usize::MAX,
-        };
+        let Some(to) = self.best_target(row, leader, need) else { return true };
         let slots = self.driver.limits.copies_max;
-        let best = self
-            .nodes
-            .places()
-            .filter(|it| crowd(*it) < limit && !row.nodes.contains(it) && self.fits(row, *it))
-            .min_by_key(|it| {
-                (
-                    crowd(*it),
-                    release(*it) != release(leader),
-                    !self.may_copy(*it, slots),
-                    self.nodes[*it].weight,
-                )
-            });
-        let Some(to) = best else { return true };
-        let may_copy = self.may_copy(to, slots) && self.may_copy(leader, slots);
-        if may_copy {
-            self.begin(at, from, Some(to), reason);
+        if !self.may_copy(to, slots) || !self.may_copy(leader, slots) {
+            return false;
         }
-        may_copy
+        self.begin_move(at, need.from, Some(to), need.reason);
+        true
+    }
+
+    /// Chooses the node for a region's new replica.
+    fn best_target(&self, row: &Row<'_>, leader: NodeAt, need: Need) -> Option<NodeAt> {
+        let peers_in_zone =
+            |place: NodeAt| self.replicas_in_zone(row, self.nodes[place].zone, need.from);
+        let source = need.from.and_then(|node| self.place(node));
+        // A move for zones must spread the region further, and one for balance must not undo that.
+        let has_good_zone = |target: NodeAt| match (need.reason, source) {
+            (Reason::Zones, Some(source)) => peers_in_zone(target) < peers_in_zone(source),
+            (Reason::Balance, Some(source)) => peers_in_zone(target) <= peers_in_zone(source),
+            _ => true,
+        };
+        let candidates = self.nodes.places().filter(|&target| {
+            has_good_zone(target) && !row.nodes.contains(&target) && self.fits(row, target)
+        });
+
+        let release = |place: NodeAt| self.nodes[place].report.map(|report| report.release);
+        candidates.min_by_key(|&target| {
+            let has_other_release = release(target) != release(leader);
+            let is_busy = !self.may_copy(target, self.driver.limits.copies_max);
+            (peers_in_zone(target), has_other_release, is_busy, self.nodes[target].weight)
+        })
     }
 
     /// Moves replicas off the nodes that have grown beyond their capacity, the largest first. This
@@ -175,120 +196,141 @@ impl Round<'_> {
     /// Moves replicas from heavy nodes to light ones. One copy of each node stays free for repairs.
     pub(super) fn balance_bytes(&mut self) {
         let slots = (self.driver.limits.copies_max - 1).max(1);
-        let mut order = Vec::from_iter(
-            self.nodes
-                .places()
-                .filter(|it| self.nodes[*it].stays && self.nodes[*it].report.is_some()),
-        );
-        let mean =
-            order.iter().map(|it| self.nodes[*it].weight).sum::<u64>() / order.len().max(1) as u64;
-        order.sort_by_key(|it| Reverse(self.nodes[*it].weight));
-        // The sources that have no region for a zone.
-        let mut closed = Vec::new();
-        for to in order.clone().into_iter().rev() {
-            if !self.nodes[to].takes || !self.may_copy(to, slots) {
+        let takes_part =
+            |place: &NodeAt| self.nodes[*place].stays && self.nodes[*place].report.is_some();
+        let mut heaviest_first = Vec::from_iter(self.nodes.places().filter(takes_part));
+        heaviest_first.sort_by_key(|place| Reverse(self.nodes[*place].weight));
+        let lightest_first = Vec::from_iter(heaviest_first.iter().copied().rev());
+
+        let total_weight: u64 = heaviest_first.iter().map(|place| self.nodes[*place].weight).sum();
+        let mean_weight = total_weight / heaviest_first.len().max(1) as u64;
+        let mut balancing =
+            Balancing { slots, tolerated_gap: mean_weight / TOLERANCE, exhausted: Vec::new() };
+        for to in lightest_first {
+            if !self.nodes[to].takes_more || !self.may_copy(to, slots) {
                 continue;
             }
-            order.sort_by_key(|it| Reverse(self.nodes[*it].weight));
-            for from in order.iter().copied() {
-                let (source, target) = (&self.nodes[from], &self.nodes[to]);
-                let gap = source.weight.saturating_sub(target.weight);
-                let has_no_margin = self.map.bugs.has(Mutant::NoMargin) && gap > 0;
-                if gap <= mean / TOLERANCE && !has_no_margin
-                    || closed.contains(&(from, target.zone))
-                {
-                    continue;
+            // The moves to earlier targets have changed the weights.
+            heaviest_first.sort_by_key(|place| Reverse(self.nodes[*place].weight));
+            for &from in &heaviest_first {
+                let Some(at) = self.region_to_balance(from, to, &mut balancing) else { continue };
+                if self.leader_may_copy(&self.rows[at], slots) {
+                    self.begin_move(at, Some(self.nodes[from].id), Some(to), Reason::Balance);
                 }
-                let mut rows = source
-                    .rows
-                    .iter()
-                    .map(|at| (*at, &self.rows[*at]))
-                    .filter(|(_, row)| {
-                        (gap > 2 * row.weight() || has_no_margin)
-                            && self.may_balance(row, from, target.zone)
-                    })
-                    .peekable();
-                if rows.peek().is_none() {
-                    closed.push((from, target.zone));
-                }
-                let is_free =
-                    |row: &Row<'_>| row.leader.is_some_and(|(it, _)| self.may_copy(it, slots));
-                let best = rows
-                    .filter(|(_, row)| !row.nodes.contains(&to) && self.fits(row, to))
-                    .max_by_key(|(_, row)| (is_free(row), row.weight()));
-                // A lighter source would later have to get a replica back, so the target waits.
-                let Some((at, row)) = best else { continue };
-                if is_free(row) {
-                    self.begin(at, Some(source.id), Some(to), Reason::Balance);
-                }
+                // If the leader is busy, the target waits. A lighter source would later have to
+                // get a replica back.
                 break;
             }
         }
     }
 
-    fn may_balance(&self, row: &Row<'_>, from: NodeAt, zone: usize) -> bool {
-        let crowd = |zone| self.in_zone(row, zone, Some(self.nodes[from].id));
-        (crowd(zone) <= crowd(self.nodes[from].zone) || self.map.bugs.has(Mutant::ZonesIgnored))
-            && self.may_move_freely(row)
+    /// Chooses a region whose move from one node to another makes the two more even. It prefers
+    /// those that can be copied at once, and among these the heaviest.
+    fn region_to_balance(
+        &self,
+        from: NodeAt,
+        to: NodeAt,
+        balancing: &mut Balancing,
+    ) -> Option<RowAt> {
+        let source = &self.nodes[from];
+        let target = &self.nodes[to];
+        let gap = source.weight.saturating_sub(target.weight);
+        let has_no_margin = self.map.bugs.has(Mutant::NoMargin) && gap > 0;
+        let are_even = gap <= balancing.tolerated_gap && !has_no_margin;
+        if are_even || balancing.exhausted.contains(&(from, target.zone)) {
+            return None;
+        }
+
+        let is_movable = |row: &Row<'_>| {
+            let source_stays_heavier = gap > 2 * row.weight();
+            (source_stays_heavier || has_no_margin) && self.may_balance(row, from, target.zone)
+        };
+        let rows = source.rows.iter().map(|&at| (at, &self.rows[at]));
+        let mut movable = rows.filter(|(_, row)| is_movable(row)).peekable();
+        if movable.peek().is_none() {
+            balancing.exhausted.push((from, target.zone));
+            return None;
+        }
+        let (best, _) =
+            movable.filter(|(_, row)| !row.nodes.contains(&to) && self.fits(row, to)).max_by_key(
+                |(_, row)| (self.leader_may_copy(row, balancing.slots), row.weight()),
+            )?;
+        Some(best)
+    }
+
+    /// Returns whether balancing may move a region's replica from a node into a zone.
+    fn may_balance(&self, row: &Row<'_>, from: NodeAt, zone: Zone) -> bool {
+        let source = &self.nodes[from];
+        let peers_in = |zone| self.replicas_in_zone(row, zone, Some(source.id));
+        let stays_spread =
+            peers_in(zone) <= peers_in(source.zone) || self.map.bugs.has(Mutant::ZonesIgnored);
+        stays_spread && self.may_move_freely(row)
     }
 
     /// Returns whether a region is steady, and all of its replicas run.
     fn may_move_freely(&self, row: &Row<'_>) -> bool {
-        row.is_steady() && row.nodes.iter().all(|member| self.nodes[*member].hosts(row))
+        row.is_steady() && self.nodes_of(row).all(|node| node.hosts(row))
     }
 
-    /// Returns how many replicas of a region are in a zone, apart from one.
-    fn in_zone(&self, row: &Row<'_>, zone: usize, except: Option<NodeId>) -> usize {
-        row.nodes
-            .iter()
-            .map(|it| &self.nodes[*it])
-            .filter(|it| it.zone == zone && Some(it.id) != except)
-            .count()
+    /// Returns how many replicas of a region are in a zone, apart from the one on `except`.
+    fn replicas_in_zone(&self, row: &Row<'_>, zone: Zone, except: Option<NodeId>) -> usize {
+        self.nodes_of(row).filter(|node| node.zone == zone && Some(node.id) != except).count()
     }
 
     /// Returns whether a node can get a replica of a region.
     pub(super) fn fits(&self, row: &Row<'_>, place: NodeAt) -> bool {
-        let (node, family) = (&self.nodes[place], &row.region.family);
-        let Some((report, (_, led))) = node.report.zip(row.leader) else { return false };
-        node.takes
-            && (node.bytes + row.bytes <= report.capacity
-                || self.map.bugs.has(Mutant::CapacityIgnored))
-            && report
-                .families
-                .get(family)
-                .is_some_and(|it| it.versions.and(led.versions) == led.versions)
-            && self.map.registration(node.id, family).is_some()
-            && !self.driver.avoided.contains_key(&(row.group, node.id))
+        let node = &self.nodes[place];
+        let Some(report) = node.report else { return false };
+        let Some((_, led)) = row.leader else { return false };
+        let has_room =
+            node.bytes + row.bytes <= report.capacity || self.map.bugs.has(Mutant::CapacityIgnored);
+        if !node.takes_more || !has_room {
+            return false;
+        }
+        let family = &row.region.family;
+        let Some(hosted) = report.families.get(family) else { return false };
+        let knows_versions = hosted.versions.and(led.versions) == led.versions;
+        let is_registered = self.map.registration(node.id, family).is_some();
+        let is_avoided = self.driver.avoided.contains_key(&(row.group, node.id));
+        knows_versions && is_registered && !is_avoided
     }
 
+    /// Returns whether a node has fewer copies than `slots`, and the copy rate allows it another.
     fn may_copy(&self, place: NodeAt, slots: usize) -> bool {
         let node = &self.nodes[place];
         node.copies < slots
-            && self.driver.nodes.get(&node.id).is_some_and(|it| it.copies_from <= self.now)
+            && self.driver.nodes.get(&node.id).is_some_and(|times| times.copies_from <= self.now)
     }
 
-    fn begin(&mut self, at: RowAt, from: Option<NodeId>, to: Option<NodeAt>, reason: Reason) {
+    fn leader_may_copy(&self, row: &Row<'_>, slots: usize) -> bool {
+        row.leader.is_some_and(|(leader, _)| self.may_copy(leader, slots))
+    }
+
+    /// Plans a move, and counts it as finished in the weights. The leader sends the copy, so both
+    /// it and the target use a slot.
+    fn begin_move(&mut self, at: RowAt, from: Option<NodeId>, to: Option<NodeAt>, reason: Reason) {
+        // Taking the leader keeps the rest of the round from changing the region again.
         let Some((leader, _)) = self.rows[at].leader.take() else { return };
         let row = &self.rows[at];
-        if let Some(from) = from.and_then(|it| self.place(it)) {
+        if let Some(from) = from.and_then(|node| self.place(node)) {
             self.nodes[from].weight -= row.weight();
             self.nodes[from].bytes -= row.bytes;
         }
         if let Some(to) = to {
             self.nodes[to].weight += row.weight();
             self.nodes[to].bytes += row.bytes;
-            let time = Duration::from_millis(
+            let copy_time = Duration::from_millis(
                 row.bytes.saturating_mul(1_000) / self.driver.limits.copy_rate,
             );
             for place in [to, leader] {
                 self.nodes[place].copies += 1;
                 if let Some(times) = self.driver.nodes.get_mut(&self.nodes[place].id) {
-                    times.copies_from = self.now + time;
+                    times.copies_from = self.now + copy_time;
                 }
             }
         }
         self.moves += 1;
-        let change = Move { from, to: to.map(|it| self.nodes[it].id), reason };
+        let change = Move { from, to: to.map(|place| self.nodes[place].id), reason };
         self.actions.push(Action::Send(Command::Move(row.group, row.region.generation, change)));
     }
 }
