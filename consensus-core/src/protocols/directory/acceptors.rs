@@ -78,7 +78,8 @@ impl Acceptors {
 
     /// Returns the acceptors of a closed set that have not reported.
     pub fn awaited(&self) -> impl Iterator<Item = NodeId> {
-        let has_reported = |node: &NodeId| self.reports.iter().any(|(it, _)| it == node);
+        let has_reported =
+            |node: &NodeId| self.reports.iter().any(|(reporter, _)| reporter == node);
         self.members.voters().filter(move |node| self.is_closed && !has_reported(node))
     }
 
@@ -94,14 +95,20 @@ impl Acceptors {
 
     /// Returns the commands with which a sealed acceptor of the present set reports, in order.
     pub fn report(&self, node: NodeId, votes: &Votes) -> Vec<Command> {
-        let all = Bytes::from(rmp_serde::to_vec_named(votes).expect("votes are plain data"));
-        let (set, digest) = (self.number, twox_hash::XxHash3_64::oneshot(&all));
-        let count = all.len().div_ceil(PART_BYTES) as u64;
-        let part = |(bytes, number)| {
-            let (bytes, is_last) = (all.slice_ref(bytes), number + 1 == count);
-            Command::Report(ReportPart { set, node, digest, number, is_last, bytes })
+        let encoded = Bytes::from(rmp_serde::to_vec_named(votes).expect("votes are plain data"));
+        let digest = twox_hash::XxHash3_64::oneshot(&encoded);
+        let part_count = encoded.len().div_ceil(PART_BYTES) as u64;
+        let to_command = |(chunk, number)| {
+            Command::Report(ReportPart {
+                set: self.number,
+                node,
+                digest,
+                number,
+                is_last: number + 1 == part_count,
+                bytes: encoded.slice_ref(chunk),
+            })
         };
-        all.chunks(PART_BYTES).zip(0..).map(part).collect()
+        encoded.chunks(PART_BYTES).zip(0..).map(to_command).collect()
     }
 
     pub(super) fn set_founders(&mut self, founders: Members) {
@@ -114,10 +121,12 @@ impl Acceptors {
         self.is_closed = true;
     }
 
+    /// Takes a part of a report. Once enough reports are complete, `next` becomes the present set.
     pub(super) fn on_report(&mut self, part: ReportPart, next: &Members, bugs: Bugs<Mutant>) {
         let node = part.node;
         let is_of_this_set = part.set == self.number || bugs.has(Mutant::OldReportCounted);
-        if !is_of_this_set || self.awaited().all(|it| it != node) {
+        let is_awaited = self.awaited().any(|awaited| awaited == node);
+        if !is_of_this_set || !is_awaited {
             return;
         }
         let Some(votes) = self.assemble(part) else { return };
@@ -138,31 +147,38 @@ impl Acceptors {
     /// Stores a part, if it is the next one of its report. Returns the report once it is complete.
     fn assemble(&mut self, part: ReportPart) -> Option<Votes> {
         let ReportPart { node, digest, number, is_last, .. } = part;
-        self.parts.retain(|it| it.node != node || it.digest == digest);
-        if self.parts.iter().filter(|it| it.node == node).count() as u64 != number {
+        // A node that has restarted may send a different report, which replaces its earlier one.
+        self.parts.retain(|stored| stored.node != node || stored.digest == digest);
+        let next_number = self.parts.iter().filter(|stored| stored.node == node).count() as u64;
+        if number != next_number {
             return None;
         }
         self.parts.push(part);
         if !is_last {
             return None;
         }
-        let parts = self.parts.extract_if(.., |it| it.node == node);
-        read_value(&parts.map(|it| it.bytes).collect::<Vec<_>>().concat()).ok()
+        let parts = self.parts.extract_if(.., |stored| stored.node == node);
+        let chunks: Vec<Bytes> = parts.map(|stored| stored.bytes).collect();
+        read_value(&chunks.concat()).ok()
     }
 
-    /// Returns the size of a set that meets each majority, and the overlap of two fast quorums.
+    /// Returns how many acceptors must report, so that one of them is in each majority. With Fast
+    /// Paxos, one must also be in the overlap of any two fast quorums.
     fn reports_needed(&self, is_fast: bool, bugs: Bugs<Mutant>) -> usize {
-        let all = self.members.voters().len();
-        let mut missed = all - self.members.majority();
+        let acceptors = self.members.voters().len();
+        // So many acceptors can be outside a majority, or outside such an overlap.
+        let mut outside = acceptors - self.members.majority();
         if is_fast && !bugs.has(Mutant::FastQuorumsIgnored) {
-            missed = missed.max(2 * (all - Quorums::usual(&self.members).accept(Kind::Fast)));
+            let fast_quorum = Quorums::usual(&self.members).accept(Kind::Fast);
+            outside = outside.max(2 * (acceptors - fast_quorum));
         }
-        missed + usize::from(!bugs.has(Mutant::TooFewSealed))
+        if bugs.has(Mutant::TooFewSealed) { outside } else { outside + 1 }
     }
 
     /// Decides all that the reports have, and begins the next set.
     pub(super) fn replace(&mut self, next: &Members, bugs: Bugs<Mutant>) {
-        let (mut decisions, mut commits) = (Vec::new(), Vec::new());
+        let mut decisions = Vec::new();
+        let mut commits = Vec::new();
         for (_, votes) in mem::take(&mut self.reports) {
             decisions.extend(votes.decisions);
             commits.extend(votes.commits);
@@ -174,7 +190,10 @@ impl Acceptors {
             self.values.entry(name).or_insert(value);
         }
         self.committed.extend(votes::pick_committed(commits, bugs));
-        (self.number, self.members, self.is_closed) = (self.number + 1, next.clone(), false);
+
+        self.number += 1;
+        self.members = next.clone();
+        self.is_closed = false;
         self.parts.clear();
     }
 }

@@ -45,7 +45,8 @@ impl Founding {
             })
         };
         let mut members = self.view.members();
-        (members.next() == Some(self.node) && members.all(agrees)).then(|| self.view.clone())
+        let has_lowest_id = members.next() == Some(self.node);
+        (has_lowest_id && members.all(agrees)).then(|| self.view.clone())
     }
 
     /// Returns whether this node copies the first members that a peer has.

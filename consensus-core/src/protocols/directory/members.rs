@@ -19,13 +19,17 @@ pub fn members_of_groups(groups: &[Membership]) -> Option<Membership> {
             return None;
         }
         let Parts { voters, learners, witnesses, retired, contacts, .. } = group.parts();
-        voters.voters().for_each(|node| all.voters.insert(node));
+        for voter in voters.voters() {
+            all.voters.insert(voter);
+        }
         all.learners.extend(learners);
         all.witnesses.extend(witnesses);
         all.retired.extend(retired);
         all.contacts.extend(contacts.clone());
     }
-    all.learners.iter().for_each(|node| all.voters.remove(*node));
+    for learner in &all.learners {
+        all.voters.remove(*learner);
+    }
     all.retired.retain(|node| !all.voters.is_voter(*node) && !all.learners.contains(node));
     (!all.voters.is_empty()).then(|| Membership::of(all))
 }
@@ -34,6 +38,7 @@ impl Directory {
     /// Returns the members after [`Command::Follow`]. An outdated view undoes no addition and no
     /// removal, so the views of two nodes never take turns.
     pub(super) fn followed(&self, view: &Membership) -> Membership {
+        // Unite the two memberships. Each member of the view is at least a learner.
         let mut parts = self.members.parts().clone();
         parts.retired.extend(view.retired());
         parts.witnesses.extend(&view.parts().witnesses);
@@ -41,6 +46,8 @@ impl Directory {
         for (node, contact) in &view.parts().contacts {
             parts.contacts.entry(*node).or_insert_with(|| contact.clone());
         }
+
+        // A node that either has removed is gone. Any other votes if it does in either.
         let Parts { voters, learners, witnesses, retired, contacts, .. } = &mut parts;
         let stays = |node: &NodeId| !retired.contains(node);
         *voters = voters.voters().chain(view.voters().voters()).filter(stays).collect();
@@ -52,8 +59,8 @@ impl Directory {
 
     /// Returns the command that takes over the members of the groups, if they have changed.
     pub fn follow(&self, view: Membership) -> Option<Command> {
-        (!self.members.is_empty() && self.followed(&view) != self.members)
-            .then_some(Command::Follow(view))
+        let has_changed = !self.members.is_empty() && self.followed(&view) != self.members;
+        has_changed.then_some(Command::Follow(view))
     }
 
     /// Returns the command for an operator's change, unless the members already include it.
@@ -62,6 +69,7 @@ impl Directory {
     /// [`ChangeError`] if the change is invalid.
     pub fn change(&self, change: &Change) -> Result<Option<Command>, ChangeError> {
         let target = change.apply(&self.members)?;
+        // `Follow` never makes a voter a learner, so that needs a command of its own.
         if let Change::Demote { node } = change {
             return Ok((target != self.members).then_some(Command::Demote(*node)));
         }
@@ -74,20 +82,24 @@ impl Directory {
     /// A removed node stays a learner for as long as the directory needs its votes as an acceptor.
     pub fn next_change(&self, log: &Membership) -> Option<Change> {
         let wanted = &self.members;
-        let add = wanted.members().filter(|node| !log.is_member(*node)).map(|node| {
+        let additions = wanted.members().filter(|node| !log.is_member(*node)).map(|node| {
             Change::AddLearner { node, contact: wanted.contact(node).unwrap_or_default().into() }
         });
         // The state may be older than the log, and then does not know its newest members.
-        let known = log.members().filter(|it| wanted.is_member(*it) || wanted.is_retired(*it));
-        let votes = known.filter_map(|node| match (log.is_voter(node), wanted.is_voter(node)) {
-            (false, true) => Some(Change::Promote { node }),
-            (true, false) => Some(Change::Demote { node }),
-            (false, false) | (true, true) => None,
-        });
-        let is_needed = |node: NodeId| self.acceptors.awaited().any(|it| it == node);
-        let left = log.members().filter(|node| wanted.is_retired(*node) && !is_needed(*node));
-        let remove = left.map(|node| Change::Remove { node });
-        let steps: [Vec<Change>; 3] = [add.collect(), votes.collect(), remove.collect()];
+        let known =
+            log.members().filter(|node| wanted.is_member(*node) || wanted.is_retired(*node));
+        let role_changes =
+            known.filter_map(|node| match (log.is_voter(node), wanted.is_voter(node)) {
+                (false, true) => Some(Change::Promote { node }),
+                (true, false) => Some(Change::Demote { node }),
+                (false, false) | (true, true) => None,
+            });
+        let is_needed = |node: NodeId| self.acceptors.awaited().any(|awaited| awaited == node);
+        let departed = log.members().filter(|node| wanted.is_retired(*node) && !is_needed(*node));
+        let removals = departed.map(|node| Change::Remove { node });
+        // One change has steps of one kind: the first kind of which any are due.
+        let steps: [Vec<Change>; 3] =
+            [additions.collect(), role_changes.collect(), removals.collect()];
         steps.into_iter().find(|step| !step.is_empty()).map(Change::All)
     }
 }

@@ -153,7 +153,8 @@ impl Directory {
     ) -> Option<Command> {
         let voters = self.members.voters();
         groups.retain(|(group, _)| {
-            voters.voters().filter(|node| is_hosted(*group, *node)).count() >= voters.majority()
+            let hosts = voters.voters().filter(|node| is_hosted(*group, *node));
+            hosts.count() >= voters.majority()
         });
         (self.is_complete() && !groups.is_empty()).then_some(Command::AddGroups(groups))
     }
@@ -177,12 +178,12 @@ impl Directory {
             Command::Report(part) => {
                 self.acceptors.on_report(part, self.members.voters(), self.bugs);
             }
-            // Until then it is unknown which groups exist.
+            // Until all nodes have enrolled, it is unknown which groups exist.
             Command::Regions(_) if !self.is_complete() => {}
             Command::Regions(commands) => {
+                let exists = |group| self.groups.contains_key(&group);
                 for command in commands {
-                    self.regions
-                        .execute(command, &self.members, &|it| self.groups.contains_key(&it));
+                    self.regions.execute(command, &self.members, &exists);
                 }
             }
             Command::AcceptLoss(set) => {
@@ -192,14 +193,21 @@ impl Directory {
             }
         }
         self.unenrolled.retain(|node| self.members.is_member(*node));
-        // If no founder is left, the first set stays unknown.
-        let is_known = !self.acceptors.members().is_empty() || self.is_complete();
-        if is_known && self.acceptors.members() != self.members.voters() {
+        self.close_outdated_acceptors();
+    }
+
+    /// Begins to replace the acceptors if they are not the voters of the cluster.
+    fn close_outdated_acceptors(&mut self) {
+        // A founder names the first set when it enrolls. If no founder is left, the set stays
+        // unknown, and is closed once all nodes have enrolled.
+        let awaits_founder = self.acceptors.members().is_empty() && !self.is_complete();
+        if !awaits_founder && self.acceptors.members() != self.members.voters() {
             self.acceptors.close();
         }
     }
 
     fn on_enroll(&mut self, node: NodeId, first: Membership, groups: Vec<GroupId>) {
+        // The first node that enrolls says which others must do so.
         if self.members.is_empty() {
             self.unenrolled = first.members().collect();
             self.members = first;
@@ -215,6 +223,7 @@ impl Directory {
             return;
         }
         for (group, has_witnesses) in groups {
+            // The map of regions names the first members of a region.
             if self.regions.regions.contains_key(&group) {
                 continue;
             }

@@ -79,8 +79,8 @@ pub trait Voting: Decides {
 impl Voting for paxos::Role {
     fn vote_in(record: &paxos::Record) -> Option<(Rank, Bytes)> {
         match record {
-            paxos::Record::Accepted(it) => Some((it.ballot.into(), it.value.clone())),
-            paxos::Record::Chosen(it) => Some((Rank::CHOSEN, it.value.clone())),
+            paxos::Record::Accepted(vote) => Some((vote.ballot.into(), vote.value.clone())),
+            paxos::Record::Chosen(chosen) => Some((Rank::CHOSEN, chosen.value.clone())),
             paxos::Record::Round(_) | paxos::Record::Promised(_) => None,
         }
     }
@@ -89,8 +89,8 @@ impl Voting for paxos::Role {
 impl Voting for fast_paxos::Role {
     fn vote_in(record: &fast_paxos::Record) -> Option<(Rank, Bytes)> {
         match record {
-            fast_paxos::Record::Voted(it) => Some((it.round.into(), it.value.clone())),
-            fast_paxos::Record::Chosen(it) => Some((Rank::CHOSEN, it.value.clone())),
+            fast_paxos::Record::Voted(vote) => Some((vote.round.into(), vote.value.clone())),
+            fast_paxos::Record::Chosen(chosen) => Some((Rank::CHOSEN, chosen.value.clone())),
             fast_paxos::Record::Round(_) | fast_paxos::Record::Promised(_) => None,
         }
     }
@@ -99,26 +99,37 @@ impl Voting for fast_paxos::Role {
 /// Returns for each decision the value with the most votes in the highest round. If the votes are
 /// those of a quorum, no other value can be chosen.
 pub fn pick_values(mut votes: Vec<DecisionVote>) -> Vec<(String, Bytes)> {
+    // Sorting brings together the votes for one decision, and among these the equal ones.
     votes.sort_unstable();
-    let pick = |votes: &[DecisionVote]| {
-        let counted = votes.chunk_by(|a, b| a == b).filter_map(<[_]>::split_first);
-        let (vote, _) = counted.max_by_key(|(vote, equal)| (vote.rank, equal.len()))?;
-        Some((vote.name.clone(), vote.value.clone()))
-    };
-    votes.chunk_by(|a, b| a.name == b.name).filter_map(pick).collect()
+    let mut values = Vec::new();
+    for decision in votes.chunk_by(|vote, next| vote.name == next.name) {
+        let equal_votes = decision.chunk_by(|vote, next| vote == next);
+        let tallies = equal_votes.filter_map(|equal| Some((equal.first()?, equal.len())));
+        if let Some((winner, _)) = tallies.max_by_key(|(vote, count)| (vote.rank, *count)) {
+            values.push((winner.name.clone(), winner.value.clone()));
+        }
+    }
+    values
 }
 
 /// Returns the transactions in which the last vote of each participant is `Prepared`.
 pub(super) fn pick_committed(mut votes: Vec<CommitVote>, bugs: Bugs<Mutant>) -> Vec<TransactionId> {
+    // The order is by transaction, participant and rank, so a participant's latest vote is last.
     votes.sort_unstable();
     let is_prepared = |votes: &[CommitVote]| match votes.last().and_then(|vote| vote.accepted) {
         Some((rank, _)) if !rank.is_chosen() && bugs.has(Mutant::OpenCommitsAborted) => false,
         Some((_, is_prepared)) => is_prepared,
         None => bugs.has(Mutant::MissingVoteCommits),
     };
-    let pick = |votes: &[CommitVote]| {
-        let mut participants = votes.chunk_by(|a, b| a.participant == b.participant);
-        participants.all(is_prepared).then_some(votes.first()?.id)
-    };
-    votes.chunk_by(|a, b| a.id == b.id).filter_map(pick).collect()
+    let mut committed = Vec::new();
+    for transaction in votes.chunk_by(|vote, next| vote.id == next.id) {
+        let mut participants =
+            transaction.chunk_by(|vote, next| vote.participant == next.participant);
+        if participants.all(is_prepared)
+            && let Some(vote) = transaction.first()
+        {
+            committed.push(vote.id);
+        }
+    }
+    committed
 }
