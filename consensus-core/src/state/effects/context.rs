@@ -39,15 +39,18 @@ pub(crate) struct Collected {
 impl Collected {
     /// Ends a command. Returns whether its state must be deleted.
     pub(crate) fn take_deletion(&mut self, now: WallTime) -> bool {
-        let deletes = std::mem::take(&mut self.deletes) && self.counter.is_some();
+        let was_requested = std::mem::take(&mut self.deletes);
+        let group_has_effects = self.counter.is_some();
+        let deletes = was_requested && group_has_effects;
         if deletes {
-            self.add(Kind::Deletion, now, "", &[], 0);
+            self.add(Kind::Deletion, now, "", &[], None);
         }
         deletes
     }
 
+    /// Collects an effect of the running command. `period` is a repeating timer's, in milliseconds.
     #[track_caller]
-    fn add(&mut self, kind: Kind, time: WallTime, name: &str, value: &[u8], period: u64) {
+    fn add(&mut self, kind: Kind, time: WallTime, name: &str, value: &[u8], period: Option<u64>) {
         assert!(
             name.len() <= NAME_BYTES_MAX,
             "a name may have {NAME_BYTES_MAX} bytes, but this one has {}",
@@ -58,8 +61,11 @@ impl Collected {
             bytes <= VALUE_BYTES_MAX,
             "a timer, event or message may have {VALUE_BYTES_MAX} bytes, but this one has {bytes}"
         );
-        let item = Item::new(kind, time, self.key.as_bytes(), name.as_bytes(), value);
-        self.items.push(if period > 0 { item.with_period(period) } else { item });
+        let mut item = Item::new(kind, time, self.key.as_bytes(), name.as_bytes(), value);
+        if let Some(period) = period {
+            item = item.with_period(period);
+        }
+        self.items.push(item);
     }
 }
 
@@ -101,7 +107,7 @@ impl<S: StateMachine> Cx<S> {
         at: WallTime,
         command: impl Into<S::Command>,
     ) {
-        self.collected.add(Kind::Timer, at, name.as_ref(), &encode(&command.into()), 0);
+        self.collected.add(Kind::Timer, at, name.as_ref(), &encode(&command.into()), None);
     }
 
     /// Runs `command` after each `period`, which counts as at least a millisecond. Periods that were
@@ -115,13 +121,13 @@ impl<S: StateMachine> Cx<S> {
     ) {
         let period = u64::try_from(period.as_millis()).unwrap_or(u64::MAX).max(1);
         let at = WallTime(self.time().0.saturating_add(period));
-        self.collected.add(Kind::Timer, at, name.as_ref(), &encode(&command.into()), period);
+        self.collected.add(Kind::Timer, at, name.as_ref(), &encode(&command.into()), Some(period));
     }
 
     /// Removes this state's timer of this name, if it has one.
     #[track_caller]
     pub fn cancel(&mut self, name: impl AsRef<str>) {
-        self.collected.add(Kind::Cancel, self.time(), name.as_ref(), &[], 0);
+        self.collected.add(Kind::Cancel, self.time(), name.as_ref(), &[], None);
     }
 
     /// Emits an event to the subscribers.
@@ -130,7 +136,7 @@ impl<S: StateMachine> Cx<S> {
     where
         S: Emits,
     {
-        self.collected.add(Kind::Event, self.time(), "", &encode(&event.into()), 0);
+        self.collected.add(Kind::Event, self.time(), "", &encode(&event.into()), None);
     }
 
     /// Sends a command to a [`Target`] exactly once, or a value to a [`Sink`] at least once. Messages
@@ -144,7 +150,7 @@ impl<S: StateMachine> Cx<S> {
             )
         };
         let (kind, name, value) = to.address(message);
-        self.collected.add(kind, self.time(), name, &value, 0);
+        self.collected.add(kind, self.time(), name, &value, None);
     }
 
     /// Deletes this state and its timers when the command ends. Its messages are still delivered. A
@@ -163,15 +169,11 @@ impl<S: StateMachine> Cx<S> {
 
     /// Returns when the timer of this name is due, if the commands have left one.
     pub fn scheduled(&self, name: &str) -> Option<WallTime> {
-        let is_it = |it: &&Item| {
-            matches!(it.kind(), Kind::Timer | Kind::Cancel) && it.name() == name.as_bytes()
+        let sets_or_cancels = |effect: &&Item| {
+            matches!(effect.kind(), Kind::Timer | Kind::Cancel) && effect.name() == name.as_bytes()
         };
-        self.collected
-            .items
-            .iter()
-            .rfind(is_it)
-            .filter(|it| it.kind() == Kind::Timer)
-            .map(Item::time)
+        let latest = self.collected.items.iter().rfind(sets_or_cancels)?;
+        (latest.kind() == Kind::Timer).then(|| latest.time())
     }
 
     /// Returns the events that the commands have emitted.
@@ -179,18 +181,17 @@ impl<S: StateMachine> Cx<S> {
     where
         S: Emits,
     {
-        let events = self.collected.items.iter().filter(|it| it.kind() == Kind::Event);
-        events.filter_map(|it| read_value(it.value()).ok()).collect()
+        let events = self.collected.items.iter().filter(|effect| effect.kind() == Kind::Event);
+        events.filter_map(|event| read_value(event.value()).ok()).collect()
     }
 
     /// Returns how often the commands have sent this message to this recipient.
     pub fn times_sent<M>(&self, to: impl Recipient<M>, message: M) -> usize {
         let (kind, name, value) = to.address(message);
-        self.collected
-            .items
-            .iter()
-            .filter(|it| (it.kind(), it.name(), it.value()) == (kind, name.as_bytes(), &value))
-            .count()
+        let is_same = |effect: &&Item| {
+            effect.kind() == kind && effect.name() == name.as_bytes() && effect.value() == value
+        };
+        self.collected.items.iter().filter(is_same).count()
     }
 
     /// Returns whether a command has called [`delete`](Self::delete).
@@ -262,7 +263,8 @@ impl<T: StateMachine, M: Into<T::Command>> Recipient<M> for Target<T> {
 
 impl<T: StateMachine, M: Into<T::Command>> Recipient<M> for KeyTarget<T> {
     fn address(self, message: M) -> (Kind, &'static str, Vec<u8>) {
-        (Kind::Message, self.0.0, with_key(&self.1, &encode(&message.into())))
+        let Self(Target(family, _), key) = self;
+        (Kind::Message, family, with_key(&key, &encode(&message.into())))
     }
 }
 

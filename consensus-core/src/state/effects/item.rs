@@ -11,6 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 
 use crate::base::{codec::DecodeError, time::WallTime};
 
+// The offsets of the fields in the header, and its length.
 const REVISION: usize = 1;
 const TIME: usize = 9;
 const PERIOD: usize = 17;
@@ -38,6 +39,7 @@ pub enum Kind {
     DeadLetter,
 }
 
+/// The kinds, by the byte that encodes them.
 const KINDS: [Kind; 7] = [
     Kind::Timer,
     Kind::Cancel,
@@ -56,11 +58,13 @@ impl Item {
     /// Creates an item without a revision.
     pub fn new(kind: Kind, time: WallTime, key: &[u8], name: &[u8], value: &[u8]) -> Self {
         let length = |part: &[u8]| (part.len() as u32).to_le_bytes();
+        let no_revision = [0; 8];
+        let no_period = [0; 8];
         let parts: [&[u8]; 9] = [
             &[kind as u8],
-            &[0; 8],
+            &no_revision,
             &time.0.to_le_bytes(),
-            &[0; 8],
+            &no_period,
             &length(key),
             &length(name),
             key,
@@ -70,6 +74,7 @@ impl Item {
         Self(parts.concat().into())
     }
 
+    /// Decodes an item, and checks its kind and its lengths.
     pub(super) fn read(bytes: &[u8]) -> Result<Self, DecodeError> {
         let item = Self(bytes.into());
         let is_known = bytes.first().is_some_and(|kind| usize::from(*kind) < KINDS.len());
@@ -83,19 +88,21 @@ impl Item {
     /// Returns the item with this revision.
     #[must_use]
     pub fn with_revision(self, revision: u64) -> Self {
-        self.with(REVISION, revision)
+        self.with_field(REVISION, revision)
     }
 
     pub(crate) fn with_time(self, time: WallTime) -> Self {
-        self.with(TIME, time.0)
+        self.with_field(TIME, time.0)
     }
 
     pub(super) fn with_period(self, milliseconds: u64) -> Self {
-        self.with(PERIOD, milliseconds)
+        self.with_field(PERIOD, milliseconds)
     }
 
-    fn with(mut self, at: usize, number: u64) -> Self {
-        let place = Arc::make_mut(&mut self.0).get_mut(at..at + 8).expect("an item has a header");
+    /// Overwrites the number at an offset in the header.
+    fn with_field(mut self, offset: usize, number: u64) -> Self {
+        let place =
+            Arc::make_mut(&mut self.0).get_mut(offset..offset + 8).expect("an item has a header");
         place.copy_from_slice(&number.to_le_bytes());
         self
     }
@@ -120,7 +127,8 @@ impl Item {
 
     /// Returns the period of a repeating timer, in milliseconds.
     pub fn period(&self) -> Option<u64> {
-        Some(u64::from_le_bytes(self.field(PERIOD))).filter(|period| *period > 0)
+        let period = u64::from_le_bytes(self.field(PERIOD));
+        (period > 0).then_some(period)
     }
 
     /// Returns the key of the state whose command has made the item; empty outside of families.
@@ -167,9 +175,10 @@ impl Item {
         twox_hash::XxHash3_64::oneshot_with_seed(seed, self.key())
     }
 
+    /// Returns the bytes at an offset, or zeros if the item is too short.
     #[inline]
-    fn field<const LENGTH: usize>(&self, at: usize) -> [u8; LENGTH] {
-        self.0.get(at..).and_then(<[u8]>::first_chunk).copied().unwrap_or([0; LENGTH])
+    fn field<const LENGTH: usize>(&self, offset: usize) -> [u8; LENGTH] {
+        self.0.get(offset..).and_then(<[u8]>::first_chunk).copied().unwrap_or([0; LENGTH])
     }
 
     #[inline]

@@ -37,7 +37,7 @@ impl ItemList {
         self.bytes
     }
 
-    /// Returns the length in a snapshot.
+    /// Returns the length in a snapshot, where each item follows its length of 4 bytes.
     pub(super) fn encoded_bytes(&self) -> usize {
         self.encoded_bytes + 4 * self.length
     }
@@ -63,35 +63,45 @@ impl ItemList {
 
     /// Returns an item of a list that is sorted by revision.
     pub(crate) fn find(&self, revision: u64) -> Option<&Item> {
-        self.after(revision.checked_sub(1)?).next().filter(|item| item.revision() == revision)
+        let previous = revision.checked_sub(1)?;
+        self.after(previous).next().filter(|item| item.revision() == revision)
     }
 
-    /// Returns the items from a place on.
+    /// Returns the items from the first one on for which `is_before` is false.
     pub(super) fn seek<'a>(
         &'a self,
         is_before: IsBefore<'_>,
     ) -> impl Iterator<Item = &'a Item> + use<'a> {
-        let (chunk, mut at) = self.place(is_before);
-        self.chunks.range(chunk..).flat_map(move |items| items.range(std::mem::take(&mut at)..))
+        let (first_chunk, mut skipped) = self.place(is_before);
+        self.chunks.range(first_chunk..).flat_map(move |items| {
+            // Only the first chunk has items to skip.
+            let start = std::mem::take(&mut skipped);
+            items.range(start..)
+        })
     }
 
+    /// Finds the first item for which `is_before` is false. Returns the index of its chunk, and its
+    /// index in that chunk. Without such an item, the chunk is the one past the end.
     fn place(&self, is_before: IsBefore<'_>) -> (usize, usize) {
         let chunk = self.chunks.partition_point(|items| items.back().is_some_and(is_before));
-        (chunk, self.chunks.get(chunk).map_or(0, |items| items.partition_point(is_before)))
+        let at = self.chunks.get(chunk).map_or(0, |items| items.partition_point(is_before));
+        (chunk, at)
     }
 
     pub(super) fn push(&mut self, item: Item) {
-        self.count(&item);
+        self.add_to_totals(&item);
         match self.chunks.back_mut().filter(|items| items.len() < CHUNK_ITEMS) {
             Some(items) => Arc::make_mut(items).push_back(item),
             None => self.chunks.push_back(Arc::new([item].into())),
         }
     }
 
+    /// Inserts an item after those for which `is_before` is true. A chunk that overflows is halved.
     pub(super) fn insert(&mut self, item: &Item, is_before: IsBefore<'_>) {
         let (chunk, at) = self.place(is_before);
         let Some(items) = self.chunks.get_mut(chunk).map(Arc::make_mut) else {
-            return self.push(item.clone());
+            self.push(item.clone());
+            return;
         };
         items.insert(at, item.clone());
         if items.len() > CHUNK_ITEMS {
@@ -99,10 +109,10 @@ impl ItemList {
             items.shrink_to_fit();
             self.chunks.insert(chunk + 1, Arc::new(rest));
         }
-        self.count(item);
+        self.add_to_totals(item);
     }
 
-    fn count(&mut self, item: &Item) {
+    fn add_to_totals(&mut self, item: &Item) {
         self.length += 1;
         self.bytes += item.size();
         self.encoded_bytes += item.encoded().len();
@@ -116,8 +126,8 @@ impl ItemList {
         is_wanted: &dyn Fn(&Item) -> bool,
     ) -> Option<Item> {
         let (chunk, at) = self.place(is_before);
-        self.chunks.get(chunk)?.get(at).filter(|item| is_wanted(item))?;
-        self.remove_at(chunk, at)
+        let found = self.chunks.get(chunk)?.get(at)?;
+        if is_wanted(found) { self.remove_at(chunk, at) } else { None }
     }
 
     /// Removes an item from a list that is sorted by revision.
@@ -155,7 +165,9 @@ mod tests {
     // Goal: under random changes the list equals a set, and an earlier copy stays as it was.
     #[test]
     fn list_equals_a_set() {
-        let (mut list, mut set, mut copies) = (ItemList::default(), BTreeSet::new(), Vec::new());
+        let mut list = ItemList::default();
+        let mut set = BTreeSet::new();
+        let mut copies = Vec::new();
         for step in 0..20_000_u64 {
             let revision = twox_hash::XxHash3_64::oneshot(&step.to_le_bytes()) % 3_000;
             assert_eq!(list.remove_revision(revision).is_some(), set.remove(&revision));
@@ -165,7 +177,9 @@ mod tests {
                 list.insert(&item, &|other| other.revision() < revision);
                 set.insert(revision);
             }
-            copies.extend((step % 500 == 0).then(|| (list.clone(), set.clone())));
+            if step % 500 == 0 {
+                copies.push((list.clone(), set.clone()));
+            }
         }
         for (list, set) in copies {
             assert!(list.after(700).map(Item::revision).eq(set.range(701..).copied()));

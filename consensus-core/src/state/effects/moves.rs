@@ -2,6 +2,9 @@
 //!
 //! Revisions stay as they are, and grow for each key. After a merge, two keys may have events with
 //! the same revision. Messages never do: such a merge is refused until one of them has arrived.
+//!
+//! A *mark* says that the messages between two [`Spans`] were applied up to a revision. Marks move
+//! with the receivers, so that no message is applied twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -75,43 +78,41 @@ impl Spans {
     }
 }
 
+/// Returns the key of the state to which a message goes.
 fn receiver(message: &Item) -> &[u8] {
     split_key(message.value()).unwrap_or_default().0
 }
 
 /// Returns whether an item moves with a span. A dead letter belongs to the state that refused it.
-fn is_in(item: &Item, layout: Layout, span: Option<&Span>) -> bool {
-    span.is_some_and(|span| {
-        layout
-            .is_in(if item.kind() == Kind::DeadLetter { receiver(item) } else { item.key() }, span)
-    })
+fn is_in(item: &Item, layout: Layout, span: &Span) -> bool {
+    let key = if item.kind() == Kind::DeadLetter { receiver(item) } else { item.key() };
+    layout.is_in(key, span)
 }
 
 impl Tables {
     /// Returns the marks of a sender that may cover some of the messages from `first` on.
     pub(crate) fn marks(&self, sender: &str, first: u64) -> Vec<(Spans, u64)> {
-        self.numbers
-            .spans
-            .marks
-            .get(sender)
-            .into_iter()
-            .flatten()
-            .filter(|it| it.1 >= first)
-            .cloned()
-            .collect()
+        let Some(marks) = self.numbers.spans.marks.get(sender) else { return Vec::new() };
+        marks.iter().filter(|(_, upto)| *upto >= first).cloned().collect()
     }
 
+    /// Records that a sender's messages within `spans` were applied up to the revision `upto`. No
+    /// mark is kept that another one implies.
     pub(crate) fn add_mark(&mut self, sender: String, spans: Spans, upto: u64) {
         let marks = self.numbers.spans.marks.entry(sender).or_default();
-        if !marks.iter().any(|(known, last)| *last >= upto && known.covers(&spans)) {
-            marks.retain(|(known, last)| *last > upto || !spans.covers(known));
-            marks.push((spans, upto));
+        let is_implied =
+            marks.iter().any(|(known, known_upto)| *known_upto >= upto && known.covers(&spans));
+        if is_implied {
+            return;
         }
+        marks.retain(|(known, known_upto)| *known_upto > upto || !spans.covers(known));
+        marks.push((spans, upto));
     }
 
     /// Returns up to which revision events are no longer retained, for each part of a span.
     pub(super) fn dropped_within(&self, span: &Span) -> impl Iterator<Item = (Span, u64)> {
-        self.numbers.spans.dropped.within(span).map(|(span, it)| (span, self.dropped().max(*it)))
+        let parts = self.numbers.spans.dropped.within(span);
+        parts.map(|(part, dropped_elsewhere)| (part, self.dropped().max(*dropped_elsewhere)))
     }
 
     /// Records that a region has begun at this position.
@@ -119,12 +120,18 @@ impl Tables {
         let bounds = &mut self.numbers.spans.former_bounds;
         bounds.retain(|bound| bound != position);
         bounds.push(position.to_owned());
+
+        // Only the newest bounds stay, as far as they fit into the limit.
+        let mut kept = 0;
         let mut bytes = 0;
-        let newest = bounds.iter().rev().take(FORMER_BOUNDS_LIMIT.items).take_while(|bound| {
+        for bound in bounds.iter().rev().take(FORMER_BOUNDS_LIMIT.items) {
             bytes += bound.len();
-            bytes <= FORMER_BOUNDS_LIMIT.bytes
-        });
-        let dropped = bounds.len() - newest.count();
+            if bytes > FORMER_BOUNDS_LIMIT.bytes {
+                break;
+            }
+            kept += 1;
+        }
+        let dropped = bounds.len() - kept;
         bounds.drain(..dropped);
     }
 
@@ -141,30 +148,35 @@ impl Tables {
         let mut neighbours = events.iter().zip(events.iter().skip(1));
         let (lower, upper) =
             neighbours.find(|(lower, upper)| lower.revision() == upper.revision())?;
-        let [lower, upper] = [lower, upper].map(|event| layout.position(event.key()));
+        let lower_position = layout.position(lower.key());
+        let upper_position = layout.position(upper.key());
         let mut bounds = self.numbers.spans.former_bounds.iter();
-        bounds.find(|bound| lower < **bound && **bound <= upper).cloned()
+        bounds.find(|bound| lower_position < **bound && **bound <= upper_position).cloned()
     }
 
-    /// Adds the items of a span after `revisions` to `out`. Returns whether that were all.
+    /// Adds the next events, messages and dead letters of a span to `out`, until `bytes_left` is
+    /// used up. Returns whether it has reached the end of all three lists.
+    ///
+    /// `revisions` has the last revision that was read from each list, and is advanced.
     pub(crate) fn read_span(
         &self,
         layout: Layout,
         span: &Span,
         revisions: &mut [u64; 3],
-        left: &mut usize,
+        bytes_left: &mut usize,
         out: &mut Vec<Item>,
     ) -> bool {
-        for (list, last) in
-            [&self.events, &self.outbox, &self.dead_letters].into_iter().zip(revisions)
-        {
-            for (examined, item) in list.after(*last).enumerate() {
-                if item.revision() > *last && (*left == 0 || examined >= EXAMINED_MAX) {
+        let lists = [&self.events, &self.outbox, &self.dead_letters];
+        for (list, last_read) in lists.into_iter().zip(revisions) {
+            for (examined, item) in list.after(*last_read).enumerate() {
+                let is_full = *bytes_left == 0 || examined >= EXAMINED_MAX;
+                // The next call begins after a revision, so items that share one stay together.
+                if is_full && item.revision() > *last_read {
                     return false;
                 }
-                *last = item.revision();
-                if is_in(item, layout, Some(span)) {
-                    *left = left.saturating_sub(item.encoded().len());
+                *last_read = item.revision();
+                if is_in(item, layout, span) {
+                    *bytes_left = bytes_left.saturating_sub(item.encoded().len());
                     out.push(item.clone());
                 }
             }
@@ -172,21 +184,25 @@ impl Tables {
         true
     }
 
+    /// Returns what the target of a hand-over of `span` learns with the last page.
     pub(crate) fn remainder(&self, layout: Layout, span: &Span, keeps_marks: bool) -> Remainder {
         let left = [&self.outbox, &self.dead_letters].map(|list| {
-            list.iter().filter(|it| is_in(it, layout, Some(span))).map(Item::revision).collect()
+            list.iter().filter(|message| is_in(message, layout, span)).map(Item::revision).collect()
         });
         let mut remainder =
             Remainder { left, is_suspended: self.is_suspended(), ..Remainder::default() };
         if keeps_marks {
-            (remainder.delivered, remainder.numbers) =
-                (self.numbers.delivered.clone(), self.numbers.spans.clone());
+            remainder.delivered = self.numbers.delivered.clone();
+            remainder.numbers = self.numbers.spans.clone();
         }
-        self.dropped_within(span).for_each(|(span, it)| remainder.numbers.dropped.set(&span, it));
+        for (part, dropped) in self.dropped_within(span) {
+            remainder.numbers.dropped.set(&part, dropped);
+        }
         remainder
     }
 
-    /// Takes the items of a page.
+    /// Takes the items of a page. Timers are stored at once, and the others wait in `staged` for
+    /// [`Self::activate`]. Only the last page has a `remainder`.
     pub(crate) fn stage(
         &mut self,
         staged: &mut Staged,
@@ -198,29 +214,74 @@ impl Tables {
         }
         let Some(remainder) = remainder else { return Ok(()) };
         let [messages, _] = &remainder.left;
-        if messages.iter().any(|it| self.outbox.find(*it).is_some()) {
+        // Messages are acknowledged by their revisions, so no two in an outbox may share one.
+        if messages.iter().any(|revision| self.outbox.find(*revision).is_some()) {
             return Err("both regions have messages that wait; see `outbox list`");
         }
         staged.remainder = remainder;
         Ok(())
     }
 
-    /// Takes over the effects of `span`. `own` is the span that the group has had so far.
+    /// Takes over the effects of `span`. `previous_span` is what the group has owned so far, which
+    /// is `None` for the target of a split.
     pub(crate) fn activate(
         &mut self,
         span: &Span,
-        own: Option<&Span>,
+        previous_span: Option<&Span>,
         Staged { items, remainder }: Staged,
     ) {
-        let Remainder { left: [messages, letters], delivered, numbers, is_suspended } = remainder;
-        let (mut events, mut outbox) = (Vec::new(), Vec::new());
+        let Remainder { left: [messages_left, letters_left], delivered, numbers, is_suspended } =
+            remainder;
+        self.adopt_items(items, &messages_left, &letters_left);
+        for (sender, upto) in delivered {
+            let known = self.numbers.delivered.entry(sender).or_default();
+            *known = upto.max(*known);
+        }
+        self.adopt_marks(span, numbers.marks);
+        let bounds =
+            numbers.former_bounds.into_iter().filter(|bound| span.contains(bound.as_bytes()));
+        self.numbers.spans.former_bounds.extend(bounds);
+
+        // What this group has dropped so far must not count for the new span. So that revision
+        // moves from the number for the whole group into the map by span.
+        let mut dropped = numbers.dropped;
+        if let Some(previous_span) = previous_span {
+            for (part, revision) in self.dropped_within(previous_span) {
+                dropped.set(&part, revision);
+            }
+        }
+        self.numbers.dropped = 0;
+        self.numbers.spans.dropped = dropped;
+
+        let is_merge = previous_span.is_some();
+        if is_merge {
+            self.numbers.spans.merged_at = self.counter();
+            // An operator may have resumed one of the two just now.
+            self.numbers.is_suspended &= is_suspended;
+        } else {
+            self.numbers.spans.merged_at = numbers.merged_at;
+            self.numbers.is_suspended = is_suspended;
+        }
+    }
+
+    /// Stores staged items. The source may have removed messages and dead letters after they were
+    /// copied, so only those count whose revisions it had left at the end.
+    fn adopt_items(
+        &mut self,
+        items: Vec<Item>,
+        messages_left: &BTreeSet<u64>,
+        letters_left: &BTreeSet<u64>,
+    ) {
+        let mut events = Vec::new();
+        let mut messages = Vec::new();
         for item in items {
             match item.kind() {
                 Kind::Event | Kind::Deletion => events.push(item),
-                Kind::Message | Kind::SinkMessage if messages.contains(&item.revision()) => {
-                    outbox.push(item)
+                Kind::Message | Kind::SinkMessage if messages_left.contains(&item.revision()) => {
+                    messages.push(item);
                 }
-                Kind::DeadLetter if letters.contains(&item.revision()) => {
+                Kind::DeadLetter if letters_left.contains(&item.revision()) => {
+                    // A dead letter of this group may have the same revision.
                     let revision = self.next_revision();
                     self.dead_letters.push(item.with_revision(revision));
                 }
@@ -231,72 +292,71 @@ impl Tables {
                 | Kind::Cancel => {}
             }
         }
-        (self.events, self.outbox) = (merged(&self.events, events), merged(&self.outbox, outbox));
-        for (sender, last) in delivered {
-            let known = self.numbers.delivered.entry(sender).or_default();
-            *known = last.max(*known);
-        }
-        for (sender, marks) in numbers.marks {
+        self.events = merged(&self.events, events);
+        self.outbox = merged(&self.outbox, messages);
+    }
+
+    /// Takes over the source's marks, narrowed to the receivers within `span`.
+    fn adopt_marks(&mut self, span: &Span, marks_by_sender: BTreeMap<String, Vec<(Spans, u64)>>) {
+        for (sender, marks) in marks_by_sender {
             for (spans, upto) in marks {
                 if let Some(receivers) = spans.receivers.and(span) {
                     self.add_mark(sender.clone(), Spans { receivers, ..spans }, upto);
                 }
             }
         }
-        let bounds = numbers.former_bounds.into_iter();
-        self.numbers
-            .spans
-            .former_bounds
-            .extend(bounds.filter(|bound| span.contains(bound.as_bytes())));
-        let mut dropped = numbers.dropped;
-        own.into_iter()
-            .flat_map(|it| self.dropped_within(it))
-            .for_each(|(span, it)| dropped.set(&span, it));
-        (self.numbers.dropped, self.numbers.spans.dropped) = (0, dropped);
-        self.numbers.spans.merged_at = own.map_or(numbers.merged_at, |_| self.counter());
-        // An operator may have resumed one of the two just now.
-        self.numbers.is_suspended = is_suspended && (own.is_none() || self.is_suspended());
     }
 
-    /// Removes the messages and dead letters of other groups' keys.
-    pub(crate) fn keep_messages(&mut self, own: &Ownership) {
-        (self.outbox, self.dead_letters) =
-            (owned(&self.outbox, own), owned(&self.dead_letters, own));
+    /// Removes the messages and dead letters of other groups' keys, and narrows the marks to the
+    /// receivers that this group owns.
+    pub(crate) fn keep_messages(&mut self, ownership: &Ownership) {
+        self.outbox = owned(&self.outbox, ownership);
+        self.dead_letters = owned(&self.dead_letters, ownership);
         for marks in self.numbers.spans.marks.values_mut() {
-            marks.retain_mut(|(it, _)| {
-                own.span
-                    .as_ref()
-                    .and_then(|own| own.and(&it.receivers))
-                    .map(|own| it.receivers = own)
-                    .is_some()
+            marks.retain_mut(|(spans, _)| {
+                let Some(owned_span) = &ownership.span else { return false };
+                let Some(receivers) = owned_span.and(&spans.receivers) else { return false };
+                spans.receivers = receivers;
+                true
             });
         }
     }
 
     /// Removes the events of other groups' keys.
-    pub(crate) fn keep_events(&mut self, own: &Ownership) {
-        self.events = owned(&self.events, own);
-        let is_own = |bound: &String| own.span.iter().any(|span| span.contains(bound.as_bytes()));
-        self.numbers.spans.former_bounds.retain(is_own);
+    pub(crate) fn keep_events(&mut self, ownership: &Ownership) {
+        self.events = owned(&self.events, ownership);
+        let is_owned = |bound: &String| {
+            ownership.span.as_ref().is_some_and(|span| span.contains(bound.as_bytes()))
+        };
+        self.numbers.spans.former_bounds.retain(is_owned);
     }
 }
 
-fn owned(list: &ItemList, own: &Ownership) -> ItemList {
+/// Returns the items of a list that belong to the group's span.
+fn owned(list: &ItemList, ownership: &Ownership) -> ItemList {
     let mut kept = ItemList::default();
-    list.iter()
-        .filter(|it| is_in(it, own.layout, own.span.as_ref()))
-        .for_each(|it| kept.push(it.clone()));
+    let Some(span) = &ownership.span else { return kept };
+    for item in list.iter() {
+        if is_in(item, ownership.layout, span) {
+            kept.push(item.clone());
+        }
+    }
     kept
 }
 
-/// Merges by revision. `upper` has the higher positions, so equal revisions are in their order.
+/// Merges the items of two neighbouring spans by revision. Of two with the same revision, the one
+/// from the lower span comes first.
 fn merged(lower: &ItemList, upper: Vec<Item>) -> ItemList {
-    let (mut all, mut upper) = (ItemList::default(), upper.into_iter().peekable());
-    for item in lower.iter() {
-        std::iter::from_fn(|| upper.next_if(|it| it.revision() < item.revision()))
-            .for_each(|it| all.push(it));
-        all.push(item.clone());
+    let mut all = ItemList::default();
+    let mut upper = upper.into_iter().peekable();
+    for lower_item in lower.iter() {
+        while let Some(earlier) = upper.next_if(|next| next.revision() < lower_item.revision()) {
+            all.push(earlier);
+        }
+        all.push(lower_item.clone());
     }
-    upper.for_each(|it| all.push(it));
+    for upper_item in upper {
+        all.push(upper_item);
+    }
     all
 }

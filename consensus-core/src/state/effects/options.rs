@@ -31,7 +31,8 @@ impl Limit {
 
     /// Returns the first items, as far as they fit. The first one always does.
     pub(crate) fn take(self, items: &mut dyn Iterator<Item = &Item>) -> Vec<Item> {
-        let (mut taken, mut bytes) = (Vec::new(), 0);
+        let mut taken = Vec::new();
+        let mut bytes = 0;
         for item in items.take(self.items) {
             bytes += item.encoded().len();
             if bytes > self.bytes && !taken.is_empty() {

@@ -73,9 +73,8 @@ impl EffectCommand {
 
     /// Returns the deletion of the state whose key `operation` begins with, or of the only state.
     pub fn deletion(operation: &[u8]) -> Self {
-        Self::Delete(
-            String::from_utf8_lossy(split_key(operation).unwrap_or_default().0).into_owned(),
-        )
+        let (key, _) = split_key(operation).unwrap_or_default();
+        Self::Delete(String::from_utf8_lossy(key).into_owned())
     }
 
     /// Returns the command as a client sends it.

@@ -1,5 +1,7 @@
 //! Lists the keys of a group in pages.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -33,6 +35,7 @@ pub struct KeyPage {
 }
 
 impl KeyRange {
+    /// Returns the lowest key that the range can have.
     #[doc(hidden)]
     pub fn first(&self) -> &str {
         (&self.start).max(&self.prefix)
@@ -51,33 +54,39 @@ impl KeyRange {
         keys: &mut dyn Iterator<Item = &str>,
         answer: &dyn Fn(&str) -> Option<Result<Bytes, E>>,
     ) -> Result<KeyPage, E> {
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let keys_max = self.limit.clamp(1, PAGE_KEYS_MAX);
+        let mut page = KeyPage::default();
+        let mut bytes = 0;
         for (examined, key) in keys.take_while(|key| self.reaches(key)).enumerate() {
-            if entries.len() < self.limit.clamp(1, PAGE_KEYS_MAX) && examined < EXAMINED_MAX {
-                let Some(answer) = answer(key).transpose()? else { continue };
-                bytes += key.len() + answer.len();
-                if bytes <= PAGE_LIMIT.bytes || entries.is_empty() {
-                    entries.push((key.to_owned(), answer));
-                    continue;
-                }
+            if page.entries.len() >= keys_max || examined >= EXAMINED_MAX {
+                page.next = Some(key.to_owned());
+                break;
             }
-            return Ok(KeyPage { entries, next: Some(key.to_owned()) });
+            let Some(answer) = answer(key).transpose()? else { continue };
+            bytes += key.len() + answer.len();
+            // The first entry may have any size, so that the scan always advances.
+            if bytes > PAGE_LIMIT.bytes && !page.entries.is_empty() {
+                page.next = Some(key.to_owned());
+                break;
+            }
+            page.entries.push((key.to_owned(), answer));
         }
-        Ok(KeyPage { entries, next: None })
+        Ok(page)
     }
 }
 
 impl KeyPage {
     /// Merges the pages of all groups of a family, as far as each of them reaches.
     pub fn merge(pages: Vec<Self>, limit: usize) -> Self {
-        let next = pages.iter().filter_map(|page| page.next.clone()).min();
-        let mut sorted = std::collections::BTreeMap::new();
+        // From this key on, some group may have keys that its page lacks.
+        let first_unread = pages.iter().filter_map(|page| page.next.clone()).min();
+        let mut sorted = BTreeMap::new();
         sorted.extend(pages.into_iter().flat_map(|page| page.entries));
-        let mut covered =
-            sorted.into_iter().filter(|(key, _)| next.as_ref().is_none_or(|next| key < next));
-        Self {
-            entries: covered.by_ref().take(limit).collect(),
-            next: covered.next().map(|(key, _)| key).or(next),
-        }
+
+        let is_covered = |key: &String| first_unread.as_ref().is_none_or(|unread| key < unread);
+        let mut covered = sorted.into_iter().filter(|(key, _)| is_covered(key));
+        let entries = covered.by_ref().take(limit).collect();
+        let first_beyond_limit = covered.next().map(|(key, _)| key);
+        Self { entries, next: first_beyond_limit.or(first_unread) }
     }
 }

@@ -58,11 +58,13 @@ pub(crate) struct Numbers {
     pub(super) spans: SpanNumbers,
 }
 
-fn due(timer: &Item) -> (WallTime, u64, &[u8]) {
+/// Returns what `Tables::timers` is sorted by.
+fn time_order(timer: &Item) -> (WallTime, u64, &[u8]) {
     (timer.time(), timer.revision(), timer.key())
 }
 
-fn named(timer: &Item) -> (&[u8], &[u8]) {
+/// Returns what `Tables::named_timers` is sorted by.
+fn name_order(timer: &Item) -> (&[u8], &[u8]) {
     (timer.key(), timer.name())
 }
 
@@ -106,13 +108,12 @@ impl Tables {
     /// Events count only by their revisions, since releases may retain different numbers of them.
     pub fn digest(&self) -> Option<u64> {
         let Numbers { counter, is_suspended, delivered, tokens, .. } = &self.numbers;
+        if *counter == 0 {
+            return None;
+        }
         let lists = self.timers.digest() ^ self.outbox.digest() ^ self.dead_letters.digest();
-        (*counter > 0).then(|| {
-            twox_hash::XxHash3_64::oneshot_with_seed(
-                lists,
-                &to_compact(&(counter, is_suspended, delivered, tokens)),
-            )
-        })
+        let numbers = to_compact(&(counter, is_suspended, delivered, tokens));
+        Some(twox_hash::XxHash3_64::oneshot_with_seed(lists, &numbers))
     }
 
     pub(crate) fn next_revision(&mut self) -> u64 {
@@ -139,7 +140,9 @@ impl Tables {
             let item = item.with_revision(self.next_revision());
             match item.kind() {
                 Kind::Timer => self.set_timer(&item),
-                Kind::Cancel => drop(self.cancel_timer(item.key(), item.name())),
+                Kind::Cancel => {
+                    self.cancel_timer(item.key(), item.name());
+                }
                 Kind::Event => self.add_event(item, retained),
                 Kind::Deletion => {
                     if !self.bugs.has(Mutant::DeleteKeepsTimers) {
@@ -158,25 +161,30 @@ impl Tables {
         if !self.bugs.has(Mutant::CounterNotRaised) {
             self.numbers.counter = self.numbers.counter.max(first);
         }
-        (self.events, self.numbers.dropped) = (ItemList::default(), self.numbers.counter);
+        self.events = ItemList::default();
+        self.numbers.dropped = self.numbers.counter;
         self.numbers.is_suspended = true;
-        self.numbers.tokens.values_mut().for_each(|token| *token = 0);
+        for token in self.numbers.tokens.values_mut() {
+            *token = 0;
+        }
     }
 }
 
 /// Timers.
 impl Tables {
     pub(crate) fn timers_of<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a Item> {
-        self.named_timers.seek(&|it| it.key() < key).take_while(move |it| it.key() == key)
+        self.named_timers
+            .seek(&|timer| timer.key() < key)
+            .take_while(move |timer| timer.key() == key)
     }
 
     /// Returns the keys from `first` on that have timers.
     pub(crate) fn timer_keys<'a>(&'a self, first: &str) -> impl Iterator<Item = &'a str> + use<'a> {
-        let first = self.named_timers.seek(&|it| it.key() < first.as_bytes()).next();
-        let timers = std::iter::successors(first, |last| {
-            self.named_timers.seek(&|it| it.key() <= last.key()).next()
+        let first_timer = self.named_timers.seek(&|timer| timer.key() < first.as_bytes()).next();
+        let one_for_each_key = std::iter::successors(first_timer, |last| {
+            self.named_timers.seek(&|timer| timer.key() <= last.key()).next()
         });
-        timers.filter_map(|it| str::from_utf8(it.key()).ok())
+        one_for_each_key.filter_map(|timer| str::from_utf8(timer.key()).ok())
     }
 
     pub(crate) fn cancel_timers(&mut self, key: &[u8]) {
@@ -185,32 +193,35 @@ impl Tables {
         }
     }
 
+    /// Stores a timer in both lists. It replaces the one with the same key and name.
     pub(super) fn set_timer(&mut self, timer: &Item) {
         self.cancel_timer(timer.key(), timer.name());
-        self.named_timers.insert(timer, &|it| named(it) < named(timer));
-        self.timers.insert(timer, &|it| due(it) < due(timer));
+        self.named_timers.insert(timer, &|stored| name_order(stored) < name_order(timer));
+        self.timers.insert(timer, &|stored| time_order(stored) < time_order(timer));
     }
 
+    /// Removes a timer from both lists, and returns it.
     pub(crate) fn cancel_timer(&mut self, key: &[u8], name: &[u8]) -> Option<Item> {
-        let timer = self
-            .named_timers
-            .remove(&|it| named(it) < (key, name), &|it| named(it) == (key, name))?;
-        self.timers.remove(&|it| due(it) < due(&timer), &|_| true)
+        let is_before = |stored: &Item| name_order(stored) < (key, name);
+        let is_wanted = |stored: &Item| name_order(stored) == (key, name);
+        let timer = self.named_timers.remove(&is_before, &is_wanted)?;
+        // Both lists have the same timers, so the one at this place needs no check.
+        self.timers.remove(&|stored| time_order(stored) < time_order(&timer), &|_| true)
     }
 
     /// Removes a timer that fires, or sets its next period. Returns false if it is gone.
     pub(crate) fn begin_firing(&mut self, timer: &Item, now: WallTime) -> bool {
-        if self.timers.seek(&|it| due(it) < due(timer)).next() != Some(timer) {
+        let found = self.timers.seek(&|stored| time_order(stored) < time_order(timer)).next();
+        if found != Some(timer) {
             return self.bugs.has(Mutant::CancelledTimerFires);
         }
-        match timer.period() {
-            Some(period) => {
-                let passed = now.0.saturating_sub(timer.time().0) % period;
-                self.set_timer(
-                    &timer.clone().with_time(WallTime(now.0.saturating_add(period - passed))),
-                );
-            }
-            None => drop(self.cancel_timer(timer.key(), timer.name())),
+        if let Some(period) = timer.period() {
+            // The timer keeps its rhythm, and skips the periods that it has missed.
+            let into_period = now.0.saturating_sub(timer.time().0) % period;
+            let next_time = WallTime(now.0.saturating_add(period - into_period));
+            self.set_timer(&timer.clone().with_time(next_time));
+        } else {
+            self.cancel_timer(timer.key(), timer.name());
         }
         true
     }
@@ -218,14 +229,21 @@ impl Tables {
 
 /// Events.
 impl Tables {
+    /// Stores an event if the group retains any, and drops the oldest ones to make room for it.
     fn add_event(&mut self, event: Item, retained: Option<Limit>) {
-        let Some(Limit { items, bytes }) = retained else { return };
+        let Some(mut limit) = retained else { return };
         // A merge must not push out the events of one side, which may all have lower revisions.
-        let has_merged =
-            self.events.first().is_some_and(|it| it.revision() <= self.numbers.spans.merged_at);
-        let [items, bytes] =
-            [items, bytes].map(|it| if has_merged { it.saturating_mul(3) } else { it });
-        while (self.events.len() >= items || self.events.bytes() + event.size() > bytes)
+        let merged_at = self.numbers.spans.merged_at;
+        let has_merged_events =
+            self.events.first().is_some_and(|oldest| oldest.revision() <= merged_at);
+        if has_merged_events {
+            limit.items = limit.items.saturating_mul(3);
+            limit.bytes = limit.bytes.saturating_mul(3);
+        }
+        let lacks_room = |events: &ItemList| {
+            events.len() >= limit.items || events.bytes() + event.size() > limit.bytes
+        };
+        while lacks_room(&self.events)
             && let Some(oldest) = self.events.pop_first()
         {
             self.numbers.dropped = oldest.revision();
@@ -246,38 +264,22 @@ impl Tables {
         key: Option<&str>,
         start: Start,
     ) -> EventPage {
-        let mut parts = Vec::from_iter(
-            self.dropped_within(span)
-                .filter(|(it, _)| key.is_none_or(|key| layout.is_in(key.as_bytes(), it))),
-        );
-        parts.dedup_by_key(|it| it.1);
-        let dropped = parts.iter().map(|it| it.1).max().unwrap_or(0);
+        // After a merge, the parts of a span may have dropped events up to different revisions.
+        let is_wanted = |part: &Span| key.is_none_or(|key| layout.is_in(key.as_bytes(), part));
+        let mut parts =
+            Vec::from_iter(self.dropped_within(span).filter(|(part, _)| is_wanted(part)));
+        parts.dedup_by_key(|(_, dropped)| *dropped);
+        let dropped = parts.iter().map(|(_, dropped)| *dropped).max().unwrap_or(0);
+
         let after = match start {
             Start::Now => self.counter(),
             Start::Oldest => dropped,
             Start::After(revision) => revision.max(dropped).min(self.counter()),
         };
-        let (mut items, mut bytes, mut upto, mut last) = (Vec::new(), 0, self.counter(), 0);
-        for (examined, event) in self.events.after(after).enumerate() {
-            let is_full = items.len() >= PAGE_LIMIT.items
-                || bytes >= PAGE_LIMIT.bytes
-                || examined >= EXAMINED_MAX;
-            if std::mem::replace(&mut last, event.revision()) < last && is_full {
-                if !self.bugs.has(Mutant::CursorPassesEvents) {
-                    upto = event.revision() - 1;
-                }
-                break;
-            }
-            if key.map_or_else(
-                || span.is_all() || layout.is_in(event.key(), span),
-                |key| key.as_bytes() == event.key(),
-            ) {
-                bytes += event.size();
-                items.push(event.clone());
-            }
-        }
+        let (items, upto) = self.events_after(after, layout, span, key);
         let divide_at = match parts.into_iter().nth(1) {
-            Some((second, _)) if start == Start::Oldest => Some(second.start),
+            // To get the oldest events of each part, the subscriber must read the parts one by one.
+            Some((second_part, _)) if start == Start::Oldest => Some(second_part.start),
             Some(_) | None => self.bound_between_ties(layout, &items),
         };
         EventPage {
@@ -289,13 +291,51 @@ impl Tables {
             divide_at,
         }
     }
+
+    /// Returns as many events of a key, or else of a span, as fit into a page. Also returns the
+    /// last revision that the page covers.
+    fn events_after(
+        &self,
+        after: u64,
+        layout: Layout,
+        span: &Span,
+        key: Option<&str>,
+    ) -> (Vec<Item>, u64) {
+        let mut events = Vec::new();
+        let mut bytes = 0;
+        let mut upto = self.counter();
+        let mut previous_revision = 0;
+        for (examined, event) in self.events.after(after).enumerate() {
+            let is_full = events.len() >= PAGE_LIMIT.items
+                || bytes >= PAGE_LIMIT.bytes
+                || examined >= EXAMINED_MAX;
+            // The next page begins after a revision, so events that share one must stay together.
+            if is_full && event.revision() > previous_revision {
+                if !self.bugs.has(Mutant::CursorPassesEvents) {
+                    upto = event.revision() - 1;
+                }
+                break;
+            }
+            previous_revision = event.revision();
+            let is_wanted = match key {
+                Some(key) => key.as_bytes() == event.key(),
+                None => span.is_all() || layout.is_in(event.key(), span),
+            };
+            if is_wanted {
+                bytes += event.size();
+                events.push(event.clone());
+            }
+        }
+        (events, upto)
+    }
 }
 
 /// Snapshots. `prepared` has the counter of each prepared transaction.
 impl Tables {
     fn saved_lists(&self) -> impl Iterator<Item = &ItemList> {
         let lists = [&self.named_timers, &self.events, &self.outbox, &self.dead_letters];
-        lists.into_iter().skip(self.bugs.has(Mutant::TimersNotSaved).into())
+        let skipped = if self.bugs.has(Mutant::TimersNotSaved) { 1 } else { 0 };
+        lists.into_iter().skip(skipped)
     }
 
     /// Returns the length of the items in a snapshot.
@@ -303,9 +343,11 @@ impl Tables {
         self.saved_lists().map(ItemList::encoded_bytes).sum()
     }
 
+    /// Writes the tables into a snapshot, in the form that this module's description gives.
     pub(crate) fn write(&self, prepared: &[Option<u64>], out: &mut dyn Write) -> io::Result<()> {
         let head = to_compact(&(&self.numbers, prepared));
-        out.write_all(&((4 + head.len() + self.encoded_bytes()) as u64).to_le_bytes())?;
+        let section_bytes = size_of::<u32>() + head.len() + self.encoded_bytes();
+        out.write_all(&(section_bytes as u64).to_le_bytes())?;
         let items = self.saved_lists().flat_map(ItemList::iter).map(Item::encoded);
         for block in std::iter::once(&*head).chain(items) {
             out.write_all(&(block.len() as u32).to_le_bytes())?;
@@ -328,9 +370,10 @@ impl Tables {
         input: &mut dyn Read,
         keeps_items: bool,
     ) -> Result<Vec<Option<u64>>, RestoreError> {
-        let (mut input, mut buffer) = (Self::section(input)?, Vec::new());
-        let prepared;
-        (self.numbers, prepared) = from_compact(read_block(&mut input, &mut buffer)?, "effects")?;
+        let mut input = Self::section(input)?;
+        let mut buffer = Vec::new();
+        let (numbers, prepared) = from_compact(read_block(&mut input, &mut buffer)?, "effects")?;
+        self.numbers = numbers;
         if self.bugs.has(Mutant::DroppedEventsForgotten) {
             self.numbers.dropped = 0;
         }
@@ -348,23 +391,34 @@ impl Tables {
                 Kind::DeadLetter => self.dead_letters.push(item),
             }
         }
-        let mut timers =
-            Vec::from_iter(self.named_timers.iter().map(|it| ((it.time(), it.revision()), it)));
-        timers.sort_unstable_by(|(a, it), (b, other)| {
-            a.cmp(b).then_with(|| it.key().cmp(other.key()))
-        });
-        timers.into_iter().for_each(|(_, timer)| self.timers.push(timer.clone()));
+        self.sort_timers_by_time();
         Ok(prepared)
+    }
+
+    /// Fills `timers` from `named_timers`, which is the only one of the two that a snapshot has.
+    fn sort_timers_by_time(&mut self) {
+        // This is `time_order`. The numbers are copied out, so that only ties must read the items.
+        let with_due =
+            self.named_timers.iter().map(|timer| ((timer.time(), timer.revision()), timer));
+        let mut timers = Vec::from_iter(with_due);
+        timers.sort_unstable_by(|(left_due, left), (right_due, right)| {
+            left_due.cmp(right_due).then_with(|| left.key().cmp(right.key()))
+        });
+        for (_, timer) in timers {
+            self.timers.push(timer.clone());
+        }
     }
 }
 
+/// Reads a length, and then so many bytes into `buffer`.
 fn read_block<'a>(input: &mut dyn Read, buffer: &'a mut Vec<u8>) -> Result<&'a [u8], RestoreError> {
     let mut length = [0; 4];
     input.read_exact(&mut length)?;
     let length = u32::from_le_bytes(length);
     buffer.clear();
-    match input.take(length.into()).read_to_end(buffer)? == length as usize {
-        true => Ok(buffer),
-        false => Err(DecodeError::Truncated.into()),
+    let bytes_read = input.take(length.into()).read_to_end(buffer)?;
+    if bytes_read != length as usize {
+        return Err(DecodeError::Truncated.into());
     }
+    Ok(buffer)
 }

@@ -18,9 +18,14 @@ use crate::{
 /// How long a step may take. A new target must first elect a leader.
 const STEP_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// The length of a page, and that of the longest piece. Pages grow if the copy does not catch up.
+/// The length of a page. Pages grow if the copy does not catch up.
 pub const PAGE_BYTES: usize = 256 << 10;
+
+/// The maximum length of a piece, which is the part of a page that one entry carries.
 const PIECE_BYTES: usize = 1_000 << 10;
+
+/// After so many pages of changes, the pages grow.
+const SMALL_CHANGE_PAGES_MAX: usize = 8;
 
 /// After so many pages of changes the span is frozen, however many are left.
 const CHANGE_PAGES_MAX: usize = 256;
@@ -73,10 +78,13 @@ pub struct HandOver {
     page_bytes: usize,
     sent: Sent,
     cursor: CopyCursor,
-    /// What is left of the present page, and whether that page has all changes so far.
+    /// What is left of the present page.
     page: Bytes,
+    /// Whether that page has all changes so far.
     has_caught_up: bool,
+    /// The number of pieces that were sent.
     pieces: u64,
+    /// The number of pages that were read after all keys had been read once.
     change_pages: usize,
     frozen_until: Option<Time>,
     failure: Option<String>,
@@ -133,16 +141,20 @@ impl HandOver {
             (Sent::Discard, Progress::Done) => Ok(self.aborted()),
             (Sent::Decision | Sent::Activate | Sent::Discard, _) => Ok(self.finish(source)),
         };
-        next.unwrap_or_else(|reason| {
-            self.failure = Some(reason);
-            self.finish(source)
-        })
+        match next {
+            Ok(next) => next,
+            Err(reason) => {
+                self.failure = Some(reason);
+                self.finish(source)
+            }
+        }
     }
 
     fn send(&mut self, sent: Sent, action: Action) -> Next {
         self.send_within(STEP_TIME_MAX, sent, action)
     }
 
+    /// Addresses a step to the source or the target, and notes it as the one sent last.
     fn send_within(&mut self, limit: Duration, sent: Sent, action: Action) -> Next {
         let to = match action {
             Action::Expect(..) | Action::Load { .. } | Action::Activate(_) | Action::Discard => {
@@ -159,8 +171,9 @@ impl HandOver {
         Next::Send(to, Step { id: self.plan.id, layout: self.layout, action }, limit)
     }
 
+    /// Sends `Begin`, or ends the hand-over if another process has begun it.
     fn begin(&mut self, source: &AnyReplica) -> Result<Next, String> {
-        if source.ownership().is_some_and(|it| it.last >= self.plan.id) {
+        if source.ownership().is_some_and(|ownership| ownership.last >= self.plan.id) {
             return Ok(self.finish(source));
         }
         if !source.is_saveable() {
@@ -168,56 +181,76 @@ impl HandOver {
                 "not all nodes can read this release's states; finish the update".to_owned()
             );
         }
-        Ok(self.send(
-            Sent::Begin,
-            Action::Begin(Given { span: self.plan.span.clone(), to: self.plan.target.clone() }),
-        ))
+        let given = Given { span: self.plan.span.clone(), to: self.plan.target.clone() };
+        Ok(self.send(Sent::Begin, Action::Begin(given)))
     }
 
+    /// Takes the next step of the copy. It sends pages until the target has caught up, then freezes
+    /// the span, and then sends the last changes.
     fn copy(&mut self, now: Time, source: &mut AnyReplica) -> Result<Next, String> {
         let is_frozen = self.frozen_until.is_some();
-        let limit = self.frozen_until.map_or(STEP_TIME_MAX, |until| until.since(now));
-        if limit.is_zero() {
+        let time_left = self.frozen_until.map_or(STEP_TIME_MAX, |until| until.since(now));
+        if time_left.is_zero() {
             return Err(
                 "transactions or the last changes took longer than `regions.freeze_max`".to_owned()
             );
         }
         if self.page.is_empty() {
-            if !is_frozen && (self.has_caught_up || self.change_pages >= CHANGE_PAGES_MAX) {
+            let should_freeze = self.has_caught_up || self.change_pages >= CHANGE_PAGES_MAX;
+            if !is_frozen && should_freeze {
                 self.frozen_until = Some(now + self.freeze_max);
                 return Ok(self.send(Sent::Copy, Action::Freeze));
             }
+            // Prepared transactions may still change the keys that they have locked.
             if is_frozen && !source.is_frozen_without_locks(self.plan.id) {
                 return Ok(Next::Wait);
             }
-            self.change_pages += usize::from(self.cursor.has_all_keys());
-            let bytes = self.page_bytes * if is_frozen || self.change_pages > 8 { 3 } else { 1 };
-            (self.page, self.has_caught_up) =
-                source.read_page(self.plan.id, &mut self.cursor, bytes, is_frozen)?;
+            self.read_page(source, is_frozen)?;
         }
-        let piece = self.page.split_to(self.page.len().min(PIECE_BYTES).min(self.page_bytes * 16));
-        let (number, ends_page) = (self.pieces, self.page.is_empty());
-        let is_last = ends_page && is_frozen && self.has_caught_up;
-        self.pieces += 1;
-        Ok(self.send_within(
-            limit,
-            if is_last { Sent::LastLoad } else { Sent::Copy },
-            Action::Load { number, piece, ends_page, is_last },
-        ))
+        Ok(self.send_piece(time_left, is_frozen))
     }
 
+    /// Reads the next page. It is larger if callers wait, or if the copy is slow to catch up.
+    fn read_page(&mut self, source: &mut AnyReplica, is_frozen: bool) -> Result<(), String> {
+        if self.cursor.has_all_keys() {
+            self.change_pages += 1;
+        }
+        let is_urgent = is_frozen || self.change_pages > SMALL_CHANGE_PAGES_MAX;
+        let bytes = if is_urgent { 3 * self.page_bytes } else { self.page_bytes };
+        (self.page, self.has_caught_up) =
+            source.read_page(self.plan.id, &mut self.cursor, bytes, is_frozen)?;
+        Ok(())
+    }
+
+    /// Sends the next piece of the present page to the target.
+    fn send_piece(&mut self, time_left: Duration, is_frozen: bool) -> Next {
+        let piece_bytes_max = PIECE_BYTES.min(self.page_bytes * 16);
+        let piece = self.page.split_to(self.page.len().min(piece_bytes_max));
+        let number = self.pieces;
+        self.pieces += 1;
+
+        let ends_page = self.page.is_empty();
+        let is_last = ends_page && is_frozen && self.has_caught_up;
+        let sent = if is_last { Sent::LastLoad } else { Sent::Copy };
+        self.send_within(time_left, sent, Action::Load { number, piece, ends_page, is_last })
+    }
+
+    /// Takes the next step towards the end. The hand-over is completed if the source has released
+    /// the span, and is aborted otherwise.
     fn finish(&mut self, source: &AnyReplica) -> Next {
         let id = self.plan.id;
-        let Some(own) = source.ownership().filter(|it| it.last >= id) else {
+        let Some(ownership) = source.ownership().filter(|ownership| ownership.last >= id) else {
+            // A `Begin` may still be on its way. After `Abort` it has no effect.
             return self.send(Sent::Decision, Action::Abort);
         };
-        match &own.phase {
+        match &ownership.phase {
             // The directory has planned a later one, so it knows how this one has ended.
-            _ if own.last > id => self.aborted(),
+            _ if ownership.last > id => self.aborted(),
             Phase::Copying(_) | Phase::Frozen(_) => self.send(Sent::Decision, Action::Abort),
             Phase::Released(counters) => self.send(Sent::Activate, Action::Activate(*counters)),
             Phase::Sweeping(_) => self.send(Sent::Decision, Action::Drop),
-            _ if own.epoch == id => Next::Ended(Ok(())),
+            // The source is done. Only a release has given it this epoch.
+            _ if ownership.epoch == id => Next::Ended(Ok(())),
             _ if self.plan.is_merge => self.send(Sent::Discard, Action::Discard),
             // The directory deletes the new group.
             Phase::Idle | Phase::Loading(..) | Phase::Loaded(_) => self.aborted(),
@@ -225,9 +258,7 @@ impl HandOver {
     }
 
     fn aborted(&self) -> Next {
-        Next::Ended(Err(self
-            .failure
-            .clone()
-            .unwrap_or_else(|| "the leader has changed".to_owned())))
+        let reason = self.failure.as_deref().unwrap_or("the leader has changed");
+        Next::Ended(Err(reason.to_owned()))
     }
 }

@@ -1,4 +1,4 @@
-//! Ranges of keys, and the hand-over, which moves one from a group to another through their logs.
+//! Spans of keys, and the hand-over, which moves one from a group to another through their logs.
 //!
 //! The groups with which a family is founded are *roots*. A key belongs to one root for good, and
 //! has a position in it. A root and the regions that were split from it each own a [`Span`] of these

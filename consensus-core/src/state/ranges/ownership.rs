@@ -145,15 +145,16 @@ impl Ownership {
 
     /// Returns the record that a group has before its first step.
     pub(crate) fn before(step: &Step) -> Self {
+        // Any other group begins as the target of a split, and a target gets none of these steps.
         let is_root = matches!(step.action, Action::Own | Action::Begin(_) | Action::Abort);
         Self { span: is_root.then(Span::default), ..Self::of_root(step.layout) }
     }
 
     /// Returns the owners that the group `name` knows of.
     pub fn owners(&self, name: &str) -> impl Iterator<Item = (&Span, Owner)> {
-        let given = self.given.as_ref().map(|it| (&it.span, it.to.clone()));
-        let own = self.span.as_ref().map(|it| (it, name.to_owned()));
-        own.into_iter().chain(given).map(|(span, name)| (span, Owner { name, epoch: self.epoch }))
+        let given = self.given.as_ref().map(|given| (&given.span, given.to.clone()));
+        let kept = self.span.as_ref().map(|span| (span, name.to_owned()));
+        kept.into_iter().chain(given).map(|(span, name)| (span, Owner { name, epoch: self.epoch }))
     }
 
     /// Returns what the group gives away in its last hand-over, until that has ended.
@@ -171,23 +172,28 @@ impl Ownership {
         }
     }
 
-    /// Checks that the group serves a position now.
+    /// Checks that the group serves a position now. The position is `Locked` while the caller must
+    /// wait for a hand-over, and `Moved` if it belongs to another group.
     #[inline]
     pub(crate) fn check(&self, position: &[u8], writes: bool) -> Result<(), Rejection> {
         match &self.phase {
-            Phase::Frozen(it) if writes && it.span.contains(position) => Err(Rejection::Locked),
+            Phase::Frozen(given) if writes && given.span.contains(position) => {
+                Err(Rejection::Locked)
+            }
             Phase::Loaded(span) if span.contains(position) => Err(Rejection::Locked),
-            _ if self.span.as_ref().is_some_and(|it| it.contains(position)) => Ok(()),
+            _ if self.span.as_ref().is_some_and(|owned| owned.contains(position)) => Ok(()),
             _ => Err(Rejection::Moved),
         }
     }
 
-    /// Checks the same for all positions of a span.
+    /// Does what [`Self::check`] does, for all positions of a span.
     pub(crate) fn check_span(&self, span: &Span, writes: bool) -> Result<(), Rejection> {
         match &self.phase {
-            Phase::Frozen(it) if writes && it.span.and(span).is_some() => Err(Rejection::Locked),
-            _ if self.span.as_ref().is_some_and(|it| it.covers(span)) => Ok(()),
-            Phase::Loaded(new) if new.joined_to(self.span.as_ref()).covers(span) => {
+            Phase::Frozen(given) if writes && given.span.and(span).is_some() => {
+                Err(Rejection::Locked)
+            }
+            _ if self.span.as_ref().is_some_and(|owned| owned.covers(span)) => Ok(()),
+            Phase::Loaded(incoming) if incoming.joined_to(self.span.as_ref()).covers(span) => {
                 Err(Rejection::Locked)
             }
             _ => Err(Rejection::Moved),
@@ -201,49 +207,91 @@ impl Ownership {
         counters: Counters,
         bugs: Bugs<Mutant>,
     ) -> Option<Self> {
-        let (mut next, span) = (Self { last: *id, ..self.clone() }, self.span.as_ref());
-        let is_new = *id > self.last && self.phase == Phase::Idle;
+        if *id == self.last {
+            return self.after_later_step(action, counters, bugs);
+        }
+        let may_begin = *id > self.last && self.phase == Phase::Idle;
+        if !may_begin {
+            return None;
+        }
+        let phase = self.first_phase(action)?;
+        Some(Self { last: *id, phase, ..self.clone() })
+    }
+
+    /// Returns the phase after the first step of a new hand-over; `None` if the step does not fit.
+    fn first_phase(&self, action: &Action) -> Option<Phase> {
+        match action {
+            Action::Begin(given) => {
+                let owned = self.span.as_ref()?;
+                let is_upper_part = owned.covers(&given.span) && owned.end == given.span.end;
+                is_upper_part.then(|| Phase::Copying(given.clone()))
+            }
+            Action::Expect(incoming, _) => {
+                let fits = match &self.span {
+                    // A merge adds the span just above the present one.
+                    Some(owned) => owned.end.as_ref() == Some(&incoming.start),
+                    // A split needs a new group.
+                    None => self.last == 0,
+                };
+                fits.then(|| Phase::Loading(incoming.clone(), 0))
+            }
+            // This uses up the id, so that a late `Begin` or `Expect` has no effect.
+            Action::Abort | Action::Discard => Some(Phase::Idle),
+            Action::Own
+            | Action::Load { .. }
+            | Action::Freeze
+            | Action::Release
+            | Action::Activate(_)
+            | Action::Drop => None,
+        }
+    }
+
+    /// Returns the record after a further step of the last hand-over; `None` if it does not fit.
+    fn after_later_step(
+        &self,
+        action: &Action,
+        counters: Counters,
+        bugs: Bugs<Mutant>,
+    ) -> Option<Self> {
+        let mut next = self.clone();
         next.phase = match (action, &self.phase) {
-            (Action::Begin(it), _)
-                if is_new && span?.covers(&it.span) && span?.end == it.span.end =>
-            {
-                Phase::Copying(it.clone())
-            }
-            (Action::Expect(new, _), _)
-                if is_new
-                    && span.map_or(self.last == 0, |it| it.end.as_ref() == Some(&new.start)) =>
-            {
-                Phase::Loading(new.clone(), 0)
-            }
-            (Action::Abort | Action::Discard, _) if is_new => Phase::Idle,
-            _ if *id != self.last => return None,
-            (Action::Load { number, is_last, .. }, Phase::Loading(new, next)) if number == next => {
-                if *is_last {
-                    Phase::Loaded(new.clone())
-                } else {
-                    Phase::Loading(new.clone(), next + 1)
-                }
-            }
-            (Action::Load { .. }, Phase::Loaded(_)) if bugs.has(Mutant::OldLoadAccepted) => {
-                self.phase.clone()
-            }
-            (Action::Freeze, Phase::Copying(it)) => Phase::Frozen(it.clone()),
-            (Action::Abort, Phase::Frozen(it)) if bugs.has(Mutant::ReleasedAfterAbort) => {
-                Phase::Copying(it.clone())
+            // The steps of the source.
+            (Action::Freeze, Phase::Copying(given)) => Phase::Frozen(given.clone()),
+            (Action::Abort, Phase::Frozen(given)) if bugs.has(Mutant::ReleasedAfterAbort) => {
+                Phase::Copying(given.clone())
             }
             (Action::Abort, Phase::Copying(_) | Phase::Frozen(_)) => Phase::Idle,
             (Action::Release, Phase::Copying(_)) if !bugs.has(Mutant::ReleasedAfterAbort) => {
                 return None;
             }
-            (Action::Release, Phase::Frozen(it) | Phase::Copying(it)) => {
-                (next.span, next.epoch, next.given) =
-                    (span?.below(&it.span.start), *id, Some(it.clone()));
+            (Action::Release, Phase::Frozen(given) | Phase::Copying(given)) => {
+                next.span = self.span.as_ref()?.below(&given.span.start);
+                next.epoch = self.last;
+                next.given = Some(given.clone());
                 Phase::Released(counters)
             }
-            (Action::Activate(_), Phase::Loaded(new)) => {
-                (next.span, next.epoch, next.given) = (Some(new.joined_to(span)), *id, None);
+
+            // The steps of the target.
+            (Action::Load { number, is_last, .. }, Phase::Loading(incoming, pieces))
+                if number == pieces =>
+            {
+                if *is_last {
+                    Phase::Loaded(incoming.clone())
+                } else {
+                    Phase::Loading(incoming.clone(), pieces + 1)
+                }
+            }
+            (Action::Load { .. }, Phase::Loaded(_)) if bugs.has(Mutant::OldLoadAccepted) => {
+                self.phase.clone()
+            }
+            (Action::Activate(_), Phase::Loaded(incoming)) => {
+                next.span = Some(incoming.joined_to(self.span.as_ref()));
+                next.epoch = self.last;
+                next.given = None;
                 Phase::Idle
             }
+
+            // The group that is left without the span frees its data, in as many steps as it takes.
             (Action::Drop, Phase::Released(_))
             | (Action::Discard, Phase::Loading(..) | Phase::Loaded(_)) => {
                 Phase::Sweeping(String::new())
@@ -254,7 +302,8 @@ impl Ownership {
         Some(next)
     }
 
-    /// Returns the reply to a step that does not fit.
+    /// Returns the reply to a step that does not fit. A step that ends a hand-over may be repeated,
+    /// and counts as done if the group has come that far.
     pub(crate) fn without_effect(&self, Step { id, action, .. }: &Step) -> Progress {
         match action {
             Action::Activate(_) if self.epoch >= *id => Progress::Done,

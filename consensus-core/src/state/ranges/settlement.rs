@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Layout, Mutant, Ownership, Phase, Span, SpanMap};
+use super::{Counters, Layout, Mutant, Ownership, Phase, Span, SpanMap};
 use crate::{base::bug_switch::Bugs, state::replica::GroupCommand};
 
 /// What a copy owns in the new cluster.
@@ -22,8 +22,10 @@ pub struct Settlement {
     pub epoch: u64,
 }
 
-/// Settles the copies of one root, which comes first. `None` is a copy that owns nothing, or is
-/// lost. Also returns the spans that no copy has.
+/// Returns what each copy owns in the new cluster, and the spans that no copy has.
+///
+/// `copies` are those of a root, which comes first, and of the regions that were split from it.
+/// `None` is a copy that owns nothing, or is lost.
 pub fn settle(layout: Layout, copies: &[Option<Ownership>]) -> (Vec<Settlement>, Vec<Span>) {
     settle_with(layout, copies, Bugs::default())
 }
@@ -33,36 +35,66 @@ fn settle_with(
     copies: &[Option<Ownership>],
     bugs: Bugs<Mutant>,
 ) -> (Vec<Settlement>, Vec<Span>) {
-    let present = || copies.iter().enumerate().filter_map(|(at, it)| Some((at, it.as_ref()?)));
+    // Routes assume that a root of epoch 0 has all positions.
+    let epoch = copies.iter().flatten().map(|copy| copy.last).max().unwrap_or(0);
+    let mut settlements = vec![Settlement { layout, epoch, ..Settlement::default() }; copies.len()];
+    let mut gaps = Vec::new();
+    // A gap goes to the owner of the part below it, or to the root if there is no such part.
+    let mut owner = 0;
+    for (span, winner) in winners(copies, bugs).parts() {
+        // A region has one span, so a copy that has one already cannot keep another part.
+        if let Some(winner) = *winner
+            && let Some(settlement) = settlements.get_mut(winner)
+            && settlement.span.is_none()
+        {
+            settlement.kept = Some(span.clone());
+            owner = winner;
+        } else {
+            gaps.push(span.clone());
+        }
+        if let Some(settlement) = settlements.get_mut(owner) {
+            settlement.span = Some(span.joined_to(settlement.span.as_ref()));
+        }
+    }
+    (settlements, gaps)
+}
+
+/// What a copy says about the owner of a span. The greater claim wins, in the order of the fields.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Claim {
+    epoch: u64,
+    /// The index of the copy that has the span; `None` if the claim is only that it was given away.
+    owner: Option<usize>,
+    span: Span,
+}
+
+/// Returns for each position the index of the copy that has its latest data, if one has.
+fn winners(copies: &[Option<Ownership>], bugs: Bugs<Mutant>) -> SpanMap<Option<usize>> {
+    let is_released = |id: u64| copies.iter().flatten().any(|source| source.epoch == id);
     let mut claims = Vec::new();
-    for (at, copy) in present() {
-        claims.extend(copy.span.clone().map(|span| (copy.epoch, Some(at), span)));
+    for (index, copy) in copies.iter().enumerate() {
+        let Some(copy) = copy else { continue };
+        if let Some(span) = &copy.span {
+            claims.push(Claim { epoch: copy.epoch, owner: Some(index), span: span.clone() });
+        }
         // An older copy of a span that was given away since is outdated.
-        claims.extend(copy.given.clone().map(|it| (copy.epoch, None, it.span)));
+        if let Some(given) = &copy.given {
+            claims.push(Claim { epoch: copy.epoch, owner: None, span: given.span.clone() });
+        }
+        // A released span belongs to the target, even if that was not activated yet.
         if let Phase::Loaded(span) = &copy.phase
-            && present().any(|(_, it)| it.epoch == copy.last)
+            && is_released(copy.last)
             && !bugs.has(Mutant::StagedDataIgnored)
         {
-            claims.push((copy.last, Some(at), span.clone()));
+            claims.push(Claim { epoch: copy.last, owner: Some(index), span: span.clone() });
         }
     }
     claims.sort_unstable();
     let mut winners = SpanMap::new(None);
-    claims.into_iter().for_each(|(_, at, span)| winners.set(&span, at));
-    // Routes assume that a root of epoch 0 has all positions.
-    let epoch = present().map(|(_, it)| it.last).max().unwrap_or(0);
-    let (mut all, mut gaps, mut owner) =
-        (vec![Settlement { layout, epoch, ..Settlement::default() }; copies.len()], Vec::new(), 0);
-    for (span, winner) in winners.parts() {
-        match winner.and_then(|at| Some((at, all.get_mut(at).filter(|it| it.span.is_none())?))) {
-            Some((at, it)) => (owner, it.kept) = (at, Some(span.clone())),
-            None => gaps.push(span.clone()),
-        }
-        if let Some(it) = all.get_mut(owner) {
-            it.span = Some(span.joined_to(it.span.as_ref()));
-        }
+    for claim in claims {
+        winners.set(&claim.span, claim.owner);
     }
-    (all, gaps)
+    winners
 }
 
 #[cfg(feature = "mutants")]
@@ -85,10 +117,12 @@ impl Ownership {
             return known;
         };
         let mut known = known.unwrap_or_else(|| Self::before(&step));
+        // Only the data shows when a sweep ends, so here it counts as ended.
         if matches!(known.phase, Phase::Sweeping(_)) {
             known.phase = Phase::Idle;
         }
-        known.after(&step, Default::default(), Bugs::default()).or(Some(known))
+        let changed = known.after(&step, Counters::default(), Bugs::default());
+        Some(changed.unwrap_or(known))
     }
 }
 

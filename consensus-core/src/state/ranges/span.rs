@@ -20,15 +20,16 @@ pub enum Layout {
 impl Layout {
     /// Returns the position of a key.
     pub fn position(self, key: &[u8]) -> String {
-        self.with_position(key, |it| String::from_utf8_lossy(it).into_owned())
+        self.with_position(key, |position| String::from_utf8_lossy(position).into_owned())
     }
 
     /// Returns whether a key lies in a span.
     #[inline]
     pub fn is_in(self, key: &[u8], span: &Span) -> bool {
-        self.with_position(key, |it| span.contains(it))
+        self.with_position(key, |position| span.contains(position))
     }
 
+    /// Calls `read` with the position of a key, without allocating it.
     #[inline]
     pub(crate) fn with_position<T>(self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> T {
         match self {
@@ -37,10 +38,11 @@ impl Layout {
         }
     }
 
+    /// Returns the position for a hash: its hexadecimal digits, the highest first.
     #[inline]
     pub(crate) fn of_hash(hash: u64) -> [u8; 16] {
         let digits: [u8; 16] = std::array::from_fn(|at| (hash >> (60 - 4 * at)) as u8 & 0xf);
-        digits.map(|it| it + if it < 10 { b'0' } else { b'a' - 10 })
+        digits.map(|digit| if digit < 10 { b'0' + digit } else { b'a' + (digit - 10) })
     }
 }
 
@@ -56,6 +58,7 @@ pub struct Span {
 impl Span {
     /// Returns the span of one position.
     pub fn at(position: String) -> Self {
+        // No text sorts between a text and the same text followed by a zero byte.
         Self { end: Some(format!("{position}\0")), start: position }
     }
 
@@ -73,15 +76,21 @@ impl Span {
 
     /// Returns whether it has all positions of another span.
     pub fn covers(&self, other: &Self) -> bool {
-        self.start <= other.start
-            && self.end.as_ref().is_none_or(|end| other.end.as_ref().is_some_and(|it| it <= end))
+        let reaches_as_far = match (&self.end, &other.end) {
+            (None, _) => true,
+            (Some(_), None) => false,
+            (Some(end), Some(other_end)) => other_end <= end,
+        };
+        self.start <= other.start && reaches_as_far
     }
 
     /// Returns the positions that two spans share.
     pub fn and(&self, other: &Self) -> Option<Self> {
-        let (start, end) =
-            ((&self.start).max(&other.start), self.end.iter().chain(&other.end).min());
-        end.is_none_or(|end| start < end).then(|| Self { start: start.clone(), end: end.cloned() })
+        let start = (&self.start).max(&other.start);
+        // The result is open at the end only if both spans are.
+        let end = self.end.iter().chain(&other.end).min();
+        let overlaps = end.is_none_or(|end| start < end);
+        overlaps.then(|| Self { start: start.clone(), end: end.cloned() })
     }
 
     /// Returns the part below a position.
@@ -104,11 +113,12 @@ impl Span {
 impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const SHOWN_MAX: usize = 48;
-        let bound = |it: &str| match it.split_at(it.floor_char_boundary(SHOWN_MAX)) {
-            ("", _) => String::new(),
-            (all, "") => format!("{all:?}"),
-            (first, _) => format!("{first:?}…"),
-        };
+        let bound =
+            |position: &str| match position.split_at(position.floor_char_boundary(SHOWN_MAX)) {
+                ("", _) => String::new(),
+                (all, "") => format!("{all:?}"),
+                (first, _) => format!("{first:?}…"),
+            };
         write!(f, "{}..{}", bound(&self.start), bound(self.end.as_deref().unwrap_or_default()))
     }
 }
@@ -133,42 +143,54 @@ impl<T: Clone + PartialEq> SpanMap<T> {
         self.rest.is_empty().then_some(&self.first)
     }
 
+    /// Returns the place of the part that has a position: 0 for `first`, and n for `rest[n - 1]`.
     #[inline]
     fn place(&self, position: &[u8]) -> usize {
         self.rest.partition_point(|(start, _)| start.as_bytes() <= position)
     }
 
+    /// Returns the first position and the value of the part at a place.
     #[inline]
     fn part(&self, place: usize) -> (&str, &T) {
-        place
-            .checked_sub(1)
-            .and_then(|it| self.rest.get(it))
-            .map_or(("", &self.first), |(start, it)| (start, it))
+        match place.checked_sub(1).and_then(|index| self.rest.get(index)) {
+            Some((start, value)) => (start, value),
+            None => ("", &self.first),
+        }
     }
 
+    /// Returns the span of the part at a place.
     fn span(&self, place: usize) -> Span {
-        Span {
-            start: self.part(place).0.to_owned(),
-            end: self.rest.get(place).map(|it| it.0.clone()),
-        }
+        let (start, _) = self.part(place);
+        let end = self.rest.get(place).map(|(next_start, _)| next_start.clone());
+        Span { start: start.to_owned(), end }
     }
 
     /// Returns the value for a key.
     #[inline]
     pub fn of_key(&self, layout: Layout, key: &[u8]) -> &T {
-        self.only().unwrap_or_else(|| self.part(layout.with_position(key, |it| self.place(it))).1)
+        // With a single part, the key need not be hashed.
+        if let Some(value) = self.only() {
+            return value;
+        }
+        let place = layout.with_position(key, |position| self.place(position));
+        let (_, value) = self.part(place);
+        value
     }
 
     /// Returns the part that has a key.
     pub fn span_of(&self, layout: Layout, key: &[u8]) -> Span {
-        self.span(layout.with_position(key, |it| self.place(it)))
+        self.span(layout.with_position(key, |position| self.place(position)))
     }
 
     /// Returns the parts within a span, in order.
     pub fn within(&self, span: &Span) -> impl Iterator<Item = (Span, &T)> + use<'_, T> {
         let span = span.clone();
-        (self.place(span.start.as_bytes())..=self.rest.len())
-            .map_while(move |it| Some((self.span(it).and(&span)?, self.part(it).1)))
+        let first_place = self.place(span.start.as_bytes());
+        (first_place..=self.rest.len()).map_while(move |place| {
+            let overlap = self.span(place).and(&span)?;
+            let (_, value) = self.part(place);
+            Some((overlap, value))
+        })
     }
 
     /// Returns all parts, in order.
@@ -178,20 +200,29 @@ impl<T: Clone + PartialEq> SpanMap<T> {
 
     /// Returns the values of all parts.
     pub fn values(&self) -> impl Iterator<Item = &T> {
-        [&self.first].into_iter().chain(self.rest.iter().map(|it| &it.1))
+        [&self.first].into_iter().chain(self.rest.iter().map(|(_, value)| value))
     }
 
     /// Sets the value of a span.
     pub fn set(&mut self, span: &Span, value: T) {
-        let from = self.rest.partition_point(|(start, _)| *start < span.start);
-        let upto = span.end.as_ref().map_or(self.rest.len(), |end| self.place(end.as_bytes()));
-        let after =
-            span.end.clone().map(|end| (end, self.part(upto).1.clone())).filter(|it| it.1 != value);
+        // These are the places of the parts that have the positions just before and after the span.
+        let before = self.rest.partition_point(|(start, _)| *start < span.start);
+        let after = span.end.as_ref().map_or(self.rest.len(), |end| self.place(end.as_bytes()));
+
+        // A part begins at either end of the span only if the value changes there.
+        let (_, value_after) = self.part(after);
+        let part_at_end = match &span.end {
+            Some(end) if *value_after != value => Some((end.clone(), value_after.clone())),
+            Some(_) | None => None,
+        };
         if span.start.is_empty() {
             self.first = value.clone();
         }
-        let own = (*self.part(from).1 != value).then(|| (span.start.clone(), value));
-        self.rest.splice(from..upto.max(from), own.into_iter().chain(after));
+        let (_, value_before) = self.part(before);
+        let part_at_start = (*value_before != value).then(|| (span.start.clone(), value));
+
+        // These two replace all parts that begin within the span or at its end.
+        self.rest.splice(before..after.max(before), part_at_start.into_iter().chain(part_at_end));
     }
 }
 
@@ -228,13 +259,13 @@ impl Routes {
 
     /// Returns whether [`Self::learn`] would change something.
     pub fn lacks(&self, span: &Span, epoch: u64) -> bool {
-        epoch > 0 && self.owners.within(span).any(|(_, it)| it.epoch < epoch)
+        epoch > 0 && self.owners.within(span).any(|(_, known)| known.epoch < epoch)
     }
 
-    /// Takes an owner, where no later one is known.
+    /// Records the owner of a span, for those parts whose known owner is from an earlier epoch.
     pub fn learn(&mut self, span: &Span, owner: &Owner) {
-        let older = self.owners.within(span).filter(|(_, it)| it.epoch < owner.epoch);
-        for part in Vec::from_iter(older.map(|it| it.0)) {
+        let older = self.owners.within(span).filter(|(_, known)| known.epoch < owner.epoch);
+        for part in Vec::from_iter(older.map(|(part, _)| part)) {
             self.owners.set(&part, owner.clone());
         }
     }
