@@ -8,6 +8,7 @@ use super::{
 };
 
 impl State {
+    /// Answers the coordinator of a ballot with the commit, a refusal or a vote.
     pub(super) fn on_request(
         &mut self,
         from: Rank,
@@ -22,15 +23,18 @@ impl State {
         if self.instances.committed.contains(id) && !is_forgotten {
             // For a dropped instance there is no answer. Heartbeats lead the sender to a snapshot.
             self.send_commit(from, id, out);
-        } else if ballot < promised && !self.has_bug(Mutant::LowerBallotAccepted) {
+            return;
+        }
+        if ballot < promised && !self.has_bug(Mutant::LowerBallotAccepted) {
             self.send(from, Body::Reply(id, promised, Reply::Refused), out);
-        } else {
-            if ballot > Ballot::default() {
-                self.yield_to(id, ballot);
-            }
-            if let Some(reply) = self.answer(id, ballot, request, out) {
-                self.send(from, Body::Reply(id, ballot, reply), out);
-            }
+            return;
+        }
+        let is_recovery = ballot > Ballot::default();
+        if is_recovery {
+            self.yield_to(id, ballot);
+        }
+        if let Some(reply) = self.answer(id, ballot, request, out) {
+            self.send(from, Body::Reply(id, ballot, reply), out);
         }
     }
 
@@ -52,11 +56,15 @@ impl State {
                     vote.dependencies =
                         Some(value.dependencies.union(self.interfering(value.batch.footprint)));
                 }
-                Reply::PreAccept(vote.dependencies.filter(|_| vote.phase == Phase::PreAccepted)?)
+                if vote.phase != Phase::PreAccepted {
+                    // A later phase has overtaken this request.
+                    return None;
+                }
+                Reply::PreAccept(vote.dependencies?)
             }
             Request::Accept(value) => {
-                (vote.phase, vote.dependencies) =
-                    (Phase::Accepted(ballot), value.as_ref().map(|it| it.dependencies));
+                vote.phase = Phase::Accepted(ballot);
+                vote.dependencies = value.as_ref().map(|value| value.dependencies);
                 Reply::Accept
             }
             Request::Recover => {
@@ -72,7 +80,7 @@ impl State {
             }
         };
         if vote != former {
-            self.write(id, vote, request.value().map(|it| it.batch.clone()), out);
+            self.write(id, vote, request.value().map(|value| value.batch.clone()), out);
         }
         Some(reply)
     }
@@ -87,41 +95,39 @@ impl State {
         }
     }
 
-    /// Finds the instances that interfere with `value`, where neither depends on the other. Returns
-    /// `None` if one is committed, since the fast path cannot have committed `value` then.
+    /// Finds the rivals of `id`: the instances that interfere with its `value`, where neither
+    /// depends on the other. Returns `None` if a rival is committed, since the fast path cannot
+    /// have committed `value` then.
     fn invalidating(&self, id: Id, value: &Value) -> Option<Vec<Id>> {
         // The snapshot's barrier stands for the dropped instances, which all precede it.
         let base = &self.snapshots.base;
-        if base.barrier.is_some_and(|it| !value.dependencies.covers(it))
-            && !base.executed.contains(id)
-            && !self.has_bug(Mutant::DroppedInstancesValid)
-        {
+        let omits_barrier = base.barrier.is_some_and(|barrier| !value.dependencies.covers(barrier));
+        let is_barrier_rival = omits_barrier && !base.executed.contains(id);
+        if is_barrier_rival && !self.has_bug(Mutant::DroppedInstancesValid) {
             return None;
         }
-        let mut open = Vec::new();
-        let omits = |dependencies: Option<Vector>| dependencies.is_some_and(|it| !it.covers(id));
-        for (other, slot) in
-            value.dependencies.ends().flat_map(|it| self.instances.slots.range(it.later()))
-        {
-            if *other == id
-                || !slot
-                    .batch
-                    .as_ref()
-                    .is_some_and(|it| it.footprint.interferes(value.batch.footprint))
-            {
+
+        let omits_id =
+            |dependencies: Option<Vector>| dependencies.is_some_and(|vector| !vector.covers(id));
+        let interferes = |batch: &Batch| batch.footprint.interferes(value.batch.footprint);
+        let beyond_dependencies =
+            value.dependencies.ends().flat_map(|end| self.instances.slots.range(end.later()));
+        let mut open_rivals = Vec::new();
+        for (candidate, slot) in beyond_dependencies {
+            if *candidate == id || !slot.batch.as_ref().is_some_and(interferes) {
                 continue;
             }
-            if slot.vote.phase == Phase::Committed && omits(slot.vote.dependencies) {
+            if slot.vote.phase == Phase::Committed && omits_id(slot.vote.dependencies) {
                 return None;
             }
-            if omits(slot.vote.initial) {
-                open.push(*other);
+            if omits_id(slot.vote.initial) {
+                open_rivals.push(*candidate);
             }
         }
-        Some(open)
+        Some(open_rivals)
     }
 
-    /// A commit counts whatever ballot this node has joined (EPX-P14).
+    /// Learns a commit, whichever ballot this node has joined (EPX-P14).
     pub(super) fn on_commit(
         &mut self,
         id: Id,
@@ -129,14 +135,16 @@ impl State {
         batch: Option<Batch>,
         out: &mut Out,
     ) {
-        let is_complete =
-            dependencies.is_none() || batch.is_some() || self.instances.batch(id).is_some();
+        // A commit whose commands this node has missed is ignored, and fetched with them later.
+        let is_nop = dependencies.is_none();
+        let is_complete = is_nop || batch.is_some() || self.instances.batch(id).is_some();
         if is_complete && !self.instances.committed.contains(id) {
             self.write_commit(id, dependencies, batch, out);
             self.pass_to_executor(id);
         }
     }
 
+    /// Persists a commit, and ends this node's ballot for the instance.
     pub(super) fn write_commit(
         &mut self,
         id: Id,
@@ -152,21 +160,28 @@ impl State {
         };
         self.write(id, vote, batch, out);
         self.attempts.on_committed(id);
-        self.paths[1] += u64::from(id.owner == self.config.me);
+        if id.owner == self.config.me {
+            self.own_commits += 1;
+        }
     }
 
     /// Sends the commit of an instance, if this node has it.
     pub(super) fn send_commit(&self, to: Rank, id: Id, out: &mut Out) {
         if let Vote { phase: Phase::Committed, dependencies, .. } = self.instances.vote(id) {
-            let batch = dependencies.and_then(|_| self.instances.batch(id).cloned());
+            let is_nop = dependencies.is_none();
+            let batch = if is_nop { None } else { self.instances.batch(id).cloned() };
             self.send(to, Body::Commit(id, dependencies, batch), out);
         }
     }
 
+    /// Persists a vote. The commands of an instance are written only once.
     pub(super) fn write(&mut self, id: Id, vote: Vote, batch: Option<Batch>, out: &mut Out) {
-        let batch = batch.filter(|_| self.instances.batch(id).is_none());
-        batch.iter().for_each(|it| self.executor.add(id, it.footprint));
-        let token = self.persist(Fact::Vote(id, vote, batch.clone()), out);
-        self.instances.write(token, id, vote, batch);
+        let is_batch_new = batch.is_some() && self.instances.batch(id).is_none();
+        let new_batch = if is_batch_new { batch } else { None };
+        if let Some(batch) = &new_batch {
+            self.executor.add(id, batch.footprint);
+        }
+        let token = self.persist(Fact::Vote(id, vote, new_batch.clone()), out);
+        self.instances.write(token, id, vote, new_batch);
     }
 }

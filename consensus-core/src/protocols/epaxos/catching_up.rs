@@ -25,14 +25,20 @@ const DOWNLOAD_TIMEOUTS: u32 = 4;
 
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct CatchUp {
-    /// What the peers had committed at the last two heartbeats. Later commits may be on their way.
-    goals: [Vector; 2],
-    /// The peer that was asked last, what was committed here then, and until when it may answer.
+    /// What the peers had committed one heartbeat interval ago. Only this is fetched, since later
+    /// commits may be on their way.
+    goal: Vector,
+    /// What the peers had committed at this node's last heartbeat.
+    next_goal: Vector,
+    /// The peer that was asked last.
     peer: Rank,
-    before: Vector,
-    until: Time,
-    /// Whether a request for commits is unanswered, and whether one was ever repeated for that reason.
+    /// What was committed here when that peer was asked.
+    committed_before: Vector,
+    /// Until when this node waits for the answer.
+    waits_until: Time,
+    /// Whether a request for commits is unanswered.
     is_asking: bool,
+    /// Whether an unanswered request was repeated since this node fell behind.
     has_repeated: bool,
     patience: Patience,
     download: Option<Download>,
@@ -54,26 +60,41 @@ struct Download {
     checkpoint: Checkpoint,
     id: SnapshotId,
     parts: u32,
-    /// The first part that is not stored, since when, and the first that was not requested.
+    /// The first part that is not stored.
     stored: u32,
+    /// When the download began, or last made progress.
     since: Time,
+    /// The first part that was not requested.
     requested: u32,
 }
 
+/// A peer from which this node can catch up.
+struct Source {
+    peer: Rank,
+    /// Whether commits would not do, since the peer has dropped some or this node has no state.
+    needs_snapshot: bool,
+}
+
 impl State {
+    /// Requests the commits or the parts of a snapshot that this node lacks, unless it still waits
+    /// for an answer. It runs once in each heartbeat interval.
     pub(super) fn catch_up(&mut self, out: &mut Out) {
-        let latest =
-            self.heartbeats().fold(Vector::default(), |all, (_, it)| all.union(it.committed));
-        self.measure_lag(latest);
+        let committed_by_peers = self.committed_by_peers();
+        self.measure_lag(committed_by_peers);
         let download_limit = self.config.timeout() * DOWNLOAD_TIMEOUTS + self.extra_wait();
-        let own = &mut self.catch_up;
-        own.goals = [own.goals[1], latest];
-        own.download.take_if(|download| self.now >= download.since + download_limit);
-        if self.now < own.until || self.is_full || self.is_behind && !self.snapshots.is_lost {
+        let catch_up = &mut self.catch_up;
+        catch_up.goal = catch_up.next_goal;
+        catch_up.next_goal = committed_by_peers;
+        // A download that makes no progress is given up.
+        catch_up.download.take_if(|download| self.now >= download.since + download_limit);
+
+        let is_overloaded = self.is_full || (self.is_behind && !self.snapshots.is_lost);
+        if self.now < catch_up.waits_until || is_overloaded {
             return;
         }
-        match &mut own.download {
+        match &mut catch_up.download {
             Some(download) => {
+                // The parts that have not arrived in time are requested again.
                 download.requested = download.stored;
                 self.request_parts(out);
             }
@@ -86,14 +107,16 @@ impl State {
         self.catch_up.patience.extra(self.config.log.heartbeat)
     }
 
-    fn measure_lag(&mut self, latest: Vector) {
+    /// Notes whether this node needs more than a timeout to get what its peers have committed. Each
+    /// time it reaches that goal, their present commits become the next one.
+    fn measure_lag(&mut self, committed_by_peers: Vector) {
         let lag = &mut self.catch_up.lag;
-        let own = self.instances.committed.prefix;
+        let committed_here = self.instances.committed.prefix;
         let is_late = self.now >= lag.since + self.config.timeout();
         // A commit that only a silent peer has cannot be fetched.
-        if own.covers_all(lag.goal.intersection(latest)) {
-            let is_long = lag.is_long && is_late && !own.covers_all(latest);
-            *lag = Lag { goal: latest, since: self.now, is_long };
+        if committed_here.covers_all(lag.goal.intersection(committed_by_peers)) {
+            let is_long = lag.is_long && is_late && !committed_here.covers_all(committed_by_peers);
+            *lag = Lag { goal: committed_by_peers, since: self.now, is_long };
         } else {
             lag.is_long |= is_late;
         }
@@ -106,48 +129,60 @@ impl State {
 
     /// Asks the next peer that has commits for this node, or else one that has a snapshot.
     fn fetch(&mut self, out: &mut Out) {
-        let (own, goal, is_lost) =
-            (self.instances.committed.prefix, self.catch_up.goals[0], self.snapshots.is_lost);
-        let ahead = self
-            .heartbeats()
-            .filter(|(_, it)| is_lost || !own.covers_all(it.committed.intersection(goal)));
-        let choices = ahead.map(|(node, it)| {
-            (is_lost || !own.covers_all(it.floor), node <= self.catch_up.peer, node)
-        });
-        let Some((needs_snapshot, _, peer)) = choices.min() else {
+        let Some(Source { peer, needs_snapshot }) = self.choose_source() else {
             // On a slow link, heartbeats are late too. Their absence does not end the catching up.
-            if self.heartbeats().next().is_some() && !self.is_catching_up() {
+            let hears_a_peer = self.heartbeats().next().is_some();
+            if hears_a_peer && !self.is_catching_up() {
                 self.catch_up.patience = Patience::default();
                 self.catch_up.is_asking = false;
                 self.catch_up.has_repeated = false;
             }
             return;
         };
+        let committed_here = self.instances.committed.prefix;
         self.catch_up = CatchUp {
             peer,
-            before: own,
-            until: self.now + self.config.timeout() + self.extra_wait(),
+            committed_before: committed_here,
+            waits_until: self.now + self.config.timeout() + self.extra_wait(),
             is_asking: !needs_snapshot,
             has_repeated: self.catch_up.has_repeated || self.catch_up.is_asking,
             download: None,
             ..self.catch_up
         };
-        let request = match needs_snapshot {
-            true => Body::FindSnapshot(if is_lost { self.index } else { Index::ZERO }),
-            false => Body::Fetch(own, goal),
+        let request = if needs_snapshot {
+            let index_min = if self.snapshots.is_lost { self.index } else { Index::ZERO };
+            Body::FindSnapshot(index_min)
+        } else {
+            Body::Fetch(committed_here, self.catch_up.goal)
         };
         self.send(peer, request, out);
     }
 
+    /// Chooses a peer that is up and has something that this node lacks.
+    fn choose_source(&self) -> Option<Source> {
+        let committed_here = self.instances.committed.prefix;
+        let lacks_any = |instances| self.snapshots.is_lost || !committed_here.covers_all(instances);
+        let peers_ahead = self.heartbeats().filter(|(_, heartbeat)| {
+            lacks_any(heartbeat.committed.intersection(self.catch_up.goal))
+        });
+        let sources = peers_ahead
+            .map(|(peer, heartbeat)| Source { peer, needs_snapshot: lacks_any(heartbeat.floor) });
+        // Commits are preferred to a snapshot. Apart from that, the peers take turns by rank.
+        sources.min_by_key(|source| {
+            let has_had_turn = source.peer <= self.catch_up.peer;
+            (source.needs_snapshot, has_had_turn, source.peer)
+        })
+    }
+
+    /// Sends a peer as many of the commits between `after` and `upto` as fit one answer.
     pub(super) fn on_fetch(&self, from: Rank, after: Vector, upto: Vector, out: &mut Out) {
-        // The instances of one owner alone could not be executed.
+        // Each owner gets an equal share, since the instances of one alone could not be executed.
         let share = |limit| limit / usize::from(self.config.count());
         let bytes_max = share(self.config.log.append_bytes_max.saturating_mul(FETCHED_APPENDS_MAX));
+        let instances_max = share(FETCHED_INSTANCES_MAX);
         for end in after.ends() {
             let mut bytes = 0;
-            for (id, slot) in
-                self.instances.slots.range(end.later()).take(share(FETCHED_INSTANCES_MAX))
-            {
+            for (id, slot) in self.instances.slots.range(end.later()).take(instances_max) {
                 if !upto.covers(*id) || bytes > bytes_max {
                     break;
                 }
@@ -158,27 +193,31 @@ impl State {
         self.send(from, Body::FetchReply, out);
     }
 
+    /// Handles the end of an answer to `Fetch`, and asks for more if it has brought commits.
     pub(super) fn on_fetch_reply(&mut self, out: &mut Out) {
-        let own = &mut self.catch_up;
-        if own.download.is_some() {
+        let catch_up = &mut self.catch_up;
+        if catch_up.download.is_some() {
             return;
         }
-        let has_brought_commits = self.instances.committed.prefix != own.before;
+        let has_brought_commits = self.instances.committed.prefix != catch_up.committed_before;
         // A new request for each answer to a repeat would keep the link as full as it is.
-        if own.has_repeated && !has_brought_commits {
-            return own.patience.on_late_answer();
+        if catch_up.has_repeated && !has_brought_commits {
+            catch_up.patience.on_late_answer();
+            return;
         }
-        own.is_asking = false;
-        own.until = self.now;
+        catch_up.is_asking = false;
+        catch_up.waits_until = self.now;
         if has_brought_commits {
             self.fetch(out);
         }
     }
 
+    /// Tells whether a peer's snapshot is ahead of this node, or replaces the state that it lost.
     fn can_use(&self, checkpoint: &Checkpoint) -> bool {
-        checkpoint.index > self.index || checkpoint.index == self.index && self.snapshots.is_lost
+        checkpoint.index > self.index || (checkpoint.index == self.index && self.snapshots.is_lost)
     }
 
+    /// Begins to download the snapshot that a peer offers, if this node needs it.
     pub(super) fn on_find_snapshot_reply(
         &mut self,
         from: Rank,
@@ -198,25 +237,35 @@ impl State {
         }
     }
 
-    /// This node has executed all commands of a snapshot. So the instances that it lacks are Nops.
-    fn commit_nops(&mut self, covered: Vector, out: &mut Out) {
-        for Id { owner, counter } in self.executed.prefix.ends() {
-            for counter in (counter + 1..=covered.end(owner).counter).take(FETCHED_INSTANCES_MAX) {
-                if !self.executed.contains(Id { owner, counter }) {
-                    self.on_commit(Id { owner, counter }, None, None, out);
+    /// Commits the instances of a peer's snapshot that are not executed here as Nops. They can be
+    /// nothing else, since this node has executed all commands of that snapshot.
+    fn commit_nops(&mut self, in_snapshot: Vector, out: &mut Out) {
+        for Id { owner, counter: last_executed } in self.executed.prefix.ends() {
+            let counters = last_executed + 1..=in_snapshot.end(owner).counter;
+            for counter in counters.take(FETCHED_INSTANCES_MAX) {
+                let id = Id { owner, counter };
+                if !self.executed.contains(id) {
+                    self.on_commit(id, None, None, out);
                 }
             }
         }
     }
 
+    /// Requests further parts of the download, so that at most `snapshot_window` are outstanding.
     fn request_parts(&mut self, out: &mut Out) {
-        let Some(it) = &mut self.catch_up.download else { return };
-        let end = it.parts.min(it.stored.saturating_add(self.config.log.snapshot_window));
-        let (id, first) = (it.id, std::mem::replace(&mut it.requested, end).max(it.stored));
-        self.catch_up.until = self.now + self.config.timeout() + self.extra_wait();
-        (first..end).for_each(|part| self.send(self.catch_up.peer, Body::FetchPart(id, part), out));
+        let Some(download) = &mut self.catch_up.download else { return };
+        let snapshot = download.id;
+        let first = download.requested.max(download.stored);
+        let window_end = download.stored.saturating_add(self.config.log.snapshot_window);
+        let end = window_end.min(download.parts);
+        download.requested = end;
+        self.catch_up.waits_until = self.now + self.config.timeout() + self.extra_wait();
+        for part in first..end {
+            self.send(self.catch_up.peer, Body::FetchPart(snapshot, part), out);
+        }
     }
 
+    /// Has the host store a part of the snapshot that this node downloads.
     pub(super) fn on_fetch_part_reply(
         &mut self,
         from: Rank,
@@ -226,7 +275,8 @@ impl State {
         out: &mut Out,
     ) {
         let download = self.catch_up.download.as_ref().filter(|download| download.id == snapshot);
-        if download.is_none_or(|download| part < download.stored) {
+        let is_late = download.is_none_or(|download| part < download.stored);
+        if is_late {
             self.catch_up.patience.on_late_answer();
         }
         if let Some(from) = self.config.node(from)
@@ -236,6 +286,8 @@ impl State {
         }
     }
 
+    /// Continues a download after the host has stored the parts before `next`. Once the file is
+    /// `whole`, the replica restores it, unless it has got that far in the meantime.
     pub(super) fn on_stored(
         &mut self,
         snapshot: SnapshotId,
@@ -243,19 +295,23 @@ impl State {
         whole: Option<Saved>,
         out: &mut Out,
     ) {
-        let Some(mut download) = self.catch_up.download.take_if(|it| it.id == snapshot) else {
+        let Some(mut download) = self.catch_up.download.take_if(|download| download.id == snapshot)
+        else {
             return;
         };
         let Some(saved) = whole else {
-            let has_grown = next > std::mem::replace(&mut download.stored, next);
-            download.since = if has_grown { self.now } else { download.since };
+            let has_grown = next > download.stored;
+            download.stored = next;
+            if has_grown {
+                download.since = self.now;
+            }
             self.catch_up.download = Some(download);
             if has_grown {
                 self.request_parts(out);
             }
             return;
         };
-        self.catch_up.until = self.now;
+        self.catch_up.waits_until = self.now;
         if self.can_use(&download.checkpoint) {
             out.push(Effect::Snapshot(Order::Restore(snapshot)));
             self.snapshots.is_lost = false;

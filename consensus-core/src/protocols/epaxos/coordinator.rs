@@ -19,11 +19,13 @@ pub(super) struct Attempts {
     pub(super) foreign: BTreeMap<Id, Time>,
     /// The instances that so many nodes have pre-accepted unchanged that each fast quorum has one.
     pub(super) widely_voted: BTreeSet<Id>,
-    /// The recoveries that wait for other instances, and whether one of those may have changed.
+    /// The recoveries that wait for other instances.
     pub(super) waiting: BTreeSet<Id>,
+    /// Whether an instance that they wait for may have changed.
     pub(super) has_news: bool,
 }
 
+/// One phase of a ballot that this node runs: its request, and the replies so far.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Attempt {
     pub(super) ballot: Ballot,
@@ -31,6 +33,7 @@ pub(super) struct Attempt {
     pub(super) replies: SortedMap<Rank, Reply>,
     pub(super) validation: Option<Validation>,
     pub(super) began: Time,
+    /// When the request was sent last.
     sent: Time,
 }
 
@@ -59,23 +62,29 @@ impl State {
         validation: Option<Validation>,
         out: &mut Out,
     ) {
-        let own = self.answer(id, ballot, &request, out).map(|it| (self.config.me, it));
-        let (began, sent) = (self.now, self.now);
-        let attempt = Attempt {
-            ballot,
-            request,
-            replies: own.into_iter().collect(),
-            validation,
-            began,
-            sent,
-        };
-        for to in self.config.others().filter(|it| attempt.awaits(*it)) {
+        let own_reply = self.answer(id, ballot, &request, out);
+        let replies = SortedMap::from_iter(own_reply.map(|reply| (self.config.me, reply)));
+        let attempt =
+            Attempt { ballot, request, replies, validation, began: self.now, sent: self.now };
+        for to in self.config.others().filter(|peer| attempt.awaits(*peer)) {
             self.send(to, Body::Request(id, ballot, attempt.request.clone()), out);
         }
         self.attempts.running.insert(id, attempt);
         self.evaluate(id, out);
     }
 
+    /// Begins the accept phase of a ballot, for a value or for a Nop.
+    pub(super) fn ask_to_accept(
+        &mut self,
+        id: Id,
+        ballot: Ballot,
+        value: Option<Value>,
+        out: &mut Out,
+    ) {
+        self.ask(id, ballot, Request::Accept(value), None, out);
+    }
+
+    /// Counts a reply to the running phase. Replies to earlier ballots and phases are ignored.
     pub(super) fn on_reply(
         &mut self,
         from: Rank,
@@ -85,39 +94,36 @@ impl State {
         out: &mut Out,
     ) {
         let Some(attempt) = self.attempts.running.get_mut(&id) else { return };
-        match (&attempt.request, &reply) {
-            (_, Reply::Refused) if ballot > attempt.ballot => {
-                self.yield_to(id, ballot);
-                self.write(id, Vote { ballot, ..self.instances.vote(id) }, None, out);
-            }
-            _ if ballot != attempt.ballot => {}
-            (Request::PreAccept(_), Reply::PreAccept(_))
-            | (Request::Accept(_), Reply::Accept)
-            | (Request::Recover, Reply::Recover(..))
-            | (Request::Validate(_), Reply::Validate(_))
-                if attempt.awaits(from) =>
-            {
-                attempt.replies.insert(from, reply);
-                self.evaluate(id, out);
-            }
-            (Request::Validate(_), Reply::Recover(vote, batch)) => {
-                self.on_late_vote(from, id, ballot, *vote, batch.as_ref(), out)
-            }
-            // It answers an earlier phase.
-            (
-                Request::PreAccept(_)
-                | Request::Accept(_)
-                | Request::Recover
-                | Request::Validate(_),
-                _,
-            ) => {}
+        if matches!(reply, Reply::Refused) && ballot > attempt.ballot {
+            self.yield_to(id, ballot);
+            // This node joins the higher ballot, so that its next recovery begins above it.
+            self.write(id, Vote { ballot, ..self.instances.vote(id) }, None, out);
+            return;
+        }
+        if ballot != attempt.ballot {
+            return;
+        }
+        let answers_request = match attempt.request {
+            Request::PreAccept(_) => matches!(reply, Reply::PreAccept(_)),
+            Request::Accept(_) => matches!(reply, Reply::Accept),
+            Request::Recover => matches!(reply, Reply::Recover(..)),
+            Request::Validate(_) => matches!(reply, Reply::Validate(_)),
+        };
+        if answers_request && attempt.awaits(from) {
+            attempt.replies.insert(from, reply);
+            self.evaluate(id, out);
+        } else if let Request::Validate(_) = attempt.request
+            && let Reply::Recover(vote, batch) = &reply
+        {
+            self.on_late_vote(from, id, ballot, *vote, batch.as_ref(), out);
         }
     }
 
     /// Ends this node's ballot, since another node runs a higher one. So an owner that has answered
     /// a recovery never takes the fast path.
     pub(super) fn yield_to(&mut self, id: Id, ballot: Ballot) {
-        let is_lower = self.attempts.running.get(&id).is_some_and(|it| it.ballot < ballot);
+        let is_lower =
+            self.attempts.running.get(&id).is_some_and(|attempt| attempt.ballot < ballot);
         if is_lower && !self.has_bug(Mutant::FastAfterRecover) {
             self.attempts.running.remove(&id);
         }
@@ -139,42 +145,55 @@ impl State {
         }
     }
 
+    /// Continues with the replies of a quorum to `PreAccept`: commits on the fast path, begins the
+    /// slow path, or waits for more replies.
+    ///
     /// Only replies that equal the proposal count for the fast path, so a recovery knows the only
     /// value that it can have (EPX-P12).
-    fn choose_path(&mut self, id: Id, attempt: &Attempt, value: &Value, out: &mut Out) {
-        let dependencies = attempt.replies.values().fold(value.dependencies, |all, reply| {
-            if let Reply::PreAccept(more) = reply { all.union(*more) } else { all }
-        });
-        let is_unchanged =
-            dependencies == value.dependencies || self.has_bug(Mutant::FastWithNewDependencies);
-        let needed = match self.has_bug(Mutant::FastQuorumIsMajority) {
-            true => self.config.quorum(),
-            false => usize::from(self.config.count()) - self.config.spared(),
-        };
-        let value = Value { dependencies, batch: value.batch.clone() };
-        if is_unchanged && attempt.replies.len() >= needed {
-            self.paths[0] += 1;
-            return self.decide(id, Some(&value), out);
+    fn choose_path(&mut self, id: Id, attempt: &Attempt, proposal: &Value, out: &mut Out) {
+        let mut dependencies = proposal.dependencies;
+        for reply in attempt.replies.values() {
+            if let Reply::PreAccept(reported) = reply {
+                dependencies = dependencies.union(*reported);
+            }
         }
-        let may_follow =
-            self.config.others().filter(|it| attempt.awaits(*it) && self.commits(*it)).count();
-        if !is_unchanged
-            || attempt.replies.len() + may_follow < needed
-            || attempt.sent > attempt.began
-        {
-            self.ask(id, attempt.ballot, Request::Accept(Some(value)), None, out);
+        let is_unchanged =
+            dependencies == proposal.dependencies || self.has_bug(Mutant::FastWithNewDependencies);
+        let fast_quorum = if self.has_bug(Mutant::FastQuorumIsMajority) {
+            self.config.quorum()
+        } else {
+            usize::from(self.config.count()) - self.config.spared()
+        };
+        let value = Value { dependencies, batch: proposal.batch.clone() };
+        if is_unchanged && attempt.replies.len() >= fast_quorum {
+            self.fast_commits += 1;
+            self.decide(id, Some(&value), out);
+            return;
+        }
+
+        let may_still_reply = |peer: &Rank| attempt.awaits(*peer) && self.can_commit(*peer);
+        let replies_max =
+            attempt.replies.len() + self.config.others().filter(may_still_reply).count();
+        let is_fast_path_possible = is_unchanged && replies_max >= fast_quorum;
+        // The wait for a fast quorum ends when the request has to be repeated.
+        let was_repeated = attempt.sent > attempt.began;
+        if !is_fast_path_possible || was_repeated {
+            self.ask_to_accept(id, attempt.ballot, Some(value), out);
         }
     }
 
+    /// Commits a value or a Nop, and tells all peers.
+    ///
     /// An owner that forgot its commit would let a recovery choose a Nop. So the instance is
     /// executed only when the commit is durable (EPX-P06).
     fn decide(&mut self, id: Id, value: Option<&Value>, out: &mut Out) {
-        let dependencies = value.map(|it| it.dependencies);
+        let dependencies = value.map(|value| value.dependencies);
         self.write_commit(id, dependencies, None, out);
         self.broadcast(&Body::Commit(id, dependencies, None), out);
-        match self.has_bug(Mutant::CommitNotDurable) {
-            true => self.pass_to_executor(id),
-            false => self.deciding.push_back((self.persisting, id)),
+        if self.has_bug(Mutant::CommitNotDurable) {
+            self.pass_to_executor(id);
+        } else {
+            self.deciding.push_back((self.persisting, id));
         }
     }
 
@@ -188,16 +207,16 @@ impl State {
             }
         }
         for (id, attempt) in due {
-            for to in self
-                .config
-                .others()
-                .filter(|it| !attempt.replies.contains_key(it) && self.is_heard(*it))
-            {
+            for to in self.config.others() {
+                if attempt.replies.contains_key(&to) || !self.is_heard(to) {
+                    continue;
+                }
                 // A node outside of a validation may have a vote that ends it.
                 let request =
                     if attempt.awaits(to) { attempt.request.clone() } else { Request::Recover };
                 self.send(to, Body::Request(id, attempt.ballot, request), out);
             }
+            // This makes a recovery that still waits send `Waiting` again.
             self.attempts.waiting.remove(&id);
             self.evaluate(id, out);
         }
@@ -205,8 +224,10 @@ impl State {
 }
 
 impl Attempt {
+    /// Tells whether the reply of a node is missing. A validation asks only its own quorum.
     pub(super) fn awaits(&self, node: Rank) -> bool {
-        !self.replies.contains_key(&node)
-            && self.validation.as_ref().is_none_or(|it| it.quorum.contains(&node))
+        let is_asked =
+            self.validation.as_ref().is_none_or(|validation| validation.quorum.contains(&node));
+        is_asked && !self.replies.contains_key(&node)
     }
 }

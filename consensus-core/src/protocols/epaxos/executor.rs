@@ -19,8 +19,9 @@ pub(super) struct Executor {
     /// Those that are not executed.
     pending: BTreeMap<Id, Pending>,
     by_footprint: BTreeSet<(Footprint, Id)>,
-    /// The committed ones that no search has found blocked, and the others.
+    /// The committed instances that no search has found blocked.
     ready: Vec<Id>,
+    /// The other committed instances, ordered by what they wait for.
     blocked: BTreeSet<(Wait, Id)>,
     /// Whether an instance has become known or was removed, for reads.
     pub(super) has_news: bool,
@@ -45,9 +46,11 @@ enum Wait {
 
 /// An instance on the path of the search.
 struct Frame {
-    /// Its place on the stack, and the lowest place that it reaches.
+    /// Its place on the stack.
     place: usize,
+    /// The lowest place on the stack that it reaches through its dependencies.
     lowest: usize,
+    /// The dependencies that the search has not followed yet.
     edges: std::vec::IntoIter<Id>,
 }
 
@@ -60,6 +63,7 @@ impl Executor {
         self.pending.len()
     }
 
+    /// Notes the footprint of a new instance, which is pending until it is removed.
     pub(super) fn add(&mut self, id: Id, footprint: Footprint) {
         if !self.known.contains(id) {
             self.pending.insert(id, Pending { footprint, dependencies: None, wait: None });
@@ -68,6 +72,7 @@ impl Executor {
         }
     }
 
+    /// Notes the final dependencies of an instance, so that the next search may execute it.
     pub(super) fn commit(&mut self, id: Id, dependencies: Vector) {
         if let Some(pending) = self.pending.get_mut(&id) {
             pending.dependencies = Some(dependencies);
@@ -76,6 +81,7 @@ impl Executor {
         }
     }
 
+    /// Removes an instance that is executed or a Nop, and wakes those that wait for it.
     pub(super) fn remove(&mut self, id: Id) {
         if let Some(pending) = self.pending.remove(&id) {
             self.by_footprint.remove(&(pending.footprint, id));
@@ -84,6 +90,7 @@ impl Executor {
         self.note_known(id);
     }
 
+    /// Marks an instance as known, and wakes those that wait for the gap that it closes.
     fn note_known(&mut self, id: Id) {
         self.known.insert(id);
         self.has_news = true;
@@ -93,17 +100,21 @@ impl Executor {
         );
     }
 
+    /// Makes all instances ready whose wait is between `first` and `last`, both included.
     fn wake(&mut self, first: Wait, last: Wait) {
-        for (_, id) in self.blocked.extract_if((first, Id::FIRST)..=(last, Id::LAST), |_| true) {
-            self.pending.entry(id).and_modify(|it| it.wait = None);
+        let waiters = (first, Id::FIRST)..=(last, Id::LAST);
+        for (_, id) in self.blocked.extract_if(waiters, |_| true) {
+            if let Some(pending) = self.pending.get_mut(&id) {
+                pending.wait = None;
+            }
             self.ready.push(id);
         }
     }
 
-    /// Returns the owner's last pending instance with this footprint, up to `end`.
+    /// Returns the last pending instance with this footprint, of `end`'s owner and up to `end`.
     fn latest(&self, footprint: Footprint, end: Id) -> Option<Id> {
-        let range = (footprint, Id { counter: 0, ..end })..=(footprint, end);
-        self.by_footprint.range(range).next_back().map(|(_, id)| *id)
+        let candidates = (footprint, Id { counter: 0, ..end })..=(footprint, end);
+        self.by_footprint.range(candidates).next_back().map(|(_, id)| *id)
     }
 
     pub(super) fn has_pending(&self, footprint: Footprint, owner: Rank) -> bool {
@@ -112,36 +123,42 @@ impl Executor {
 
     /// Tells whether all covered instances that interfere with a footprint are executed.
     pub(super) fn has_executed(&self, footprint: Footprint, covered: Vector) -> bool {
-        self.known.prefix.covers_all(covered)
-            && covered.ends().all(|end| match footprint {
-                Footprint::All => self.pending.range(end.and_earlier()).next().is_none(),
-                Footprint::Key(_) => {
-                    [footprint, Footprint::All].iter().all(|it| self.latest(*it, end).is_none())
-                }
-            })
+        let has_pending_upto = |end: Id| match footprint {
+            Footprint::All => self.pending.range(end.and_earlier()).next().is_some(),
+            Footprint::Key(_) => {
+                self.latest(footprint, end).is_some() || self.latest(Footprint::All, end).is_some()
+            }
+        };
+        // An unknown instance may have any footprint.
+        self.known.prefix.covers_all(covered) && !covered.ends().any(has_pending_upto)
     }
 
-    /// Returns the pending dependencies of an instance. An instance depends on the earlier ones of
-    /// its owner that interfere with it, so it stands for them.
+    /// Returns the pending dependencies of an instance, or what it must wait for first.
+    ///
+    /// An instance depends on the earlier ones of its owner that interfere with it. So an edge to
+    /// the latest one stands for edges to them all.
     fn edges(&self, id: Id, pending: &Pending) -> Result<Vec<Id>, Wait> {
-        let dependencies = pending.dependencies.ok_or(Wait::Change(id))?;
-        // The owner had executed that one before it proposed this one, so they share no component.
-        let previous = || {
-            self.latest(pending.footprint, Id { counter: id.counter - 1, ..id }).map(Wait::Change)
-        };
-        if let Some(wait) = pending.wait.or_else(previous) {
+        let Some(dependencies) = pending.dependencies else { return Err(Wait::Change(id)) };
+        if let Some(wait) = pending.wait {
             return Err(wait);
         }
+        // The owner had executed its previous instance with this footprint before it proposed this
+        // one, so the two share no component.
+        if let Some(previous) = self.latest(pending.footprint, Id { counter: id.counter - 1, ..id })
+        {
+            return Err(Wait::Change(previous));
+        }
         let mut edges = Vec::new();
-        for end in dependencies.ends().filter(|it| it.counter > 0) {
+        for end in dependencies.ends().filter(|end| end.counter > 0) {
             if !self.known.prefix.covers(end) && !self.bugs.has(Mutant::UnknownInstanceSkipped) {
                 return Err(Wait::Known(end));
             }
-            let barrier = self.latest(Footprint::All, end).filter(|it| *it != id);
+            let barrier = self.latest(Footprint::All, end).filter(|barrier| *barrier != id);
             edges.extend(barrier);
             if pending.footprint == Footprint::All {
-                let covered = self.pending.range(end.and_earlier()).rev().map(|(id, _)| *id);
-                edges.extend(covered.take_while(|it| Some(*it) != barrier));
+                // A barrier depends on each instance after that owner's last barrier.
+                let newest_first = self.pending.range(end.and_earlier()).rev().map(|(id, _)| *id);
+                edges.extend(newest_first.take_while(|covered| Some(*covered) != barrier));
             } else {
                 edges.extend(self.latest(pending.footprint, end));
             }
@@ -151,11 +168,14 @@ impl Executor {
 
     /// Removes the instances that can be executed, and returns them in order.
     pub(super) fn take_components(&mut self) -> Vec<Vec<Id>> {
-        let (mut components, mut stack) = (Vec::new(), Vec::new());
+        let mut components = Vec::new();
+        let mut stack = Vec::new();
         while let Some(root) = self.ready.pop() {
             if let Err(wait) = self.search(root, &mut stack, &mut components) {
                 for id in stack.drain(..) {
-                    self.pending.entry(id).and_modify(|it| it.wait = Some(wait));
+                    if let Some(pending) = self.pending.get_mut(&id) {
+                        pending.wait = Some(wait);
+                    }
                     self.blocked.insert((wait, id));
                 }
             }
@@ -163,51 +183,73 @@ impl Executor {
         components
     }
 
-    /// After an error, `stack` has the instances that have begun to wait.
+    /// Searches depth first from `root`, and moves each complete component to `components`.
+    ///
+    /// It fails at the first instance that must wait. `stack` then has the instances that have
+    /// begun to wait for the same thing.
     fn search(
         &mut self,
         root: Id,
         stack: &mut Vec<Id>,
         components: &mut Vec<Vec<Id>>,
     ) -> Result<(), Wait> {
-        let (mut path, mut places, mut next) = (Vec::<Frame>::new(), BTreeMap::new(), Some(root));
+        let mut path = Vec::<Frame>::new();
+        let mut places = BTreeMap::new();
+        let mut next_edge = Some(root);
         loop {
+            // The place on the stack that this turn finds reachable from the end of the path.
             let mut reached = None;
-            if let Some(id) = next {
+            if let Some(id) = next_edge {
+                // An instance that is no longer pending is in an earlier component.
                 if let Some(pending) = self.pending.get(&id) {
-                    reached = places.get(&id).copied();
-                    if reached.is_none() {
-                        let place = *places.entry(id).or_insert(stack.len());
-                        stack.extend(
-                            (pending.dependencies.is_some() && pending.wait.is_none())
-                                .then_some(id),
-                        );
-                        path.push(Frame {
-                            place,
-                            lowest: place,
-                            edges: self.edges(id, pending)?.into_iter(),
-                        });
+                    if let Some(&place) = places.get(&id) {
+                        reached = Some(place);
+                    } else {
+                        places.insert(id, stack.len());
+                        path.push(self.enter(id, pending, stack)?);
                     }
                 }
             } else if let Some(Frame { place, lowest, .. }) = path.pop() {
+                // All edges of this instance were followed. If it reaches nothing below itself, it
+                // forms a component with the instances above it.
                 reached = Some(lowest);
                 if lowest == place {
                     components.push(self.finish(stack.split_off(place)));
                 }
             }
             let Some(frame) = path.last_mut() else { return Ok(()) };
-            frame.lowest = reached.map_or(frame.lowest, |it| it.min(frame.lowest));
-            next = frame.edges.next();
+            if let Some(place) = reached {
+                frame.lowest = frame.lowest.min(place);
+            }
+            next_edge = frame.edges.next();
         }
     }
 
+    /// Puts an instance on the stack of the search. Returns its frame, or what it must wait for.
+    fn enter(&self, id: Id, pending: &Pending, stack: &mut Vec<Id>) -> Result<Frame, Wait> {
+        let place = stack.len();
+        // A failed search blocks all instances on the stack. That must not happen to one that is
+        // not committed, or is blocked already.
+        let can_be_blocked = pending.dependencies.is_some() && pending.wait.is_none();
+        if can_be_blocked {
+            stack.push(id);
+        }
+        let edges = self.edges(id, pending)?;
+        Ok(Frame { place, lowest: place, edges: edges.into_iter() })
+    }
+
+    /// Removes the instances of a component, and returns them in the order of execution.
+    ///
     /// Any fixed order is right, since all of these commands were in flight together (EPX-P07).
     /// Barriers come last, so that a snapshot has whole components.
     fn finish(&mut self, mut component: Vec<Id>) -> Vec<Id> {
         if !self.bugs.has(Mutant::ComponentUnsorted) {
-            component.sort_unstable_by_key(|id| (self.pending.get(id).map(|it| it.footprint), *id));
+            let footprint_of = |id: &Id| self.pending.get(id).map(|pending| pending.footprint);
+            component.sort_unstable_by_key(|id| (footprint_of(id), *id));
         }
-        component.iter().for_each(|it| self.remove(*it));
+        for id in &component {
+            self.remove(*id);
+        }
         component
     }
 }

@@ -53,6 +53,7 @@ impl Vector {
         Id { owner, counter: self.0.get(usize::from(owner)).copied().unwrap_or_default() }
     }
 
+    /// Returns the last covered id of each owner. Its counter is 0 if none is covered.
     pub(super) fn ends(self) -> impl Iterator<Item = Id> {
         (0..).zip(self.0).map(|(owner, counter)| Id { owner, counter })
     }
@@ -62,9 +63,10 @@ impl Vector {
     }
 
     pub(super) fn covers_all(&self, other: Self) -> bool {
-        other.ends().all(|it| self.covers(it))
+        other.ends().all(|end| self.covers(end))
     }
 
+    /// Covers `id`, and with it all earlier ids of its owner.
     pub(super) fn add(&mut self, id: Id) {
         if let Some(counter) = self.0.get_mut(usize::from(id.owner)) {
             *counter = id.counter.max(*counter);
@@ -72,12 +74,17 @@ impl Vector {
     }
 
     pub(super) fn union(mut self, other: Self) -> Self {
-        other.ends().for_each(|it| self.add(it));
+        for end in other.ends() {
+            self.add(end);
+        }
         self
     }
 
     pub(super) fn intersection(self, other: Self) -> Self {
-        Self(std::array::from_fn(|it| self.end(it as Rank).min(other.end(it as Rank)).counter))
+        Self(std::array::from_fn(|position| {
+            let owner = position as Rank;
+            self.end(owner).min(other.end(owner)).counter
+        }))
     }
 }
 
@@ -106,11 +113,14 @@ impl IdSet {
     pub(super) fn insert_all(&mut self, covered: Vector) {
         if !self.prefix.covers_all(covered) {
             self.prefix = self.prefix.union(covered);
-            self.rest.retain(|it| !covered.covers(*it));
-            covered.ends().for_each(|it| self.close_gap(it.owner));
+            self.rest.retain(|id| !covered.covers(*id));
+            for end in covered.ends() {
+                self.close_gap(end.owner);
+            }
         }
     }
 
+    /// Moves the ids that directly follow the owner's prefix from `rest` into the prefix.
     fn close_gap(&mut self, owner: Rank) {
         while let Some(next) = self.rest.take(&self.prefix.end(owner).next()) {
             self.prefix.add(next);
@@ -120,7 +130,9 @@ impl IdSet {
     /// Returns the highest id of each owner.
     pub(super) fn highest(&self) -> Vector {
         let mut highest = self.prefix;
-        self.rest.iter().for_each(|it| highest.add(*it));
+        for id in &self.rest {
+            highest.add(*id);
+        }
         highest
     }
 }
@@ -199,6 +211,7 @@ pub(super) struct Vote {
 }
 
 impl Vote {
+    /// Returns the value of this vote with the instance's commands, or `None` for a Nop or no vote.
     pub(super) fn value(&self, batch: Option<&Batch>) -> Option<Value> {
         Some(Value { batch: batch?.clone(), dependencies: self.dependencies? })
     }
@@ -223,14 +236,15 @@ pub(super) struct Instances {
     pub(super) committed: IdSet,
     /// The highest ids that any message has named.
     pub(super) highest: Vector,
-    /// The latest instances with each footprint, and with any.
+    /// The latest instances with each footprint.
     latest: BTreeMap<Footprint, Vector>,
+    /// The latest instances with any footprint.
     latest_of_all: Vector,
 }
 
 impl Instances {
     pub(super) fn vote(&self, id: Id) -> Vote {
-        self.slots.get(&id).map(|it| it.vote).unwrap_or_default()
+        self.slots.get(&id).map(|slot| slot.vote).unwrap_or_default()
     }
 
     pub(super) fn batch(&self, id: Id) -> Option<&Batch> {
@@ -239,13 +253,14 @@ impl Instances {
 
     /// Returns the known instances that interfere with a footprint, without the dropped ones.
     pub(super) fn interfering(&self, footprint: Footprint) -> Vector {
-        let latest = |it| self.latest.get(&it).copied().unwrap_or_default();
+        let latest = |footprint| self.latest.get(&footprint).copied().unwrap_or_default();
         match footprint {
             Footprint::All => self.latest_of_all,
             Footprint::Key(_) => latest(footprint).union(latest(Footprint::All)),
         }
     }
 
+    /// Stores the vote of the record `token`, and the instance's commands if that record has them.
     pub(super) fn write(&mut self, token: Token, id: Id, vote: Vote, batch: Option<Batch>) {
         let slot = self.slots.entry(id).or_insert(Slot { vote, batch: None, token });
         slot.vote = vote;
@@ -261,6 +276,7 @@ impl Instances {
         self.highest = self.highest.union(vote.dependencies.unwrap_or_default());
     }
 
+    /// Forgets the covered instances. They count as committed from now on.
     pub(super) fn drop_all(&mut self, covered: Vector) {
         self.floor = self.floor.union(covered);
         self.slots.retain(|id, _| !covered.covers(*id));
@@ -277,7 +293,7 @@ impl fmt::Display for Id {
 
 impl fmt::Display for Vector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ends = self.ends().filter(|it| it.counter > 0).map(|it| it.to_string());
+        let ends = self.ends().filter(|end| end.counter > 0).map(|end| end.to_string());
         write!(f, "[{}]", Vec::from_iter(ends).join(" "))
     }
 }

@@ -30,15 +30,41 @@ pub struct Observer {
     /// The instances that any node has dropped.
     dropped: Vector,
     recovered: BTreeSet<Id>,
-    /// The commands of each key after each barrier.
-    orders: BTreeMap<(Index, u64, usize), Option<Bytes>>,
-    /// The barrier after each barrier, and how many commands each key had between them.
-    barriers: BTreeMap<Index, (Option<Bytes>, SortedMap<u64, usize>)>,
+    /// The command that the first node to get there has executed at each position.
+    orders: BTreeMap<Position, Option<Bytes>>,
+    /// What has followed the barrier at each index, on the first node that reached the next one.
+    barriers: BTreeMap<Index, Interval>,
+}
+
+/// The position of a command among those with its key, counted from the last barrier.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Position {
+    barrier: Index,
+    key: u64,
+    number: usize,
+}
+
+/// What a node has executed from one barrier to the next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Interval {
+    /// How many commands each key has had.
+    counts: SortedMap<u64, usize>,
+    /// The command of the barrier at the end.
+    closing_command: Option<Bytes>,
+}
+
+/// A vote whose record is not durable yet.
+#[derive(Clone, Debug)]
+struct UnsyncedVote {
+    token: Token,
+    id: Id,
+    vote: Vote,
+    batch: Option<Batch>,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Node {
-    unsynced: VecDeque<(Token, Id, Vote, Option<Batch>)>,
+    unsynced: VecDeque<UnsyncedVote>,
     durable: BTreeMap<Id, Vote>,
     barrier: Index,
     /// How many commands each key has had since the barrier.
@@ -50,6 +76,8 @@ fn require(holds: bool, what: impl FnOnce() -> String) -> Result<(), Broken> {
 }
 
 impl Observer {
+    /// Checks a vote that has become durable: it takes back no earlier one, and a commit has the
+    /// same value on all nodes.
     fn on_durable(
         &mut self,
         node: NodeId,
@@ -57,10 +85,12 @@ impl Observer {
         vote: Vote,
         batch: Option<&Batch>,
     ) -> Result<(), Broken> {
-        let former =
-            self.nodes.entry(node).or_default().durable.insert(id, vote).unwrap_or_default();
+        let observed = self.nodes.entry(node).or_default();
+        let former = observed.durable.insert(id, vote).unwrap_or_default();
         if vote.phase != Phase::Committed {
-            self.recovered.extend((vote.ballot.round > 0).then_some(id));
+            if vote.ballot.round > 0 {
+                self.recovered.insert(id);
+            }
             return require(former.phase <= vote.phase && former.ballot <= vote.ballot, || {
                 format!("{node} takes back its vote on {id}")
             });
@@ -72,44 +102,54 @@ impl Observer {
             });
         }
         let Some(value) = value else { return Ok(()) };
+        self.check_visibility(id, &value)
+    }
+
+    /// Checks that of a new commit and each earlier one that interferes, one depends on the other.
+    fn check_visibility(&self, id: Id, value: &Value) -> Result<(), Broken> {
         // After a validation, only a barrier may order it with a dropped instance.
         let exempt = if self.recovered.contains(&id) { self.dropped } else { Vector::default() };
-        for (other, theirs) in
-            value.dependencies.union(exempt).ends().flat_map(|it| self.committed.range(it.later()))
-        {
-            let is_ordered = *other == id
-                || theirs.as_ref().is_none_or(|it| {
-                    it.dependencies.covers(id)
-                        || !it.batch.footprint.interferes(value.batch.footprint)
-                });
+        let covered = value.dependencies.union(exempt);
+        let uncovered = covered.ends().flat_map(|end| self.committed.range(end.later()));
+        for (earlier, earlier_value) in uncovered {
+            // A Nop interferes with nothing.
+            let Some(Value { batch, dependencies }) = earlier_value else { continue };
+            let interferes = *earlier != id && batch.footprint.interferes(value.batch.footprint);
+            let is_ordered = !interferes || dependencies.covers(id);
             require(is_ordered, || {
-                format!("visibility: {id} and {other} interfere, and neither depends on the other")
+                format!(
+                    "visibility: {id} and {earlier} interfere, and neither depends on the other"
+                )
             })?;
         }
         Ok(())
     }
 
+    /// Checks that a node numbers its commands without gaps, executes those of each key in the same
+    /// order as all other nodes, and has executed the same ones at each barrier.
     fn on_executed(
         &mut self,
         node: NodeId,
         Decided { index, command, .. }: &Decided,
     ) -> Result<(), Broken> {
-        let own = self.nodes.entry(node).or_default();
-        let is_next = index.0 == own.barrier.0 + own.counts.values().sum::<usize>() as u64 + 1;
+        let observed = self.nodes.entry(node).or_default();
+        let since_barrier = observed.counts.values().sum::<usize>() as u64;
+        let is_next = index.0 == observed.barrier.0 + since_barrier + 1;
         let agrees = match command.as_deref().and_then(commuting_key) {
             Some(key) => {
-                let count = own.counts.entry(key).or_default();
+                let count = observed.counts.entry(key).or_default();
                 *count += 1;
-                self.orders.entry((own.barrier, key, *count)).or_insert_with(|| command.clone())
-                    == command
+                let position = Position { barrier: observed.barrier, key, number: *count };
+                let expected = self.orders.entry(position).or_insert_with(|| command.clone());
+                expected == command
             }
             None => {
-                let found = (command.clone(), std::mem::take(&mut own.counts));
-                *self
-                    .barriers
-                    .entry(std::mem::replace(&mut own.barrier, *index))
-                    .or_insert_with(|| found.clone())
-                    == found
+                let counts = std::mem::take(&mut observed.counts);
+                let interval = Interval { counts, closing_command: command.clone() };
+                let expected =
+                    self.barriers.entry(observed.barrier).or_insert_with(|| interval.clone());
+                observed.barrier = *index;
+                *expected == interval
             }
         };
         require(is_next && agrees, || {
@@ -117,17 +157,15 @@ impl Observer {
         })
     }
 
+    /// Checks that a quorum has a durable commit of each instance that is newly dropped.
     fn on_dropped(&mut self, node: NodeId, floor: Vector) -> Result<(), Broken> {
-        for Id { owner, counter } in self.dropped.ends() {
-            for id in (counter + 1..=floor.end(owner).counter).map(|counter| Id { owner, counter })
-            {
-                let has = |it| {
-                    self.nodes
-                        .get(&it)
-                        .and_then(|it| it.durable.get(&id))
-                        .is_some_and(|it| it.phase == Phase::Committed)
+        for Id { owner, counter: last_dropped } in self.dropped.ends() {
+            for counter in last_dropped + 1..=floor.end(owner).counter {
+                let id = Id { owner, counter };
+                let has_commit = |voter| {
+                    self.durable_vote(voter, id).is_some_and(|vote| vote.phase == Phase::Committed)
                 };
-                require(self.membership.reached_by_majority(has), || {
+                require(self.membership.reached_by_majority(has_commit), || {
                     format!("{node} drops {id} before a quorum has its commit")
                 })?;
             }
@@ -135,19 +173,25 @@ impl Observer {
         self.dropped = self.dropped.union(floor);
         Ok(())
     }
+
+    fn durable_vote(&self, node: NodeId, id: Id) -> Option<&Vote> {
+        self.nodes.get(&node)?.durable.get(&id)
+    }
 }
 
 impl Judge<EPaxos> for Observer {
     fn recovered(&mut self, EPaxos(state): &EPaxos) -> Result<(), Broken> {
-        let (node, instances) = (state.config.log.id, &state.instances);
+        let node = state.config.log.id;
+        let instances = &state.instances;
         if self.membership.is_empty() {
             self.membership = state.config.log.membership.clone();
         }
         Judge::durable(self, node, state.durable)?;
-        let own = self.nodes.entry(node).or_default();
-        (own.unsynced, own.barrier, own.counts) =
-            (VecDeque::new(), state.barrier.1, SortedMap::new());
-        let is_kept = own
+        let observed = self.nodes.entry(node).or_default();
+        observed.unsynced = VecDeque::new();
+        observed.barrier = state.barrier.index;
+        observed.counts = SortedMap::new();
+        let is_kept = observed
             .durable
             .iter()
             .all(|(id, vote)| instances.floor.covers(*id) || instances.vote(*id) == *vote);
@@ -161,23 +205,29 @@ impl Judge<EPaxos> for Observer {
     ) -> Result<(), Broken> {
         let node = state.config.log.id;
         for effect in effects {
-            let own = self.nodes.entry(node).or_default();
+            let observed = self.nodes.entry(node).or_default();
             if let Effect::Persist { token, record } = effect {
                 match *record.0 {
-                    Fact::Vote(id, vote, _) => own.unsynced.push_back((
-                        *token,
-                        id,
-                        vote,
-                        state.instances.batch(id).cloned(),
-                    )),
+                    Fact::Vote(id, vote, _) => {
+                        let batch = state.instances.batch(id).cloned();
+                        observed.unsynced.push_back(UnsyncedVote {
+                            token: *token,
+                            id,
+                            vote,
+                            batch,
+                        });
+                    }
                     Fact::Snapshot(_, floor) => self.on_dropped(node, floor)?,
                 }
             } else if let Effect::Apply(entries) = effect {
-                entries.iter().try_for_each(|it| self.on_executed(node, it))?;
+                for entry in entries {
+                    self.on_executed(node, entry)?;
+                }
             } else if let Effect::Snapshot(Order::Restore(snapshot)) = effect {
-                (own.barrier, own.counts) = (snapshot.index, SortedMap::new());
+                observed.barrier = snapshot.index;
+                observed.counts = SortedMap::new();
             } else if let Effect::Snapshot(Order::Take(cut)) = effect {
-                require(cut.index == own.barrier, || {
+                require(cut.index == observed.barrier, || {
                     format!("{node} takes a snapshot between barriers")
                 })?;
             }
@@ -198,14 +248,15 @@ impl Judge<EPaxos> for Observer {
     }
 
     fn durable(&mut self, node: NodeId, upto: Token) -> Result<(), Broken> {
-        while let Some((_, id, vote, batch)) =
-            self.nodes.entry(node).or_default().unsynced.pop_front_if(|it| it.0 <= upto)
+        while let Some(UnsyncedVote { id, vote, batch, .. }) =
+            self.nodes.entry(node).or_default().unsynced.pop_front_if(|vote| vote.token <= upto)
         {
             self.on_durable(node, id, vote, batch.as_ref())?;
         }
         Ok(())
     }
 
+    /// Checks that the sender's durable vote has reached the ballot and the phase of its message.
     fn sent(&mut self, from: NodeId, _: NodeId, Message(body): &Message) -> Result<(), Broken> {
         let (id, ballot, phase) = match **body {
             Body::Request(id, ballot, Request::PreAccept(_))
@@ -216,9 +267,8 @@ impl Judge<EPaxos> for Observer {
             Body::Commit(id, ..) => (id, Default::default(), Phase::Committed),
             _ => return Ok(()),
         };
-        let vote = self.nodes.get(&from).and_then(|it| it.durable.get(&id));
-        let is_durable = vote.is_some_and(|it| {
-            it.phase == Phase::Committed || it.ballot >= ballot && it.phase >= phase
+        let is_durable = self.durable_vote(from, id).is_some_and(|vote| {
+            vote.phase == Phase::Committed || (vote.ballot >= ballot && vote.phase >= phase)
         });
         require(is_durable, || format!("persist before promise: {from} sends {body} too early"))
     }

@@ -89,7 +89,7 @@ impl LogProtocol for EPaxos {
     }
 
     fn read(reads: Vec<Read>) -> Input<Self> {
-        Self::read_keys(reads.into_iter().map(|it| (it, None)).collect())
+        Self::read_keys(reads.into_iter().map(|read| (read, None)).collect())
     }
 
     fn read_keys(reads: Vec<(Read, Option<u64>)>) -> Input<Self> {
@@ -153,7 +153,8 @@ impl LogProtocol for EPaxos {
     }
 
     fn snapshot(&self) -> Option<Cut> {
-        Some(self.0.cut(&self.0.snapshots.base)).filter(|it| it.index > Index::ZERO)
+        let cut = self.0.cut(&self.0.snapshots.base);
+        (cut.index > Index::ZERO).then_some(cut)
     }
 
     fn status(&self) -> Status {

@@ -63,7 +63,9 @@ pub(super) enum Reply {
 pub(super) struct Heartbeat {
     /// The instances whose commits are durable at the sender.
     pub(super) committed: Vector,
+    /// The instances that the sender has dropped.
     pub(super) floor: Vector,
+    /// The highest ids that the sender has heard of.
     pub(super) highest: Vector,
     /// A bit for each node that the sender does not hear.
     pub(super) unheard: u8,
@@ -137,28 +139,28 @@ impl Decode for Record {
 impl Body {
     /// Tells whether all ids in the message can exist in a group of so many voters.
     pub(super) fn is_plausible(&self, voters: Rank) -> bool {
-        let is_id = |it: &Id| it.owner < voters && (1..=COUNTER_MAX).contains(&it.counter);
-        let is_vector = |it: &Vector| it.ends().all(|it| it.counter == 0 || is_id(&it));
+        let is_id = |id: &Id| id.owner < voters && (1..=COUNTER_MAX).contains(&id.counter);
+        let is_vector = |vector: &Vector| vector.ends().all(|end| end.counter == 0 || is_id(&end));
+        let is_reply = |reply: &Reply| match reply {
+            Reply::PreAccept(dependencies) => is_vector(dependencies),
+            Reply::Recover(vote, _) => vote.dependencies.iter().all(is_vector),
+            Reply::Validate(ids) => ids.iter().flatten().all(is_id),
+            Reply::Accept | Reply::Refused => true,
+        };
         match self {
             Self::Request(id, _, request) => {
-                is_id(id) && request.value().is_none_or(|it| is_vector(&it.dependencies))
+                is_id(id) && request.value().is_none_or(|value| is_vector(&value.dependencies))
             }
-            Self::Reply(id, _, reply) => {
-                is_id(id)
-                    && match reply {
-                        Reply::PreAccept(it) => is_vector(it),
-                        Reply::Recover(vote, _) => vote.dependencies.iter().all(is_vector),
-                        Reply::Validate(ids) => ids.iter().flatten().all(is_id),
-                        Reply::Accept | Reply::Refused => true,
-                    }
-            }
+            Self::Reply(id, _, reply) => is_id(id) && is_reply(reply),
             Self::Commit(id, dependencies, _) => is_id(id) && dependencies.iter().all(is_vector),
             Self::Waiting(id, _) => is_id(id),
-            Self::Heartbeat(it) => [it.committed, it.floor, it.highest].iter().all(is_vector),
-            Self::ReadReply(_, all) => all.iter().all(is_vector),
+            Self::Heartbeat(heartbeat) => {
+                [heartbeat.committed, heartbeat.floor, heartbeat.highest].iter().all(is_vector)
+            }
+            Self::ReadReply(_, vectors) => vectors.iter().all(is_vector),
             Self::Fetch(after, upto) => is_vector(after) && is_vector(upto),
-            Self::FindSnapshotReply(it, snapshot, _) => {
-                is_vector(&it.executed.highest()) && it.index == snapshot.index
+            Self::FindSnapshotReply(checkpoint, snapshot, _) => {
+                is_vector(&checkpoint.executed.highest()) && checkpoint.index == snapshot.index
             }
             Self::Read(..)
             | Self::FetchReply
@@ -180,7 +182,7 @@ impl Request {
 }
 
 fn describe(dependencies: Option<Vector>) -> String {
-    dependencies.map_or_else(|| "nop".to_owned(), |it| format!("after {it}"))
+    dependencies.map_or_else(|| "nop".to_owned(), |dependencies| format!("after {dependencies}"))
 }
 
 impl fmt::Display for Vote {
@@ -199,7 +201,7 @@ impl fmt::Display for Body {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Request(id, Ballot { round, .. }, request) => {
-                let value = describe(request.value().map(|it| it.dependencies));
+                let value = describe(request.value().map(|value| value.dependencies));
                 match request {
                     Request::PreAccept(_) => write!(f, "PreAccept {id} {value}"),
                     Request::Accept(_) => write!(f, "Accept@{round} {id} {value}"),
@@ -208,12 +210,14 @@ impl fmt::Display for Body {
                 }
             }
             Self::Reply(id, Ballot { round, .. }, reply) => match reply {
-                Reply::PreAccept(it) => write!(f, "PreAcceptReply {id} after {it}"),
+                Reply::PreAccept(dependencies) => {
+                    write!(f, "PreAcceptReply {id} after {dependencies}")
+                }
                 Reply::Accept => write!(f, "AcceptReply@{round} {id}"),
                 Reply::Recover(vote, _) => write!(f, "RecoverReply@{round} {id} {vote}"),
                 Reply::Validate(None) => write!(f, "ValidateReply@{round} {id} invalid"),
-                Reply::Validate(Some(it)) => {
-                    write!(f, "ValidateReply@{round} {id} {} may invalidate it", it.len())
+                Reply::Validate(Some(rivals)) => {
+                    write!(f, "ValidateReply@{round} {id} {} may invalidate it", rivals.len())
                 }
                 Reply::Refused => write!(f, "Refused@{round} {id}"),
             },
@@ -221,8 +225,12 @@ impl fmt::Display for Body {
                 write!(f, "Commit {id} {}", describe(*dependencies))
             }
             Self::Waiting(id, votes) => write!(f, "Waiting {id} with {votes} votes"),
-            Self::Heartbeat(it) => {
-                write!(f, "Heartbeat committed {}, dropped {}", it.committed, it.floor)
+            Self::Heartbeat(heartbeat) => {
+                write!(
+                    f,
+                    "Heartbeat committed {}, dropped {}",
+                    heartbeat.committed, heartbeat.floor
+                )
             }
             Self::Read(number, _) => write!(f, "Read {number}"),
             Self::ReadReply(number, _) => write!(f, "ReadReply {number}"),
@@ -242,7 +250,9 @@ impl fmt::Display for Fact {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Vote(id, vote, _) => write!(f, "{id} in ballot {}: {vote}", vote.ballot.round),
-            Self::Snapshot(it, floor) => write!(f, "snapshot up to {}, dropped {floor}", it.index),
+            Self::Snapshot(checkpoint, floor) => {
+                write!(f, "snapshot up to {}, dropped {floor}", checkpoint.index)
+            }
         }
     }
 }

@@ -14,6 +14,10 @@
 //!   recovery    Recover --> Validate --> (wait for others) --> Accept --> Commit
 //! ```
 //!
+//! The *footprint* of an instance is the part of the state that its commands use: one key, or all.
+//! Two instances *interfere* if their footprints overlap. A *Nop* is an instance that a recovery
+//! has committed without its commands.
+//!
 //! Each replica numbers the commands as it executes them. A barrier interferes with all commands,
 //! so it gets the same index everywhere.
 //!
@@ -103,7 +107,9 @@ impl EPaxos {
     pub fn fingerprint(&self, out: &mut impl Hasher) {
         let State { instances, attempts, proposals, peers, snapshots, reads, catch_up, .. } =
             &self.0;
-        instances.slots.iter().for_each(|(id, slot)| (id, slot.vote, &slot.batch).hash(out));
+        for (id, slot) in &instances.slots {
+            (id, slot.vote, &slot.batch).hash(out);
+        }
         (instances.floor, instances.highest, &self.0.executed).hash(out);
         (attempts, proposals, peers, &snapshots.base, snapshots.is_wanted, reads, catch_up)
             .hash(out);

@@ -20,11 +20,10 @@ const STALL_TIMEOUTS: u32 = 2;
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Peers {
     known: SortedMap<Rank, Peer>,
-    /// This node's last heartbeat, and when the next one is due.
-    own: Heartbeat,
-    due: Time,
-    /// The commits that are reported once this record is durable, and since when they wait.
-    unsynced: Option<(Token, Vector, Time)>,
+    /// What this node reports about itself.
+    own_heartbeat: Heartbeat,
+    next_heartbeat_at: Time,
+    unsynced: Option<UnsyncedCommits>,
     /// The instances that are committed on a quorum.
     pub(super) settled: Vector,
     /// The node that takes this node's calls.
@@ -42,9 +41,19 @@ struct Peer {
     arrived: Option<Time>,
 }
 
+/// Commits that heartbeats report once the record `token` is durable.
+#[derive(Clone, Copy, Debug, Hash)]
+struct UnsyncedCommits {
+    token: Token,
+    committed: Vector,
+    /// When they began to wait for the disk.
+    since: Time,
+}
+
 impl State {
+    /// Tells whether a peer's last heartbeat has arrived within the timeout.
     pub(super) fn is_heard(&self, node: Rank) -> bool {
-        let arrived = self.peers.known.get(&node).and_then(|it| it.arrived);
+        let arrived = self.peers.known.get(&node).and_then(|peer| peer.arrived);
         arrived.is_some_and(|at| self.now < at + self.config.timeout())
     }
 
@@ -53,46 +62,59 @@ impl State {
         self.peers
             .known
             .iter()
-            .map(|(node, it)| (*node, &it.heartbeat))
+            .map(|(node, peer)| (*node, &peer.heartbeat))
             .filter(|(node, _)| self.is_heard(*node))
     }
 
-    fn last_heartbeat(&self, node: Rank) -> Option<&Heartbeat> {
-        let of_peer = || self.peers.known.get(&node).map(|it| &it.heartbeat);
-        (node == self.config.me).then_some(&self.peers.own).or_else(of_peer)
+    /// Returns the instances that are committed on any peer that is up.
+    pub(super) fn committed_by_peers(&self) -> Vector {
+        self.heartbeats()
+            .map(|(_, heartbeat)| heartbeat.committed)
+            .fold(Vector::default(), Vector::union)
     }
 
-    fn reports(&self, node: Rank, is_so: impl Fn(&Heartbeat) -> bool) -> bool {
-        (node == self.config.me || self.is_heard(node))
-            && self.last_heartbeat(node).is_some_and(is_so)
+    fn last_heartbeat(&self, node: Rank) -> Option<&Heartbeat> {
+        if node == self.config.me {
+            return Some(&self.peers.own_heartbeat);
+        }
+        self.peers.known.get(&node).map(|peer| &peer.heartbeat)
+    }
+
+    /// Tells whether a node is up, and its last heartbeat meets a condition.
+    fn reports(&self, node: Rank, condition: impl Fn(&Heartbeat) -> bool) -> bool {
+        let is_up = node == self.config.me || self.is_heard(node);
+        is_up && self.last_heartbeat(node).is_some_and(condition)
     }
 
     /// Tells whether this node and another one hear each other.
     fn is_linked(&self, node: Rank) -> bool {
-        self.reports(node, |it| it.unheard & 1 << self.config.me == 0)
+        self.reports(node, |heartbeat| heartbeat.unheard & (1 << self.config.me) == 0)
     }
 
     /// Tells whether a node is up, and can commit instances.
-    pub(super) fn commits(&self, node: Rank) -> bool {
-        self.reports(node, |it| it.commits)
+    pub(super) fn can_commit(&self, node: Rank) -> bool {
+        self.reports(node, |heartbeat| heartbeat.commits)
     }
 
+    /// Tells whether a record has waited too long to become durable.
     pub(super) fn disk_stalls(&self) -> bool {
+        let Some(unsynced) = &self.peers.unsynced else { return false };
         let limit = self.config.timeout() * STALL_TIMEOUTS;
-        self.peers
-            .unsynced
-            .is_some_and(|(token, _, since)| token > self.durable && self.now >= since + limit)
+        unsynced.token > self.durable && self.now >= unsynced.since + limit
     }
 
     /// Returns the instances whose commits are durable on so many nodes.
     pub(super) fn committed_on(&self, nodes: usize) -> Vector {
         let mut reached = Vector::default();
         for owner in 0..self.config.count() {
-            let ends = (0..self.config.count())
-                .filter_map(|it| Some(self.last_heartbeat(it)?.committed.end(owner)));
-            let mut ends = Vec::from_iter(ends);
+            let heartbeats = (0..self.config.count()).filter_map(|node| self.last_heartbeat(node));
+            let mut ends =
+                Vec::from_iter(heartbeats.map(|heartbeat| heartbeat.committed.end(owner)));
             ends.sort_unstable();
-            ends.iter().rev().nth(nodes - 1).into_iter().for_each(|it| reached.add(*it));
+            // At least n nodes have reached the n-th highest end.
+            if let Some(end) = ends.iter().rev().nth(nodes - 1) {
+                reached.add(*end);
+            }
         }
         reached
     }
@@ -100,55 +122,57 @@ impl State {
     pub(super) fn on_heartbeat(&mut self, from: Rank, heartbeat: Heartbeat, out: &mut Out) {
         let peer = self.peers.known.entry(from).or_default();
         *peer = Peer { heartbeat, arrived: Some(self.now) };
+        // A node drops only instances that are committed on a quorum.
         self.peers.settled = self.peers.settled.union(heartbeat.floor);
         self.instances.highest = self.instances.highest.union(heartbeat.highest);
         self.review_peers(out);
     }
 
+    /// Greets a peer that can be reached again, or counts one that cannot as silent at once.
     pub(super) fn on_presence(&mut self, node: NodeId, is_present: bool, out: &mut Out) {
         let Some(rank) = self.config.rank(node) else { return };
         if is_present {
-            self.send(rank, Body::Heartbeat(self.peers.own), out);
+            self.send(rank, Body::Heartbeat(self.peers.own_heartbeat), out);
         } else if let Some(peer) = self.peers.known.get_mut(&rank) {
+            peer.arrived = None;
             // The next tick begins the recoveries.
-            (peer.arrived, self.peers.due) = (None, self.now);
+            self.peers.next_heartbeat_at = self.now;
         }
     }
 
+    /// Once in each heartbeat interval, sends a heartbeat and does all periodic work.
     pub(super) fn on_tick(&mut self, out: &mut Out) {
-        if self.now < self.peers.due || self.config.me == self.config.count() {
+        let is_voter = self.config.me != self.config.count();
+        if self.now < self.peers.next_heartbeat_at || !is_voter {
             return;
         }
-        self.peers.due = self.now + self.config.log.heartbeat;
+        self.peers.next_heartbeat_at = self.now + self.config.log.heartbeat;
         self.note_commits();
         self.drop_instances(out);
-        (self.peers.own.floor, self.peers.own.highest) =
-            (self.instances.floor, self.instances.highest);
+        self.peers.own_heartbeat.floor = self.instances.floor;
+        self.peers.own_heartbeat.highest = self.instances.highest;
         self.review_peers(out);
-        self.broadcast(&Body::Heartbeat(self.peers.own), out);
+        self.broadcast(&Body::Heartbeat(self.peers.own_heartbeat), out);
         self.repeat_reads(out);
         self.catch_up(out);
-        if self.peers.own.commits {
+        if self.peers.own_heartbeat.commits {
             self.repeat_requests(out);
             self.recover_abandoned(out);
         }
     }
 
+    /// Updates which commits are durable on this node, and which on a quorum.
     fn note_commits(&mut self) {
         let peers = &mut self.peers;
-        if let Some((_, committed, _)) =
-            peers.unsynced.take_if(|(token, ..)| *token <= self.durable)
-        {
-            peers.own.committed = committed;
+        if let Some(synced) = peers.unsynced.take_if(|commits| commits.token <= self.durable) {
+            peers.own_heartbeat.committed = synced.committed;
         }
+        let committed = self.instances.committed.prefix;
         if self.persisting == self.durable {
-            peers.own.committed = self.instances.committed.prefix;
-        } else {
-            peers.unsynced.get_or_insert((
-                self.persisting,
-                self.instances.committed.prefix,
-                self.now,
-            ));
+            peers.own_heartbeat.committed = committed;
+        } else if peers.unsynced.is_none() {
+            peers.unsynced =
+                Some(UnsyncedCommits { token: self.persisting, committed, since: self.now });
         }
         let needed =
             if self.has_bug(Mutant::DroppedWithoutQuorum) { 1 } else { self.config.quorum() };
@@ -157,9 +181,33 @@ impl State {
 
     /// Decides whether this node commits and serves, and where its calls go.
     pub(super) fn review_peers(&mut self, out: &mut Out) {
-        let hearing = self.config.others().filter(|it| self.is_linked(*it)).count();
-        let me = self.config.node(self.config.me).filter(|_| hearing + 1 >= self.config.quorum());
-        let commits = me.is_some() && !self.is_full && !self.is_behind && !self.disk_stalls();
+        let linked_peers = self.config.others().filter(|peer| self.is_linked(*peer)).count();
+        let is_in_quorum =
+            self.config.node(self.config.me).is_some() && linked_peers + 1 >= self.config.quorum();
+        self.update_heartbeat(is_in_quorum, out);
+
+        let me = self.config.log.id;
+        let first_reachable = match self.peers.own_heartbeat.first_serving {
+            Some(rank) => self.config.node(rank),
+            // If no node serves, this one still answers reads, and says why it refuses commands.
+            None if is_in_quorum && !self.snapshots.is_lost => Some(me),
+            None => None,
+        };
+        self.peers.first_serving = self.first_serving_out_of_reach().or(first_reachable);
+
+        let route = if self.peers.own_heartbeat.serves { Some(me) } else { first_reachable };
+        if self.peers.route != route {
+            self.peers.route = route;
+            out.push(Effect::Route { leader: route });
+            self.refuse_waiting(out);
+            self.refuse_reads(out);
+        }
+    }
+
+    /// Updates what this node reports about itself. The peers are told at once if it hears a new
+    /// node, or begins or ceases to commit or to serve.
+    fn update_heartbeat(&mut self, is_in_quorum: bool, out: &mut Out) {
+        let commits = is_in_quorum && !self.is_full && !self.is_behind && !self.disk_stalls();
         let lags = self.is_catching_up()
             && !self.config.log.node_bugs().has(NodeMutant::LaggingNodeServes);
         let serves = commits
@@ -167,32 +215,32 @@ impl State {
             && !self.snapshots.is_lost
             && !self.peers.has_resigned
             && !self.peers.is_stopped;
-        let before = self.peers.own;
-        let unheard = self.config.others().filter(|it| !self.is_heard(*it)).map(|it| 1 << it).sum();
-        self.peers.own = Heartbeat { unheard, commits, serves, ..before };
-        let first = (0..self.config.count())
-            .find(|it| self.is_linked(*it) && self.reports(*it, |it| it.serves));
-        self.peers.own.first_serving = first;
+        let silent_peers = self.config.others().filter(|peer| !self.is_heard(*peer));
+        let unheard = silent_peers.map(|peer| 1 << peer).sum();
+        let before = self.peers.own_heartbeat;
+        self.peers.own_heartbeat = Heartbeat { unheard, commits, serves, ..before };
+
+        // This node is a candidate too, so the search needs the heartbeat that was just stored.
+        let takes_calls = |node: &Rank| {
+            self.is_linked(*node) && self.reports(*node, |heartbeat| heartbeat.serves)
+        };
+        self.peers.own_heartbeat.first_serving = (0..self.config.count()).find(takes_calls);
+
         let hears_more = before.unheard & !unheard != 0;
-        if hears_more || (commits, serves) != (before.commits, before.serves) {
-            self.broadcast(&Body::Heartbeat(self.peers.own), out);
+        if hears_more || commits != before.commits || serves != before.serves {
+            self.broadcast(&Body::Heartbeat(self.peers.own_heartbeat), out);
         }
-        // If no node serves, this one still answers reads, and says why it refuses commands.
-        let reachable = first
-            .and_then(|it| self.config.node(it))
-            .or_else(|| me.filter(|_| !self.snapshots.is_lost));
-        // Two nodes that serve hear a common one. So they agree although their own link is cut.
-        let reported = self
-            .heartbeats()
-            .filter_map(|(_, it)| it.first_serving)
-            .filter(|it| !self.is_linked(*it));
-        let lower = reported.min().filter(|it| Some(*it) < first);
-        self.peers.first_serving = lower.and_then(|it| self.config.node(it)).or(reachable);
-        let route = if serves { me } else { reachable };
-        if std::mem::replace(&mut self.peers.route, route) != route {
-            out.push(Effect::Route { leader: route });
-            self.refuse_waiting(out);
-            self.refuse_reads(out);
-        }
+    }
+
+    /// Returns the lowest serving node that only peers can call, if it is lower than the first one
+    /// that this node can call.
+    ///
+    /// Two nodes that serve hear a common one. Through its reports they agree on the first serving
+    /// node although their own link is cut.
+    fn first_serving_out_of_reach(&self) -> Option<NodeId> {
+        let first_reachable = self.peers.own_heartbeat.first_serving?;
+        let reported = self.heartbeats().filter_map(|(_, heartbeat)| heartbeat.first_serving);
+        let first_unreachable = reported.filter(|node| !self.is_linked(*node)).min()?;
+        if first_unreachable < first_reachable { self.config.node(first_unreachable) } else { None }
     }
 }

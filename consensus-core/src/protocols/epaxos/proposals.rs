@@ -24,9 +24,11 @@ use crate::{
 
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Proposals {
+    /// The commands that are in no instance yet.
     waiting: BTreeMap<Footprint, VecDeque<(Ticket, Bytes)>>,
     /// The footprints whose commands may be proposed now.
     due: Vec<Footprint>,
+    /// The commands of each own instance that is not executed.
     proposed: BTreeMap<Id, Vec<(Ticket, Bytes)>>,
     /// The number and the bytes of all these commands.
     count: usize,
@@ -34,9 +36,20 @@ pub(super) struct Proposals {
 }
 
 impl Proposals {
+    /// Lets a command wait for the next instance with its footprint.
+    fn enqueue(&mut self, ticket: Ticket, command: Bytes) {
+        let footprint = Footprint::from(commuting_key(&command));
+        self.count += 1;
+        self.bytes += command.len();
+        self.waiting.entry(footprint).or_default().push_back((ticket, command));
+        self.due.push(footprint);
+    }
+
+    /// Stops counting these commands against the limits, and returns their tickets.
     fn finish(&mut self, commands: impl IntoIterator<Item = (Ticket, Bytes)>) -> Vec<Ticket> {
         let finish = |(ticket, command): (Ticket, Bytes)| {
-            (self.count, self.bytes) = (self.count - 1, self.bytes - command.len());
+            self.count -= 1;
+            self.bytes -= command.len();
             ticket
         };
         commands.into_iter().map(finish).collect()
@@ -45,71 +58,83 @@ impl Proposals {
 
 impl State {
     pub(super) fn on_submit(&mut self, submissions: Vec<Submission>, out: &mut Out) {
-        let (limit, leader) = (self.config.log.proposals_max, self.peers.route);
         for Submission { ticket, command } in submissions {
-            let own = &mut self.proposals;
-            let error = if leader != Some(self.config.log.id) {
-                SubmitError::NotLeader { leader }
-            } else if self.is_full {
-                SubmitError::StorageFull
-            } else if self.is_behind
-                || own.count >= limit
-                || own.bytes >= self.config.log.proposals_bytes_max
-            {
-                SubmitError::Busy { limit }
-            } else {
-                let footprint = commuting_key(&command).into();
-                (own.count, own.bytes) = (own.count + 1, own.bytes + command.len());
-                own.waiting.entry(footprint).or_default().push_back((ticket, command));
-                own.due.push(footprint);
-                continue;
-            };
-            out.push(Effect::Answer { ticket, error });
+            match self.reason_to_refuse() {
+                Some(error) => out.push(Effect::Answer { ticket, error }),
+                None => self.proposals.enqueue(ticket, command),
+            }
+        }
+    }
+
+    /// Returns why this node cannot take another command, or `None` if it can.
+    fn reason_to_refuse(&self) -> Option<SubmitError> {
+        let log = &self.config.log;
+        let is_at_limit = self.proposals.count >= log.proposals_max
+            || self.proposals.bytes >= log.proposals_bytes_max;
+        if self.peers.route != Some(log.id) {
+            Some(SubmitError::NotLeader { leader: self.peers.route })
+        } else if self.is_full {
+            Some(SubmitError::StorageFull)
+        } else if self.is_behind || is_at_limit {
+            Some(SubmitError::Busy { limit: log.proposals_max })
+        } else {
+            None
         }
     }
 
     /// Proposes the commands that may go, and a barrier if a read or a snapshot waits for one.
     pub(super) fn propose(&mut self, out: &mut Out) {
-        let needs_barrier = !self.is_at_barrier()
-            && (self.snapshots.is_due() || !self.reads.at_barrier.is_empty())
-            && self.commits(self.config.me);
-        self.proposals.due.extend(needs_barrier.then_some(Footprint::All));
+        let is_barrier_awaited = self.snapshots.is_due() || !self.reads.at_barrier.is_empty();
+        let needs_barrier =
+            is_barrier_awaited && !self.is_at_barrier() && self.can_commit(self.config.me);
+        if needs_barrier {
+            self.proposals.due.push(Footprint::All);
+        }
         for footprint in std::mem::take(&mut self.proposals.due) {
-            if self.executor.has_pending(footprint, self.config.me)
-                && !(self.has_bug(Mutant::OwnInstancesOverlap)
-                    && self.proposals.proposed.is_empty())
-            {
+            let may_overlap =
+                self.has_bug(Mutant::OwnInstancesOverlap) && self.proposals.proposed.is_empty();
+            if self.executor.has_pending(footprint, self.config.me) && !may_overlap {
+                // The footprint becomes due again when the pending instance ends.
                 continue;
             }
             let commands = self.take_batch(footprint);
-            if !commands.is_empty() || needs_barrier && footprint == Footprint::All {
-                let id = self.instances.highest.end(self.config.me).next();
-                let batch = Batch {
-                    footprint,
-                    commands: commands.iter().map(|(_, it)| it.clone()).collect(),
-                };
-                // With all executed instances, those that a peer has dropped are no new dependencies.
-                let dependencies = self.interfering(footprint).union(self.executed.prefix);
-                self.proposals.proposed.insert(id, commands);
-                self.ask(
-                    id,
-                    Ballot::default(),
-                    Request::PreAccept(Value { batch, dependencies }),
-                    None,
-                    out,
-                );
+            let is_needed_barrier = needs_barrier && footprint == Footprint::All;
+            if !commands.is_empty() || is_needed_barrier {
+                self.begin_instance(footprint, commands, out);
             }
         }
     }
 
+    /// Proposes commands in this node's next instance.
+    fn begin_instance(
+        &mut self,
+        footprint: Footprint,
+        commands: Vec<(Ticket, Bytes)>,
+        out: &mut Out,
+    ) {
+        let id = self.instances.highest.end(self.config.me).next();
+        let batch = Batch {
+            footprint,
+            commands: commands.iter().map(|(_, command)| command.clone()).collect(),
+        };
+        // A peer adds all instances that it has dropped, and a new dependency ends the fast path.
+        // So the proposal covers the executed instances from the start.
+        let dependencies = self.interfering(footprint).union(self.executed.prefix);
+        self.proposals.proposed.insert(id, commands);
+        let request = Request::PreAccept(Value { batch, dependencies });
+        self.ask(id, Ballot::default(), request, None, out);
+    }
+
+    /// Takes the oldest waiting commands with a footprint, until they reach `append_bytes_max`.
     fn take_batch(&mut self, footprint: Footprint) -> Vec<(Ticket, Bytes)> {
         let mut queue = self.proposals.waiting.remove(&footprint).unwrap_or_default();
-        let (mut commands, mut bytes) = (Vec::new(), 0);
+        let mut commands = Vec::new();
+        let mut bytes = 0;
         while bytes < self.config.log.append_bytes_max.max(1)
-            && let Some(command) = queue.pop_front()
+            && let Some((ticket, command)) = queue.pop_front()
         {
-            bytes += command.1.len();
-            commands.push(command);
+            bytes += command.len();
+            commands.push((ticket, command));
         }
         if !queue.is_empty() {
             self.proposals.waiting.insert(footprint, queue);
@@ -117,25 +142,32 @@ impl State {
         commands
     }
 
-    /// Ends an own instance. Returns its footprint, and its commands if this process proposed them.
+    /// Ends an own instance, so that the next one with its footprint may be proposed. Returns the
+    /// footprint and the commands, if this node has proposed them since its last start.
     fn end_proposal(&mut self, id: Id) -> Option<(Footprint, Vec<(Ticket, Bytes)>)> {
-        let footprint = (id.owner == self.config.me).then(|| self.instances.batch(id))??.footprint;
+        if id.owner != self.config.me {
+            return None;
+        }
+        let footprint = self.instances.batch(id)?.footprint;
         self.proposals.due.push(footprint);
-        Some((footprint, self.proposals.proposed.remove(&id)?))
+        let commands = self.proposals.proposed.remove(&id)?;
+        Some((footprint, commands))
     }
 
     /// Returns the tickets of an instance that is executed.
     pub(super) fn take_tickets(&mut self, id: Id) -> Vec<Ticket> {
-        self.end_proposal(id)
-            .map(|(_, commands)| self.proposals.finish(commands))
-            .unwrap_or_default()
+        let Some((_, commands)) = self.end_proposal(id) else { return Vec::new() };
+        self.proposals.finish(commands)
     }
 
     /// Lets the commands of an instance that has become a Nop wait for another one.
     pub(super) fn propose_again(&mut self, id: Id) {
         if let Some((footprint, commands)) = self.end_proposal(id) {
             let queue = self.proposals.waiting.entry(footprint).or_default();
-            commands.into_iter().rev().for_each(|it| queue.push_front(it));
+            // They keep their order, ahead of the commands that have arrived since.
+            for command in commands.into_iter().rev() {
+                queue.push_front(command);
+            }
         }
     }
 
@@ -152,12 +184,12 @@ impl State {
 
     /// Ends the proposals that a peer's snapshot contains. Their callers ask again for the replies.
     pub(super) fn end_proposals_in_snapshot(&mut self, out: &mut Out) {
-        let own = &mut self.proposals;
+        let proposals = &mut self.proposals;
         let ended =
-            Vec::from_iter(own.proposed.extract_if(.., |id, _| self.executed.contains(*id)));
-        for ticket in own.finish(ended.into_iter().flat_map(|(_, it)| it)) {
+            Vec::from_iter(proposals.proposed.extract_if(.., |id, _| self.executed.contains(*id)));
+        for ticket in proposals.finish(ended.into_iter().flat_map(|(_, commands)| commands)) {
             out.push(Effect::Answer { ticket, error: SubmitError::LeadershipLost });
         }
-        own.due.extend(own.waiting.keys());
+        proposals.due.extend(proposals.waiting.keys());
     }
 }

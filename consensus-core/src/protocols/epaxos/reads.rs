@@ -28,8 +28,11 @@ use crate::{
 pub(super) struct Reads {
     /// The number of the last request. No other run of the process uses the same numbers.
     number: u64,
+    /// The requests that a quorum has not answered yet, by their numbers.
     asking: BTreeMap<u64, Request>,
+    /// The reads that wait until their interfering instances are executed.
     executing: Vec<Group>,
+    /// The reads of the whole state that only wait for the next barrier.
     pub(super) at_barrier: Vec<Ticket>,
     /// The number of reads in `asking` and `executing`.
     count: usize,
@@ -46,10 +49,17 @@ struct Request {
 #[derive(Clone, Debug, Hash)]
 struct Group {
     footprint: Footprint,
-    /// Each with whether it needs a barrier.
-    tickets: Vec<(Ticket, bool)>,
+    reads: Vec<WaitingRead>,
+    /// The instances that must be executed first, according to the answers so far.
     interfering: Vector,
     asked_at: Time,
+}
+
+#[derive(Clone, Debug, Hash)]
+struct WaitingRead {
+    ticket: Ticket,
+    /// Whether it reads the whole state.
+    needs_barrier: bool,
 }
 
 impl Reads {
@@ -59,48 +69,61 @@ impl Reads {
 }
 
 impl State {
+    /// Answers or refuses the reads that need no peer, and asks a quorum for the others. Each read
+    /// comes with the hash of its key, or `None` for the whole state.
     pub(super) fn on_read(&mut self, reads: Vec<(Read, Option<u64>)>, out: &mut Out) {
         if self.peers.route.is_none() {
-            return self.read_without_leader(self.now, reads.into_iter().map(|(it, _)| it), out);
+            self.read_without_leader(self.now, reads.into_iter().map(|(read, _)| read), out);
+            return;
         }
-        let (mut groups, limit) = (BTreeMap::<_, Vec<_>>::new(), self.config.log.proposals_max);
+        let limit = self.config.log.proposals_max;
+        let mut by_footprint = BTreeMap::<_, Vec<_>>::new();
         for (read, key) in reads {
             let Some(Read { ticket, level }) = self.try_local_read(self.now, read, out) else {
                 continue;
             };
             if self.peers.route != Some(self.config.log.id) {
-                out.push(Effect::Answer {
-                    ticket,
-                    error: SubmitError::NoState { leader: self.peers.route },
-                });
+                let error = SubmitError::NoState { leader: self.peers.route };
+                out.push(Effect::Answer { ticket, error });
             } else if self.reads.count + self.reads.at_barrier.len() >= limit {
                 out.push(Effect::Answer { ticket, error: SubmitError::Busy { limit } });
             } else {
                 // A request for all keys also confirms the stale reads that follow.
-                let footprint = key.filter(|_| level == ReadLevel::Linearizable).into();
-                groups.entry(footprint).or_default().push((ticket, key.is_none()));
+                let footprint =
+                    if level == ReadLevel::Linearizable { key.into() } else { Footprint::All };
+                let read = WaitingRead { ticket, needs_barrier: key.is_none() };
+                by_footprint.entry(footprint).or_default().push(read);
                 self.reads.count += 1;
             }
         }
-        if groups.is_empty() {
-            return;
+        if !by_footprint.is_empty() {
+            self.ask_for_interfering(by_footprint, out);
         }
+    }
+
+    /// Asks all nodes, this one included, for the instances that interfere with these reads.
+    fn ask_for_interfering(
+        &mut self,
+        by_footprint: BTreeMap<Footprint, Vec<WaitingRead>>,
+        out: &mut Out,
+    ) {
         let number = self.next_read_id();
-        self.broadcast(&Body::Read(number, groups.keys().copied().collect()), out);
-        let own = Vec::from_iter(groups.keys().map(|it| self.interfering(*it)));
-        let group = |(footprint, tickets)| Group {
+        self.broadcast(&Body::Read(number, by_footprint.keys().copied().collect()), out);
+        let own_answer =
+            Vec::from_iter(by_footprint.keys().map(|footprint| self.interfering(*footprint)));
+        let new_group = |(footprint, reads)| Group {
             footprint,
-            tickets,
+            reads,
             interfering: Vector::default(),
             asked_at: self.now,
         };
-        let groups = groups.into_iter().map(group).collect();
-        self.reads
-            .asking
-            .insert(number, Request { groups, answered: SortedSet::new(), sent: self.now });
-        self.on_read_reply(self.config.me, number, &own);
+        let groups = by_footprint.into_iter().map(new_group).collect();
+        let request = Request { groups, answered: SortedSet::new(), sent: self.now };
+        self.reads.asking.insert(number, request);
+        self.on_read_reply(self.config.me, number, &own_answer);
     }
 
+    /// Tells a peer which instances interfere with each footprint that it wants to read.
     pub(super) fn on_peer_read(
         &self,
         from: Rank,
@@ -108,20 +131,18 @@ impl State {
         footprints: &[Footprint],
         out: &mut Out,
     ) {
-        self.send(
-            from,
-            Body::ReadReply(number, footprints.iter().map(|it| self.interfering(*it)).collect()),
-            out,
-        );
+        let vectors = footprints.iter().map(|footprint| self.interfering(*footprint)).collect();
+        self.send(from, Body::ReadReply(number, vectors), out);
     }
 
+    /// Counts an answer, which has the interfering instances for each group of the request. With a
+    /// quorum of answers, the reads begin to wait for the execution of those instances.
     pub(super) fn on_read_reply(&mut self, from: Rank, number: u64, vectors: &[Vector]) {
         let needed = self.config.quorum() - usize::from(self.has_bug(Mutant::ReadWithoutQuorum));
-        let Some(request) =
-            self.reads.asking.get_mut(&number).filter(|it| it.groups.len() == vectors.len())
-        else {
+        let Some(request) = self.reads.asking.get_mut(&number) else { return };
+        if request.groups.len() != vectors.len() {
             return;
-        };
+        }
         for (group, vector) in request.groups.iter_mut().zip(vectors) {
             group.interfering = group.interfering.union(*vector);
             self.instances.highest = self.instances.highest.union(*vector);
@@ -130,49 +151,55 @@ impl State {
         if request.answered.len() >= needed {
             self.reads.executing.append(&mut request.groups);
             self.reads.asking.remove(&number);
+            // The instances may be executed already, so `answer_reads` must look in this step.
             self.executor.has_news = true;
         }
     }
 
+    /// Answers the reads whose interfering instances are executed, unless they need a barrier.
     pub(super) fn answer_reads(&mut self, out: &mut Out) {
         if !std::mem::take(&mut self.executor.has_news) {
             return;
         }
-        let is_ready = |it: &mut Group| self.executor.has_executed(it.footprint, it.interfering);
+        let is_ready =
+            |group: &mut Group| self.executor.has_executed(group.footprint, group.interfering);
         for group in Vec::from_iter(self.reads.executing.extract_if(.., is_ready)) {
             if group.footprint == Footprint::All {
                 self.confirm(group.asked_at, self.index);
             }
-            self.reads.count -= group.tickets.len();
-            for (ticket, needs_barrier) in group.tickets {
-                match needs_barrier {
-                    true => self.reads.at_barrier.push(ticket),
-                    false => out.push(Effect::ReadReady { ticket, at: self.index }),
+            self.reads.count -= group.reads.len();
+            for WaitingRead { ticket, needs_barrier } in group.reads {
+                if needs_barrier {
+                    self.reads.at_barrier.push(ticket);
+                } else {
+                    out.push(Effect::ReadReady { ticket, at: self.index });
                 }
             }
         }
     }
 
+    /// Sends the requests again that have had no quorum for half a timeout.
     pub(super) fn repeat_reads(&mut self, out: &mut Out) {
         let mut due = Vec::new();
         for (number, request) in &mut self.reads.asking {
             if self.now >= request.sent + self.config.timeout() / 2 {
                 request.sent = self.now;
-                due.push(Body::Read(
-                    *number,
-                    request.groups.iter().map(|it| it.footprint).collect(),
-                ));
+                let footprints = request.groups.iter().map(|group| group.footprint).collect();
+                due.push(Body::Read(*number, footprints));
             }
         }
-        due.iter().for_each(|it| self.broadcast(it, out));
+        for message in &due {
+            self.broadcast(message, out);
+        }
     }
 
     /// Refuses all reads, since calls go elsewhere now.
     pub(super) fn refuse_reads(&mut self, out: &mut Out) {
         let empty = Reads::new(self.reads.number);
         let Reads { asking, executing, at_barrier, .. } = std::mem::replace(&mut self.reads, empty);
-        let groups = asking.into_values().flat_map(|it| it.groups).chain(executing);
-        for ticket in groups.flat_map(|it| it.tickets).map(|(it, _)| it).chain(at_barrier) {
+        let groups = asking.into_values().flat_map(|request| request.groups).chain(executing);
+        let tickets = groups.flat_map(|group| group.reads).map(|read| read.ticket);
+        for ticket in tickets.chain(at_barrier) {
             out.push(Effect::Answer {
                 ticket,
                 error: SubmitError::NotLeader { leader: self.peers.route },

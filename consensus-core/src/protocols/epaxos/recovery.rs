@@ -15,6 +15,7 @@ use super::{
 /// How many timeouts a node leaves to a recovery without news before it begins another.
 const PATIENCE: u32 = 3;
 
+/// What a recovery has learned from `Recover`, and needs while it validates a value.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Validation {
     /// The nodes that have answered `Recover`.
@@ -24,40 +25,43 @@ pub(super) struct Validation {
 }
 
 impl State {
-    /// Recovers the open instances that this node is responsible for.
+    /// Recovers the open instances that this node is responsible for. Those are its own, and, on
+    /// the lowest node that can commit, those of the owners that cannot.
     pub(super) fn recover_abandoned(&mut self, out: &mut Out) {
         let me = self.config.me;
-        let is_first = !(0..me).any(|it| self.commits(it));
-        // Instances that a peer has committed are fetched.
-        let closed = self
-            .heartbeats()
-            .fold(self.instances.committed.prefix, |all, (_, it)| all.union(it.committed));
+        let is_lowest = !(0..me).any(|peer| self.can_commit(peer));
+        // Instances that a peer has committed are fetched instead.
+        let committed = self.instances.committed.prefix.union(self.committed_by_peers());
+        let instances_max = self.config.log.proposals_max.saturating_mul(4);
         for owner in 0..self.config.count() {
-            if owner == me || is_first && !self.commits(owner) {
-                let open =
-                    closed.end(owner).next().counter..=self.instances.highest.end(owner).counter;
-                for counter in open.take(self.config.log.proposals_max.saturating_mul(4)) {
-                    if self.is_abandoned(Id { owner, counter }) {
-                        self.recover(Id { owner, counter }, out);
-                    }
+            let is_responsible = owner == me || (is_lowest && !self.can_commit(owner));
+            if !is_responsible {
+                continue;
+            }
+            let first_open = committed.end(owner).next().counter;
+            let last_known = self.instances.highest.end(owner).counter;
+            for counter in (first_open..=last_known).take(instances_max) {
+                let id = Id { owner, counter };
+                if self.is_abandoned(id) {
+                    self.recover(id, out);
                 }
             }
         }
     }
 
+    /// Tells whether an instance has no running ballot that can be expected to end it.
     fn is_abandoned(&self, id: Id) -> bool {
         let is_old = |since| self.now >= since + self.config.timeout() * PATIENCE;
-        match self.attempts.running.get(&id) {
-            // A validation needs each node of its quorum.
-            Some(it) => it.validation.is_some() && is_old(it.began),
-            None => {
-                self.attempts.foreign.get(&id).is_none_or(|it| {
-                    is_old(*it) || !self.commits(self.instances.vote(id).ballot.node)
-                })
-            }
+        if let Some(attempt) = self.attempts.running.get(&id) {
+            // Any quorum can end the other phases, but a validation needs each node of its own.
+            return attempt.validation.is_some() && is_old(attempt.began);
         }
+        let Some(&heard_at) = self.attempts.foreign.get(&id) else { return true };
+        let recovering_node = self.instances.vote(id).ballot.node;
+        is_old(heard_at) || !self.can_commit(recovering_node)
     }
 
+    /// Begins a recovery in the next higher ballot, unless the instance is committed.
     pub(super) fn recover(&mut self, id: Id, out: &mut Out) {
         if !self.instances.committed.contains(id)
             && let Some(round) = self.instances.vote(id).ballot.round.checked_add(1)
@@ -66,7 +70,8 @@ impl State {
         }
     }
 
-    /// Continues with the replies of a quorum to `Recover`.
+    /// Continues with the replies of a quorum to `Recover`: keeps an accepted value, validates one
+    /// that the fast path may have committed, or else proposes a Nop.
     pub(super) fn choose_value(&mut self, id: Id, attempt: &Attempt, out: &mut Out) {
         let votes = attempt.replies.values().filter_map(|reply| {
             if let Reply::Recover(vote, batch) = reply {
@@ -75,29 +80,36 @@ impl State {
                 None
             }
         });
-        let latest = votes.clone().max_by_key(|(vote, _)| vote.phase).filter(|(vote, _)| {
-            vote.phase > Phase::PreAccepted && !self.has_bug(Mutant::AcceptedValueIgnored)
-                || self.has_bug(Mutant::RecoveryOf2013)
-        });
-        if let Some((vote, batch)) = latest {
-            return self.ask(id, attempt.ballot, Request::Accept(vote.value(batch)), None, out);
+        // Phases are ordered so that the value accepted in the highest ballot is the greatest.
+        if let Some((latest, batch)) = votes.clone().max_by_key(|(vote, _)| vote.phase) {
+            let is_accepted =
+                latest.phase > Phase::PreAccepted && !self.has_bug(Mutant::AcceptedValueIgnored);
+            if is_accepted || self.has_bug(Mutant::RecoveryOf2013) {
+                self.ask_to_accept(id, attempt.ballot, latest.value(batch), out);
+                return;
+            }
         }
-        let unchanged = votes.filter(|(vote, _)| {
+
+        let mut fast_votes = votes.filter(|(vote, _)| {
             vote.phase == Phase::PreAccepted && vote.dependencies == vote.initial
         });
         let validation = Validation {
             quorum: attempt.replies.keys().copied().collect(),
-            votes: unchanged.clone().count(),
+            votes: fast_votes.clone().count(),
         };
-        // The owner would have answered with its commit.
-        let may_be_fast = validation.votes
-            >= self.votes_min() + usize::from(self.has_bug(Mutant::FastVotesMissed))
-            && !validation.quorum.contains(&id.owner);
-        match unchanged.filter(|_| may_be_fast).find_map(|(vote, batch)| vote.value(batch)) {
+        let votes_needed = self.votes_min() + usize::from(self.has_bug(Mutant::FastVotesMissed));
+        // An owner that had taken the fast path would have answered with its commit, not a vote.
+        let may_be_fast =
+            validation.votes >= votes_needed && !validation.quorum.contains(&id.owner);
+        if !may_be_fast {
+            self.ask_to_accept(id, attempt.ballot, None, out);
+            return;
+        }
+        match fast_votes.find_map(|(vote, batch)| vote.value(batch)) {
             Some(value) if !self.has_bug(Mutant::ValidationSkipped) => {
                 self.ask(id, attempt.ballot, Request::Validate(value), Some(validation), out)
             }
-            value => self.ask(id, attempt.ballot, Request::Accept(value), None, out),
+            unvalidated => self.ask_to_accept(id, attempt.ballot, unvalidated, out),
         }
     }
 
@@ -106,7 +118,9 @@ impl State {
         self.config.quorum() - self.config.spared()
     }
 
-    /// Continues with all replies to `Validate`, or waits.
+    /// Continues with all replies to `Validate`. They name the rivals of `id`, which interfere with
+    /// it and were proposed without it. If a rival rules out the fast path, this node proposes a
+    /// Nop. Otherwise it proposes `value` as soon as all rivals are committed.
     pub(super) fn end_validation(
         &mut self,
         id: Id,
@@ -115,45 +129,52 @@ impl State {
         out: &mut Out,
     ) {
         let Some(validation) = &attempt.validation else { return };
-        let (mut is_invalid, mut is_open) = (false, false);
+        let mut is_invalid = false;
+        let mut has_open_rival = false;
         for reply in attempt.replies.values() {
-            let Reply::Validate(Some(others)) = reply else {
+            let Reply::Validate(Some(rivals)) = reply else {
+                // That node knows a committed rival.
                 is_invalid = true;
                 continue;
             };
-            for other in others {
-                self.instances.highest.add(*other);
-                is_invalid |= self.rules_out_fast_path(id, validation, *other);
-                is_open |= self.instances.vote(*other).phase != Phase::Committed;
+            for rival in rivals {
+                // The rival may be new here. `recover_abandoned` looks only up to `highest`.
+                self.instances.highest.add(*rival);
+                is_invalid |= self.rules_out_fast_path(id, validation, *rival);
+                has_open_rival |= self.instances.vote(*rival).phase != Phase::Committed;
             }
         }
-        is_invalid |= is_open && self.has_bug(Mutant::OpenInstanceInvalidates);
-        if is_invalid || !is_open || self.has_bug(Mutant::OpenInstanceIgnored) {
-            self.ask(
-                id,
-                attempt.ballot,
-                Request::Accept((!is_invalid).then(|| value.clone())),
-                None,
-                out,
-            );
+        is_invalid |= has_open_rival && self.has_bug(Mutant::OpenInstanceInvalidates);
+        if is_invalid {
+            self.ask_to_accept(id, attempt.ballot, None, out);
+        } else if !has_open_rival || self.has_bug(Mutant::OpenInstanceIgnored) {
+            self.ask_to_accept(id, attempt.ballot, Some(value.clone()), out);
         } else if self.attempts.waiting.insert(id) {
+            // The recovery of a rival may in turn wait for this instance, here or on a peer.
             self.broadcast(&Body::Waiting(id, validation.votes), out);
             self.on_waiting(id, validation.votes);
         }
     }
 
-    /// `other` interferes with `id`, and was proposed without it. A node of the fast quorum would
-    /// have made one of the two depend on the other.
-    fn rules_out_fast_path(&self, id: Id, validation: &Validation, other: Id) -> bool {
-        let vote = self.instances.vote(other);
+    /// Tells whether `rival` proves that `id` was not committed on the fast path.
+    ///
+    /// The rival interferes with `id`, and was proposed without it. Any node of a fast quorum for
+    /// `id` would have made one of the two depend on the other.
+    fn rules_out_fast_path(&self, id: Id, validation: &Validation, rival: Id) -> bool {
+        let vote = self.instances.vote(rival);
+        let is_committed_without_id = vote.phase == Phase::Committed
+            && vote.dependencies.is_some_and(|dependencies| !dependencies.covers(id));
         // With the least number of votes, the fast quorum had all nodes outside of this quorum.
-        let is_owner_in_it =
-            validation.votes == self.votes_min() && !validation.quorum.contains(&other.owner);
-        vote.phase == Phase::Committed && vote.dependencies.is_some_and(|it| !it.covers(id))
-            || is_owner_in_it && !self.has_bug(Mutant::SilentOwnerAwaited)
-            || self.attempts.widely_voted.contains(&other) && !self.has_bug(Mutant::WaitingIgnored)
+        let has_owner_in_fast_quorum = validation.votes == self.votes_min()
+            && !validation.quorum.contains(&rival.owner)
+            && !self.has_bug(Mutant::SilentOwnerAwaited);
+        let has_voter_in_fast_quorum =
+            self.attempts.widely_voted.contains(&rival) && !self.has_bug(Mutant::WaitingIgnored);
+        is_committed_without_id || has_owner_in_fast_quorum || has_voter_in_fast_quorum
     }
 
+    /// Notes that the recovery of `id` waits, and has found `votes` votes for the fast path. With
+    /// enough of them, the recoveries of its rivals need not wait for it (EPX-P16).
     pub(super) fn on_waiting(&mut self, id: Id, votes: usize) {
         if votes > self.votes_min() && !self.instances.committed.contains(id) {
             self.attempts.has_news |= self.attempts.widely_voted.insert(id);
@@ -171,24 +192,24 @@ impl State {
         out: &mut Out,
     ) {
         let is_accepted = vote.phase > Phase::PreAccepted;
-        if is_accepted || from == id.owner {
-            self.ask(
-                id,
-                ballot,
-                Request::Accept(vote.value(batch).filter(|_| is_accepted)),
-                None,
-                out,
-            );
+        if is_accepted {
+            self.ask_to_accept(id, ballot, vote.value(batch), out);
+        } else if from == id.owner {
+            // The owner has not taken the fast path, and no longer can. So a Nop is safe.
+            self.ask_to_accept(id, ballot, None, out);
         }
     }
 
+    /// Evaluates the waiting recoveries again, for as long as there is news of other instances.
     pub(super) fn resume_recoveries(&mut self, out: &mut Out) {
         while std::mem::take(&mut self.attempts.has_news) {
             let running = &self.attempts.running;
-            self.attempts
-                .waiting
-                .retain(|id| running.get(id).is_some_and(|it| it.validation.is_some()));
-            self.attempts.waiting.clone().into_iter().for_each(|it| self.evaluate(it, out));
+            let is_validating =
+                |id: &Id| running.get(id).is_some_and(|attempt| attempt.validation.is_some());
+            self.attempts.waiting.retain(is_validating);
+            for id in self.attempts.waiting.clone() {
+                self.evaluate(id, out);
+            }
         }
     }
 }

@@ -21,7 +21,8 @@ use crate::{
     },
 };
 
-/// For how many timeouts after its last request a peer's snapshot is kept, with all that follows it.
+/// For how many timeouts after a peer's last request the snapshot that it fetches is kept, with all
+/// instances that follow it.
 const KEPT_TIMEOUTS: u32 = 10;
 
 #[derive(Clone, Debug, Default)]
@@ -31,6 +32,7 @@ pub(super) struct Snapshots {
     saved: Option<Saved>,
     /// The instances in the snapshot before it. They are dropped even if a peer lacks them.
     previous: Vector,
+    /// The snapshot that is being saved.
     taking: Option<Checkpoint>,
     /// The latest index of a snapshot that was found at the start, or requested from a peer.
     pub(super) latest_file: Index,
@@ -76,30 +78,38 @@ impl State {
         }
     }
 
+    /// Counts the bytes of executed commands, and asks for a snapshot when a threshold is reached.
     pub(super) fn schedule_snapshot(&mut self, bytes: usize) {
-        let (log, own) = (&self.config.log, &mut self.snapshots);
+        let log = &self.config.log;
+        let snapshots = &mut self.snapshots;
         let thresholds = SnapshotThresholds {
             entries: log.snapshot_entries,
             bytes: log.snapshot_bytes,
             node: log.id,
         };
-        own.is_wanted |= own.schedule.advance(bytes, self.index, thresholds, own.saved.as_ref());
+        snapshots.is_wanted |=
+            snapshots.schedule.advance(bytes, self.index, thresholds, snapshots.saved.as_ref());
     }
 
+    /// Asks for a snapshot at the next barrier, or declines if there is nothing to save.
     pub(super) fn request_snapshot(&mut self, out: &mut Out) {
-        match self.index == Index::ZERO || self.snapshots.is_lost {
-            true => out.push(Effect::Snapshot(Order::Decline)),
-            false => self.snapshots.is_wanted = true,
+        if self.index == Index::ZERO || self.snapshots.is_lost {
+            out.push(Effect::Snapshot(Order::Decline));
+        } else {
+            self.snapshots.is_wanted = true;
         }
     }
 
+    /// Frees space in the journal: lets all executed instances be dropped even if a peer lacks
+    /// them. If the present snapshot does not contain them all, that waits for a new one.
     pub(super) fn make_room(&mut self, out: &mut Out) {
-        let own = &mut self.snapshots;
-        if self.executed == own.base.executed {
-            own.previous = own.base.executed.prefix;
+        let snapshots = &mut self.snapshots;
+        if self.executed == snapshots.base.executed {
+            snapshots.previous = snapshots.base.executed.prefix;
             self.persist_base(out);
         } else {
-            (own.is_wanted, own.needs_room) = (true, true);
+            snapshots.is_wanted = true;
+            snapshots.needs_room = true;
         }
     }
 
@@ -109,31 +119,28 @@ impl State {
                 index: self.index,
                 term: 1,
                 executed: self.executed.clone(),
-                barrier: self.barrier.0,
+                barrier: self.barrier.id,
             };
             out.push(Effect::Snapshot(Order::Take(self.cut(&checkpoint))));
             self.snapshots.schedule.on_started(self.index);
-            (self.snapshots.is_wanted, self.snapshots.taking) = (false, Some(checkpoint));
+            self.snapshots.is_wanted = false;
+            self.snapshots.taking = Some(checkpoint);
         }
     }
 
+    /// Handles the host's report about a snapshot file.
     pub(super) fn on_report(&mut self, report: Report, out: &mut Out) {
-        let own = &mut self.snapshots;
+        let snapshots = &mut self.snapshots;
         match report {
-            Report::Saved(saved) => match own.taking.take_if(|it| it.index == saved.id.index) {
-                Some(checkpoint) if checkpoint.index >= own.base.index => {
-                    self.adopt(checkpoint, saved, out)
-                }
-                // It was found at the start. Of a later one, the instances are unknown.
-                _ if (saved.id.index, saved.id.term) == (own.base.index, own.base.term) => {
-                    own.saved = Some(saved)
-                }
-                Some(_) | None => own.latest_file = own.latest_file.max(saved.id.index),
-            },
-            Report::Failed => own.taking = None,
-            Report::Lost => (own.is_lost, own.saved) = (true, None),
+            Report::Saved(saved) => self.on_saved(saved, out),
+            Report::Failed => snapshots.taking = None,
+            Report::Lost => {
+                snapshots.is_lost = true;
+                snapshots.saved = None;
+            }
             Report::Fetched { snapshot, bytes: None, .. } => {
-                drop(own.saved.take_if(|it| it.id == snapshot))
+                // The file could not be read, so it is no longer offered to peers.
+                snapshots.saved.take_if(|saved| saved.id == snapshot);
             }
             Report::Fetched { to, snapshot, part, bytes: Some(bytes) } => {
                 if let Some(to) = self.config.rank(to) {
@@ -147,16 +154,35 @@ impl State {
         self.review_peers(out);
     }
 
+    /// Handles a snapshot file that the host has just saved, or has found at the start.
+    fn on_saved(&mut self, saved: Saved, out: &mut Out) {
+        let snapshots = &mut self.snapshots;
+        let taken = snapshots.taking.take_if(|taking| taking.index == saved.id.index);
+        let is_file_of_base =
+            saved.id.index == snapshots.base.index && saved.id.term == snapshots.base.term;
+        if let Some(checkpoint) = taken
+            && checkpoint.index >= snapshots.base.index
+        {
+            self.adopt(checkpoint, saved, out);
+        } else if is_file_of_base {
+            snapshots.saved = Some(saved);
+        } else {
+            // The file cannot be used: it is outdated, or no record says which instances it has.
+            snapshots.latest_file = snapshots.latest_file.max(saved.id.index);
+        }
+    }
+
     /// Makes a durable snapshot the one from which a restart begins.
     pub(super) fn adopt(&mut self, mut checkpoint: Checkpoint, saved: Saved, out: &mut Out) {
-        let own = &mut self.snapshots;
+        let snapshots = &mut self.snapshots;
         // A peer's snapshot may lack Nops that this node has dropped.
-        checkpoint.executed.insert_all(own.base.executed.prefix);
-        own.taking.take_if(|it| it.index <= checkpoint.index);
-        own.set_base(checkpoint);
-        own.saved = Some(saved);
-        if std::mem::take(&mut own.needs_room) {
-            own.previous = own.base.executed.prefix;
+        checkpoint.executed.insert_all(snapshots.base.executed.prefix);
+        // A snapshot that is still being saved is of no use unless it is later than this one.
+        snapshots.taking.take_if(|taking| taking.index <= checkpoint.index);
+        snapshots.set_base(checkpoint);
+        snapshots.saved = Some(saved);
+        if std::mem::take(&mut snapshots.needs_room) {
+            snapshots.previous = snapshots.base.executed.prefix;
         }
         self.persist_base(out);
     }
@@ -166,55 +192,74 @@ impl State {
         self.snapshots.record = Some(self.persist(fact, out));
     }
 
+    /// Drops instances that are in the snapshot, once they are committed on a quorum.
     pub(super) fn drop_instances(&mut self, out: &mut Out) {
-        let kept_since = self.config.timeout() * KEPT_TIMEOUTS;
-        self.snapshots.sending.retain(|_, it| self.now < it.asked_at + kept_since);
-        let Snapshots { base, previous, sending, .. } = &self.snapshots;
-        let is_everywhere =
-            self.committed_on(self.config.count().into()).covers_all(base.executed.prefix);
-        let settled = self.peers.settled.intersection(base.executed.prefix);
-        let covered = match is_everywhere {
-            // A peer's snapshot has brought them. This node could not pass on their commits.
-            _ if !self.instances.committed.prefix.covers_all(settled) => settled,
-            true => base.executed.prefix,
-            false => sending.values().fold(*previous, |all, it| all.intersection(it.executed)),
-        };
-        if !self.instances.floor.covers_all(covered) && self.peers.settled.covers_all(covered) {
-            self.instances.drop_all(covered);
-            self.attempts.drop_all(covered);
+        let kept_for = self.config.timeout() * KEPT_TIMEOUTS;
+        self.snapshots.sending.retain(|_, transfer| self.now < transfer.asked_at + kept_for);
+        let unneeded = self.unneeded_instances();
+        let are_dropped = self.instances.floor.covers_all(unneeded);
+        if !are_dropped && self.peers.settled.covers_all(unneeded) {
+            self.instances.drop_all(unneeded);
+            self.attempts.drop_all(unneeded);
             self.persist_base(out);
         }
     }
 
-    /// Has the records and snapshots deleted that no restart needs any more.
+    /// Returns the instances in the snapshot that this node need not keep for its peers.
+    fn unneeded_instances(&self) -> Vector {
+        let Snapshots { base, previous, sending, .. } = &self.snapshots;
+        let in_snapshot = base.executed.prefix;
+        let settled = self.peers.settled.intersection(in_snapshot);
+        if !self.instances.committed.prefix.covers_all(settled) {
+            // A peer's snapshot has brought them. This node could not pass on their commits.
+            return settled;
+        }
+        let committed_everywhere = self.committed_on(self.config.count().into());
+        if committed_everywhere.covers_all(in_snapshot) {
+            return in_snapshot;
+        }
+        // A peer lags. It may fetch what follows the previous snapshot, or the one that it loads.
+        sending.values().map(|transfer| transfer.executed).fold(*previous, Vector::intersection)
+    }
+
+    /// Tells the host to delete the records and snapshots that no restart needs any more, once the
+    /// record of the present snapshot is durable.
     pub(super) fn release_records(&mut self, out: &mut Out) {
-        let has_bug = self.has_bug(Mutant::PrunedBeforeLaterFile);
-        let own = &mut self.snapshots;
-        let Some(record) = own.record.take_if(|it| *it <= self.durable) else { return };
-        out.push(Effect::Compact {
-            before: self.instances.slots.values().map(|it| it.token).fold(record, Token::min),
-        });
+        let Some(base_record) = self.snapshots.record.take_if(|record| *record <= self.durable)
+        else {
+            return;
+        };
+        let first_records = self.instances.slots.values().map(|slot| slot.token);
+        let oldest_needed = first_records.fold(base_record, Token::min);
+        out.push(Effect::Compact { before: oldest_needed });
+
+        let Some(saved) = &self.snapshots.saved else { return };
         // The host keeps the latest files. It would delete a new snapshot that is before them.
-        if let Some(saved) =
-            own.saved.as_ref().filter(|it| it.id.index >= own.latest_file || has_bug)
-        {
-            let used = own.sending.values().map(|it| it.id).chain([saved.id]).collect();
+        let is_latest_file = saved.id.index >= self.snapshots.latest_file;
+        if is_latest_file || self.has_bug(Mutant::PrunedBeforeLaterFile) {
+            let being_sent = self.snapshots.sending.values().map(|transfer| transfer.id);
+            let used = being_sent.chain([saved.id]).collect();
             out.push(Effect::Snapshot(Order::Prune { used }));
         }
     }
 
+    /// Offers a peer this node's snapshot, if it is at `index` or later.
     pub(super) fn on_find_snapshot(&mut self, from: Rank, index: Index, out: &mut Out) {
-        let own = &mut self.snapshots;
-        let Some(&Saved { id, parts, .. }) = own.saved.as_ref().filter(|it| it.id.index >= index)
-        else {
-            own.is_wanted |= self.index >= index && own.taking.is_none();
+        let snapshots = &mut self.snapshots;
+        let recent_enough = snapshots.saved.as_ref().filter(|saved| saved.id.index >= index);
+        let Some(&Saved { id, parts, .. }) = recent_enough else {
+            // The peer will ask again, and a new snapshot may be ready by then.
+            if self.index >= index && snapshots.taking.is_none() {
+                snapshots.is_wanted = true;
+            }
             return;
         };
-        own.sending
-            .insert(from, Sending { id, executed: own.base.executed.prefix, asked_at: self.now });
+        let transfer = Sending { id, executed: snapshots.base.executed.prefix, asked_at: self.now };
+        snapshots.sending.insert(from, transfer);
         self.send(from, Body::FindSnapshotReply(self.snapshots.base.clone(), id, parts), out);
     }
 
+    /// Has the host read a part of a snapshot for a peer. `on_report` sends it.
     pub(super) fn on_fetch_part(
         &mut self,
         from: Rank,

@@ -7,7 +7,7 @@ use super::{
     catching_up::CatchUp,
     coordinator::Attempts,
     executor::Executor,
-    instance::{Footprint, Id, IdSet, Instances, Phase, Rank},
+    instance::{Footprint, Id, IdSet, Instances, Phase, Rank, Slot},
     message::{Body, Fact},
     mutant::Mutant,
     peers::Peers,
@@ -36,7 +36,7 @@ pub(super) type Out = Effects<EPaxos>;
 pub struct Config {
     pub(super) log: LogConfig,
     voters: Vec<NodeId>,
-    /// The rank of this node; the number of voters if it is none.
+    /// The rank of this node; the number of voters if this node is not a voter.
     pub(super) me: Rank,
     pub(super) bugs: Bugs<Mutant>,
 }
@@ -57,7 +57,7 @@ impl Config {
                 "epaxos has no learners; `promote` or `remove` them first, or use raft".into()
             );
         }
-        let me = voters.iter().take_while(|it| **it != log.id).count() as Rank;
+        let me = voters.iter().take_while(|voter| **voter != log.id).count() as Rank;
         // A learner may have joined the cluster just before the group's first members were fixed.
         // The voters begin without it, since that choice cannot be made again.
         let mut log = log.clone();
@@ -66,6 +66,7 @@ impl Config {
         Ok(Self { log, voters, me, bugs: Bugs::default() })
     }
 
+    /// Returns the number of voters.
     pub(super) fn count(&self) -> Rank {
         self.voters.len() as Rank
     }
@@ -75,12 +76,13 @@ impl Config {
     }
 
     pub(super) fn rank(&self, node: NodeId) -> Option<Rank> {
-        self.voters.iter().position(|it| *it == node).map(|it| it as Rank)
+        let position = self.voters.iter().position(|voter| *voter == node)?;
+        Some(position as Rank)
     }
 
     pub(super) fn others(&self) -> impl Iterator<Item = Rank> + use<> {
         let me = self.me;
-        (0..self.count()).filter(move |it| *it != me)
+        (0..self.count()).filter(move |rank| *rank != me)
     }
 
     /// Returns a majority: the paper's n - f.
@@ -91,7 +93,8 @@ impl Config {
     /// Returns how many nodes the fast path can do without: the largest e up to f with
     /// n >= 2e + f - 1.
     pub(super) fn spared(&self) -> usize {
-        self.voters.len().saturating_sub(self.quorum()).min(self.quorum().div_ceil(2))
+        let tolerated_failures = self.voters.len().saturating_sub(self.quorum());
+        tolerated_failures.min(self.quorum().div_ceil(2))
     }
 
     /// Returns the time after which a silent node counts as down.
@@ -119,30 +122,44 @@ pub struct State {
     pub(super) executed: IdSet,
     /// The index of the last executed command.
     pub(super) index: Index,
-    /// The last executed barrier, and its index.
-    pub(super) barrier: (Option<Id>, Index),
+    pub(super) barrier: LastBarrier,
 
-    /// The newest record, and the newest durable one.
+    /// The newest record.
     pub(super) persisting: Token,
+    /// The newest durable record.
     pub(super) durable: Token,
     /// The instances that this node has decided, until their records are durable.
     pub(super) deciding: VecDeque<(Token, Id)>,
+    /// Whether the disk is full.
     pub(super) is_full: bool,
+    /// Whether too many entries wait to be applied.
     pub(super) is_behind: bool,
-    /// How many of its own instances this process has committed on the fast path, and in all.
-    pub(super) paths: [u64; 2],
+    /// How many of its own instances this process has committed.
+    pub(super) own_commits: u64,
+    /// How many of those took the fast path.
+    pub(super) fast_commits: u64,
+}
+
+/// The last barrier that a replica has executed.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LastBarrier {
+    /// `None` until the group has executed a barrier.
+    pub(super) id: Option<Id>,
+    pub(super) index: Index,
 }
 
 impl State {
+    /// Rebuilds a replica from the records in its journal.
     pub(super) fn restart(
         config: Config,
         now: Time,
         records: &mut dyn Iterator<Item = (Token, Record)>,
     ) -> Result<Self, RecoverError> {
-        let (mut instances, mut snapshots, mut last) =
-            (Instances::default(), Snapshots::default(), Token::default());
+        let mut instances = Instances::default();
+        let mut snapshots = Snapshots::default();
+        let mut last_token = Token::default();
         for (token, Record(fact)) in records {
-            last = token;
+            last_token = token;
             match *fact {
                 Fact::Vote(id, vote, batch) => instances.write(token, id, vote, batch),
                 Fact::Snapshot(base, floor) => {
@@ -151,9 +168,8 @@ impl State {
                 }
             }
         }
-        if let Some(slot) =
-            instances.slots.values().find(|it| it.vote.dependencies.is_some() && it.batch.is_none())
-        {
+        let lacks_commands = |slot: &Slot| slot.vote.dependencies.is_some() && slot.batch.is_none();
+        if let Some(slot) = instances.slots.values().find(|slot| lacks_commands(slot)) {
             return Err(RecoverError::Contradiction {
                 token: slot.token.0,
                 reason: "a vote lacks its commands",
@@ -172,13 +188,14 @@ impl State {
             executor: Executor::default(),
             executed: IdSet::default(),
             index: Index::ZERO,
-            barrier: (None, Index::ZERO),
-            persisting: last,
-            durable: last,
+            barrier: LastBarrier { id: None, index: Index::ZERO },
+            persisting: last_token,
+            durable: last_token,
             deciding: VecDeque::new(),
             is_full: false,
             is_behind: false,
-            paths: [0; 2],
+            own_commits: 0,
+            fast_commits: 0,
             config,
         };
         state.execute_from_snapshot();
@@ -188,7 +205,7 @@ impl State {
     /// Returns how many of its own instances this process has committed on the fast path, and in
     /// all.
     pub fn paths(&self) -> [u64; 2] {
-        self.paths
+        [self.fast_commits, self.own_commits]
     }
 
     pub(super) fn status(&self, role: &'static str) -> Status {
@@ -223,16 +240,11 @@ impl State {
                 }
             }
             Input::Submit(submissions) => self.on_submit(submissions, out),
-            Input::Persisted { upto } => {
-                self.durable = self.durable.max(upto);
-                while let Some((_, id)) = self.deciding.pop_front_if(|(token, _)| *token <= upto) {
-                    self.pass_to_executor(id);
-                }
-                self.release_records(out);
-            }
+            Input::Persisted { upto } => self.on_persisted(upto, out),
             Input::Snapshot(report) => self.on_report(report, out),
             Input::Control(control) => self.on_control(control, out),
         }
+        // Any input may have ended a wait, and each of these steps may end one for those below it.
         self.resume_recoveries(out);
         self.execute(out);
         self.answer_reads(out);
@@ -240,9 +252,19 @@ impl State {
         self.propose(out);
     }
 
+    /// Lets the instances be executed whose commits have become durable.
+    fn on_persisted(&mut self, upto: Token, out: &mut Out) {
+        self.durable = self.durable.max(upto);
+        while let Some((_, id)) = self.deciding.pop_front_if(|(token, _)| *token <= upto) {
+            self.pass_to_executor(id);
+        }
+        self.release_records(out);
+    }
+
     fn on_message(&mut self, from: Rank, body: Body, out: &mut Out) {
         match body {
-            // The sender repeats it, or this node fetches the result.
+            // This node can take no more work. The sender repeats a request, and this node fetches
+            // a missed commit later.
             Body::Request(..) | Body::Commit(..) if self.is_full || self.is_behind => {}
             Body::Request(id, ballot, request) => self.on_request(from, id, ballot, &request, out),
             Body::Reply(id, ballot, reply) => self.on_reply(from, id, ballot, reply, out),
@@ -298,40 +320,57 @@ impl State {
     /// Sends a message. One about instances waits until all records are durable (EPX-P03).
     pub(super) fn send(&self, to: Rank, body: Body, out: &mut Out) {
         let Some(node) = self.config.node(to) else { return };
-        let waits = matches!(
+        let is_about_instances = matches!(
             body,
             Body::Request(..) | Body::Reply(..) | Body::Commit(..) | Body::FetchReply
-        ) && self.persisting > self.durable
+        );
+        let must_wait = is_about_instances
+            && self.persisting > self.durable
             && !self.has_bug(Mutant::VoteNotDurable);
-        let (to, after) = (Address { node, seat: RoleId::ONLY }, waits.then_some(self.persisting));
-        out.push(Effect::Send { to, message: Message(body.into()), after });
+        out.push(Effect::Send {
+            to: Address { node, seat: RoleId::ONLY },
+            message: Message(body.into()),
+            after: must_wait.then_some(self.persisting),
+        });
     }
 
     pub(super) fn broadcast(&self, body: &Body, out: &mut Out) {
-        self.config.others().for_each(|to| self.send(to, body.clone(), out));
+        for to in self.config.others() {
+            self.send(to, body.clone(), out);
+        }
     }
 
-    /// Lets execution continue from the snapshot.
+    /// Resets execution to the snapshot, and gives all known instances to a new executor.
     pub(super) fn execute_from_snapshot(&mut self) {
         let base = &self.snapshots.base;
-        (self.index, self.barrier, self.executed) =
-            (base.index, (base.barrier, base.index), base.executed.clone());
+        self.index = base.index;
+        self.barrier = LastBarrier { id: base.barrier, index: base.index };
+        self.executed = base.executed.clone();
         self.instances.highest = self.instances.highest.union(self.executed.highest());
-        let is_spared = self.has_bug(Mutant::ComponentUnsorted) && self.durable == Token::default();
-        self.executor = Executor::new(
-            self.executed.clone(),
-            if is_spared { Bugs::default() } else { self.config.bugs },
-        );
+
+        // This known bug is meant to begin at a restart, so an empty journal turns it off.
+        let is_bug_dormant =
+            self.has_bug(Mutant::ComponentUnsorted) && self.durable == Token::default();
+        let bugs = if is_bug_dormant { Bugs::default() } else { self.config.bugs };
+        self.executor = Executor::new(self.executed.clone(), bugs);
+
+        // `on_persisted` passes on the commits of this node that are not durable yet.
+        let awaits_sync = |id: &Id| self.deciding.iter().any(|(_, decided)| decided == id);
         let mut committed = Vec::new();
         for (id, slot) in &self.instances.slots {
-            slot.batch.iter().for_each(|it| self.executor.add(*id, it.footprint));
-            if slot.vote.phase == Phase::Committed && self.deciding.iter().all(|(_, it)| it != id) {
+            if let Some(batch) = &slot.batch {
+                self.executor.add(*id, batch.footprint);
+            }
+            if slot.vote.phase == Phase::Committed && !awaits_sync(id) {
                 committed.push(*id);
             }
         }
-        committed.into_iter().for_each(|it| self.pass_to_executor(it));
+        for id in committed {
+            self.pass_to_executor(id);
+        }
     }
 
+    /// Tells the executor that an instance is committed. A Nop counts as executed at once.
     pub(super) fn pass_to_executor(&mut self, id: Id) {
         if self.executed.contains(id) {
             return;
@@ -340,7 +379,9 @@ impl State {
             Some(dependencies) => self.executor.commit(id, dependencies),
             // Replicas learn of a Nop at different points, so it gets no index.
             None => {
-                self.index.0 += u64::from(self.has_bug(Mutant::NopNumbered));
+                if self.has_bug(Mutant::NopNumbered) {
+                    self.index.0 += 1;
+                }
                 self.executor.remove(id);
                 self.executed.insert(id);
                 self.propose_again(id);
@@ -354,20 +395,10 @@ impl State {
             return;
         }
         for component in self.executor.take_components() {
-            let (mut decided, mut bytes) = (Vec::new(), 0);
+            let mut decided = Vec::new();
+            let mut bytes = 0;
             for id in component {
-                let batch = self.instances.batch(id).expect("a vote has its commands").clone();
-                let mut tickets = self.take_tickets(id).into_iter();
-                let empty = batch.commands.is_empty().then_some(None);
-                for command in batch.commands.iter().cloned().map(Some).chain(empty) {
-                    self.index = self.index.next();
-                    decided.push(Decided { index: self.index, command, ticket: tickets.next() });
-                }
-                if batch.footprint == Footprint::All {
-                    self.barrier = (Some(id), self.index);
-                }
-                bytes += batch.bytes();
-                self.executed.insert(id);
+                bytes += self.execute_instance(id, &mut decided);
             }
             out.push(Effect::Apply(decided));
             self.schedule_snapshot(bytes);
@@ -375,15 +406,39 @@ impl State {
         }
     }
 
-    /// Tells whether all replicas pass through the present state.
-    pub(super) fn is_at_barrier(&self) -> bool {
-        self.barrier.1 == self.index
+    /// Numbers the commands of an instance, and appends them to `decided`. Returns their bytes.
+    fn execute_instance(&mut self, id: Id, decided: &mut Vec<Decided>) -> usize {
+        let batch = self.instances.batch(id).expect("a vote has its commands").clone();
+        let mut tickets = self.take_tickets(id).into_iter();
+        let mut append = |command| {
+            self.index = self.index.next();
+            decided.push(Decided { index: self.index, command, ticket: tickets.next() });
+        };
+        for command in batch.commands.iter() {
+            append(Some(command.clone()));
+        }
+        if batch.commands.is_empty() {
+            // A barrier without commands gets an index too.
+            append(None);
+        }
+        if batch.footprint == Footprint::All {
+            self.barrier = LastBarrier { id: Some(id), index: self.index };
+        }
+        self.executed.insert(id);
+        batch.bytes()
     }
 
+    /// Tells whether a barrier was executed last. All replicas pass through such a state.
+    pub(super) fn is_at_barrier(&self) -> bool {
+        self.barrier.index == self.index
+    }
+
+    /// At a barrier, answers the reads of the whole state and takes a snapshot if one is wanted.
     fn use_barrier(&mut self, out: &mut Out) {
         if self.is_at_barrier() || self.has_bug(Mutant::ScanBetweenBarriers) {
-            let reads = self.reads.at_barrier.drain(..);
-            reads.for_each(|ticket| out.push(Effect::ReadReady { ticket, at: self.index }));
+            for ticket in self.reads.at_barrier.drain(..) {
+                out.push(Effect::ReadReady { ticket, at: self.index });
+            }
         }
         if self.is_at_barrier() || self.has_bug(Mutant::SnapshotBetweenBarriers) {
             self.take_wanted_snapshot(out);

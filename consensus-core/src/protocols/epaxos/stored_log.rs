@@ -19,11 +19,13 @@ impl State {
         self.execute(&mut out);
         for effect in out.drain() {
             if let Effect::Apply(entries) = effect {
-                log.entries.extend(entries.into_iter().map(|it| it.command));
+                log.entries.extend(entries.into_iter().map(|entry| entry.command));
             }
         }
-        // Only the state at a barrier can be saved.
-        log.entries.extend((!self.is_at_barrier()).then_some(None));
+        // Only the state at a barrier can be saved, and an entry without a command is a barrier.
+        if !self.is_at_barrier() {
+            log.entries.push(None);
+        }
         StoredLog { unusable: self.executor.len(), ..log }
     }
 }
@@ -31,10 +33,14 @@ impl State {
 impl EPaxos {
     /// Gives each log the commits of all. A commit is on some disk before it is acknowledged.
     pub(crate) fn combine(logs: &mut [&mut StoredLog]) {
-        let slots = logs.iter().flat_map(|it| &it.replica).flat_map(|it| &it.0.instances.slots);
-        let commits = slots.filter(|(_, it)| it.vote.phase == Phase::Committed);
-        let commits =
-            Vec::from_iter(commits.map(|(id, it)| (*id, it.vote.dependencies, it.batch.clone())));
+        let mut commits = Vec::new();
+        for replica in logs.iter().filter_map(|log| log.replica.as_ref()) {
+            for (id, slot) in &replica.0.instances.slots {
+                if slot.vote.phase == Phase::Committed {
+                    commits.push((*id, slot.vote.dependencies, slot.batch.clone()));
+                }
+            }
+        }
         for log in logs {
             let Some(mut replica) = log.replica.take() else { continue };
             for (id, dependencies, batch) in commits.iter().cloned() {
