@@ -46,7 +46,7 @@ impl Broadcast {
 
     pub(super) fn fingerprint(&self, out: &mut impl Hasher) {
         self.connected.hash(out);
-        self.replication.fingerprint(&|it| it, out);
+        self.replication.fingerprint(&|node| node, out);
     }
 
     /// Asks a member that does not follow this node to accept the epoch.
@@ -57,13 +57,15 @@ impl Broadcast {
         node: NodeId,
         out: &mut Effects<Zab>,
     ) {
-        if self.replication.progress().any(|(it, _)| it == node) {
+        let is_member = self.replication.progress().any(|(peer, _)| peer == node);
+        if is_member {
             state.log.wake(now);
             state.send(node, Message::NewEpoch { epoch: state.epoch(), has_quorum: true }, out);
         }
     }
 
-    /// From here on the follower gets the history, and each later proposal after it (ZAB-P06).
+    /// Connects a follower that acknowledges the epoch after discovery. From here on it gets the
+    /// history, and each later proposal after it (ZAB-P06).
     pub(super) fn on_ack_epoch(
         &mut self,
         state: &mut State,
@@ -72,16 +74,16 @@ impl Broadcast {
         last: Zxid,
         out: &mut Effects<Zab>,
     ) {
-        if !(state.has_bug(Mutant::LateFollowerLeftOut) && last.epoch > 0) {
+        let is_left_out = state.has_bug(Mutant::LateFollowerLeftOut) && last.epoch > 0;
+        if !is_left_out {
             self.connected.insert(from);
         }
         state.log.wake(now);
         let index = common_prefix(state, from, last);
         // On a slow link, heartbeats wait behind the parts of a snapshot. The follower then looks
         // for a leader again and again, and must not get the first part each time.
-        if !self.replication.sends_snapshot_beyond(from, index)
-            || state.node_bugs.has(NodeMutant::SnapshotRestarted)
-        {
+        let is_receiving_snapshot = self.replication.sends_snapshot_beyond(from, index);
+        if !is_receiving_snapshot || state.node_bugs.has(NodeMutant::SnapshotRestarted) {
             self.replication.resume_after(&state.log, from, index, &mut state.effects);
         }
         self.flush(state, now, out);
@@ -98,6 +100,7 @@ impl Broadcast {
     ) -> bool {
         let mut leads = true;
         match input {
+            // This node takes no commands until a quorum has its history.
             Input::Submit(submissions) if state.route().is_none() => {
                 state.log.refuse(submissions, &mut state.effects)
             }
@@ -108,48 +111,60 @@ impl Broadcast {
                 });
             }
             input => {
-                leads =
-                    advance(&mut self.replication, &mut state.log, now, input, &mut state.effects)
-                        .is_none()
+                let next_role =
+                    advance(&mut self.replication, &mut state.log, now, input, &mut state.effects);
+                leads = next_role.is_none();
             }
         }
         self.flush(state, now, out);
         leads
     }
 
+    /// Begins to serve once a quorum has the history, and passes on the effects of the log.
     #[inline]
     fn flush(&mut self, state: &mut State, now: Time, out: &mut Effects<Zab>) {
-        // A leader proposes only after it has delivered all of the earlier epochs.
-        if state.route().is_none()
-            && state.log.leader().is_some()
-            && (state.log.committed() >= self.replication.noop()
-                || state.has_bug(Mutant::ServesBeforeSynchronization))
-        {
+        if state.route().is_none() && self.may_serve(state) {
             state.set_route(Some(state.id()), out);
             if !state.has_bug(Mutant::UpToDateNotSent) {
+                // This stands for UPTODATE, after which the followers send their calls here.
                 self.replication.broadcast_heartbeat(&mut state.log, now, &mut state.effects);
             }
         }
         let is_established = state.route().is_some();
-        let wrap = |to, message: raft::Message| match self.connected.contains(&to) {
-            true if is_established => Message::Broadcast(message),
-            true => Message::Sync(message),
-            false => Message::NewEpoch { epoch: message.term().0, has_quorum: true },
+        let wrap = |to, message: raft::Message| {
+            if !self.connected.contains(&to) {
+                // That node must acknowledge the epoch before it gets anything from the log.
+                Message::NewEpoch { epoch: message.term().0, has_quorum: true }
+            } else if is_established {
+                Message::Broadcast(message)
+            } else {
+                Message::Sync(message)
+            }
         };
         state.flush_with(wrap, out);
     }
+
+    /// Tells whether this node still leads, and has committed NEWLEADER. A leader proposes only
+    /// after it has delivered all of the earlier epochs.
+    fn may_serve(&self, state: &State) -> bool {
+        let is_synchronized = state.log.committed() >= self.replication.noop()
+            || state.has_bug(Mutant::ServesBeforeSynchronization);
+        state.log.leader().is_some() && is_synchronized
+    }
 }
 
-/// Returns up to where a follower with the zxid `last` keeps its history. If the leader has no entry
-/// of that epoch, this may be too far. The follower then refuses, and names an earlier zxid
+/// Returns up to where a follower with the zxid `last` keeps its history. If the leader has no
+/// entry of that epoch, this may be too far. The follower then refuses, and names an earlier zxid
 /// (ZAB-P10).
 fn common_prefix(state: &State, follower: NodeId, last: Zxid) -> Index {
     let log = state.log.log();
     let index = log.may_agree(last.counter, Term(last.epoch));
-    let method = match index {
-        _ if index < log.base() => "snapshot",
-        _ if index < last.counter => "truncation",
-        _ => "diff",
+    let method = if index < log.base() {
+        "snapshot"
+    } else if index < last.counter {
+        "truncation"
+    } else {
+        "diff"
     };
     tracing::debug!(%follower, %last, %index, method, "synchronizes a follower");
     if state.has_bug(Mutant::DiffAcrossGap) { index.max(log.base()) } else { index }

@@ -44,9 +44,10 @@ impl Discovery {
 
     pub(super) fn fingerprint(&self, out: &mut impl Hasher) {
         (self.vote, &self.epochs, self.has_epoch, &self.histories).hash(out);
-        self.tally.fingerprint(&|it| it, out);
+        self.tally.fingerprint(&|node| node, out);
     }
 
+    /// Notes a follower's accepted epoch, and sends it the new one if that is chosen already.
     pub(super) fn on_follower_info(
         &mut self,
         state: &State,
@@ -60,6 +61,7 @@ impl Discovery {
         }
     }
 
+    /// Notes where a follower's history ends, and counts it for or against this node's epoch.
     pub(super) fn on_ack_epoch(&mut self, state: &State, from: NodeId, last: Zxid, counts: bool) {
         // A later history may have committed entries that this node lacks.
         let is_covered = last <= state.last() || state.has_bug(Mutant::LaterHistoryCounted);
@@ -67,26 +69,32 @@ impl Discovery {
         self.histories.insert(from, last);
     }
 
-    /// Sends what is due. Returns whether a quorum has accepted the epoch, or never will.
+    /// Chooses the new epoch once a quorum has reported its accepted ones, and sends what is due.
+    /// Returns whether a quorum has accepted the new epoch, or never will.
     pub(super) fn advance(
         &mut self,
         state: &mut State,
         now: Time,
         out: &mut Effects<Zab>,
     ) -> Verdict {
-        if now >= self.ends_at || state.own_vote(false).is_none() {
+        let could_lead = state.own_vote(false).is_some();
+        if now >= self.ends_at || !could_lead {
             return Verdict::Lost;
         }
         let is_known = |node| node == state.id() || self.epochs.contains_key(&node);
         if !self.has_epoch && state.log.membership().reached_by_majority(is_known) {
-            let latest = self.epochs.values().copied().fold(state.epoch(), u64::max);
-            state.accept_epoch(latest + 1, Some(state.id()), out);
-            (self.has_epoch, self.sends_at) = (true, now);
+            let latest_epoch = self.epochs.values().copied().fold(state.epoch(), u64::max);
+            state.accept_epoch(latest_epoch + 1, Some(state.id()), out);
+            self.has_epoch = true;
+            self.sends_at = now;
         }
         if now >= self.sends_at {
             self.sends_at = now + state.log.config().heartbeat();
-            state.log.other_voters().for_each(|it| self.ask(state, it, out));
+            for voter in state.log.other_voters() {
+                self.ask(state, voter, out);
+            }
         }
+        // Like that of a follower, this node's acceptance counts only once it is durable.
         if !self.has_epoch || !state.log.is_term_durable() {
             return Verdict::Pending;
         }
@@ -94,6 +102,7 @@ impl Discovery {
         state.log.membership().verdict(&self.tally)
     }
 
+    /// Asks a node for its next step: to accept the new epoch, or first to follow this node.
     fn ask(&self, state: &State, node: NodeId, out: &mut Effects<Zab>) {
         if self.has_epoch && self.epochs.contains_key(&node) {
             state.promise(node, Message::NewEpoch { epoch: state.epoch(), has_quorum: false }, out);

@@ -4,7 +4,9 @@
 
 use std::hash::{Hash, Hasher};
 
-use super::{Looking, Message, Notification, Standing, State, Zab, mutant::Mutant, state::Sorted};
+use super::{
+    Looking, Message, Notification, Standing, State, Zab, Zxid, mutant::Mutant, state::Incoming,
+};
 use crate::{
     base::time::Time,
     contract::{
@@ -41,6 +43,7 @@ impl Following {
         self.replication.fingerprint(out);
     }
 
+    /// Begins an election if the leader is silent, and asks for its epoch until that has arrived.
     fn on_tick(&mut self, state: &mut State, now: Time, out: &mut Effects<Zab>) -> Next<Zab> {
         if !state.log.is_at_rest() && state.log.has_election_timed_out(now) {
             return Looking::begin(state, now, false);
@@ -52,6 +55,7 @@ impl Following {
         self.replicate(state, now, Input::Tick, out)
     }
 
+    /// Joins the sender's election, unless this node still has a leader.
     fn on_notification(
         &self,
         state: &mut State,
@@ -60,16 +64,24 @@ impl Following {
         notification: Notification,
     ) -> Next<Zab> {
         let has_leader = if from == self.leader {
+            let still_leads = matches!(notification.standing, Standing::Leading(_));
             // An earlier epoch shows that the notification is from before this leadership.
-            matches!(notification.standing, Standing::Leading(_))
-                || self.asks_at.is_none() && notification.epoch < state.epoch()
+            let is_outdated = self.has_acknowledged_epoch() && notification.epoch < state.epoch();
+            still_leads || is_outdated
         } else {
-            let is_alive = state.log.is_at_rest() || state.log.heard_leader_recently(now);
-            is_alive && !state.is_transfer(&notification) || state.is_retired(from)
+            let is_leader_alive = state.log.is_at_rest() || state.log.heard_leader_recently(now);
+            let leader_stays = is_leader_alive && !state.is_transfer(&notification);
+            // A removed node may not know that it is, and must not begin elections.
+            leader_stays || state.is_retired(from)
         };
         if has_leader { Next::Stay } else { Looking::join(state, now, from, notification) }
     }
 
+    fn has_acknowledged_epoch(&self) -> bool {
+        self.asks_at.is_none()
+    }
+
+    /// Accepts the leader's epoch, and acknowledges it with the end of this node's history.
     fn on_new_epoch(
         &mut self,
         state: &mut State,
@@ -78,6 +90,7 @@ impl Following {
         out: &mut Effects<Zab>,
     ) -> Next<Zab> {
         if epoch > state.epoch() {
+            // The same node leads anew. Calls must not go to it until a quorum has its history.
             self.retire(state, out);
         }
         state.accept_epoch(epoch, Some(self.leader), out);
@@ -92,10 +105,12 @@ impl Following {
 
     /// Tells whether a message is of the leader and the epoch that this node follows (ZAB-P13).
     fn is_current(&self, state: &State, from: NodeId, message: &raft::Message) -> bool {
-        from == self.leader && self.asks_at.is_none() && message.term().0 == state.epoch()
-            || state.has_bug(Mutant::FormerLeaderFollowed)
+        let is_of_epoch = self.has_acknowledged_epoch() && message.term().0 == state.epoch();
+        (from == self.leader && is_of_epoch) || state.has_bug(Mutant::FormerLeaderFollowed)
     }
 
+    /// Passes a message to the shared log, except for `TimeoutNow`, with which the leader asks this
+    /// node to succeed it.
     #[inline]
     fn on_leader_message(
         &mut self,
@@ -105,15 +120,16 @@ impl Following {
         out: &mut Effects<Zab>,
     ) -> Next<Zab> {
         if let raft::Message::TimeoutNow { last_index, last_term, .. } = message {
-            // The leader gives up the transfer if nothing follows.
-            let takes_over = state
-                .own_vote(true)
-                .is_some_and(|it| (it.last.counter, it.last.epoch) == (last_index, last_term.0));
+            // A successor needs the whole history. If no election follows, the leader gives up the
+            // transfer.
+            let last_of_leader = Zxid { epoch: last_term.0, counter: last_index };
+            let takes_over = state.own_vote(true).is_some_and(|vote| vote.last == last_of_leader);
             return if takes_over { Looking::begin(state, now, true) } else { Next::Stay };
         }
         self.replicate(state, now, Input::Receive { from: self.leader, message }, out)
     }
 
+    /// Passes an input to the shared log's follower. Begins an election if that leaves its role.
     #[inline]
     fn replicate(
         &mut self,
@@ -122,9 +138,10 @@ impl Following {
         input: Input<Raft>,
         out: &mut Effects<Zab>,
     ) -> Next<Zab> {
-        let ended = advance(&mut self.replication, &mut state.log, now, input, &mut state.effects);
+        let next_role =
+            advance(&mut self.replication, &mut state.log, now, input, &mut state.effects);
         state.flush(out);
-        if ended.is_some() { Looking::begin(state, now, false) } else { Next::Stay }
+        if next_role.is_some() { Looking::begin(state, now, false) } else { Next::Stay }
     }
 }
 
@@ -141,21 +158,24 @@ impl Step<Zab> for Following {
         out: &mut Effects<Zab>,
     ) -> Next<Zab> {
         let (from, message) = match input.into() {
-            Sorted::ForLog(Input::Tick) => return self.on_tick(state, now, out),
-            Sorted::ForLog(input) => return self.replicate(state, now, input, out),
-            Sorted::Message(from, message) => (from, message),
+            Incoming::ForLog(Input::Tick) => return self.on_tick(state, now, out),
+            Incoming::ForLog(input) => return self.replicate(state, now, input, out),
+            Incoming::Message(from, message) => (from, message),
         };
         match message {
-            Message::Broadcast(it) if self.is_current(state, from, &it) => {
+            Message::Broadcast(message) if self.is_current(state, from, &message) => {
+                // The leader sends `Broadcast` only once a quorum has its history, so it serves.
                 if state.route().is_none() {
                     state.set_route(Some(from), out);
                 }
-                self.on_leader_message(state, now, it, out)
+                self.on_leader_message(state, now, message, out)
             }
-            Message::Sync(it) if self.is_current(state, from, &it) => {
-                self.on_leader_message(state, now, it, out)
+            Message::Sync(message) if self.is_current(state, from, &message) => {
+                self.on_leader_message(state, now, message, out)
             }
-            Message::Notification(it) => self.on_notification(state, now, from, it),
+            Message::Notification(notification) => {
+                self.on_notification(state, now, from, notification)
+            }
             Message::NewEpoch { epoch, .. } if from == self.leader && epoch >= state.epoch() => {
                 self.on_new_epoch(state, now, epoch, out)
             }

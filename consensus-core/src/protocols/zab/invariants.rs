@@ -3,7 +3,7 @@
 //! The invariants of the shared log give integrity, agreement, total order and both primary orders.
 //! This file adds the promises of discovery, and primary integrity.
 
-use super::{Message, Role, Zab};
+use super::{Message, Role, State, Zab};
 use crate::{
     base::time::Time,
     contract::{
@@ -22,11 +22,12 @@ pub struct Observer(invariants::Observer);
 
 impl Judge<Zab> for Observer {
     fn recovered(&mut self, process: &Zab) -> Result<(), Broken> {
-        self.0.recovered_state(&process.state.log).map_err(|it| self.0.broken(&it))
+        self.0.recovered_state(&process.state.log).map_err(|violation| self.0.broken(&violation))
     }
 
     fn stepped(&mut self, process: &Zab, effects: &[Effect<Zab>]) -> Result<(), Broken> {
-        let (log, mut writes) = (&process.state.log, Vec::<Effect<Raft>>::new());
+        // Raft's observer checks the shared log, and gets the writes as Raft's effects.
+        let mut writes = Vec::<Effect<Raft>>::new();
         for effect in effects {
             if let Effect::Persist { token, record } = effect {
                 writes.push(Effect::Persist { token: *token, record: record.0.clone() });
@@ -35,21 +36,16 @@ impl Judge<Zab> for Observer {
             }
         }
         let leader = match &process.role {
-            Role::Leading(it) => it.replication(),
+            Role::Leading(leading) => leading.replication(),
             Role::Looking(_) | Role::Following(_) => None,
         };
-        self.0.observe_state(log, leader, &writes).map_err(|it| self.0.broken(&it))?;
-        let Some(leader) = leader.filter(|it| log.committed() < it.noop()) else { return Ok(()) };
-        let has_proposed =
-            log.log().from(leader.noop()).iter().any(|it| it.payload != Payload::NoOp);
-        if has_proposed || process.state.route().is_some() {
-            let what = format!(
-                "primary integrity: {} serves before a quorum has its history",
-                process.state.id()
-            );
-            return Err(Broken { what, evidence: Vec::new() });
+        self.0
+            .observe_state(&process.state.log, leader, &writes)
+            .map_err(|violation| self.0.broken(&violation))?;
+        match leader {
+            Some(leader) => check_primary_integrity(&process.state, leader),
+            None => Ok(()),
         }
-        Ok(())
     }
 
     fn leased(&mut self, _: NodeId, _: Time, _: Option<Time>) -> Result<(), Broken> {
@@ -72,17 +68,29 @@ impl Judge<Zab> for Observer {
     fn sent(&mut self, from: NodeId, to: NodeId, message: &Message) -> Result<(), Broken> {
         let (leader, epoch, granted) = match message {
             Message::Notification(_) | Message::FollowerInfo { .. } => return Ok(()),
-            Message::Sync(it) | Message::Broadcast(it) => {
-                return Judge::sent(&mut self.0, from, to, it);
+            Message::Sync(message) | Message::Broadcast(message) => {
+                return Judge::sent(&mut self.0, from, to, message);
             }
             Message::NewEpoch { epoch, .. } => (from, *epoch, true),
             Message::AckEpoch { epoch, counts, .. } => (to, *epoch, *counts),
         };
-        Judge::sent(
-            &mut self.0,
-            from,
-            leader,
-            &raft::Message::VoteReply { term: Term(epoch), granted },
-        )
+        let vote = raft::Message::VoteReply { term: Term(epoch), granted };
+        Judge::sent(&mut self.0, from, leader, &vote)
     }
+}
+
+/// Checks that a leader neither proposes nor serves before NEWLEADER is committed.
+fn check_primary_integrity(state: &State, leader: &raft::Leader) -> Result<(), Broken> {
+    let new_leader_index = leader.noop();
+    if state.log.committed() >= new_leader_index {
+        return Ok(());
+    }
+    let entries_of_epoch = state.log.log().from(new_leader_index);
+    let has_proposed = entries_of_epoch.iter().any(|entry| entry.payload != Payload::NoOp);
+    if has_proposed || state.route().is_some() {
+        let what =
+            format!("primary integrity: {} serves before a quorum has its history", state.id());
+        return Err(Broken { what, evidence: Vec::new() });
+    }
+    Ok(())
 }

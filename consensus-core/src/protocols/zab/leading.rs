@@ -4,7 +4,7 @@ use std::hash::Hasher;
 
 use super::{
     Following, Looking, Message, Notification, Standing, State, Zab, broadcast::Broadcast,
-    discovery::Discovery, looking::Elected, state::Sorted,
+    discovery::Discovery, looking::Elected, state::Incoming,
 };
 use crate::{
     base::time::Time,
@@ -36,21 +36,23 @@ impl Leading {
 
     pub(super) fn fingerprint(&self, out: &mut impl Hasher) {
         match &self.0 {
-            Phase::Discovery(it) => it.fingerprint(out),
-            Phase::Broadcast(it) => it.fingerprint(out),
+            Phase::Discovery(discovery) => discovery.fingerprint(out),
+            Phase::Broadcast(broadcast) => broadcast.fingerprint(out),
         }
     }
 
+    /// Returns the leader of the shared log, which exists once discovery has ended.
     pub(super) fn replication(&self) -> Option<&raft::Leader> {
         match &self.0 {
             Phase::Discovery(_) => None,
-            Phase::Broadcast(it) => Some(&it.replication),
+            Phase::Broadcast(broadcast) => Some(&broadcast.replication),
         }
     }
 
+    /// Tells whether the accepted epoch is the one that this node has chosen for its leadership.
     fn has_epoch(&self) -> bool {
         match &self.0 {
-            Phase::Discovery(it) => it.has_epoch,
+            Phase::Discovery(discovery) => discovery.has_epoch,
             Phase::Broadcast(_) => true,
         }
     }
@@ -77,17 +79,23 @@ impl Leading {
                     return Looking::begin(state, now, false);
                 }
             }
-            Message::Notification(it) => return self.on_notification(state, now, from, it, out),
+            Message::Notification(notification) => {
+                return self.on_notification(state, now, from, notification, out);
+            }
             Message::FollowerInfo { epoch } => match &mut self.0 {
-                Phase::Discovery(it) => it.on_follower_info(state, from, epoch, out),
-                Phase::Broadcast(it) => it.invite(state, now, from, out),
+                Phase::Discovery(discovery) => discovery.on_follower_info(state, from, epoch, out),
+                Phase::Broadcast(broadcast) => broadcast.invite(state, now, from, out),
             },
             Message::AckEpoch { epoch, last, counts }
                 if epoch == state.epoch() && self.has_epoch() =>
             {
                 match &mut self.0 {
-                    Phase::Discovery(it) => it.on_ack_epoch(state, from, last, counts),
-                    Phase::Broadcast(it) => it.on_ack_epoch(state, now, from, last, out),
+                    Phase::Discovery(discovery) => {
+                        discovery.on_ack_epoch(state, from, last, counts)
+                    }
+                    Phase::Broadcast(broadcast) => {
+                        broadcast.on_ack_epoch(state, now, from, last, out)
+                    }
                 }
             }
             Message::NewEpoch { .. }
@@ -98,6 +106,7 @@ impl Leading {
         Next::Stay
     }
 
+    /// Answers a node that does not follow this one, or gives way to a successor or better winner.
     fn on_notification(
         &mut self,
         state: &mut State,
@@ -106,23 +115,26 @@ impl Leading {
         notification: Notification,
         out: &mut Effects<Zab>,
     ) -> Next<Zab> {
-        match (&mut self.0, notification.standing) {
-            (Phase::Broadcast(_), _) if state.is_transfer(&notification) => {
-                return Looking::join(state, now, from, notification);
+        match &mut self.0 {
+            Phase::Broadcast(broadcast) => {
+                if state.is_transfer(&notification) {
+                    return Looking::join(state, now, from, notification);
+                }
+                broadcast.invite(state, now, from, out);
             }
-            (Phase::Broadcast(it), _) => it.invite(state, now, from, out),
-            // Votes can change, so a round may have two winners.
-            (Phase::Discovery(it), Standing::Leading(vote)) if vote > it.vote => {
-                return Following::begin(state, now, from);
-            }
-            (Phase::Discovery(it), Standing::Looking(_)) => {
-                state.notify(from, Standing::Leading(it.vote), out)
-            }
-            (Phase::Discovery(_), Standing::Leading(_) | Standing::Following) => {}
+            Phase::Discovery(discovery) => match notification.standing {
+                // Votes can change, so a round may have two winners.
+                Standing::Leading(vote) if vote > discovery.vote => {
+                    return Following::begin(state, now, from);
+                }
+                Standing::Looking(_) => state.notify(from, Standing::Leading(discovery.vote), out),
+                Standing::Leading(_) | Standing::Following => {}
+            },
         }
         Next::Stay
     }
 
+    /// Passes an input to the shared log, and begins an election if that ends the leadership.
     #[inline]
     fn step_log(
         &mut self,
@@ -132,8 +144,11 @@ impl Leading {
         out: &mut Effects<Zab>,
     ) -> Next<Zab> {
         let leads = match &mut self.0 {
-            Phase::Discovery(_) => !state.step_without_leader(now, input, out),
-            Phase::Broadcast(it) => it.step(state, now, input, out),
+            Phase::Discovery(_) => {
+                let has_epoch_risen = state.step_without_leader(now, input, out);
+                !has_epoch_risen
+            }
+            Phase::Broadcast(broadcast) => broadcast.step(state, now, input, out),
         };
         if leads { Next::Stay } else { Looking::begin(state, now, false) }
     }
@@ -145,7 +160,7 @@ impl Step<Zab> for Leading {
     }
 
     fn followers(&self, state: &State) -> Vec<(NodeId, Index)> {
-        self.replication().map(|it| it.followers(&state.log)).unwrap_or_default()
+        self.replication().map(|leader| leader.followers(&state.log)).unwrap_or_default()
     }
 
     fn step(
@@ -156,15 +171,17 @@ impl Step<Zab> for Leading {
         out: &mut Effects<Zab>,
     ) -> Next<Zab> {
         let next = match input.into() {
-            Sorted::ForLog(input) => self.step_log(state, now, input, out),
-            Sorted::Message(from, message) => self.on_message(state, now, from, message, out),
+            Incoming::ForLog(input) => self.step_log(state, now, input, out),
+            Incoming::Message(from, message) => self.on_message(state, now, from, message, out),
         };
-        if let (Next::Stay, Phase::Discovery(discovery)) = (&next, &mut self.0) {
+        // Any input may complete discovery: an answer, a sync of the epoch, or a tick.
+        if let Next::Stay = next
+            && let Phase::Discovery(discovery) = &mut self.0
+        {
             match discovery.advance(state, now, out) {
                 Verdict::Won => {
-                    self.0 = Phase::Broadcast(
-                        Broadcast::begin(state, now, &discovery.histories, out).into(),
-                    )
+                    let broadcast = Broadcast::begin(state, now, &discovery.histories, out);
+                    self.0 = Phase::Broadcast(Box::new(broadcast));
                 }
                 Verdict::Lost => return Looking::begin(state, now, false),
                 Verdict::Pending => {}
@@ -175,8 +192,8 @@ impl Step<Zab> for Leading {
 
     fn retire(&mut self, state: &mut State, out: &mut Effects<Zab>) {
         state.disconnect(out);
-        if let Phase::Broadcast(it) = &mut self.0 {
-            it.replication.retire(&mut state.log, &mut state.effects);
+        if let Phase::Broadcast(broadcast) = &mut self.0 {
+            broadcast.replication.retire(&mut state.log, &mut state.effects);
         }
         state.flush(out);
     }

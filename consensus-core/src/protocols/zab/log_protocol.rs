@@ -52,7 +52,7 @@ impl LogProtocol for Zab {
 
     fn configure(config: &LogConfig) -> Result<Config, Box<dyn Error + Send + Sync>> {
         config.check_capabilities(Self::LACKS)?;
-        // Zab always works as Raft does with these two.
+        // Zab always behaves as Raft does with `pre_vote` and `check_quorum`.
         let config = LogConfig { pre_vote: true, check_quorum: true, ..config.clone() };
         let node_bugs = config.node_bugs();
         #[cfg(feature = "mutants")]
@@ -111,7 +111,8 @@ impl LogProtocol for Zab {
         config: Config,
         records: Vec<(Token, Record)>,
     ) -> Result<StoredLog, RecoverError> {
-        Raft::stored_log(config.log, records.into_iter().map(|(token, it)| (token, it.0)).collect())
+        let records = records.into_iter().map(|(token, Record(record))| (token, record));
+        Raft::stored_log(config.log, records.collect())
     }
 
     fn lease_until(&self) -> Option<Time> {

@@ -4,7 +4,9 @@
 
 use std::hash::{Hash, Hasher};
 
-use super::{Following, Leading, Message, Notification, Standing, State, Vote, Zab, state::Sorted};
+use super::{
+    Following, Leading, Message, Notification, Standing, State, Vote, Zab, state::Incoming,
+};
 use crate::{
     base::{
         sorted::{SortedMap, SortedSet},
@@ -33,9 +35,11 @@ impl Elected {
 #[derive(Clone, Debug)]
 pub struct Looking {
     round: u64,
+    /// The best vote that this node has adopted in this round.
     vote: Option<Vote>,
     /// The best vote of each peer in this round.
     votes: SortedMap<NodeId, Option<Vote>>,
+    /// Whether the last leader transfers its leadership to this node.
     is_successor: bool,
     /// Until when this node waits for a better vote, although it has a quorum.
     wins_at: Option<Time>,
@@ -80,7 +84,8 @@ impl Looking {
         (self.round, self.vote, &self.votes, self.is_successor, self.wins_at.is_some()).hash(out);
     }
 
-    /// Returns whether the sender lacks this node's vote.
+    /// Notes a peer's vote, and adopts it if it is better. Returns whether the peer needs this
+    /// node's vote, since it is in an earlier round or new in this one.
     fn on_vote(
         &mut self,
         state: &State,
@@ -95,19 +100,31 @@ impl Looking {
         if round > self.round {
             *self = Self { is_successor: self.is_successor, ..Self::new(state, now, round) };
         }
-        let former = self.votes.insert(from, self.votes.get(&from).copied().flatten().max(vote));
+        // Notifications may arrive out of order, so the best one counts, not the last.
+        let best_of_peer = self.vote_of(from).max(vote);
+        let former = self.votes.insert(from, best_of_peer);
         // A vote for this node may be from before its restart.
-        self.consider(now, vote.filter(|it| it.candidate != state.id() && can_win(state, it)));
+        let adoptable = vote.filter(|vote| vote.candidate != state.id() && can_win(state, vote));
+        self.consider(now, adoptable);
         former.is_none()
     }
 
+    /// Returns the best vote that a peer has sent in this round.
+    fn vote_of(&self, peer: NodeId) -> Option<Vote> {
+        self.votes.get(&peer).copied().flatten()
+    }
+
+    /// Adopts a vote if it is better than the present one, and makes it due to be sent.
     fn consider(&mut self, now: Time, vote: Option<Vote>) {
         if vote > self.vote {
-            (self.vote, self.wins_at, self.sends_at) = (vote, None, now);
+            self.vote = vote;
+            self.wins_at = None;
+            self.sends_at = now;
         }
     }
 
-    /// Updates this node's vote, and sends it if that is due. `asking` needs it in any case.
+    /// Updates this node's vote, and sends it to all if that is due. The node `asking` gets it in
+    /// any case.
     fn spread(
         &mut self,
         state: &mut State,
@@ -115,46 +132,47 @@ impl Looking {
         asking: Option<NodeId>,
         out: &mut Effects<Zab>,
     ) {
-        let is_lost = |vote: Vote| match vote.candidate == state.id() {
-            true => state.own_vote(false).is_none(),
-            false => !can_win(state, &vote),
+        let is_hopeless = |vote: Vote| {
+            if vote.candidate == state.id() {
+                state.own_vote(false).is_none()
+            } else {
+                !can_win(state, &vote)
+            }
         };
-        if now >= self.ends_at || self.vote.is_some_and(is_lost) {
+        // Within a round votes only get better, so it takes a new round to give one up.
+        if now >= self.ends_at || self.vote.is_some_and(is_hopeless) {
             *self = Self::new(state, now, self.round + 1);
         }
-        (state.round, state.followed) = (self.round, None);
+        state.round = self.round;
+        state.followed = None;
         self.consider(now, state.own_vote(self.is_successor));
         let mut receivers = SortedSet::from_iter(asking);
         if now >= self.sends_at {
             self.sends_at = now + state.log.config().heartbeat();
             // The peers may know members that this node does not know yet.
-            receivers.extend(self.votes.keys().copied().chain(self.vote.map(|it| it.candidate)));
-            if self.vote.is_some() || state.log.membership().is_member(state.id()) {
+            let candidate = self.vote.map(|vote| vote.candidate);
+            receivers.extend(self.votes.keys().copied().chain(candidate));
+            let takes_part = self.vote.is_some() || state.log.membership().is_member(state.id());
+            if takes_part {
                 receivers.extend(state.log.other_voters());
             }
         }
-        for to in receivers.into_iter().filter(|it| *it != state.id()) {
+        for to in receivers.into_iter().filter(|node| *node != state.id()) {
             state.notify(to, Standing::Looking(self.vote), out);
         }
     }
 
-    /// A quorum wins after a heartbeat interval, or as soon as no better vote can follow.
+    /// Returns the proof if this node has won. With the votes of a quorum, it wins after a
+    /// heartbeat interval, or as soon as no better vote can follow.
     fn count(&mut self, state: &State, now: Time) -> Option<Elected> {
-        let vote = self.vote.filter(|it| it.candidate == state.id())?;
-        let agrees = |node| {
-            node == state.id()
-                || self
-                    .votes
-                    .get(&node)
-                    .copied()
-                    .flatten()
-                    .is_some_and(|it| it.candidate == state.id())
-        };
+        let is_for_me = |vote: Vote| vote.candidate == state.id();
+        let vote = self.vote.filter(|vote| is_for_me(*vote))?;
+        let agrees = |node| node == state.id() || self.vote_of(node).is_some_and(is_for_me);
         if !state.log.membership().reached_by_majority(agrees) {
             return None;
         }
-        let is_final = vote.is_successor
-            || state.log.other_voters().all(|it| agrees(it) || !state.log.is_present(it));
+        let may_object = |voter| !agrees(voter) && state.log.is_present(voter);
+        let is_final = vote.is_successor || !state.log.other_voters().any(may_object);
         let wins_at = *self.wins_at.get_or_insert_with(|| now + state.log.config().heartbeat());
         (is_final || now >= wins_at).then_some(Elected(vote))
     }
@@ -177,26 +195,33 @@ impl Step<Zab> for Looking {
         input: Input<Zab>,
         out: &mut Effects<Zab>,
     ) -> Next<Zab> {
+        // This is the sender, if it must be told this node's vote at once.
         let asking = match input.into() {
-            Sorted::ForLog(input) => {
+            Incoming::ForLog(input) => {
                 state.step_without_leader(now, input, out);
                 None
             }
-            Sorted::Message(from, _) if state.is_retired(from) => None,
-            Sorted::Message(from, Message::Notification(it)) => match it.standing {
-                Standing::Looking(vote) => {
-                    self.on_vote(state, now, from, it.round, vote).then_some(from)
+            Incoming::Message(from, _) if state.is_retired(from) => None,
+            Incoming::Message(from, Message::Notification(notification)) => {
+                match notification.standing {
+                    Standing::Looking(vote) => {
+                        let needs_vote = self.on_vote(state, now, from, notification.round, vote);
+                        needs_vote.then_some(from)
+                    }
+                    Standing::Leading(_) => return Following::begin(state, now, from),
+                    Standing::Following => None,
                 }
-                Standing::Leading(_) => return Following::begin(state, now, from),
-                Standing::Following => None,
-            },
-            Sorted::Message(from, message) => {
+            }
+            Incoming::Message(from, message) => {
                 state.keep_snapshot_part(from, &message, out);
                 Some(from)
             }
         };
         self.spread(state, now, asking, out);
-        self.count(state, now).map_or(Next::Stay, |proof| Leading::begin(proof, state, now))
+        match self.count(state, now) {
+            Some(proof) => Leading::begin(proof, state, now),
+            None => Next::Stay,
+        }
     }
 
     fn retire(&mut self, _: &mut State, _: &mut Effects<Zab>) {}

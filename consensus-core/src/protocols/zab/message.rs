@@ -126,7 +126,11 @@ impl Decode for Record {
 
 impl Encode for Message {
     fn size_hint(&self) -> usize {
-        if let Self::Sync(it) | Self::Broadcast(it) = self { 1 + it.size_hint() } else { 64 }
+        if let Self::Sync(message) | Self::Broadcast(message) = self {
+            1 + message.size_hint()
+        } else {
+            64
+        }
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
@@ -145,7 +149,9 @@ impl Encode for Message {
             }
             Self::AckEpoch { epoch, last, counts } => {
                 out.extend([TAG + 3, u8::from(*counts)]);
-                [*epoch, last.epoch, last.counter.0].into_iter().for_each(|it| put_u64(out, it));
+                put_u64(out, *epoch);
+                put_u64(out, last.epoch);
+                put_u64(out, last.counter.0);
             }
             Self::Sync(message) => {
                 out.push(TAG + 4);
@@ -176,11 +182,14 @@ impl Decode for Message {
             _ => return Err(DecodeError::UnknownTag { what: "Zab message", tag }),
         };
         let is_valid = match &message {
-            Self::Notification(it) => it.round.max(it.epoch) <= NUMBER_MAX,
+            Self::Notification(Notification { round, epoch, .. }) => {
+                *round.max(epoch) <= NUMBER_MAX
+            }
             Self::FollowerInfo { epoch }
             | Self::NewEpoch { epoch, .. }
             | Self::AckEpoch { epoch, .. } => *epoch <= NUMBER_MAX,
-            Self::Sync(it) | Self::Broadcast(it) => !it.is_of_election(),
+            // Zab has its own election, so the shared log must never see a message of Raft's.
+            Self::Sync(message) | Self::Broadcast(message) => !message.is_of_election(),
         };
         if is_valid { Ok(message) } else { Err(DecodeError::Invalid("Zab message")) }
     }
@@ -198,8 +207,8 @@ impl fmt::Display for Message {
             Self::Notification(Notification { round, epoch, standing }) => {
                 write!(f, "Notification@{epoch} round {round}, ")?;
                 match standing {
-                    Standing::Looking(Some(it)) => {
-                        write!(f, "votes for {} with {}", it.candidate, it.last)
+                    Standing::Looking(Some(vote)) => {
+                        write!(f, "votes for {} with {}", vote.candidate, vote.last)
                     }
                     Standing::Looking(None) => write!(f, "has no vote"),
                     Standing::Following => write!(f, "follows"),
@@ -211,14 +220,11 @@ impl fmt::Display for Message {
                 write!(f, "NewEpoch@{epoch}{}", if *has_quorum { " has a quorum" } else { "" })
             }
             Self::AckEpoch { epoch, last, counts } => {
-                write!(
-                    f,
-                    "AckEpoch@{epoch} history ends at {last}{}",
-                    if *counts { "" } else { ", does not count" }
-                )
+                let remark = if *counts { "" } else { ", does not count" };
+                write!(f, "AckEpoch@{epoch} history ends at {last}{remark}")
             }
-            Self::Sync(it) => write!(f, "{}, synchronizes", Raft::describe_message(it)),
-            Self::Broadcast(it) => f.write_str(&Raft::describe_message(it)),
+            Self::Sync(message) => write!(f, "{}, synchronizes", Raft::describe_message(message)),
+            Self::Broadcast(message) => f.write_str(&Raft::describe_message(message)),
         }
     }
 }

@@ -130,8 +130,11 @@ impl Seated for Zab {
             return None;
         };
         let is_new = *epoch >= state.epoch() && state.followed != Some(*from);
-        (is_new && !(state.has_bug(Mutant::EstablishedLeaderIgnored) && state.round > 2))
-            .then(|| Following::new(state, now, *from).into())
+        let is_ignored = state.has_bug(Mutant::EstablishedLeaderIgnored) && state.round > 2;
+        if !is_new || is_ignored {
+            return None;
+        }
+        Some(Following::new(state, now, *from).into())
     }
 
     fn status(state: &State, role: &'static str) -> Status {

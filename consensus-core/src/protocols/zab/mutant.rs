@@ -84,6 +84,6 @@ impl Mutant {
             (Self::DiffAcrossGap, Shared::PurgedLeaderProbesOn),
             (Self::SnapshotNotRecorded, Shared::InstallNotRecorded),
         ];
-        shared.into_iter().find(|(own, _)| *own == self).map(|(_, it)| it)
+        shared.into_iter().find(|(zab_bug, _)| *zab_bug == self).map(|(_, raft_bug)| raft_bug)
     }
 }

@@ -44,12 +44,12 @@ pub struct State {
 }
 
 /// An input, by the part that handles it.
-pub(super) enum Sorted {
+pub(super) enum Incoming {
     Message(NodeId, Message),
     ForLog(Input<Raft>),
 }
 
-impl From<Input<Zab>> for Sorted {
+impl From<Input<Zab>> for Incoming {
     #[inline]
     fn from(input: Input<Zab>) -> Self {
         Self::ForLog(match input {
@@ -69,7 +69,7 @@ impl State {
         now: Time,
         records: impl IntoIterator<Item = (Token, Record)>,
     ) -> Result<Self, RecoverError> {
-        let records = Vec::from_iter(records.into_iter().map(|(token, it)| (token, it.0)));
+        let records = Vec::from_iter(records.into_iter().map(|(token, record)| (token, record.0)));
         Ok(Self {
             log: raft::State::recover(config.log, now, records)?,
             effects: Effects::default(),
@@ -83,7 +83,7 @@ impl State {
     }
 
     pub(super) fn fingerprint(&self, out: &mut impl Hasher) {
-        self.log.fingerprint(&|it| it, out);
+        self.log.fingerprint(&|node| node, out);
         (self.round, self.route, &self.transfers).hash(out);
     }
 
@@ -100,12 +100,14 @@ impl State {
         message: &Message,
         out: &mut Effects<Zab>,
     ) {
-        if let Message::Sync(sent) | Message::Broadcast(sent) = message
-            && let raft::Message::InstallSnapshot { term, snapshot, part, bytes } = sent
-            && term.0 == self.epoch()
-            && snapshot.index > self.log.committed()
-            && !self.node_bugs.has(NodeMutant::SnapshotRestarted)
-        {
+        let (Message::Sync(log_message) | Message::Broadcast(log_message)) = message else {
+            return;
+        };
+        let raft::Message::InstallSnapshot { term, snapshot, part, bytes } = log_message else {
+            return;
+        };
+        let is_useful = term.0 == self.epoch() && snapshot.index > self.log.committed();
+        if is_useful && !self.node_bugs.has(NodeMutant::SnapshotRestarted) {
             let order =
                 Order::Store { from, snapshot: *snapshot, part: *part, bytes: bytes.clone() };
             out.push(Effect::Snapshot(order));
@@ -132,8 +134,9 @@ impl State {
         if self.has_bug(Mutant::EpochAheadOfHistory) {
             last.epoch = self.epoch();
         } else if self.has_bug(Mutant::CurrentEpochIgnored) {
-            let mut entries = log.from(Index::ZERO).iter();
-            last.epoch = entries.rfind(|it| it.payload != Payload::NoOp).map_or(0, |it| it.term.0);
+            let entries = log.from(Index::ZERO);
+            let last_proposal = entries.iter().rfind(|entry| entry.payload != Payload::NoOp);
+            last.epoch = last_proposal.map_or(0, |entry| entry.term.0);
         } else if self.has_bug(Mutant::CounterWraps) {
             last.counter.0 &= u64::from(u32::MAX);
         }
@@ -145,17 +148,19 @@ impl State {
     pub(super) fn own_vote(&self, is_successor: bool) -> Option<Vote> {
         let log = &self.log;
         let could_lead =
-            log.may_campaign() && log.membership().reached_by_majority(|it| log.is_present(it));
-        let priority = log.offered_priority().filter(|_| could_lead)?;
+            log.may_campaign() && log.membership().reached_by_majority(|node| log.is_present(node));
+        if !could_lead {
+            return None;
+        }
+        let priority = log.offered_priority()?;
         Some(Vote { last: self.last(), is_successor, priority, candidate: self.id() })
     }
 
     /// Tells whether a notification begins the election of the present leader's successor.
     pub(super) fn is_transfer(&self, Notification { epoch, standing, .. }: &Notification) -> bool {
         let Standing::Looking(Some(vote)) = standing else { return false };
-        vote.is_successor
-            && vote.last >= self.last()
-            && [*epoch, vote.last.epoch] == [self.epoch(); 2]
+        let is_of_this_epoch = *epoch == self.epoch() && vote.last.epoch == self.epoch();
+        vote.is_successor && is_of_this_epoch && vote.last >= self.last()
     }
 
     /// Tells whether a node was removed for good. It may not know that.
@@ -183,21 +188,25 @@ impl State {
 
     /// Sends a message once the accepted epoch and the history are durable (ZAB-P12).
     pub(super) fn promise(&self, to: NodeId, message: Message, out: &mut Effects<Zab>) {
-        let after = self.log.barrier().filter(|_| !self.has_bug(Mutant::EpochNotDurable));
+        let after = if self.has_bug(Mutant::EpochNotDurable) { None } else { self.log.barrier() };
         out.push(Effect::Send { to: self.log.config().peer(to), message, after });
     }
 
+    /// Tells a node this one's role, round and accepted epoch.
     pub(super) fn notify(&self, to: NodeId, standing: Standing, out: &mut Effects<Zab>) {
         let notification = Notification { round: self.round, epoch: self.epoch(), standing };
         self.send(to, Message::Notification(notification), out);
     }
 
-    /// Sends calls to this leader from now on.
+    /// Sends calls to this leader from now on, and reports the waiting transfers as done.
     pub(super) fn set_route(&mut self, leader: Option<NodeId>, out: &mut Effects<Zab>) {
-        if std::mem::replace(&mut self.route, leader) != leader {
+        if self.route != leader {
+            self.route = leader;
             out.push(Effect::Route { leader });
         }
-        self.transfers.drain(..).for_each(|ticket| out.push(Effect::Done { ticket }));
+        for ticket in self.transfers.drain(..) {
+            out.push(Effect::Done { ticket });
+        }
     }
 
     /// Gives up the leader, or the leadership.
@@ -239,7 +248,7 @@ impl State {
         out: &mut Effects<Zab>,
     ) {
         for effect in self.effects.drain() {
-            out.push(match effect {
+            let translated = match effect {
                 Effect::Persist { token, record } => {
                     Effect::Persist { token, record: Record(record) }
                 }
@@ -249,15 +258,18 @@ impl State {
                 Effect::Apply(decided) => Effect::Apply(decided),
                 Effect::ReadReady { ticket, at } => Effect::ReadReady { ticket, at },
                 Effect::Answer { ticket, error } => Effect::Answer { ticket, error },
+                // The successor of a transfer leads, but does not serve yet.
                 Effect::Done { ticket } if self.route.is_none() && self.log.leader().is_some() => {
                     self.transfers.push(ticket);
                     continue;
                 }
                 Effect::Done { ticket } => Effect::Done { ticket },
+                // The log names a leader before a quorum has its history, so `set_route` decides.
                 Effect::Route { .. } => continue,
                 Effect::Compact { before } => Effect::Compact { before },
                 Effect::Snapshot(order) => Effect::Snapshot(order),
-            });
+            };
+            out.push(translated);
         }
     }
 }
