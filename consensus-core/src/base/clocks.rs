@@ -102,7 +102,9 @@ impl<P: Ord> VectorClock<P> {
 impl<P: Ord + Clone> VectorClock<P> {
     /// Takes the maximum of each counter. This is not an event, so version vectors use it alone.
     pub fn merge(&mut self, other: &Self) {
-        other.iter().for_each(|(process, counter)| self.raise(process.clone(), counter));
+        for (process, counter) in other.iter() {
+            self.raise(process.clone(), counter);
+        }
     }
 
     /// Counts that `process` receives a message with the clock `sent`.
@@ -205,9 +207,11 @@ mod tests {
             let mut random = Random::new(seed, 0);
             let hybrid = HybridClock::new(Duration::from_secs(1));
             let start = (BTreeSet::new(), LamportClock::default(), VectorClock::default(), hybrid);
-            let (mut processes, mut events) = (vec![start; 3], Vec::<Event>::new());
+            let mut processes = vec![start; 3];
+            let mut events = Vec::<Event>::new();
             for number in 0..60 {
-                let (id, wall) = (random.place(3), WallTime(random.below(50)));
+                let id = random.place(3);
+                let wall = WallTime(random.below(50));
                 let (past, lamport, vector, hybrid) = &mut processes[id];
                 past.insert(number);
                 let (time, stamp) = match random.pick(&events).filter(|_| random.below(2) == 0) {

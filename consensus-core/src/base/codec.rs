@@ -172,7 +172,9 @@ pub(crate) fn put_all<T>(
     mut put: impl FnMut(&mut Vec<u8>, T),
 ) {
     put_u32(out, items.len() as u32);
-    items.for_each(|item| put(out, item));
+    for item in items {
+        put(out, item);
+    }
 }
 
 /// Reads what [`put_all`] wrote, and calls `take` for each item.
@@ -200,7 +202,9 @@ pub(crate) fn take_list<T: Decode>(input: &mut Bytes, limit: usize) -> Result<Ve
 /// Appends a value that may be absent.
 pub(crate) fn put_option<T: Encode>(out: &mut Vec<u8>, value: Option<&T>) {
     out.push(u8::from(value.is_some()));
-    value.into_iter().for_each(|value| value.encode(out));
+    if let Some(value) = value {
+        value.encode(out);
+    }
 }
 
 /// Reads what [`put_option`] wrote.

@@ -106,7 +106,9 @@ impl Form {
         for argument in operation.arguments {
             let is_optional = optional.contains(&argument.name) && forms.len() < FORMS_MAX;
             let without = if is_optional { forms.clone() } else { Vec::new() };
-            forms.iter_mut().for_each(|(has, _)| has.push(argument));
+            for (has, _) in &mut forms {
+                has.push(argument);
+            }
             forms.extend(without.into_iter().map(|(has, mut lacks)| {
                 lacks.push(argument.name);
                 (has, lacks)

@@ -46,19 +46,22 @@ impl PhiAccrual {
     /// Returns phi in hundredths after a silence of this length.
     pub fn phi(&self, silence: Duration) -> u32 {
         let count = self.intervals.len() as u128;
-        let mean = self.intervals.iter().map(|it| u128::from(*it)).sum::<u128>() / count;
-        let squares = self.intervals.iter().map(|it| u128::from(*it).abs_diff(mean).pow(2));
+        let mean =
+            self.intervals.iter().map(|interval| u128::from(*interval)).sum::<u128>() / count;
+        let squares =
+            self.intervals.iter().map(|interval| u128::from(*interval).abs_diff(mean).pow(2));
         // Without a floor, one late heartbeat of a very regular peer would convict it (PHI-P01).
         let floor = u128::from(micros(self.expected) / 3).max(1);
         let deviation = (squares.sum::<u128>() / count).isqrt().max(floor);
         let above = (u128::from(micros(silence)) + 3 * deviation).saturating_sub(mean);
-        let (step, part) = (above / deviation, above % deviation);
-        let at = |step: u128| {
+        let step = above / deviation;
+        let part = above % deviation;
+        let phi_at = |step: u128| {
             let known = usize::try_from(step).ok().and_then(|step| PHI_BY_DEVIATION.get(step));
             // Further out, phi approaches z^2 / (2 ln 10).
-            known.map_or_else(|| 132 + 217 * (step.min(99) - 3).pow(2) / 10, |it| (*it).into())
+            known.map_or_else(|| 132 + 217 * (step.min(99) - 3).pow(2) / 10, |phi| (*phi).into())
         };
-        let phi = at(step) + (at(step + 1) - at(step)) * part / deviation;
+        let phi = phi_at(step) + (phi_at(step + 1) - phi_at(step)) * part / deviation;
         u32::try_from(phi).unwrap_or(PHI_MAX).min(PHI_MAX)
     }
 }
@@ -75,19 +78,22 @@ mod tests {
     fn detector(intervals: &[u64]) -> PhiAccrual {
         let mut detector = PhiAccrual::new(Duration::from_millis(100));
         let all = intervals.iter().cycle().take(intervals.len() * WINDOW);
-        all.for_each(|it| detector.record(Duration::from_millis(*it)));
+        for millis in all {
+            detector.record(Duration::from_millis(*millis));
+        }
         detector
     }
 
     fn suspected_after(detector: &PhiAccrual) -> u64 {
-        (0..).find(|it| detector.phi(Duration::from_millis(*it)) >= 800).unwrap()
+        (0..).find(|millis| detector.phi(Duration::from_millis(*millis)) >= 800).unwrap()
     }
 
     // Goal: suspicion starts at zero, never decreases with silence, and stays finite (PHI-P03).
     #[test]
     fn suspicion_grows_with_silence() {
         let detector = detector(&[100]);
-        let levels: Vec<_> = (0..5_000).map(|it| detector.phi(Duration::from_millis(it))).collect();
+        let levels: Vec<_> =
+            (0..5_000).map(|millis| detector.phi(Duration::from_millis(millis))).collect();
         assert!(levels.is_sorted() && levels[0] == 0);
         assert_eq!((levels[100], detector.phi(Duration::MAX)), (30, PHI_MAX));
     }

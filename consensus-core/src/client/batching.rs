@@ -28,11 +28,10 @@ pub(super) struct OpenBatch<W> {
 
 impl<W> Default for OpenBatch<W> {
     fn default() -> Self {
-        let (commands, callers) = (Vec::new(), Vec::new());
         Self {
-            commands,
+            commands: Vec::new(),
             keys: Vec::new(),
-            callers,
+            callers: Vec::new(),
             created_at: WallTime::default(),
             deadline: Time::ZERO,
         }
@@ -65,7 +64,8 @@ impl<W> Client<W> {
         if self.batch.deadline != deadline || self.batch.callers.len() == BATCH_COMMANDS_MAX {
             self.close_batch();
         }
-        (self.batch.created_at, self.batch.deadline) = (created_at, deadline);
+        self.batch.created_at = created_at;
+        self.batch.deadline = deadline;
         self.batch.commands.push(command);
         self.batch.callers.push(caller);
         Ok(())
@@ -115,8 +115,10 @@ impl<W> Client<W> {
         out: &mut Vec<ClientEffect<W>>,
     ) {
         let Some(call) = self.calls.get_mut(id) else { return };
-        let (earlier, batch) = (mem::take(&mut call.earlier_callers), call.command());
-        let (created_at, deadline) = (call.created_at, call.deadline);
+        let earlier = mem::take(&mut call.earlier_callers);
+        let batch = call.command();
+        let created_at = call.created_at;
+        let deadline = call.deadline;
         self.earlier_callers -= earlier.len();
         let mut callers = earlier.into_iter().chain(self.remove_call(id));
         let before = out.len();

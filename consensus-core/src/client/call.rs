@@ -147,8 +147,12 @@ impl<W> Call<W> {
 
     /// Returns the size of the envelope that a caller's command still needs.
     pub(super) fn new_envelope_size(&self) -> usize {
-        let (session, request) = (SessionId(0), RequestId(0));
-        let body = match self.ask.as_ref().filter(|_| self.envelope.is_none()) {
+        if self.envelope.is_some() {
+            return 0;
+        }
+        let session = SessionId(0);
+        let request = RequestId(0);
+        let body = match &self.ask {
             Some(Ask::Command(command)) => {
                 BodyRef::InSession { session, request, low: request, command }
             }
@@ -177,7 +181,8 @@ impl<W> Call<W> {
             }
             (Some(Ask::Command(_) | Ask::Query { .. } | Ask::Admin(_)), _) => return None,
         };
-        let (start, envelope) = (buffer.len(), EnvelopeRef { at: self.created_at, body });
+        let start = buffer.len();
+        let envelope = EnvelopeRef { at: self.created_at, body };
         buffer.reserve(envelope.size_hint());
         envelope.encode(buffer);
         Some(start..buffer.len())

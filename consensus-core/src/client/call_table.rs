@@ -114,7 +114,8 @@ mod tests {
     #[test]
     fn table_equals_a_map_and_stays_small() {
         let mut random = ChaCha8Rng::seed_from_u64(1);
-        let (mut table, mut map) = (CallTable::new(), BTreeMap::new());
+        let mut table = CallTable::new();
+        let mut map = BTreeMap::new();
         let mut has_overtaken = false;
         for number in 1..20_000 {
             assert_eq!(table.push(number), CallId(number));

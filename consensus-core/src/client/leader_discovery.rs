@@ -153,7 +153,9 @@ impl LeaderDiscovery {
         if leader == Some(at) {
             if self.stage != (Stage::AtLeader { at }) {
                 self.stage = Stage::AtLeader { at };
-                (self.failures, self.redirects, self.unreachable) = (0, 0, None);
+                self.failures = 0;
+                self.redirects = 0;
+                self.unreachable = None;
                 out.push(Move::Route(Some(at)));
             }
             return;

@@ -175,7 +175,9 @@ impl<W> Client<W> {
     /// Sets or removes the replica of [`Self::reading_from`]. [`Self::route`] must follow.
     pub(crate) fn set_local(&mut self, node: Option<NodeId>) {
         if std::mem::replace(&mut self.routing.local, node) != node {
-            self.calls.keys_where(Call::is_query).into_iter().for_each(|id| self.make_ready(id));
+            for id in self.calls.keys_where(Call::is_query) {
+                self.make_ready(id);
+            }
         }
     }
 
@@ -201,7 +203,10 @@ impl<W> Client<W> {
 
     /// Returns the callers of a call, in the order of their commands.
     pub(crate) fn callers(&self, id: CallId) -> impl Iterator<Item = &W> {
-        self.calls.get(id).into_iter().flat_map(|it| it.earlier_callers.iter().chain(&it.caller))
+        self.calls
+            .get(id)
+            .into_iter()
+            .flat_map(|call| call.earlier_callers.iter().chain(&call.caller))
     }
 
     /// Returns the leader to which calls are sent.
@@ -251,7 +256,9 @@ impl<W> Client<W> {
             // The local replica always answers or refuses a query. A second attempt would only add
             // load.
             let waits = |call: &Call<W>| call.open.is_empty() || !routing.is_local(call);
-            self.calls.keys_where(waits).into_iter().for_each(|id| self.make_ready(id));
+            for id in self.calls.keys_where(waits) {
+                self.make_ready(id);
+            }
         }
     }
 
@@ -263,7 +270,9 @@ impl<W> Client<W> {
         self.routing.reachable = node;
         if node.is_some() {
             let queries = self.calls.keys_where(Call::is_query);
-            queries.into_iter().for_each(|id| self.make_ready(id));
+            for id in queries {
+                self.make_ready(id);
+            }
         }
     }
 
@@ -417,9 +426,10 @@ impl<W> Client<W> {
 
         // The session has expired. A command that was certainly not applied is sent again in a new
         // one.
-        let (identity, retried) = (call.identity, !call.open.is_empty());
-        if let (Session::Open(session), Some((of, _))) = (self.session, identity)
-            && session == of
+        let identity = call.identity;
+        let retried = !call.open.is_empty();
+        if let (Session::Open(session), Some((call_session, _))) = (self.session, identity)
+            && session == call_session
         {
             self.session = Session::Closed;
         }
@@ -476,13 +486,14 @@ impl<W> Client<W> {
     /// Removes a call, and returns its caller.
     fn remove_call(&mut self, id: CallId) -> Option<W> {
         let call = self.calls.get_mut(id)?;
-        let (identity, caller) = (call.identity, call.caller.take());
+        let identity = call.identity;
+        let caller = call.caller.take();
         self.calls.remove(id);
         if matches!(self.session, Session::Opening(opening) if opening == id) {
             self.session = Session::Closed;
         }
-        if let (Session::Open(session), Some((of, request))) = (self.session, identity)
-            && session == of
+        if let (Session::Open(session), Some((call_session, request))) = (self.session, identity)
+            && session == call_session
         {
             self.unanswered.remove(request);
         }

@@ -144,7 +144,8 @@ impl<W> Client<W> {
         buffer: &Bytes,
         out: &mut Vec<ClientEffect<W>>,
     ) {
-        let (routing, numbering) = (self.routing, self.numbering);
+        let routing = self.routing;
+        let numbering = self.numbering;
         let Some(call) = self.calls.get_mut(id) else { return };
         let attempt = numbering.attempt(id, call.sent);
         call.is_ready = false;
@@ -164,7 +165,7 @@ impl<W> Client<W> {
         // loses no requests.
         let lost = call.open.unanswered() - 1;
         let time_limit = self.retry_times.retry_after * 2_u32.pow(lost.min(5));
-        call.due = Some(now + time_limit).filter(|_| !routing.is_local(call));
+        call.due = (!routing.is_local(call)).then_some(now + time_limit);
         call.sent += 1;
         call.first_target.get_or_insert(to);
         out.push(ClientEffect::Request { to, attempt, call: id, request });

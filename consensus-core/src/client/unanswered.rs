@@ -40,7 +40,8 @@ impl Unanswered {
 
     /// Notes that a request was answered or given up.
     pub(super) fn remove(&mut self, request: RequestId) {
-        let place = request.0.checked_sub(self.oldest.0).and_then(|it| usize::try_from(it).ok());
+        let place =
+            request.0.checked_sub(self.oldest.0).and_then(|offset| usize::try_from(offset).ok());
         if let Some(waits) = place.and_then(|place| self.waits.get_mut(place)) {
             *waits = false;
         }

@@ -152,7 +152,9 @@ fn put_transfer(out: &mut Vec<u8>, error: &TransferError) {
         TransferError::Aborted { to } => (9, Some(to)),
     };
     out.push(tag);
-    node.into_iter().for_each(|node| put_u64(out, node.number()));
+    if let Some(node) = node {
+        put_u64(out, node.number());
+    }
 }
 
 fn take_node(input: &mut Bytes) -> Result<NodeId, DecodeError> {

@@ -194,7 +194,9 @@ impl<R: Roles> ColocatedRoles<R> {
     /// Returns the combined status of all roles.
     pub fn status(&self) -> Status {
         let mut status = Status::default();
-        self.roles().for_each(|role| role.tell(&mut status));
+        for role in self.roles() {
+            role.tell(&mut status);
+        }
         status
     }
 
@@ -329,7 +331,8 @@ impl<R: Roles> ColocatedRoles<R> {
     ) -> Result<Self, RecoverError> {
         let mut found: SortedMap<RoleId, Vec<(Token, R::Record)>> = SortedMap::new();
         let mut numbers: SortedMap<RoleId, VecDeque<Token>> = SortedMap::new();
-        let (mut oldest, mut last) = (None, Token::default());
+        let mut oldest = None;
+        let mut last = Token::default();
         for (number, Entry { seat, token, record }) in records {
             let unfit = |reason| RecoverError::Contradiction { token: number.0, reason };
             if !seats.contains(&seat) {
@@ -344,7 +347,8 @@ impl<R: Roles> ColocatedRoles<R> {
             oldest = oldest.or(Some(number));
             last = number;
         }
-        let (mut members, mut sequences) = (Vec::new(), Vec::new());
+        let mut members = Vec::new();
+        let mut sequences = Vec::new();
         for seat in seats {
             let records = found.remove(seat).unwrap_or_default();
             let first = records.first().map_or(FIRST, |(token, _)| *token);

@@ -104,19 +104,23 @@ impl<K: Ord + Clone + Debug, R: Roles> Instances<K, R> {
     ) -> Result<Self, RecoverError> {
         // Records that were written again exist twice if the journal has not released the old ones.
         let mut found: BTreeMap<K, Found<R::Record>> = BTreeMap::new();
-        let (mut oldest, mut last) = (None, Token::default());
+        let mut oldest = None;
+        let mut last = Token::default();
         for (number, key, entry) in records {
             match entry {
                 Some(entry) => {
                     let found = found.entry(key).or_default();
                     found.insert((entry.seat, entry.token), (number, entry));
                 }
-                None => drop(found.remove(&key)),
+                None => {
+                    found.remove(&key);
+                }
             }
             oldest = oldest.or(Some(number));
             last = number;
         }
-        let (mut instances, mut needed) = (BTreeMap::new(), BTreeSet::new());
+        let mut instances = BTreeMap::new();
+        let mut needed = BTreeSet::new();
         for (key, entries) in found {
             // The last attempt to write the records again may be incomplete.
             let records = without_gaps(entries);
@@ -124,7 +128,7 @@ impl<K: Ord + Clone + Debug, R: Roles> Instances<K, R> {
             // to the common order.
             let first = Token::default().next();
             let counted =
-                records.iter().zip(first.0..).map(|((_, it), at)| (Token(at), it.clone()));
+                records.iter().zip(first.0..).map(|((_, entry), at)| (Token(at), entry.clone()));
             let roles = ColocatedRoles::recover(common.clone(), now, counted)?;
             let instance = Instance { records, ..Instance::new(roles) };
             needed.extend(instance.oldest().map(|oldest| (oldest, key.clone())));

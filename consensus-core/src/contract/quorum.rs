@@ -122,13 +122,16 @@ impl<'a> Quorum<'a> {
     ) -> T {
         let by_half = self.halves().map(|half| {
             // This runs for each answer of a follower. Usual groups need no allocation.
-            let (mut few, mut many) = ([T::default(); 9], Vec::new());
+            let mut few = [T::default(); 9];
+            let mut many = Vec::new();
             let count = half.voters().len();
             let values = few.get_mut(..count).unwrap_or_else(|| {
                 many.resize(count, T::default());
                 &mut many
             });
-            values.iter_mut().zip(half.voters()).for_each(|(value, node)| *value = reached(node));
+            for (value, node) in values.iter_mut().zip(half.voters()) {
+                *value = reached(node);
+            }
             values.sort_unstable();
             values.get(values.len() - self.needed(half)).copied().unwrap_or_default()
         });
@@ -157,9 +160,9 @@ mod tests {
             let members = members(count);
             let wins = |set: u32| {
                 let mut tally = Tally::default();
-                (0..count)
-                    .filter(|bit| set >> bit & 1 == 1)
-                    .for_each(|bit| tally.count(node(bit + 1), true));
+                for bit in (0..count).filter(|bit| set >> bit & 1 == 1) {
+                    tally.count(node(bit + 1), true);
+                }
                 members.verdict(&tally) == Verdict::Won
             };
             for left in 0..1_u32 << count {
@@ -204,7 +207,8 @@ mod tests {
         for way in 0..4_u64.pow(5) {
             let value = |node: NodeId| way / 4_u64.pow(node.number() as u32 - 1) % 4;
             let voters = || (1..=5).map(node);
-            let has_majority = |least: &u64| voters().filter(|it| value(*it) >= *least).count() > 2;
+            let has_majority =
+                |least: &u64| voters().filter(|voter| value(*voter) >= *least).count() > 2;
             let most = (0..4).rev().find(has_majority);
             assert_eq!(Some(members.reached_by_majority(value)), most, "{way}");
         }

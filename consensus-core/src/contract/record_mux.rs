@@ -88,7 +88,10 @@ impl<K: Copy + Ord> RecordMux<K> {
         let oldest =
             self.sequences.iter().filter_map(|(_, sequence)| sequence.numbers.front()).min();
         let oldest = oldest.copied().unwrap_or_else(|| self.last.next());
-        (oldest > self.needed).then(|| self.needed = oldest)?;
+        if oldest <= self.needed {
+            return None;
+        }
+        self.needed = oldest;
         Some(oldest)
     }
 

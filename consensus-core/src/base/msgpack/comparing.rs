@@ -29,7 +29,8 @@ pub(crate) fn compare(
 /// Tells whether a value seems to differ from `written` only in its order, as the entries of a hash
 /// table may. Then both encodings have the same number of each byte.
 pub(crate) fn is_reordered(value: &impl Serialize, written: &mut dyn Read, nils: &Nils) -> bool {
-    let (mut former, mut present) = (ByteCounts::default(), ByteCounts::default());
+    let mut former = ByteCounts::default();
+    let mut present = ByteCounts::default();
     if io::copy(written, &mut former).is_err() {
         return false;
     }

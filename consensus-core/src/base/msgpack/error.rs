@@ -126,7 +126,8 @@ impl EncodeError {
 
 impl Display for EncodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (path, reason) = (self.path(), &self.0.reason);
+        let path = self.path();
+        let reason = &self.0.reason;
         if path.is_empty() { write!(f, "{reason}") } else { write!(f, "`{path}`: {reason}") }
     }
 }

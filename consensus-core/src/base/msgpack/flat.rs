@@ -125,7 +125,9 @@ impl<'de> MapAccess<'de> for Reader<'de> {
         let Some((name, value, rest)) = known_argument(self.rest, self.operation) else {
             return Err(NOT_FLAT);
         };
-        (self.left, self.value, self.rest) = (left, value, rest);
+        self.left = left;
+        self.value = value;
+        self.rest = rest;
         seed.deserialize(BorrowedStrDeserializer::new(name)).map(Some)
     }
 
@@ -326,7 +328,8 @@ mod tests {
     #[test]
     fn both_readers_agree() {
         let known = ["A", "B", "C", "D", "E"].map(operation);
-        let (mut random, mut read) = (ChaCha8Rng::seed_from_u64(1), 0);
+        let mut random = ChaCha8Rng::seed_from_u64(1);
+        let mut read = 0;
         let mut below = |limit: usize| random.next_u32() as usize % limit;
         for _ in 0..100_000 {
             let length = if below(500) == 0 { 1 << below(17) } else { below(20) };
@@ -343,7 +346,8 @@ mod tests {
                     y: (some > 4).then(|| -1 << below(64)),
                 }),
             };
-            let (mut bytes, changes) = (rmp_serde::to_vec_named(&command).unwrap(), below(3));
+            let mut bytes = rmp_serde::to_vec_named(&command).unwrap();
+            let changes = below(3);
             for _ in 0..changes {
                 let at = below(bytes.len());
                 match below(3) {
@@ -357,7 +361,8 @@ mod tests {
             read += usize::from(flat.is_some());
             if changes == 0 || flat.is_some() {
                 // As texts, because a changed number may be NaN.
-                let [flat, general] = [flat, general.flatten()].map(|it| format!("{it:?}"));
+                let [flat, general] =
+                    [flat, general.flatten()].map(|decoded| format!("{decoded:?}"));
                 assert_eq!(flat, general, "{bytes:x?}");
             }
         }

@@ -37,7 +37,8 @@ pub(crate) fn is_deeper(encoded: &[u8], limit: u16) -> bool {
 
 /// Returns the first whole value of `encoded`.
 pub(crate) fn first_value(encoded: &[u8]) -> Option<&[u8]> {
-    let (mut rest, mut left) = (encoded, 1_u64);
+    let mut rest = encoded;
+    let mut left = 1_u64;
     while left > 0 {
         let (item, after) = Item::read(rest)?;
         rest = after;
@@ -63,7 +64,7 @@ pub(super) fn known_operation<'a>(
     known: &'a [Operation],
 ) -> Option<(&'a Operation, u8, &'a [u8])> {
     let (name, rest) = short_text(encoded.strip_prefix(&[0x81])?)?;
-    let operation = known.iter().find(|it| is_name(name, it.name))?;
+    let operation = known.iter().find(|operation| is_name(name, operation.name))?;
     let (marker @ 0x80..=0x8f, rest) = rest.split_first()? else { return None };
     Some((operation, marker & 0x0f, rest))
 }
@@ -75,7 +76,7 @@ pub(super) fn known_argument<'a>(
     operation: &Operation,
 ) -> Option<(&'static str, &'a [u8], &'a [u8])> {
     let (name, value) = short_text(encoded)?;
-    let argument = operation.arguments.iter().find(|it| is_name(name, it.name))?;
+    let argument = operation.arguments.iter().find(|argument| is_name(name, argument.name))?;
     let (Item::Single, rest) = Item::read(value)? else { return None };
     Some((argument.name, value.get(..value.len() - rest.len())?, rest))
 }

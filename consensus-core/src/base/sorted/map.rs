@@ -127,7 +127,8 @@ impl<K, V> SortedMap<K, V> {
 
     /// Removes the entries that `keep` rejects. It sees them in ascending order.
     pub fn retain(&mut self, mut keep: impl FnMut(&K, &mut V) -> bool) {
-        let (mut at, mut kept) = (0, 0);
+        let mut at = 0;
+        let mut kept = 0;
         while let (Some(key), Some(value)) = (self.keys.0.get(at), self.values.get_mut(at)) {
             if keep(key, value) {
                 self.keys.0.swap(kept, at);

@@ -59,7 +59,7 @@ impl<T: Ord> SortedSet<T> {
     where
         T: Borrow<Q>,
     {
-        self.0.binary_search_by(|it| it.borrow().cmp(value))
+        self.0.binary_search_by(|element| element.borrow().cmp(value))
     }
 
     /// Returns the positions of the values in `range`.

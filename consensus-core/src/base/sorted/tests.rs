@@ -15,15 +15,16 @@ use super::*;
 #[test]
 fn a_map_behaves_as_a_tree() {
     let mut random = ChaCha8Rng::seed_from_u64(1);
-    let (mut map, mut tree) = (SortedMap::new(), BTreeMap::new());
+    let mut map = SortedMap::new();
+    let mut tree = BTreeMap::new();
     for value in 0..20_000_u32 {
         let key = random.next_u32() % 40;
         match random.next_u32() % 16 {
             0 => assert_eq!(map.pop_first(), tree.pop_first()),
             1 => assert!(map.split_off(&key).into_iter().eq(tree.split_off(&key))),
             2 => {
-                map.retain(|it, _| it % 7 != key % 7);
-                tree.retain(|it, _| it % 7 != key % 7);
+                map.retain(|stored, _| stored % 7 != key % 7);
+                tree.retain(|stored, _| stored % 7 != key % 7);
             }
             3 => {
                 map = [(key, 0), (key, value)].into_iter().chain(map).collect();
@@ -52,7 +53,8 @@ fn a_map_behaves_as_a_tree() {
 #[test]
 fn a_set_behaves_as_a_tree() {
     let mut random = ChaCha8Rng::seed_from_u64(1);
-    let (mut set, mut tree) = (SortedSet::new(), BTreeSet::new());
+    let mut set = SortedSet::new();
+    let mut tree = BTreeSet::new();
     for _ in 0..5_000 {
         let value = random.next_u32() % 40;
         assert_eq!(set.contains(&value), tree.contains(&value));

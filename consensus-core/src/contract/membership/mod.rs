@@ -82,8 +82,11 @@ impl Membership {
     /// uses addresses.
     #[must_use]
     pub fn with_contact(mut self, node: NodeId, contact: impl Into<String>) -> Self {
-        let (is_member, contact) = (self.is_member(node), contact.into());
-        if let Some(parts) = self.0.as_mut().filter(|_| is_member && !contact.is_empty()) {
+        let contact = contact.into();
+        if self.is_member(node)
+            && !contact.is_empty()
+            && let Some(parts) = &mut self.0
+        {
             Arc::make_mut(parts).contacts.insert(node, contact);
         }
         self
@@ -92,8 +95,9 @@ impl Membership {
     /// Returns the same membership with the member `node` as a witness, which stores no commands.
     #[must_use]
     pub fn with_witness(mut self, node: NodeId) -> Self {
-        let is_member = self.is_member(node);
-        if let Some(parts) = self.0.as_mut().filter(|_| is_member) {
+        if self.is_member(node)
+            && let Some(parts) = &mut self.0
+        {
             Arc::make_mut(parts).witnesses.insert(node);
         }
         self
@@ -242,14 +246,14 @@ impl Encode for Membership {
         let members: Vec<NodeId> = self.members().collect();
         put_u32(out, members.len() as u32);
         for node in members {
-            let is = |it: bool, flag: u8| if it { flag } else { 0 };
+            let flag_if = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
             put_u64(out, node.number());
             out.push(
-                is(voters.is_voter(node), VOTER)
-                    | is(outgoing.is_voter(node), OUTGOING)
-                    | is(learners.contains(&node), LEARNER)
-                    | is(joining.contains_key(&node), JOINING)
-                    | is(witnesses.contains(&node), WITNESS),
+                flag_if(voters.is_voter(node), VOTER)
+                    | flag_if(outgoing.is_voter(node), OUTGOING)
+                    | flag_if(learners.contains(&node), LEARNER)
+                    | flag_if(joining.contains_key(&node), JOINING)
+                    | flag_if(witnesses.contains(&node), WITNESS),
             );
             if let Some(replaced) = joining.get(&node) {
                 put_u64(out, replaced.map_or(0, NodeId::number));
@@ -257,14 +261,17 @@ impl Encode for Membership {
             put_bytes(out, contacts.get(&node).map_or(&[], String::as_bytes));
         }
         put_u32(out, retired.len() as u32);
-        retired.iter().for_each(|node| put_u64(out, node.number()));
+        for node in retired {
+            put_u64(out, node.number());
+        }
     }
 }
 
 impl Decode for Membership {
     fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
         let mut parts = Parts::default();
-        let (mut voters, mut outgoing) = (BTreeSet::new(), BTreeSet::new());
+        let mut voters = BTreeSet::new();
+        let mut outgoing = BTreeSet::new();
         let mut last = None;
         for _ in 0..take_u32(input)? {
             let node = take_node(input)?;
@@ -276,18 +283,22 @@ impl Decode for Membership {
             // Members are in ascending order, so a membership has only one encoding.
             let follows = last < Some(node);
             last = Some(node);
-            if !is_known
-                || !follows
-                || !is_member
-                || has(VOTER) && has(LEARNER)
-                || has(JOINING) && !has(LEARNER)
-            {
+            let is_contradictory = (has(VOTER) && has(LEARNER)) || (has(JOINING) && !has(LEARNER));
+            if !is_known || !follows || !is_member || is_contradictory {
                 return Err(DecodeError::Invalid("member"));
             }
-            has(VOTER).then(|| voters.insert(node));
-            has(OUTGOING).then(|| outgoing.insert(node));
-            has(LEARNER).then(|| parts.learners.insert(node));
-            has(WITNESS).then(|| parts.witnesses.insert(node));
+            if has(VOTER) {
+                voters.insert(node);
+            }
+            if has(OUTGOING) {
+                outgoing.insert(node);
+            }
+            if has(LEARNER) {
+                parts.learners.insert(node);
+            }
+            if has(WITNESS) {
+                parts.witnesses.insert(node);
+            }
             if has(JOINING) {
                 parts.joining.insert(node, NodeId::new(take_u64(input)?));
             }
@@ -328,7 +339,8 @@ mod tests {
     }
 
     fn joint(voters: &[u64], outgoing: &[u64]) -> Membership {
-        let (voters, outgoing) = (members(voters), members(outgoing));
+        let voters = members(voters);
+        let outgoing = members(outgoing);
         Membership::of(Parts { voters, outgoing, ..Parts::default() })
     }
 
@@ -345,13 +357,17 @@ mod tests {
         ];
         let wins = |set: u32, membership: &Membership| {
             let mut tally = Tally::default();
-            (1..=5).filter(|it| set >> it & 1 == 1).for_each(|it| tally.count(node(it), true));
+            for number in (1..=5).filter(|number| set >> number & 1 == 1) {
+                tally.count(node(number), true);
+            }
             membership.verdict(&tally) == Verdict::Won
         };
         for (voters, outgoing) in halves {
             let both = joint(voters, outgoing);
             for alone in [joint(voters, &[]), joint(outgoing, &[])] {
-                for (left, right) in (0..64).flat_map(|left| (0..64).map(move |it| (left, it))) {
+                for (left, right) in
+                    (0..64).flat_map(|left| (0..64).map(move |right| (left, right)))
+                {
                     let apart = wins(left, &both) && wins(right, &alone) && left & right == 0;
                     assert!(!apart, "{left:b} decides under {both:?}, {right:b} under {alone:?}");
                 }
@@ -363,9 +379,9 @@ mod tests {
     #[test]
     fn half_of_one_voter_does_not_decide_alone() {
         let membership = joint(&[1, 2, 3], &[1]);
-        let only_first = |it: NodeId| u64::from(it == node(1)) * 9;
+        let only_first = |voter: NodeId| u64::from(voter == node(1)) * 9;
         assert_eq!(membership.reached_by_majority(only_first), 0);
-        assert_eq!(membership.reached_by_majority(|it| 9 - it.number()), 7);
+        assert_eq!(membership.reached_by_majority(|voter| 9 - voter.number()), 7);
         assert!(!membership.is_alone(node(1)));
     }
 

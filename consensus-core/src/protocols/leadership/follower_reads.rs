@@ -76,7 +76,9 @@ impl FollowerReads {
         if let Some(request) = self.request.take_if(is_over) {
             state.read_without_leader(now, request.reads, out);
             self.send_request(state, now, out);
-        } else if let Some(request) = self.request.as_mut().filter(|it| now >= it.repeat_at) {
+        } else if let Some(request) = self.request.as_mut()
+            && now >= request.repeat_at
+        {
             request.repeat_at = now + settings.repeat_after;
             if state.has_read_bug(ReadBug::JoinsRepeatedRequest) {
                 request.reads.append(&mut self.waiting);

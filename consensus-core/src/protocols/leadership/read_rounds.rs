@@ -99,7 +99,8 @@ impl ReadRounds {
         if !(reuses_round && self.round > 0) {
             self.round += 1;
         }
-        let (round, reads) = (self.round, mem::take(&mut self.waiting));
+        let round = self.round;
+        let reads = mem::take(&mut self.waiting);
         self.confirming = Some(Confirming { round, started_at: now, index: committed, reads });
         true
     }
@@ -123,8 +124,10 @@ impl ReadRounds {
         let Self { round, waiting, confirming } = self;
         round.hash(out);
         waiting.fingerprint(name, out);
-        confirming.as_ref().map(|it| (it.round, it.index)).hash(out);
-        confirming.iter().for_each(|it| it.reads.fingerprint(name, out));
+        confirming.as_ref().map(|confirming| (confirming.round, confirming.index)).hash(out);
+        if let Some(confirming) = confirming {
+            confirming.reads.fingerprint(name, out);
+        }
     }
 }
 

@@ -51,7 +51,8 @@ enum Value {
 fn draw(random: &mut ChaCha8Rng, levels: u32) -> Value {
     let number = random.next_u64() >> (random.next_u32() % 64);
     let length = [0, 1, 2, 4, 8, 16, 31, 40, 300][random.next_u32() as usize % 9];
-    let (text, bytes) = ("é".repeat(length / 2), Bytes::from(vec![number as u8; length]));
+    let text = "é".repeat(length / 2);
+    let bytes = Bytes::from(vec![number as u8; length]);
     let kind = random.next_u32() % if levels == 0 { 10 } else { 16 };
     let count = if length == 16 && levels == 1 { 16 } else { length % 3 };
     let mut parts = (0..count).map(|_| draw(random, levels - 1));
@@ -79,7 +80,8 @@ fn agree<T: DeserializeOwned + Debug>(bytes: &[u8]) -> bool {
     let show = |value: T| format!("{value:?}");
     let expected = rmp_serde::from_slice(bytes).ok().map(show);
     assert_eq!(read_value(bytes).ok().map(show), expected, "{bytes:x?}");
-    let (mut rest, mut expected_rest) = (bytes, bytes);
+    let mut rest = bytes;
+    let mut expected_rest = bytes;
     let streamed = rmp_serde::from_read(&mut expected_rest).ok().map(show);
     assert_eq!(read_stream(&mut rest).ok().map(show), streamed, "{bytes:x?}");
     assert!(streamed.is_none() || rest == expected_rest, "{bytes:x?}");
@@ -90,7 +92,8 @@ fn agree<T: DeserializeOwned + Debug>(bytes: &[u8]) -> bool {
 // Method: both read random values, half of them with changed bytes.
 #[test]
 fn reads_what_rmp_serde_reads() {
-    let (mut random, mut damaged_and_read) = (ChaCha8Rng::seed_from_u64(1), 0);
+    let mut random = ChaCha8Rng::seed_from_u64(1);
+    let mut damaged_and_read = 0;
     for round in 0..60_000 {
         let value = draw(&mut random, 3);
         let encode = if round % 4 < 2 { rmp_serde::to_vec_named } else { rmp_serde::to_vec };

@@ -86,7 +86,7 @@ pub const CONTACT_BYTES_MAX: usize = 255;
 impl Change {
     /// Returns whether the change makes a member a witness.
     pub fn makes_witness(&self) -> bool {
-        self.steps().iter().any(|it| matches!(it, Self::Witness { .. }))
+        self.steps().iter().any(|step| matches!(step, Self::Witness { .. }))
     }
 
     /// Returns the single changes in this one.
@@ -136,7 +136,7 @@ impl Change {
         match self {
             Self::AddVoter { node, .. } | Self::AddLearner { node, .. } => Some(*node),
             // A node that replaces a witness is a witness itself.
-            Self::Replace { old, new, .. } => Some(*new).filter(|_| !membership.is_witness(*old)),
+            Self::Replace { old, new, .. } => (!membership.is_witness(*old)).then_some(*new),
             Self::Promote { .. }
             | Self::Demote { .. }
             | Self::Remove { .. }
@@ -148,8 +148,9 @@ impl Change {
 
     /// Returns whether a node that needs the data is a witness. A witness never gets it.
     fn needs_data_from_witness(&self, node: NodeId, membership: &Membership) -> bool {
-        let is_it = |step: &Self| matches!(step, Self::Witness { node: it } if *it == node);
-        membership.is_witness(node) && !self.steps().iter().any(is_it)
+        let makes_it_witness =
+            |step: &Self| matches!(step, Self::Witness { node: witness } if *witness == node);
+        membership.is_witness(node) && !self.steps().iter().any(makes_it_witness)
     }
 
     /// Returns whether `membership`, which is committed, already includes the change.
@@ -274,9 +275,9 @@ impl Parts {
         self.voters.remove(node);
         self.learners.remove(&node);
         self.joining.remove(&node);
-        self.joining.values_mut().for_each(|replaced| {
+        for replaced in self.joining.values_mut() {
             replaced.take_if(|replaced| *replaced == node);
-        });
+        }
         self.witnesses.remove(&node);
         self.contacts.remove(&node);
         self.retired.insert(node);
@@ -329,7 +330,8 @@ impl Membership {
     /// Returns the next configuration on the way to `target`, which is not joint. It is a joint one
     /// if the voters differ, else `target` itself (dissertation 4.3).
     pub(crate) fn next_toward(&self, target: &Self) -> Self {
-        let (from, to) = (self.parts(), target.parts());
+        let from = self.parts();
+        let to = target.parts();
         if from.voters == to.voters {
             return target.clone();
         }
@@ -370,12 +372,13 @@ impl Membership {
     pub(crate) fn automatic_successors(&self) -> Vec<Self> {
         let after = self.after_joint();
         let joining: Vec<NodeId> = after.joining().map(|(node, _)| node).collect();
-        let some = |which: u64| {
-            let chosen = joining.iter().enumerate().filter(|(at, _)| which >> at & 1 == 1);
+        let subset_of = |mask: u64| {
+            let chosen = joining.iter().enumerate().filter(|(at, _)| mask >> at & 1 == 1);
             chosen.map(|(_, node)| *node).collect::<BTreeSet<_>>()
         };
-        let subsets = (1..1 << joining.len()).map(some);
-        let grown: Vec<_> = subsets.filter_map(|it| after.with_promoted(&it).ok()).collect();
+        let subsets = (1..1 << joining.len()).map(subset_of);
+        let grown: Vec<_> =
+            subsets.filter_map(|promoted| after.with_promoted(&promoted).ok()).collect();
         [self.clone(), after].into_iter().chain(grown).collect()
     }
 

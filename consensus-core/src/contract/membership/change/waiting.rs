@@ -94,7 +94,8 @@ mod tests {
     // is not refused in the end. If too many requests wait, the oldest is refused.
     #[test]
     fn oldest_request_is_refused_at_the_limit() {
-        let (mut waiting, mut out) = (WaitingChanges::default(), Effects::<Raft>::default());
+        let mut waiting = WaitingChanges::default();
+        let mut out = Effects::<Raft>::default();
         let limit = WAITING_MAX as u64;
         for ticket in (1..=limit + 2).map(Ticket) {
             let change = Change::Remove {

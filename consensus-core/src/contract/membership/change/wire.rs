@@ -15,7 +15,9 @@ impl Encode for Change {
     fn encode(&self, out: &mut Vec<u8>) {
         let mut put = |tag: u8, nodes: &[&NodeId], contact: Option<&String>| {
             out.push(tag);
-            nodes.iter().for_each(|node| put_u64(out, node.number()));
+            for node in nodes {
+                put_u64(out, node.number());
+            }
             if let Some(contact) = contact {
                 put_bytes(out, contact.as_bytes());
             }
@@ -32,7 +34,9 @@ impl Encode for Change {
             Self::All(changes) => {
                 out.push(9);
                 put_u32(out, changes.len() as u32);
-                changes.iter().for_each(|change| change.encode(out));
+                for change in changes {
+                    change.encode(out);
+                }
             }
         }
     }
@@ -79,7 +83,9 @@ impl Encode for ChangeError {
     fn encode(&self, out: &mut Vec<u8>) {
         let mut put = |tag: u8, numbers: &[u64]| {
             out.push(tag);
-            numbers.iter().for_each(|number| put_u64(out, *number));
+            for number in numbers {
+                put_u64(out, *number);
+            }
         };
         match self {
             Self::Underway => put(1, &[]),
