@@ -2,12 +2,14 @@
 
 use bytes::Bytes;
 
+use super::{Effect, Effects, Event, Now, Refusal, Server};
 use crate::{
-    client::Request,
+    client::{Ask, Failure, Request},
     contract::{error::SubmitError, process::Submission},
     state::{
         effects::EffectCommand,
-        replica::{AnyReplica, EnvelopeRef, GroupCommand, Mutant},
+        releases::NotAdmitted,
+        replica::{AnyReplica, Commands, EnvelopeRef, GroupCommand, Mutant, Rejection},
     },
 };
 
@@ -33,8 +35,9 @@ impl Admission {
         Self { keys_max, paused: Vec::new() }
     }
 
+    /// Returns whether a request exceeds its limit. Transactions and effects have a higher one.
     pub(super) fn is_too_large(request: &Request, command_bytes_max: usize) -> bool {
-        let is_transaction = || match request {
+        let may_be_larger = || match request {
             Request::Propose(entry) => matches!(
                 GroupCommand::in_entry(entry),
                 Some(GroupCommand::Transaction(_) | GroupCommand::Effect(_))
@@ -43,7 +46,7 @@ impl Admission {
             Request::Admin(_) => false,
         };
         let excess = request.size().saturating_sub(command_bytes_max + ENVELOPE_BYTES_MAX);
-        excess > TRANSACTION_BYTES_MAX || excess > 0 && !is_transaction()
+        excess > TRANSACTION_BYTES_MAX || (excess > 0 && !may_be_larger())
     }
 
     /// Checks that the group knows the kind of an entry, and has room for its idempotency key.
@@ -84,6 +87,89 @@ impl Admission {
     }
 }
 
+impl<C, R> Server<C, R> {
+    /// Checks a call on the caller's node, before it is sent.
+    #[inline]
+    pub(super) fn check_call(&self, now: Now<'_>, ask: &Ask) -> Result<(), Refusal> {
+        let check_keys =
+            |operation| self.replica.check_state_keys(operation).map_err(Refusal::LongKey);
+        let command = match ask {
+            Ask::Command(command) | Ask::Keyed { command, .. } => command,
+            Ask::Query { query, .. } => return check_keys(query),
+            Ask::Admin(_) => return Ok(()),
+        };
+        check_keys(command)?;
+        self.replica.check_not_internal(command).map_err(Refusal::Internal)?;
+        if GroupCommand::is_encoded_in(command)
+            && !self.replica.state_type().effects.is_deletable
+            && let Some(EffectCommand::Delete(_)) = EffectCommand::in_request(command)
+        {
+            return Err(Refusal::NotDeletable);
+        }
+        self.releases.check_call(now, self.rules(), command)?;
+        if self.is_stopped()
+            && !GroupCommand::is_encoded_in(command)
+            && self.releases.are_all_stopped(now)
+        {
+            return Err(Refusal::AllStopped(self.stop_reason().unwrap_or_default()));
+        }
+        Ok(())
+    }
+
+    /// Checks that all replicas can apply an entry. Returns the user's commands in it.
+    pub(super) fn check_entry(
+        &self,
+        now: Now<'_>,
+        entry: &Bytes,
+        out: &mut Effects<C, R>,
+    ) -> Result<Option<Box<dyn Commands>>, Failure> {
+        if self.config.is_first_release {
+            return Ok(None);
+        }
+        if self.is_too_early_for_region(now, entry) {
+            return Err(Failure::Refused(SubmitError::NotLeader { leader: None }));
+        }
+        if self.is_ambiguous_pass_over(entry) {
+            return Err(Failure::Refused(SubmitError::Unsupported));
+        }
+        self.admission.check(&self.replica, entry).map_err(Failure::Refused)?;
+        let membership = || now.node.possible_members();
+        let admitted =
+            self.releases().admit_commands(&self.replica, self.config.node, membership, entry);
+        let commands = match admitted {
+            Ok(commands) => commands,
+            Err(NotAdmitted::Stopped) => {
+                return Err(Failure::Refused(SubmitError::NotLeader { leader: None }));
+            }
+            Err(NotAdmitted::Unreadable(reason)) => {
+                out.push(Effect::Note(Event::Unreadable(reason)));
+                return Err(Failure::Rejected(Rejection::Malformed));
+            }
+        };
+        // The time in the log may only advance to what the voters' clocks have reached.
+        if commands.is_none()
+            && let Some(GroupCommand::Advance { to }) = GroupCommand::in_entry(entry)
+            && !self.stamps.may_advance(now, to)
+        {
+            return Err(Failure::Rejected(Rejection::Malformed));
+        }
+        Ok(commands)
+    }
+
+    /// Admits the paused entries once they may go on. While the state is lent, another leader may
+    /// take them.
+    pub(super) fn resume_paused(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
+        if self.is_lent() {
+            self.refer_to_leader(now, out);
+        } else if self.admission.has_paused() && !now.node.is_paused() {
+            for entry in self.admission.take_paused() {
+                self.admit(now, entry, out);
+            }
+        }
+    }
+}
+
+/// Refuses a request with effects while the group does not know them, or its outbox is full.
 fn check_effects(replica: &AnyReplica, request: &[u8]) -> Result<(), SubmitError> {
     if replica.awaits_effects(request) {
         return Err(SubmitError::NotLeader { leader: None });

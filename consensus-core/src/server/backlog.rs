@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use super::ProtocolOutput;
+use super::{Effect, Effects, ProtocolInput, ProtocolOutput, Server};
 use crate::{contract::log::Decided, state::replica::Batch};
 
 /// The maximum number of waiting entries. With more, the protocol must accept no new commands. A
@@ -82,11 +82,25 @@ impl Backlog {
     /// so until half of it is left. It is never so for an `exempt` replica.
     #[inline]
     pub(super) fn behind_change(&mut self, exempt: bool) -> Option<bool> {
-        let share = if self.is_behind { 2 } else { 1 };
-        let is_much = self.entries > ENTRIES_MAX / share || self.bytes > BYTES_MAX / share;
-        let is_behind = is_much && !exempt;
+        let divisor = if self.is_behind { 2 } else { 1 };
+        let is_over_limit =
+            self.entries > ENTRIES_MAX / divisor || self.bytes > BYTES_MAX / divisor;
+        let is_behind = is_over_limit && !exempt;
         let was_behind = std::mem::replace(&mut self.is_behind, is_behind);
         (was_behind != is_behind).then_some(is_behind)
+    }
+}
+
+impl<C, R> Server<C, R> {
+    /// Tells the protocol when too many entries wait to be applied, and when that has ended.
+    #[inline]
+    pub(super) fn report_behind(&mut self, out: &mut Effects<C, R>) {
+        // A leader that has stopped needs another entry to continue. So the entries that it holds
+        // must not prevent it from accepting new ones.
+        let is_exempt = self.is_stopped() && self.leads() && self.trusts_peers();
+        if let Some(is_behind) = self.backlog.behind_change(is_exempt) {
+            out.push(Effect::Protocol(ProtocolInput::Behind(is_behind)));
+        }
     }
 }
 

@@ -81,13 +81,14 @@ mod tests {
     // Method: the size of a batch tells which one it is.
     #[test]
     fn an_entry_gets_its_own_command() {
-        let (mut commands, other) = (DecodedCommands::default(), 1 << 63);
-        for number in [1, 2, 4, other + 11, other + 12] {
-            commands.keep(Ticket(number), batch(number % other), 10);
+        let mut commands = DecodedCommands::default();
+        let remote = 1 << 63;
+        for number in [1, 2, 4, remote + 11, remote + 12] {
+            commands.keep(Ticket(number), batch(number % remote), 10);
         }
         commands.keep(Ticket(5), batch(5), BYTES_MAX + 1);
         commands.keep(Ticket(6), batch(6), 10);
-        let order = [other + 12, 2, 1, 3, 4, 5, 6, other + 11];
+        let order = [remote + 12, 2, 1, 3, 4, 5, 6, remote + 11];
         let taken = order.map(|number| commands.take(Ticket(number))?.batched());
         assert_eq!(taken, [Some(12), Some(2), None, None, Some(4), None, Some(6), None]);
         for number in 7..=11 {

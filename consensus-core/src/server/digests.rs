@@ -3,7 +3,7 @@
 //! Replicas need the same index for that. A busy group uses the first entry of each interval, by
 //! the time in the log. An idle group uses its last entry.
 
-use super::Config;
+use super::{Config, Effect, Effects, Event, Now, Server};
 use crate::{
     base::time::WallTime,
     contract::{
@@ -54,10 +54,14 @@ impl Digests {
         std::mem::replace(&mut self.seen, applied) == applied
     }
 
-    /// Returns whether a digest is computed now.
+    /// Notes that a digest is being computed. Returns false if none is needed, or one is under way.
     pub(super) fn begin(&mut self, membership: &Membership) -> bool {
         let has_peers = membership.members().count() > 1 && !membership.is_witness(self.node);
-        self.interval > 0 && has_peers && !std::mem::replace(&mut self.is_computing, true)
+        if self.interval == 0 || !has_peers || self.is_computing {
+            return false;
+        }
+        self.is_computing = true;
+        true
     }
 
     pub(super) fn end(&mut self) {
@@ -77,10 +81,10 @@ impl Digests {
     ) -> Option<Verdict> {
         let index = Index(report.index);
         self.reports.record(from, report);
-        let verdict = self
-            .reports
-            .verdict(self.node, index, membership)
-            .filter(|_| self.divergence.is_none())?;
+        let verdict = self.reports.verdict(self.node, index, membership)?;
+        if self.divergence.is_some() {
+            return None;
+        }
         if let Verdict::Diverged(fields) = &verdict {
             let place = if fields.is_empty() {
                 String::new()
@@ -93,5 +97,68 @@ impl Digests {
             ));
         }
         Some(verdict)
+    }
+}
+
+impl<C, R> Server<C, R> {
+    /// Sends or computes the digest of a group that has been idle since the timer last fired.
+    pub(super) fn on_digest_timer(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
+        // Without a leader, the states of replicas agree only at barriers.
+        if !self.replica.is_settled() {
+            if self.is_on_duty(now) {
+                self.request_barrier();
+            }
+            return;
+        }
+        let applied = self.replica.applied();
+        if !self.digests.is_idle(applied) {
+            return;
+        }
+        match self.digests.latest() {
+            // A peer may have restarted since.
+            Some(report) if report.index == applied.0 => {
+                out.push(Effect::SendDigest(Box::new(report.clone())))
+            }
+            Some(_) | None => self.compute_digest(now, out),
+        }
+    }
+
+    pub(super) fn compute_digest(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
+        if self.has_state() && !self.is_stopped() && self.digests.begin(&now.node.membership()) {
+            out.push(Effect::ComputeDigest);
+        }
+    }
+
+    pub(super) fn on_digest_computed(
+        &mut self,
+        now: Now<'_>,
+        report: Option<Box<Report>>,
+        out: &mut Effects<C, R>,
+    ) {
+        self.digests.end();
+        if let Some(report) = report {
+            self.compare_digest(now, self.config.node, Report::clone(&report), out);
+            out.push(Effect::SendDigest(report));
+        }
+    }
+
+    /// Takes a member's report, and stops serving if this replica differs from a majority.
+    pub(super) fn compare_digest(
+        &mut self,
+        now: Now<'_>,
+        from: NodeId,
+        report: Report,
+        out: &mut Effects<C, R>,
+    ) {
+        let index = Index(report.index);
+        let Some(verdict) = self.digests.compare(from, report, &now.node.membership()) else {
+            return;
+        };
+        out.push(Effect::Note(Event::Compared(index, verdict)));
+        if let Some(reason) = self.digests.divergence() {
+            out.push(Effect::MarkDiverged(reason.clone()));
+            self.report_stopped(out);
+            self.serve_reads(now, out);
+        }
     }
 }

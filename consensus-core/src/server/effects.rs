@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
-use super::{Effects, Now, Server, State};
+use super::{Effects, Now, Server};
 use crate::{
-    base::time::{Time, WallTime},
-    client::Ask,
+    base::{
+        msgpack::read_value,
+        time::{Time, WallTime},
+    },
+    client::{Answered, Ask, CallId},
     state::{effects::EffectCommand, replica::Mutant},
 };
 
@@ -18,13 +21,30 @@ impl<C, R> Server<C, R> {
         self.wake_at = if has_work { self.start_effects(now, out) } else { None };
     }
 
+    /// Handles the end of a call that the server has started itself. `answered` is `None` if it
+    /// failed.
+    pub(super) fn on_own_call_finished(
+        &mut self,
+        now: Now<'_>,
+        call: CallId,
+        answered: Option<Answered>,
+        out: &mut Effects<C, R>,
+    ) {
+        let reply = answered.and_then(|answered| read_value(&answered.reply).ok());
+        self.timers.on_finished(now.time, call, reply);
+        self.outbox.on_finished(now.time, call, reply);
+        self.drive_effects(now, out);
+    }
+
+    /// Starts the timers, deliveries and acknowledgements that are due. Returns when to look again.
     fn start_effects(&mut self, now: Now<'_>, out: &mut Effects<C, R>) -> Option<Time> {
         let leads =
-            self.leads() && self.reads.has_caught_up() || self.has_bug(Mutant::FollowerCallsSink);
-        if !leads || self.is_stopped() || !matches!(self.state, State::Present) {
+            (self.leads() && self.reads.has_caught_up()) || self.has_bug(Mutant::FollowerCallsSink);
+        if !leads || self.is_stopped() || !self.has_state() {
             return None;
         }
         if !self.is_on_duty(now) {
+            // Another node does this work. If this one takes over, it begins as a new leader does.
             self.outbox.step_down();
             self.timers.on_election(now.time);
             return Some(now.time + self.config.heartbeat);
@@ -32,13 +52,8 @@ impl<C, R> Server<C, R> {
         if now.node.is_paused() {
             return Some(now.time);
         }
-        let (stamp, mut delay) = (self.stamp(now, out), 0);
-        if !self.trusts_peers() {
-            // Each replica fires timers, so that none can suppress them. They do so one after another.
-            let rank =
-                now.node.membership().members().take_while(|it| *it != self.config.node).count();
-            delay = rank as u64 * self.config.heartbeat.as_millis() as u64;
-        }
+        let stamp = self.stamp(now, out);
+        let fire_upto = WallTime(stamp.0.saturating_sub(self.timer_delay_ms(now)));
         // Under PBFT, the time in the log stands still until the clocks have reached it.
         let unlogged = if self.trusts_peers() {
             self.stamps.unlogged(self.replica.now())
@@ -47,16 +62,15 @@ impl<C, R> Server<C, R> {
         };
         let Self { client, config, replica, timers, outbox, .. } = self;
         let propose = &mut |command: EffectCommand| {
-            client
-                .call(Ask::Command(command.to_request()), None, stamp, now.time + config.deadline)
-                .ok()
+            let ask = Ask::Command(command.to_request());
+            client.call(ask, None, stamp, now.time + config.deadline).ok()
         };
         timers.log_passed_time(now.time, stamp, unlogged, replica, propose);
-        let times = [
-            timers.drive(now.time, WallTime(stamp.0.saturating_sub(delay)), replica, propose),
-            outbox.deliver(now, config.root.map_or(config.group, |it| it.0), replica, out),
-            outbox.acknowledge(now, replica, propose),
-        ];
-        times.into_iter().flatten().min()
+        let next_firing = timers.drive(now.time, fire_upto, replica, propose);
+        // All regions of a family send in the name of their root.
+        let sender = config.root.map_or(config.group, |(root, _)| root);
+        let next_delivery = outbox.deliver(now, sender, replica, out);
+        let next_acknowledgement = outbox.acknowledge(now, replica, propose);
+        [next_firing, next_delivery, next_acknowledgement].into_iter().flatten().min()
     }
 }

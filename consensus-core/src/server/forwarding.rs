@@ -34,18 +34,20 @@ impl<C, R> Server<C, R> {
     /// Returns a replica with the versions and the settings that the group uses.
     #[inline]
     pub fn rules(&self) -> &AnyReplica {
-        self.forwarding.as_ref().map_or(&self.replica, |it| &it.rules)
+        self.forwarding.as_ref().map_or(&self.replica, |forwarding| &forwarding.rules)
     }
 
     /// Returns the node that must get commands. Only the protocol can make this node the leader.
     pub(super) fn chosen_leader(&self) -> Option<NodeId> {
         let here = Some(self.config.node);
-        let reported = self.forwarding.as_ref().and_then(|it| it.leader);
-        reported
-            .filter(|_| reported != here && self.protocol_leader != here)
-            .or(self.protocol_leader)
+        let reported = self.forwarding.as_ref().and_then(|forwarding| forwarding.leader);
+        if reported == here || self.protocol_leader == here {
+            return self.protocol_leader;
+        }
+        reported.or(self.protocol_leader)
     }
 
+    /// Sends calls along `route` from now on, or without one to this node's replica again.
     pub(super) fn on_forward(
         &mut self,
         now: Now<'_>,
@@ -53,7 +55,7 @@ impl<C, R> Server<C, R> {
         out: &mut Effects<C, R>,
     ) {
         self.client.set_local(route.is_none().then_some(self.config.node));
-        self.client.reach(route.as_ref().and_then(|it| it.reachable));
+        self.client.reach(route.as_ref().and_then(|route| route.reachable));
         self.forwarding = route.map(|route| {
             // While the versions are unknown, only the leader refuses a new command.
             let lenient = Versions { program: self.replica.program().version(), ..Versions::FIRST };
@@ -66,36 +68,45 @@ impl<C, R> Server<C, R> {
         self.on_route(now, self.protocol_leader, out);
     }
 
+    /// Starts afresh with a new replica, or with none. Only the calls of this node, their route and
+    /// the members' releases are kept.
     pub(super) fn on_replace(
         &mut self,
         now: Now<'_>,
         new: Option<Box<NewReplica>>,
         out: &mut Effects<C, R>,
     ) {
-        let (mut config, is_absent) = (self.config.clone(), new.is_none());
-        let empty = || NewReplica {
-            state: self.replica.without_data(Versions::FIRST, config.key_lifetime),
-            is_restoring: false,
-            divergence: None,
+        let is_absent = new.is_none();
+        let new = match new {
+            Some(new) => *new,
+            None => NewReplica {
+                state: self.replica.without_data(Versions::FIRST, self.config.key_lifetime),
+                is_restoring: false,
+                divergence: None,
+            },
         };
-        let new = new.map_or_else(empty, |it| *it);
-        (config.is_restoring, config.divergence) = (new.is_restoring, new.divergence);
+        let mut config = self.config.clone();
+        config.is_restoring = new.is_restoring;
+        config.divergence = new.divergence;
         let old = mem::replace(self, Self::new(config, new.state, out));
-        (self.client, self.unsent.client) = (old.client, old.unsent.client);
-        (self.releases, self.forwarding) = (old.releases, old.forwarding);
+        self.client = old.client;
+        self.unsent.client = old.unsent.client;
+        self.releases = old.releases;
+        self.forwarding = old.forwarding;
         if is_absent {
             self.state = State::Absent;
         }
         if old.replica.applied().0 > 0 {
             out.push(Effect::Free(old.replica));
         }
-        out.extend(
-            [Event::CaughtUp(false), Event::Transactions(Default::default())].map(Effect::Note),
-        );
+        out.push(Effect::Note(Event::CaughtUp(false)));
+        out.push(Effect::Note(Event::Transactions(Default::default())));
         self.report_stopped(out);
-        // The former replica answers no query any more.
+        // The former replica answers no more queries. This makes the client send them again.
         self.client.set_local(None);
-        self.client.set_local((!is_absent && !self.is_forwarding()).then_some(self.config.node));
+        if !is_absent && !self.is_forwarding() {
+            self.client.set_local(Some(self.config.node));
+        }
         self.on_route(now, None, out);
     }
 }

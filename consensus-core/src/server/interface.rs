@@ -230,8 +230,8 @@ pub enum Input<C, R> {
     LongLoan,
     /// The lent state is back.
     Returned(Box<AnyReplica>),
-    /// The result of [`Effect::Deliver`]: the receiver has the messages up to this revision. It is 0
-    /// after a failure.
+    /// The result of [`Effect::Deliver`]: the receiver has the messages up to this revision. It is
+    /// 0 after a failure.
     Delivered { id: u64, upto: u64 },
     /// The group has had no entry for long, so memory for many calls can be freed.
     Idle,

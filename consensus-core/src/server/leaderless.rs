@@ -1,7 +1,9 @@
-//! What differs under a protocol without a leader, where each node proposes for its own callers.
+//! What differs under EPaxos, which has no leader: each node proposes for its own callers.
 //!
 //! The states of a family then agree at barriers only (`state/replica/commuting.rs`). The protocol
 //! serves a read of the whole state at a barrier, so such a read is also how the server gets one.
+
+use bytes::Bytes;
 
 use super::{Now, ProtocolInput, Server, tickets::Requester};
 use crate::{
@@ -9,7 +11,7 @@ use crate::{
         process::Ticket,
         read::{Read, ReadLevel},
     },
-    state::replica::key_hash,
+    state::replica::{Commands, GroupCommand, key_hash, marked},
 };
 
 /// After so many entries there is a barrier. This limits the replies that wait for one.
@@ -21,8 +23,39 @@ impl<C, R> Server<C, R> {
         !self.config.is_leaderless || now.node.is_named_leader()
     }
 
+    #[inline]
+    fn is_leaderless_family(&self) -> bool {
+        self.config.is_leaderless && self.replica.state_type().is_family
+    }
+
+    /// Returns whether this node must hear from a quorum before it proposes. Until then, the clocks
+    /// that it knows may all be wrong.
+    #[inline]
+    pub(super) fn awaits_quorum(&self) -> bool {
+        self.config.is_leaderless && !self.leads()
+    }
+
+    /// Marks an entry if it commutes with the entries of other keys, and else removes any such
+    /// mark.
+    #[inline]
+    pub(super) fn mark_if_commuting(&self, entry: Bytes, commands: Option<&dyn Commands>) -> Bytes {
+        let commutes = self.config.interferes_by_key
+            && commands.is_some_and(|commands| self.replica.commutes(&entry, commands));
+        marked(entry, commutes)
+    }
+
+    /// Returns whether an entry tells a family without a leader to pass over an index. Between
+    /// barriers, an index names another entry on each replica.
+    #[inline]
+    pub(super) fn is_ambiguous_pass_over(&self, entry: &Bytes) -> bool {
+        self.is_leaderless_family()
+            && matches!(GroupCommand::in_entry(entry), Some(GroupCommand::PassOver { .. }))
+    }
+
+    /// Returns the input that asks the protocol to confirm reads. In a family without a leader,
+    /// each read names the hash of its key.
     pub(super) fn read_input(&self, reads: Vec<Read>) -> ProtocolInput {
-        if !(self.config.is_leaderless && self.replica.state_type().is_family) {
+        if !self.is_leaderless_family() {
             return ProtocolInput::Read(reads);
         }
         let with_key = |mut read: Read| {
@@ -30,19 +63,23 @@ impl<C, R> Server<C, R> {
             if let ReadLevel::After { .. } = read.level {
                 read.level = ReadLevel::Linearizable;
             }
-            (read, self.query(read.ticket).and_then(|it| key_hash(it)))
+            (read, self.query(read.ticket).and_then(|query| key_hash(query)))
         };
         ProtocolInput::ReadKeys(reads.into_iter().map(with_key).collect())
     }
 
     /// Sends a read of the whole state back to the protocol, if the replica is between barriers.
+    /// Returns whether it has done so.
     pub(super) fn waits_for_barrier(&mut self, ticket: Ticket) -> bool {
         let waits = !self.replica.is_settled()
-            && self.query(ticket).is_some_and(|it| key_hash(it).is_none());
-        self.unsent.reads.extend(waits.then_some(Read { ticket, level: ReadLevel::Linearizable }));
+            && self.query(ticket).is_some_and(|query| key_hash(query).is_none());
+        if waits {
+            self.unsent.reads.push(Read { ticket, level: ReadLevel::Linearizable });
+        }
         waits
     }
 
+    /// Requests a barrier if the last one is too old, or too much waits for the next one.
     #[inline]
     pub(super) fn limit_unsettled(&mut self, now: Now<'_>) {
         if self.replica.is_settled() {
@@ -51,7 +88,8 @@ impl<C, R> Server<C, R> {
         // Idempotency keys expire by the time of the last barrier.
         let is_overdue =
             self.stamps.latest() > self.replica.now() + self.replica.key_lifetime() / 10;
-        if is_overdue || self.replica.unsettled_weight() >= UNSETTLED_MAX && self.is_on_duty(now) {
+        let is_full = self.replica.unsettled_weight() >= UNSETTLED_MAX;
+        if is_overdue || (is_full && self.is_on_duty(now)) {
             self.request_barrier();
         }
     }

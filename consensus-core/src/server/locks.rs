@@ -2,12 +2,12 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use super::{Config, TransactionStatus};
+use super::{Config, Effect, Effects, Event, Now, Server, TransactionStatus};
 use crate::{
     base::time::Time,
     contract::process::{Submission, Ticket},
     state::{
-        replica::{AnyReplica, Commands},
+        replica::{AnyReplica, Commands, Rejection},
         transaction::{Action, Admission, LockQueue, Recovery, WaitsFor},
     },
 };
@@ -52,7 +52,8 @@ impl Locks {
         }
         // The replicas end a batch at a locked command.
         let single = commands.filter(|commands| commands.batched().is_none());
-        self.queue.admit_parts(replica, single.and_then(|it| it.first_parts(true)), entry, now)
+        let parts = single.and_then(|command| command.first_parts(true));
+        self.queue.admit_parts(replica, parts, entry, now)
     }
 
     /// Notes that an entry was applied or refused.
@@ -113,11 +114,14 @@ impl Locks {
 
     /// Returns the status, if it has changed.
     pub(super) fn new_status(&mut self, replica: &AnyReplica) -> Option<TransactionStatus> {
-        let in_doubt =
-            || replica.unfinished().filter(|it| matches!(it.waits_for, WaitsFor::Decision { .. }));
+        let in_doubt = || {
+            replica
+                .unfinished()
+                .filter(|transaction| matches!(transaction.waits_for, WaitsFor::Decision { .. }))
+        };
         let status = TransactionStatus {
             in_doubt: in_doubt().count(),
-            oldest: in_doubt().map(|it| it.since).min(),
+            oldest: in_doubt().map(|transaction| transaction.since).min(),
             waiting: self.waiting(),
         };
         (std::mem::replace(&mut self.reported, status) != status).then_some(status)
@@ -128,5 +132,61 @@ impl Locks {
         !self.is_empty()
             || !replica.has_finished_all()
             || self.reported != TransactionStatus::default()
+    }
+}
+
+impl<C, R> Server<C, R> {
+    /// Returns how many requests wait for locks; `None` if no entry with a lock is proposed either.
+    pub(crate) fn waiting_for_locks(&self) -> Option<usize> {
+        (!self.locks.is_empty()).then(|| self.locks.waiting())
+    }
+
+    /// Proposes the entries whose locks are free once the entry with `ticket` is applied.
+    #[inline]
+    pub(super) fn propose_waiting_behind(
+        &mut self,
+        now: Now<'_>,
+        ticket: Ticket,
+        out: &mut Effects<C, R>,
+    ) {
+        if self.locks.is_empty() {
+            return;
+        }
+        for entry in self.locks.take_behind(&self.replica, ticket) {
+            self.propose(now, entry, out);
+        }
+    }
+
+    /// Proposes the entries whose locks have become free, and tries all waiting queries again.
+    #[inline]
+    pub(super) fn resume_unlocked(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
+        if self.locks.is_empty() {
+            return;
+        }
+        for entry in self.locks.take_ready(&self.replica) {
+            self.propose(now, entry, out);
+        }
+        for (ticket, since) in self.locks.take_reads() {
+            self.read(now, ticket, since, out);
+        }
+    }
+
+    /// Reports the status of transactions, and refuses the requests that have waited too long. A
+    /// leader also recovers transactions whose coordinator has failed.
+    pub(super) fn tick_locks(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
+        if !self.locks.needs_ticks(&self.replica) {
+            return;
+        }
+        if let Some(status) = self.locks.new_status(&self.replica) {
+            out.push(Effect::Note(Event::Transactions(status)));
+        }
+        for ticket in self.locks.take_expired(now.time) {
+            self.reply(now, ticket, Err(Rejection::Locked), out);
+        }
+        if self.leads() {
+            for action in self.locks.due_actions(now.time, &self.replica) {
+                out.push(Effect::Recover(Box::new(action)));
+            }
+        }
     }
 }

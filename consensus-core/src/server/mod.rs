@@ -2,7 +2,10 @@
 //!
 //! It sends the calls of this node to the leader, admits entries to the log, applies committed
 //! ones, and answers reads. The replica's actor and the simulator both run it. This file has the
-//! automaton. Each duty keeps its own data, in the file of its name.
+//! plain path of a call: `on_call`, `on_flush`, `accept`, `admit` and `propose` lead to the
+//! protocol, and `on_protocol`, `on_work`, `apply_all` and `answer` lead back. Each other duty is
+//! in the file of its name. What differs under PBFT is in `byzantine.rs`, under EPaxos in
+//! `leaderless.rs`, and for regions in `regions.rs` and `forwarding.rs`.
 //!
 //! A host passes on what has arrived, then [`Input::Work`] while the server
 //! [has work](Server::has_work), and then [`Input::Flush`]. It may do other things between two
@@ -10,18 +13,22 @@
 
 mod admission;
 mod backlog;
+mod byzantine;
 mod decoded;
 mod digests;
 mod effects;
 mod forwarding;
 mod interface;
 mod leaderless;
+mod leadership;
 mod locks;
 mod outbox;
 mod reads;
 mod regions;
 mod releases;
+mod snapshots;
 mod stamps;
+mod stopped;
 mod tickets;
 mod timers;
 
@@ -32,6 +39,7 @@ use bytes::Bytes;
 use self::{
     admission::Admission,
     backlog::Backlog,
+    byzantine::is_signed,
     decoded::DecodedCommands,
     digests::Digests,
     locks::Locks,
@@ -50,30 +58,20 @@ pub use self::{
     },
 };
 use crate::{
-    base::{
-        codec::Encode,
-        msgpack::read_value,
-        time::{Time, WallTime},
-    },
+    base::{codec::Encode, time::Time},
     client::{
         Admin, Answered, Ask, Attempted, CallId, Client, ClientEffect, Failure, Request, Response,
     },
     contract::{
-        error::{SubmitError, TransferError},
-        log::{Decided, Index},
+        error::SubmitError,
+        log::Decided,
         membership::voters::NodeId,
         process::{Submission, Ticket},
-        read::{Read, ReadLevel},
+        read::Read,
     },
     protocols::pbft,
     state::{
-        divergence::Report,
-        effects::EffectCommand,
-        releases::{Duty, NotAdmitted, Release, Releases},
-        replica::{
-            AnyReplica, Commands, Envelope, GroupCommand, Mutant, Rejection, Reply, StopReason,
-            VoterClocks, marked,
-        },
+        replica::{AnyReplica, Envelope, GroupCommand, Mutant, Rejection, Reply, VoterClocks},
         transaction,
     },
 };
@@ -106,6 +104,7 @@ pub struct Server<C, R> {
     region: regions::RegionWork,
     /// When a timer or a message is due next.
     wake_at: Option<Time>,
+    /// Whether this node has requested a barrier, and has no answer yet.
     awaits_barrier: bool,
     unsent: Unsent<C>,
 }
@@ -137,7 +136,10 @@ impl<C, R> Server<C, R> {
         replica.node_bugs = config.node_bugs();
         let client = Client::new(config.timeouts).reading_from(config.node);
         #[cfg(feature = "mutants")]
-        let client = config.client_bug.into_iter().fold(client, Client::with_mutant);
+        let client = match config.client_bug {
+            Some(bug) => client.with_mutant(bug),
+            None => client,
+        };
         let mut server = Self {
             state: if config.is_restoring { State::Restoring } else { State::Present },
             client: client.numbering_from(config.first_attempt),
@@ -194,17 +196,12 @@ impl<C, R> Server<C, R> {
             Input::Flush => self.on_flush(now, out),
             Input::Tick => self.on_tick(now, out),
             Input::PeerRelease(peer, release) => self.on_peer_release(peer, *release, out),
-            Input::PeerReachable(peer) => {
-                self.releases.review_soon();
-                out.push(Effect::SendRelease(Some(peer)));
-            }
-            Input::PeerDigest(peer, report) => self.compare(now, peer, *report, out),
+            Input::PeerReachable(peer) => self.on_peer_reachable(peer, out),
+            Input::PeerDigest(peer, report) => self.compare_digest(now, peer, *report, out),
             Input::DigestComputed(report) => self.on_digest_computed(now, report, out),
             Input::DigestTimer => self.on_digest_timer(now, out),
             Input::Restored(restored) => self.on_restored(now, restored, out),
-            // If the transfer fails, calls wait for the state.
-            Input::LongLoan if self.leads() && self.trusts_peers() => self.transfer(None),
-            Input::LongLoan => {}
+            Input::LongLoan => self.on_long_loan(),
             Input::Returned(lent) => self.on_returned(now, lent, out),
             Input::Delivered { id, upto } => {
                 self.outbox.on_delivered(now.time, id, upto, &self.replica)
@@ -216,12 +213,15 @@ impl<C, R> Server<C, R> {
             Input::Watched => self.replica.note_changed_keys(),
             Input::Forward(route) => self.on_forward(now, route, out),
             Input::Replace(new) => self.on_replace(now, new, out),
-            Input::Resign if !self.has_replica() => out.push(Effect::Note(Event::Resigned(true))),
-            Input::Resign => {
-                let ticket = self.tickets.issue(Requester::Shutdown, None);
-                out.push(Effect::Protocol(ProtocolInput::Resign(ticket)));
-            }
+            Input::Resign => self.on_resign(out),
         }
+    }
+
+    fn on_tick(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
+        self.client.tick(now.time, &mut self.unsent.client);
+        self.resume_paused(now, out);
+        self.drop_abandoned_reads();
+        self.tick_locks(now, out);
     }
 
     /// Returns the settings.
@@ -232,42 +232,6 @@ impl<C, R> Server<C, R> {
     /// Returns the replica. Its state is the default one while it is [lent](Self::is_lent).
     pub fn replica(&self) -> &AnyReplica {
         &self.replica
-    }
-
-    /// Moves the state out, for a host that has no memory for a copy. Until [`Input::Returned`],
-    /// calls wait or go to another leader.
-    ///
-    /// # Panics
-    /// Unless the replica has its state.
-    pub fn lend(&mut self) -> Box<AnyReplica> {
-        assert!(matches!(self.state, State::Present), "the state is lent to one worker at a time");
-        self.state = State::Lent;
-        self.replica.lend()
-    }
-
-    /// Returns whether the state is lent.
-    pub fn is_lent(&self) -> bool {
-        matches!(self.state, State::Lent)
-    }
-
-    /// Returns whether the server waits for [`Input::Restored`].
-    pub fn is_restoring(&self) -> bool {
-        matches!(self.state, State::Restoring)
-    }
-
-    /// Returns whether the replica has stopped applying entries.
-    pub fn is_stopped(&self) -> bool {
-        self.replica.stopped().is_some()
-            || matches!(self.state, State::Unreadable(_))
-            || self.has_diverged()
-    }
-
-    /// Returns why the replica has stopped applying entries, if it has.
-    pub fn stop_reason(&self) -> Option<String> {
-        match (self.digests.divergence(), &self.state) {
-            (Some(reason), _) | (None, State::Unreadable(reason)) => Some(reason.clone()),
-            (None, _) => self.replica.stopped().map(ToString::to_string),
-        }
     }
 
     /// Returns whether [`Input::Work`] has an effect.
@@ -284,10 +248,10 @@ impl<C, R> Server<C, R> {
     pub fn needs_ticks(&self) -> bool {
         !self.client.is_idle()
             || self.releases.has_review()
-            || !self.reads.has_caught_up() && self.protocol_leader.is_some()
+            || self.is_catching_up()
             || self.locks.needs_ticks(&self.replica)
             || self.admission.has_paused()
-            || !self.region.held.is_empty()
+            || self.region.has_held()
     }
 
     /// Returns the time from which the server needs a tick for its timers or messages.
@@ -305,16 +269,6 @@ impl<C, R> Server<C, R> {
         self.decoded.count()
     }
 
-    /// Returns the releases of the members.
-    pub fn releases(&self) -> &Releases {
-        self.releases.known()
-    }
-
-    /// Returns the reply to a signed request, if it is kept.
-    pub fn signed_reply(&self, request: pbft::Digest) -> Option<&pbft::Reply> {
-        self.signed_replies.find(request)
-    }
-
     /// Removes all calls, and returns their callers in order. They get no answer any more.
     pub fn drain_callers(&mut self) -> impl Iterator<Item = C> {
         self.client.drain().flatten()
@@ -325,27 +279,6 @@ impl<C, R> Server<C, R> {
         self.client.callers(call).flatten()
     }
 
-    /// Returns how many requests wait for locks; `None` if no entry with a lock is proposed either.
-    pub(crate) fn waiting_for_locks(&self) -> Option<usize> {
-        (!self.locks.is_empty()).then(|| self.locks.waiting())
-    }
-
-    fn leads(&self) -> bool {
-        self.client.leader() == Some(self.config.node)
-    }
-
-    fn other_leader(&self) -> Option<NodeId> {
-        self.client.leader().filter(|leader| *leader != self.config.node)
-    }
-
-    fn trusts_peers(&self) -> bool {
-        self.config.faulty_max.is_none()
-    }
-
-    fn has_diverged(&self) -> bool {
-        self.digests.divergence().is_some() && !self.has_bug(Mutant::DivergedServes)
-    }
-
     fn has_bug(&self, bug: Mutant) -> bool {
         self.replica.bugs().has(bug)
     }
@@ -353,6 +286,7 @@ impl<C, R> Server<C, R> {
 
 /// From a call to the protocol.
 impl<C, R> Server<C, R> {
+    /// Hands a call to this node's client, which sends it at the next flush.
     #[inline]
     fn on_call(
         &mut self,
@@ -371,13 +305,9 @@ impl<C, R> Server<C, R> {
             // A later attempt would not find the key of the first one.
             limit = limit.min(self.rules().key_lifetime());
         }
-        let (stamp, deadline) = (self.stamp(now, out), now.time + limit);
-        // Replicas would end a batch at a locked command.
-        let batches = may_batch
-            && !self.config.interferes_by_key
-            && self.rules().knows_batches()
-            && self.trusts_peers()
-            && !self.replica.has_locks();
+        let stamp = self.stamp(now, out);
+        let deadline = now.time + limit;
+        let batches = may_batch && self.allows_batches();
         let started = match ask {
             Ask::Command(command) if batches => {
                 self.client.call_in_batch(command, Some(caller), stamp, deadline)
@@ -385,69 +315,30 @@ impl<C, R> Server<C, R> {
             Ask::Keyed { key, command } if batches && self.rules().knows_keys_in_batches() => {
                 self.client.call_in_batch_once(key, command, Some(caller), stamp, deadline)
             }
-            ask => self
-                .client
-                .call(ask, Some(caller), stamp, deadline)
-                .map(|call| out.push(Effect::Note(Event::Started(call)))),
+            ask => match self.client.call(ask, Some(caller), stamp, deadline) {
+                Ok(call) => return out.push(Effect::Note(Event::Started(call))),
+                Err(refused) => Err(refused),
+            },
         };
         if let Err((error, Some(caller))) = started {
             out.push(Effect::Refuse(caller, Refusal::Busy(error)));
         }
     }
 
+    /// Returns whether the commands of several callers may share an entry now.
     #[inline]
-    fn check_call(&self, now: Now<'_>, ask: &Ask) -> Result<(), Refusal> {
-        let check_keys =
-            |operation| self.replica.check_state_keys(operation).map_err(Refusal::LongKey);
-        let command = match ask {
-            Ask::Command(command) | Ask::Keyed { command, .. } => command,
-            Ask::Query { query, .. } => return check_keys(query),
-            Ask::Admin(_) => return Ok(()),
-        };
-        check_keys(command)?;
-        self.replica.check_not_internal(command).map_err(Refusal::Internal)?;
-        if GroupCommand::is_encoded_in(command)
-            && !self.replica.state_type().effects.is_deletable
-            && let Some(EffectCommand::Delete(_)) = EffectCommand::in_request(command)
-        {
-            return Err(Refusal::NotDeletable);
-        }
-        self.releases.check_call(now, self.rules(), command)?;
-        if self.is_stopped()
-            && !GroupCommand::is_encoded_in(command)
-            && self.releases.are_all_stopped(now)
-        {
-            return Err(Refusal::AllStopped(self.stop_reason().unwrap_or_default()));
-        }
-        Ok(())
+    fn allows_batches(&self) -> bool {
+        // Replicas would end a batch at a locked command, so any lock rules batches out.
+        !self.config.interferes_by_key
+            && self.rules().knows_batches()
+            && self.trusts_peers()
+            && !self.replica.has_locks()
     }
 
     /// Starts a call of the server itself. With too many calls in flight, it is repeated later.
     fn call_group(&mut self, now: Time, command: &GroupCommand) {
         let ask = Ask::Command(command.encoded().into());
         self.client.call(ask, None, self.stamps.latest(), now + self.config.deadline).ok();
-    }
-
-    fn transfer(&mut self, to: Option<NodeId>) {
-        let ticket = self.tickets.issue(Requester::Transfer, None);
-        self.unsent.admins.push((ticket, Admin::Transfer { to }));
-    }
-
-    /// Returns the time stamp for commands.
-    #[inline]
-    fn stamp(&mut self, now: Now<'_>, out: &mut Effects<C, R>) -> WallTime {
-        let log = self.replica.now();
-        if !self.stamps.is_current(now.time, log) && self.stamps.read(now, log) {
-            out.push(Effect::Note(Event::VoterTime(self.stamps.latest())));
-            if self.leads()
-                && self.trusts_peers()
-                && let Some(to) = self.stamps.due_advance(now, &self.replica)
-            {
-                out.push(Effect::Note(Event::TimeAdvanced));
-                self.call_group(now.time, &GroupCommand::Advance { to });
-            }
-        }
-        self.stamps.latest()
     }
 
     fn on_request(
@@ -468,38 +359,14 @@ impl<C, R> Server<C, R> {
         self.accept(now, ticket, request, out);
     }
 
-    /// The protocol verifies the signature. There is no refusal: it would not tell the client that
-    /// nothing is applied, since other replicas may accept. The client sends the request again.
-    fn on_signed_request(
-        &mut self,
-        now: Now<'_>,
-        request: Box<pbft::Request>,
-        out: &mut Effects<C, R>,
-    ) {
-        if now.node.is_paused() {
-            return;
-        }
-        self.stamp(now, out);
-        let failure =
-            request.body.commands.iter().find_map(|entry| self.check_entry(now, entry, out).err());
-        out.push(match failure {
-            None => Effect::Protocol(ProtocolInput::SubmitSigned(request)),
-            Some(failure) => Effect::Note(Event::Ignored(failure)),
-        });
-    }
-
     /// Takes a request for this node's protocol.
     fn accept(&mut self, now: Now<'_>, ticket: Ticket, request: Request, out: &mut Effects<C, R>) {
         if Admission::is_too_large(&request, self.config.command_bytes_max) {
             return self.reply(now, ticket, Err(Rejection::Malformed), out);
         }
         if !self.has_replica() {
-            return self.refuse(
-                now,
-                [ticket],
-                &SubmitError::NotLeader { leader: self.leader() },
-                out,
-            );
+            let error = SubmitError::NotLeader { leader: self.leader() };
+            return self.refuse(now, [ticket], &error, out);
         }
         match request {
             Request::Propose(command) => self.admit(now, Submission { ticket, command }, out),
@@ -514,19 +381,18 @@ impl<C, R> Server<C, R> {
         if self.is_lent() || self.admission.must_pause(is_paused, &entry.command) {
             return self.admission.pause(entry);
         }
-        if self.replica.holds_entries() && self.replica.must_hold(&entry.command) {
-            return self.region.held.push((now.time, entry));
+        if self.waits_for_hand_over(&entry.command) {
+            return self.region.hold(now.time, entry);
         }
         let commands = match self.check_entry(now, &entry.command, out) {
             Ok(commands) => commands,
             Err(failure) => return self.answer(now, entry.ticket, Err(failure), out),
         };
-        let commutes = self.config.interferes_by_key
-            && commands.as_deref().is_some_and(|it| self.replica.commutes(&entry.command, it));
-        entry.command = marked(entry.command, commutes);
-        let admitted = match self.leads() {
-            true => self.locks.admit(now.time, &self.replica, commands.as_deref(), entry),
-            false => transaction::Admission::Propose(entry),
+        entry.command = self.mark_if_commuting(entry.command, commands.as_deref());
+        let admitted = if self.leads() {
+            self.locks.admit(now.time, &self.replica, commands.as_deref(), entry)
+        } else {
+            transaction::Admission::Propose(entry)
         };
         match admitted {
             transaction::Admission::Propose(entry) => {
@@ -535,11 +401,7 @@ impl<C, R> Server<C, R> {
                 }
                 let ticket = entry.ticket;
                 self.propose(now, entry, out);
-                if !self.locks.is_empty() {
-                    for entry in self.locks.take_behind(&self.replica, ticket) {
-                        self.propose(now, entry, out);
-                    }
-                }
+                self.propose_waiting_behind(now, ticket, out);
             }
             transaction::Admission::Waits => {}
             transaction::Admission::Answered(ticket, answer) => {
@@ -551,55 +413,11 @@ impl<C, R> Server<C, R> {
         }
     }
 
-    /// Checks that all replicas can apply an entry. Returns the user's commands in it.
-    fn check_entry(
-        &self,
-        now: Now<'_>,
-        entry: &Bytes,
-        out: &mut Effects<C, R>,
-    ) -> Result<Option<Box<dyn Commands>>, Failure> {
-        if self.config.is_first_release {
-            return Ok(None);
-        }
-        if self.config.root.is_some() && self.is_too_early(now, entry) {
-            return Err(Failure::Refused(SubmitError::NotLeader { leader: None }));
-        }
-        // Between barriers, an index names another entry on each replica.
-        if self.config.is_leaderless
-            && self.replica.state_type().is_family
-            && let Some(GroupCommand::PassOver { .. }) = GroupCommand::in_entry(entry)
-        {
-            return Err(Failure::Refused(SubmitError::Unsupported));
-        }
-        self.admission.check(&self.replica, entry).map_err(Failure::Refused)?;
-        let membership = || now.node.possible_members();
-        let admitted =
-            self.releases().admit_commands(&self.replica, self.config.node, membership, entry);
-        let commands = admitted.map_err(|refused| match refused {
-            NotAdmitted::Stopped => Failure::Refused(SubmitError::NotLeader { leader: None }),
-            NotAdmitted::Unreadable(reason) => {
-                out.push(Effect::Note(Event::Unreadable(reason)));
-                Failure::Rejected(Rejection::Malformed)
-            }
-        })?;
-        if commands.is_none()
-            && let Some(GroupCommand::Advance { to }) = GroupCommand::in_entry(entry)
-            && !self.stamps.may_advance(now, to)
-        {
-            return Err(Failure::Rejected(Rejection::Malformed));
-        }
-        Ok(commands)
-    }
-
+    /// Gives an entry its time stamp, and queues it for the protocol.
     fn propose(&mut self, now: Now<'_>, entry: Submission, out: &mut Effects<C, R>) {
-        // Until a quorum is heard, the clocks that this node knows may all be wrong.
-        if self.config.is_leaderless && !self.leads() {
-            return self.refuse(
-                now,
-                [entry.ticket],
-                &SubmitError::NotLeader { leader: self.client.leader() },
-                out,
-            );
+        if self.awaits_quorum() {
+            let error = SubmitError::NotLeader { leader: self.leader() };
+            return self.refuse(now, [entry.ticket], &error, out);
         }
         // The protocol may lead already, with votes that came after the clocks were last read.
         if !self.leads() && self.trusts_peers() && !self.has_bug(Mutant::NewLeaderStampsAlone) {
@@ -609,26 +427,26 @@ impl<C, R> Server<C, R> {
         self.unsent.submissions.push(Submission { ticket: entry.ticket, command });
     }
 
+    /// Does the duties that are due, and then sends all that has been queued.
     fn on_flush(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
         if self.stamps.is_due(now.time, self.replica.now()) {
             self.stamp(now, out);
         }
         self.report_behind(out);
-        if self.releases.set_versions(self.rules().versions()) {
-            if self.missing_layout().is_some() {
-                self.releases.review_soon();
-            }
-            out.push(Effect::Note(Event::ReleasesChanged));
-        }
-        if self.releases.take_review(now.time) {
-            self.review_releases(now, out);
-        }
+        self.check_releases(now, out);
         self.check_caught_up(now, out);
         self.limit_unsettled(now);
-        if !self.region.held.is_empty() {
+        if self.region.has_held() {
             self.resume_held(now, out);
         }
         self.drive_effects(now, out);
+        self.flush_client(now, out);
+        self.flush_to_protocol(out);
+    }
+
+    /// Sends the requests of this node's client, and answers the callers whose calls have ended.
+    #[inline]
+    fn flush_client(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
         let stamp = self.stamps.latest();
         if !self.client.is_idle() {
             self.client.flush(now.time, stamp, &mut self.unsent.client);
@@ -639,13 +457,20 @@ impl<C, R> Server<C, R> {
             if matches!(effects.last(), Some(ClientEffect::Request { .. })) {
                 self.unsent.submissions.reserve(effects.len());
             }
-            effects.drain(..).for_each(|effect| self.on_client_effect(now, effect, out));
+            for effect in effects.drain(..) {
+                self.on_client_effect(now, effect, out);
+            }
             // The buffer is kept for the next time.
             effects.append(&mut self.unsent.client);
             self.unsent.client = effects;
             // The commands of a refused batch are sent again.
             self.client.flush(now.time, stamp, &mut self.unsent.client);
         }
+    }
+
+    /// Passes the queued entries, reads and operators' requests to the protocol.
+    #[inline]
+    fn flush_to_protocol(&mut self, out: &mut Effects<C, R>) {
         let Unsent { submissions, reads, .. } = &mut self.unsent;
         if !submissions.is_empty() {
             out.push(Effect::Protocol(ProtocolInput::Submit(mem::take(submissions))));
@@ -673,10 +498,7 @@ impl<C, R> Server<C, R> {
                 out.push(Effect::Finish { call, caller, result })
             }
             ClientEffect::Finish { call, caller: None, result } => {
-                let reply = result.ok().and_then(|it| read_value(&it.reply).ok());
-                self.timers.on_finished(now.time, call, reply);
-                self.outbox.on_finished(now.time, call, reply);
-                self.drive_effects(now, out);
+                self.on_own_call_finished(now, call, result.ok(), out)
             }
             ClientEffect::Request { to, attempt, call, request } => {
                 if let Request::Propose(entry) = &request {
@@ -699,6 +521,7 @@ impl<C, R> Server<C, R> {
 
 /// From the protocol to an answer.
 impl<C, R> Server<C, R> {
+    /// Queues the protocol's outputs, which wait for [`Input::Work`].
     fn on_protocol(&mut self, outputs: Vec<ProtocolOutput>, out: &mut Effects<C, R>) {
         for output in outputs {
             // An entry may tell the group to skip the one at which the replica has stopped.
@@ -713,6 +536,7 @@ impl<C, R> Server<C, R> {
         self.report_behind(out);
     }
 
+    /// Carries out queued outputs in order, until about `commands` commands are applied.
     fn on_work(&mut self, now: Now<'_>, mut commands: usize, out: &mut Effects<C, R>) {
         use ProtocolOutput as Output;
         while commands > 0
@@ -732,13 +556,7 @@ impl<C, R> Server<C, R> {
                     self.backlog.hold(output)
                 }
                 Output::Apply(entries) => commands = self.apply_all(now, entries, commands, out),
-                Output::ReadReady { ticket, at } => {
-                    self.reads.wait(
-                        if self.has_bug(Mutant::ReadBeforeApplied) { Index::ZERO } else { at },
-                        ticket,
-                    );
-                    self.serve_reads(now, out);
-                }
+                Output::ReadReady { ticket, at } => self.on_read_ready(now, ticket, at, out),
                 Output::Answer { ticket, error } => self.refuse(now, [ticket], &error, out),
                 Output::Done { ticket } => {
                     self.answer(now, ticket, Ok(Admin::reply(self.client.leader()).into()), out)
@@ -751,22 +569,12 @@ impl<C, R> Server<C, R> {
                 }
                 Output::TakeSnapshot(cut) => {
                     assert!(self.replica.applied() == cut.index, "a snapshot is taken at its cut");
+                    // The host must copy or borrow the state before another entry changes it.
                     return out.push(Effect::TakeSnapshot(Box::new(cut)));
                 }
                 Output::DeclineSnapshot => out.push(Effect::Note(Event::SnapshotDeclined)),
-                Output::RestoreSnapshot(snapshot) => {
-                    self.state = State::Restoring;
-                    self.backlog.drop_held();
-                    out.push(Effect::RestoreSnapshot(snapshot));
-                }
-                Output::Notice(notice) => match *notice {
-                    pbft::Notice::RemoteRequest(request, first) => {
-                        self.signed_replies.expect(request, first)
-                    }
-                    pbft::Notice::Evidence(evidence) => {
-                        out.push(Effect::Note(Event::Evidence(evidence)))
-                    }
-                },
+                Output::RestoreSnapshot(snapshot) => self.on_restore_snapshot(snapshot, out),
+                Output::Notice(notice) => self.on_notice(*notice, out),
             }
         }
     }
@@ -783,8 +591,8 @@ impl<C, R> Server<C, R> {
         while left > 0
             && let Some(entry) = entries.as_slice().first()
         {
-            let (commands, before) =
-                (entry.ticket.and_then(|ticket| self.decoded.take(ticket)), self.replica.now());
+            let commands = entry.ticket.and_then(|ticket| self.decoded.take(ticket));
+            let time_before = self.replica.now();
             let reply = self.replica.apply_commands(entry, commands);
             if self.replica.stopped().is_some() {
                 self.report_stopped(out);
@@ -792,20 +600,14 @@ impl<C, R> Server<C, R> {
             }
             let Some(entry) = entries.next() else { break };
             let applied = self.on_applied(now, entry, reply, out);
-            is_digest_due = self.digests.is_due(before, self.replica.now());
+            // All replicas compute the digest after the same entry, so the step ends there.
+            is_digest_due = self.digests.is_due(time_before, self.replica.now());
             left = if is_digest_due { 0 } else { left.saturating_sub(applied) };
         }
         if entries.len() > 0 {
             self.backlog.put_back(ProtocolOutput::Apply(entries));
         }
-        if !self.locks.is_empty() {
-            for entry in self.locks.take_ready(&self.replica) {
-                self.propose(now, entry, out);
-            }
-            for (ticket, since) in self.locks.take_reads() {
-                self.read(now, ticket, since, out);
-            }
-        }
+        self.resume_unlocked(now, out);
         self.serve_reads(now, out);
         if is_digest_due {
             self.compute_digest(now, out);
@@ -826,9 +628,7 @@ impl<C, R> Server<C, R> {
             // The membership may have changed.
             (_, None, _) => self.releases.review_soon(),
             // The entry waits until the transaction has ended.
-            (Some(ticket), Some(command), Some(Err(Rejection::Locked)))
-                if !pbft::Replies::is_remote(ticket) =>
-            {
+            (Some(ticket), Some(command), Some(Err(Rejection::Locked))) if !is_signed(ticket) => {
                 self.locks.on_finished(ticket);
                 self.admit(now, Submission { ticket, command: command.clone() }, out);
             }
@@ -836,86 +636,9 @@ impl<C, R> Server<C, R> {
             (None, ..) | (.., None) => {}
         }
         let batched = self.backlog.subtract(&entry);
-        if let (Some(_), Some(_), Some(command)) = (self.config.root, entry.ticket, &entry.command)
-        {
-            self.region.count(batched.unwrap_or(1), command, true);
-        }
+        self.count_entry_as_load(&entry, batched.unwrap_or(1));
         out.push(Effect::Note(Event::Applied { entry, reply, batched }));
         batched.unwrap_or(1).into()
-    }
-
-    fn on_route(&mut self, now: Now<'_>, leader: Option<NodeId>, out: &mut Effects<C, R>) {
-        self.protocol_leader = leader;
-        let leader = self.chosen_leader();
-        out.push(Effect::Note(Event::Rerouted));
-        self.stamps.expire();
-        self.releases.review_soon();
-        if leader != self.client.leader() && !self.has_bug(Mutant::TimersBeforeRenewals) {
-            self.timers.on_election(now.time);
-        }
-        self.client.route(leader);
-        if !self.leads() {
-            self.decoded.clear();
-            self.outbox.step_down();
-            let waiting = self.locks.step_down();
-            self.refuse(now, waiting, &SubmitError::NotLeader { leader }, out);
-        }
-        if self.is_lent() {
-            self.refer_to_leader(now, out);
-        }
-    }
-
-    /// Answers the reads whose index is applied. A stopped replica refuses the others, so that
-    /// another node answers them.
-    fn serve_reads(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
-        if self.reads.is_empty() {
-            return;
-        }
-        if self.is_lent() && !self.has_bug(Mutant::LentStateRead) {
-            self.refer_to_leader(now, out);
-        } else if !self.has_diverged() {
-            while let Some(ticket) = self.reads.pop_ready(self.replica.applied()) {
-                self.read(now, ticket, now.time, out);
-            }
-        }
-        if self.is_stopped() {
-            let error = match self.other_leader() {
-                None => SubmitError::NotLeader { leader: None },
-                leader => SubmitError::NoState { leader },
-            };
-            let waiting = self.reads.take(&|_| true);
-            self.refuse(now, waiting, &error, out);
-        }
-    }
-
-    /// Answers a query from the state, or lets it wait for a lock. It has waited since `since`.
-    fn read(&mut self, now: Now<'_>, ticket: Ticket, since: Time, out: &mut Effects<C, R>) {
-        if self.waits_for_barrier(ticket) {
-            return;
-        }
-        // If there is no query, the caller has given up.
-        let reply = self.query(ticket).map_or(Err(Rejection::Malformed), |it| {
-            if self.awaits_span() { Err(Rejection::Moved) } else { self.replica.query(it) }
-        });
-        if self.config.root.is_some()
-            && self.leads()
-            && let Some(query) = self.query(ticket).cloned()
-        {
-            self.region.count(1, &query, false);
-        }
-        // All replicas must give a remote client the same answer, so that client asks again.
-        if reply == Err(Rejection::Locked) && !pbft::Replies::is_remote(ticket) {
-            return self.locks.hold_read(ticket, since);
-        }
-        self.reply(now, ticket, reply, out);
-    }
-
-    fn query(&self, ticket: Ticket) -> Option<&Bytes> {
-        match own_attempt(ticket) {
-            Some(attempt) => self.client.query(attempt),
-            None if pbft::Replies::is_remote(ticket) => self.signed_replies.query(ticket),
-            None => self.tickets.query(ticket),
-        }
     }
 
     /// Answers with a reply from the state at the applied index.
@@ -936,7 +659,7 @@ impl<C, R> Server<C, R> {
         }
     }
 
-    /// Ends a request.
+    /// Ends a request, and passes the result to whoever has sent it.
     fn answer(
         &mut self,
         now: Now<'_>,
@@ -945,15 +668,14 @@ impl<C, R> Server<C, R> {
         out: &mut Effects<C, R>,
     ) {
         self.locks.on_finished(ticket);
-        let (is_query, failure) = (self.query(ticket).is_some(), result.as_ref().err().cloned());
+        let is_query = self.query(ticket).is_some();
+        let failure = result.as_ref().err().cloned();
         out.push(Effect::Note(Event::Answered { ticket, is_query, failure }));
         if let Some(attempt) = own_attempt(ticket) {
             return self.client.answered(now.time, attempt, result, &mut self.unsent.client);
         }
-        if pbft::Replies::is_remote(ticket) {
-            return out.extend(
-                self.signed_replies.answer(ticket, result).cloned().map(Effect::SignReply),
-            );
+        if is_signed(ticket) {
+            return self.answer_signed(ticket, result, out);
         }
         let refusal = if let Err(Failure::Refused(error)) = &result { Some(error) } else { None };
         match self.tickets.remove(ticket) {
@@ -961,229 +683,11 @@ impl<C, R> Server<C, R> {
                 out.push(Effect::Respond(to, Response { attempt, result }))
             }
             Some(Requester::Shutdown) => {
-                use SubmitError::{NotLeader, Transfer};
-                let is_done = matches!(
-                    refusal,
-                    None | Some(NotLeader { .. } | Transfer(TransferError::NoFollower))
-                );
-                out.push(Effect::Note(Event::Resigned(is_done)));
+                out.push(Effect::Note(Event::Resigned(leadership::has_resigned(refusal))))
             }
-            Some(Requester::CatchUp) => {
-                // A witness has no state, so it lacks nothing. Without a leader there are no
-                // witnesses, and a running replica gives the same refusal while it is behind.
-                let needs_no_state = matches!(refusal, Some(SubmitError::NoState { .. }))
-                    && (!self.config.is_leaderless || self.is_stopped());
-                self.set_caught_up(refusal.is_none() || needs_no_state, out)
-            }
+            Some(Requester::CatchUp) => self.on_catch_up_answered(refusal, out),
             Some(Requester::Barrier) => self.awaits_barrier = false,
             Some(Requester::Transfer) | None => {}
-        }
-    }
-}
-
-/// What the server does without a caller.
-impl<C, R> Server<C, R> {
-    fn on_tick(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
-        self.client.tick(now.time, &mut self.unsent.client);
-        self.resume_paused(now, out);
-        // The callers of these reads have given up.
-        self.reads.take(&|ticket| own_attempt(ticket).is_some_and(|it| !self.client.awaits(it)));
-        if !self.locks.needs_ticks(&self.replica) {
-            return;
-        }
-        out.extend(
-            self.locks.new_status(&self.replica).map(|it| Effect::Note(Event::Transactions(it))),
-        );
-        for ticket in self.locks.take_expired(now.time) {
-            self.reply(now, ticket, Err(Rejection::Locked), out);
-        }
-        if self.leads() {
-            let actions = self.locks.due_actions(now.time, &self.replica);
-            out.extend(actions.into_iter().map(|action| Effect::Recover(Box::new(action))));
-        }
-    }
-
-    fn resume_paused(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
-        if self.is_lent() {
-            self.refer_to_leader(now, out);
-        } else if self.admission.has_paused() && !now.node.is_paused() {
-            for entry in self.admission.take_paused() {
-                self.admit(now, entry, out);
-            }
-        }
-    }
-
-    /// Refers the commands and queries that wait for the lent state to another leader.
-    fn refer_to_leader(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
-        let leader @ Some(_) = self.other_leader().filter(|_| self.trusts_peers()) else { return };
-        let paused = self.admission.take_paused().into_iter().map(|entry| entry.ticket);
-        self.refuse(now, paused, &SubmitError::NotLeader { leader }, out);
-        // Only this replica can tell whether it has caught up.
-        let own = self.reads.own();
-        let reads = self.reads.take(&|ticket| Some(ticket) != own);
-        self.refuse(now, reads, &SubmitError::NoState { leader }, out);
-    }
-
-    fn on_returned(&mut self, now: Now<'_>, mut lent: Box<AnyReplica>, out: &mut Effects<C, R>) {
-        self.replica.take_back(&mut lent);
-        self.state = State::Present;
-        self.backlog.release_held();
-        self.serve_reads(now, out);
-        self.resume_paused(now, out);
-    }
-
-    fn on_restored(
-        &mut self,
-        now: Now<'_>,
-        restored: Result<Box<AnyReplica>, String>,
-        out: &mut Effects<C, R>,
-    ) {
-        match restored {
-            Ok(mut replica) => {
-                // Only the replaced replica has seen which of the waiting entries are skipped.
-                for entry in self.backlog.entries() {
-                    replica.look_ahead(entry);
-                }
-                replica.node_bugs = self.config.node_bugs();
-                self.state = State::Present;
-                out.push(Effect::Free(mem::replace(&mut self.replica, replica)));
-            }
-            Err(reason) => self.state = State::Unreadable(reason),
-        }
-        self.report_stopped(out);
-        // There may be no entry to apply after the snapshot for a long time.
-        self.serve_reads(now, out);
-    }
-
-    #[inline]
-    fn check_caught_up(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
-        let own = if self.protocol_leader.is_none() {
-            self.set_caught_up(false, out);
-            None
-        } else if self.reads.is_own_due(now.time, self.config.timeouts.retry_after) {
-            // No state machine can decode this query. It only matters that it reaches the state.
-            let ticket = self.tickets.issue(Requester::CatchUp, Some(Bytes::new()));
-            self.unsent.reads.push(Read { ticket, level: ReadLevel::Linearizable });
-            Some((ticket, now.time))
-        } else {
-            return;
-        };
-        if let Some(previous) = self.reads.replace_own(own) {
-            self.tickets.remove(previous);
-        }
-    }
-
-    fn set_caught_up(&mut self, is_so: bool, out: &mut Effects<C, R>) {
-        if self.reads.set_caught_up(is_so) {
-            out.push(Effect::Note(Event::CaughtUp(is_so)));
-        }
-    }
-
-    #[inline]
-    fn report_behind(&mut self, out: &mut Effects<C, R>) {
-        // A leader that has stopped needs another entry to continue. So the entries that it holds
-        // must not prevent it from accepting new ones.
-        let is_exempt = self.is_stopped() && self.leads() && self.trusts_peers();
-        if let Some(is_behind) = self.backlog.behind_change(is_exempt) {
-            out.push(Effect::Protocol(ProtocolInput::Behind(is_behind)));
-        }
-    }
-
-    fn report_stopped(&mut self, out: &mut Effects<C, R>) {
-        if self.releases.set_stopped(self.is_stopped()) {
-            self.releases.review_soon();
-            out.extend(
-                [Event::Stopped(self.stop_reason()), Event::ReleasesChanged].map(Effect::Note),
-            );
-            out.push(Effect::SendRelease(None));
-            if self.config.is_leaderless {
-                out.push(Effect::Protocol(ProtocolInput::Stopped(self.is_stopped())));
-            }
-        }
-    }
-
-    fn on_peer_release(&mut self, peer: NodeId, release: Release, out: &mut Effects<C, R>) {
-        if self.releases.hear(peer, release) {
-            // The peer may have started after this node sent its report to all peers.
-            out.extend([Effect::SendRelease(Some(peer)), Effect::Note(Event::ReleasesChanged)]);
-        }
-    }
-
-    fn review_releases(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
-        if !self.leads() {
-            let reason = self.replica.stopped().map(|stopped| &stopped.reason);
-            if matches!(reason, Some(StopReason::PassedOver { .. })) && !self.is_restoring() {
-                out.push(Effect::DiscardState);
-            }
-        } else if !self.config.is_first_release {
-            match self.releases.duty(now, &self.replica) {
-                Some(Duty::HandOver(to)) => self.transfer(Some(to)),
-                Some(Duty::Raise(raise)) if self.replica.may_raise() && !self.awaits_span() => {
-                    self.call_group(now.time, &raise)
-                }
-                Some(Duty::Raise(_)) | None => {}
-            }
-            if let Some(own) = self.missing_layout() {
-                self.releases.review_later(now.time);
-                if self.replica.knows_effects() && now.node.is_region() {
-                    self.call_group(now.time, &own);
-                }
-            }
-        }
-    }
-
-    fn on_digest_timer(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
-        if !self.replica.is_settled() {
-            if self.is_on_duty(now) {
-                self.request_barrier();
-            }
-            return;
-        }
-        let applied = self.replica.applied();
-        if !self.digests.is_idle(applied) {
-            return;
-        }
-        match self.digests.latest() {
-            // A peer may have restarted since.
-            Some(report) if report.index == applied.0 => {
-                out.push(Effect::SendDigest(Box::new(report.clone())))
-            }
-            Some(_) | None => self.compute_digest(now, out),
-        }
-    }
-
-    fn compute_digest(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
-        if matches!(self.state, State::Present)
-            && !self.is_stopped()
-            && self.digests.begin(&now.node.membership())
-        {
-            out.push(Effect::ComputeDigest);
-        }
-    }
-
-    fn on_digest_computed(
-        &mut self,
-        now: Now<'_>,
-        report: Option<Box<Report>>,
-        out: &mut Effects<C, R>,
-    ) {
-        self.digests.end();
-        if let Some(report) = report {
-            self.compare(now, self.config.node, Report::clone(&report), out);
-            out.push(Effect::SendDigest(report));
-        }
-    }
-
-    fn compare(&mut self, now: Now<'_>, from: NodeId, report: Report, out: &mut Effects<C, R>) {
-        let index = Index(report.index);
-        let Some(verdict) = self.digests.compare(from, report, &now.node.membership()) else {
-            return;
-        };
-        out.push(Effect::Note(Event::Compared(index, verdict)));
-        if let Some(reason) = self.digests.divergence() {
-            out.push(Effect::MarkDiverged(reason.clone()));
-            self.report_stopped(out);
-            self.serve_reads(now, out);
         }
     }
 }

@@ -1,11 +1,11 @@
 //! How the leader sends the messages of the outbox.
 //!
-//! It sorts them into queues: one for each receiving group, and for a sink one for each sending key.
-//! A queue has one delivery in flight, so it keeps its order and delays no other queue. A new leader
-//! begins again with all messages that are not acknowledged in the log.
+//! It sorts them into queues: one for each receiving group, and for a sink one for each sending
+//! key. A queue has one delivery in flight, so it keeps its order and delays no other queue. A new
+//! leader begins again with all messages that are not acknowledged in the log.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque, btree_map::Entry},
     sync::Arc,
     time::Duration,
 };
@@ -24,7 +24,8 @@ use crate::{
 };
 
 /// The first and the longest pause before a delivery is repeated. It doubles in between.
-const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(30));
+const RETRY_MIN: Duration = Duration::from_millis(100);
+const RETRY_MAX: Duration = Duration::from_secs(30);
 
 /// The longest pause for a group, which fails mostly while it has no leader.
 const GROUP_RETRY_MAX: Duration = Duration::from_secs(2);
@@ -57,23 +58,31 @@ pub(super) struct Outbox {
 enum QueueId {
     /// A group, and the keys that it is taken to own.
     Group(GroupId, Span),
+    /// The key that sends to a sink.
     Key(Vec<u8>),
 }
 
 #[derive(Default)]
 struct Recipient {
-    /// The messages from the first one on whose group the node does not know.
+    /// The messages that are in no queue yet. They wait while the first one's group is unknown.
     unsorted: VecDeque<Item>,
     /// When to report that they wait.
     report_at: Option<Time>,
-    /// The routes by which the messages were sorted, and whether they may be outdated.
+    /// The routes by which the messages were sorted.
     routes: SortedMap<GroupId, Option<Arc<Routes>>>,
+    /// Whether a delivery has failed since the last sorting, so that the routes may be outdated.
     has_failed: bool,
     queues: BTreeMap<QueueId, Queue>,
     /// The queues without a delivery in flight, each with the time for the next one.
     waiting: BTreeSet<(Time, QueueId)>,
-    /// The id, the queue and the last revision of each delivery.
-    in_flight: Vec<(u64, QueueId, u64)>,
+    in_flight: Vec<InFlight>,
+}
+
+/// A delivery that has no answer yet.
+struct InFlight {
+    id: u64,
+    queue_id: QueueId,
+    last_revision: u64,
 }
 
 #[derive(Default)]
@@ -96,18 +105,8 @@ impl Outbox {
         replica: &AnyReplica,
         out: &mut Effects<C, R>,
     ) -> Option<Time> {
-        if self.epoch != replica.epoch() {
-            *self = Self { last_id: self.last_id, epoch: replica.epoch(), ..Self::default() };
-        }
-        let (table, mut wake_at) = (replica.effects().outbox(), Time::MAX);
-        for message in table.after(self.seen) {
-            let recipient = self
-                .recipients
-                .entry((message.kind(), message.name_text().into_owned()))
-                .or_default();
-            recipient.unsorted.push_back(message.clone());
-            self.seen = message.revision();
-        }
+        self.take_new_messages(replica);
+        let mut wake_at = None;
         for ((kind, name), recipient) in &mut self.recipients {
             if *kind == Kind::SinkMessage && replica.effects().is_suspended() {
                 continue;
@@ -120,13 +119,13 @@ impl Outbox {
                     out.push(Effect::Note(Event::UnknownRecipient(name.clone())));
                 }
                 recipient.report_at.get_or_insert(now.time + REPORT_EVERY);
-                wake_at = wake_at.min(now.time + RETRY.0);
+                wake_at = Some(earliest(wake_at, now.time + RETRY_MIN));
             }
             while recipient.in_flight.len() < IN_FLIGHT_MAX
                 && let Some((at, _)) = recipient.waiting.first()
             {
                 if *at > now.time {
-                    wake_at = wake_at.min(*at);
+                    wake_at = Some(earliest(wake_at, *at));
                     break;
                 }
                 self.last_id += 1;
@@ -135,24 +134,42 @@ impl Outbox {
                 }
             }
         }
-        Some(wake_at).filter(|at| *at < Time::MAX)
+        wake_at
+    }
+
+    /// Passes the messages that are new in the replica's table to their recipients.
+    fn take_new_messages(&mut self, replica: &AnyReplica) {
+        // After a hand-over, the same revisions may be those of other messages.
+        if self.epoch != replica.epoch() {
+            *self = Self { last_id: self.last_id, epoch: replica.epoch(), ..Self::default() };
+        }
+        for message in replica.effects().outbox().after(self.seen) {
+            let name = message.name_text().into_owned();
+            let recipient = self.recipients.entry((message.kind(), name)).or_default();
+            recipient.unsorted.push_back(message.clone());
+            self.seen = message.revision();
+        }
     }
 
     /// Notes that the receiver of a delivery has all its messages up to a revision.
     pub(super) fn on_delivered(&mut self, now: Time, id: u64, mut upto: u64, replica: &AnyReplica) {
         for recipient in self.recipients.values_mut() {
-            let Some(place) = recipient.in_flight.iter().position(|it| it.0 == id) else {
+            let Some(place) = recipient.in_flight.iter().position(|delivery| delivery.id == id)
+            else {
                 continue;
             };
-            let (_, queue_id, last) = recipient.in_flight.swap_remove(place);
+            let InFlight { queue_id, last_revision, .. } = recipient.in_flight.swap_remove(place);
             let Some(queue) = recipient.queues.get_mut(&queue_id) else { return };
-            if upto > last || replica.bugs().has(Mutant::FailedDeliveryAcknowledged) {
-                upto = last;
+            if upto > last_revision || replica.bugs().has(Mutant::FailedDeliveryAcknowledged) {
+                upto = last_revision;
             }
+            // The pause doubles, unless at least one message has arrived.
             let longest =
-                if matches!(queue_id, QueueId::Group(..)) { GROUP_RETRY_MAX } else { RETRY.1 };
-            queue.pause = (queue.pause * 2).clamp(RETRY.0, longest);
-            while let Some(message) = queue.messages.pop_front_if(|it| it.revision() <= upto) {
+                if matches!(queue_id, QueueId::Group(..)) { GROUP_RETRY_MAX } else { RETRY_MAX };
+            queue.pause = (queue.pause * 2).clamp(RETRY_MIN, longest);
+            while let Some(message) =
+                queue.messages.pop_front_if(|message| message.revision() <= upto)
+            {
                 self.arrived.push(message.revision());
                 queue.pause = Duration::ZERO;
             }
@@ -172,65 +189,78 @@ impl Outbox {
             return None;
         }
         if now >= self.acknowledge_at {
-            self.arrived.retain(|revision| replica.effects().outbox().find(*revision).is_some());
-            let first = self.arrived.chunks(ACKNOWLEDGED_MAX).next()?;
-            self.acknowledging = propose(match node.is_region() {
-                true => EffectCommand::AcknowledgeIn(self.epoch, first.to_vec()),
-                false => EffectCommand::Acknowledge(first.to_vec()),
-            });
-            self.acknowledge_at = now + RETRY.0;
+            self.arrived.retain(|revision| is_in_outbox(replica, *revision));
+            let revisions = self.arrived.chunks(ACKNOWLEDGED_MAX).next()?.to_vec();
+            let command = if node.is_region() {
+                EffectCommand::AcknowledgeIn(self.epoch, revisions)
+            } else {
+                EffectCommand::Acknowledge(revisions)
+            };
+            self.acknowledging = propose(command);
+            self.acknowledge_at = now + RETRY_MIN;
         }
         Some(self.acknowledge_at)
     }
 
     /// Notes the end of a call of the server, with its reply.
     pub(super) fn on_finished(&mut self, now: Time, call: CallId, reply: Option<u64>) {
-        if self.acknowledging.take_if(|it| *it == call).is_some() && reply.is_some() {
+        if self.acknowledging != Some(call) {
+            return;
+        }
+        self.acknowledging = None;
+        if reply.is_some() {
             self.acknowledge_at = now;
         }
     }
 }
 
 impl Recipient {
+    /// Moves the unsorted messages into their queues, up to one whose group is unknown.
     fn sort(&mut self, now: Now<'_>, name: &str, replica: &AnyReplica) {
         // A queue must have all messages for its span, so new routes apply to all messages at once.
-        if std::mem::take(&mut self.has_failed)
-            && self.routes.iter().any(|(root, it)| *it != now.node.routes(*root))
+        let has_failed = std::mem::take(&mut self.has_failed);
+        if has_failed && self.routes.iter().any(|(root, routes)| *routes != now.node.routes(*root))
         {
-            let old = std::mem::take(self);
-            self.unsorted =
-                old.queues.into_values().flat_map(|it| it.messages).chain(old.unsorted).collect();
-            self.unsorted.make_contiguous().sort_unstable_by_key(Item::revision);
+            self.dissolve_queues();
         }
         while let Some(message) = self.unsorted.pop_front() {
-            let key = || split_key(message.value()).map(|(key, _)| String::from_utf8_lossy(key));
-            let id = if message.kind() == Kind::SinkMessage {
-                QueueId::Key(message.key().to_vec())
-            } else if let Some(group) = now.node.find_group(name, key().as_deref()) {
-                match self
-                    .routes
-                    .entry(group)
-                    .or_insert_with(|| now.node.routes(group))
-                    .as_deref()
-                    .zip(split_key(message.value()))
-                {
-                    Some((Routes { layout, owners }, (key, _))) => QueueId::Group(
-                        owners.of_key(*layout, key).group(),
-                        owners.span_of(*layout, key),
-                    ),
-                    None => QueueId::Group(group, Span::default()),
+            let Some(id) = self.queue_for(now, name, &message) else {
+                if is_in_outbox(replica, message.revision()) {
+                    return self.unsorted.push_front(message);
                 }
-            } else if replica.effects().outbox().find(message.revision()).is_some() {
-                return self.unsorted.push_front(message);
-            } else {
                 continue;
             };
-            let queue = self.queues.entry(id).or_insert_with_key(|id| {
-                self.waiting.insert((now.time, id.clone()));
-                Queue::default()
-            });
-            queue.messages.push_back(message);
+            let queue = self.queues.entry(id);
+            if let Entry::Vacant(new) = &queue {
+                self.waiting.insert((now.time, new.key().clone()));
+            }
+            queue.or_default().messages.push_back(message);
         }
+    }
+
+    /// Makes all messages unsorted again, and forgets the routes and the deliveries in flight.
+    fn dissolve_queues(&mut self) {
+        let old = std::mem::take(self);
+        let queued = old.queues.into_values().flat_map(|queue| queue.messages);
+        self.unsorted = queued.chain(old.unsorted).collect();
+        self.unsorted.make_contiguous().sort_unstable_by_key(Item::revision);
+    }
+
+    /// Returns the queue of a message, or `None` if the node does not know the receiving group.
+    fn queue_for(&mut self, now: Now<'_>, name: &str, message: &Item) -> Option<QueueId> {
+        if message.kind() == Kind::SinkMessage {
+            return Some(QueueId::Key(message.key().to_vec()));
+        }
+        let key = split_key(message.value()).map(|(key, _)| key);
+        let group = now.node.find_group(name, key.map(String::from_utf8_lossy).as_deref())?;
+        let routes = self.routes.entry(group).or_insert_with(|| now.node.routes(group));
+        if let Some(Routes { layout, owners }) = routes.as_deref()
+            && let Some(key) = key
+        {
+            let region = owners.of_key(*layout, key).group();
+            return Some(QueueId::Group(region, owners.span_of(*layout, key)));
+        }
+        Some(QueueId::Group(group, Span::default()))
     }
 
     /// Returns the delivery of the first waiting queue, or removes that queue if it is empty.
@@ -244,10 +274,8 @@ impl Recipient {
             1
         };
         // An operator may have dropped a message.
-        let kept = queue
-            .messages
-            .iter()
-            .filter(|it| replica.effects().outbox().find(it.revision()).is_some());
+        let kept =
+            queue.messages.iter().filter(|message| is_in_outbox(replica, message.revision()));
         let messages = ENTRY_LIMIT.take(&mut kept.take(count));
         let Some(last) = messages.last().cloned() else {
             self.queues.remove(&queue_id);
@@ -255,21 +283,30 @@ impl Recipient {
         };
         let receiver = match &queue_id {
             QueueId::Group(group, receivers) => {
-                let senders =
-                    replica.ownership().and_then(|it| it.span.clone()).unwrap_or_default();
-                let command = match (Spans {
+                let senders = replica.ownership().and_then(|ownership| ownership.span.clone());
+                let spans = Spans {
                     layout: replica.layout(),
-                    senders,
+                    senders: senders.unwrap_or_default(),
                     receivers: receivers.clone(),
-                }) {
-                    spans if spans.is_all() => EffectCommand::Deliver { from, messages },
-                    spans => EffectCommand::DeliverWithin { from, spans, messages },
+                };
+                let command = if spans.is_all() {
+                    EffectCommand::Deliver { from, messages }
+                } else {
+                    EffectCommand::DeliverWithin { from, spans, messages }
                 };
                 Receiver::Group(*group, command.to_request())
             }
             QueueId::Key(_) => Receiver::Sink,
         };
-        self.in_flight.push((id, queue_id, last.revision()));
+        self.in_flight.push(InFlight { id, queue_id, last_revision: last.revision() });
         Some(Delivery { id, last, receiver })
     }
+}
+
+fn earliest(known: Option<Time>, time: Time) -> Time {
+    known.map_or(time, |known| known.min(time))
+}
+
+fn is_in_outbox(replica: &AnyReplica, revision: u64) -> bool {
+    replica.effects().outbox().find(revision).is_some()
 }

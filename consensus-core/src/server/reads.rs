@@ -1,21 +1,40 @@
 //! Reads that wait until the replica has applied their index.
 //!
-//! The server has a read of its own. After its start, and after each time without a leader, it may
-//! lack many entries. Once it can answer a linearizable read, it has caught up.
+//! After its start, and after each time without a leader, a replica may lack many entries. So the
+//! server requests a linearizable read, the catch-up read. Once it can answer that, it has caught
+//! up.
 
 use std::{collections::BTreeSet, time::Duration};
 
+use bytes::Bytes;
+
+use super::{
+    Effect, Effects, Event, Now, Server,
+    byzantine::is_signed,
+    tickets::{Requester, own_attempt},
+};
 use crate::{
     base::time::Time,
-    contract::{log::Index, process::Ticket},
+    contract::{
+        error::SubmitError,
+        log::Index,
+        process::Ticket,
+        read::{Read, ReadLevel},
+    },
+    state::replica::{Mutant, Rejection},
 };
 
 #[derive(Default)]
 pub(super) struct Reads {
     waiting: BTreeSet<(Index, Ticket)>,
-    /// The server's own read, and when it was requested.
-    own: Option<(Ticket, Time)>,
+    catch_up: Option<CatchUpRead>,
     has_caught_up: bool,
+}
+
+#[derive(Clone, Copy)]
+struct CatchUpRead {
+    ticket: Ticket,
+    requested_at: Time,
 }
 
 impl Reads {
@@ -30,13 +49,19 @@ impl Reads {
 
     /// Removes a read whose index is applied.
     pub(super) fn pop_ready(&mut self, applied: Index) -> Option<Ticket> {
-        self.waiting.first().filter(|(at, _)| *at <= applied)?;
+        let (at, _) = self.waiting.first()?;
+        if *at > applied {
+            return None;
+        }
         self.waiting.pop_first().map(|(_, ticket)| ticket)
     }
 
     /// Removes the reads for which `is_taken` is true.
     pub(super) fn take(&mut self, is_taken: &dyn Fn(Ticket) -> bool) -> Vec<Ticket> {
-        self.waiting.extract_if(.., |(_, ticket)| is_taken(*ticket)).map(|(_, it)| it).collect()
+        self.waiting
+            .extract_if(.., |(_, ticket)| is_taken(*ticket))
+            .map(|(_, ticket)| ticket)
+            .collect()
     }
 
     pub(super) fn has_caught_up(&self) -> bool {
@@ -44,22 +69,145 @@ impl Reads {
     }
 
     /// Returns whether that is a change.
-    pub(super) fn set_caught_up(&mut self, is_so: bool) -> bool {
-        std::mem::replace(&mut self.has_caught_up, is_so) != is_so
+    pub(super) fn set_caught_up(&mut self, has_caught_up: bool) -> bool {
+        std::mem::replace(&mut self.has_caught_up, has_caught_up) != has_caught_up
     }
 
-    /// Returns whether the server must request its own read: the last one may be lost or refused.
+    /// Returns whether to request the catch-up read. The last one may be lost or refused.
     #[inline]
-    pub(super) fn is_own_due(&self, now: Time, retry_after: Duration) -> bool {
-        !self.has_caught_up && self.own.is_none_or(|(_, at)| now >= at + retry_after)
+    fn is_catch_up_due(&self, now: Time, retry_after: Duration) -> bool {
+        !self.has_caught_up
+            && self.catch_up.is_none_or(|read| now >= read.requested_at + retry_after)
     }
 
-    pub(super) fn own(&self) -> Option<Ticket> {
-        self.own.map(|(ticket, _)| ticket)
+    pub(super) fn catch_up_ticket(&self) -> Option<Ticket> {
+        self.catch_up.map(|read| read.ticket)
     }
 
-    /// Replaces the server's own read. Returns the ticket of the previous one.
-    pub(super) fn replace_own(&mut self, own: Option<(Ticket, Time)>) -> Option<Ticket> {
-        std::mem::replace(&mut self.own, own).map(|(ticket, _)| ticket)
+    /// Replaces the catch-up read. Returns the ticket of the previous one.
+    fn replace_catch_up(&mut self, read: Option<CatchUpRead>) -> Option<Ticket> {
+        std::mem::replace(&mut self.catch_up, read).map(|previous| previous.ticket)
+    }
+}
+
+impl<C, R> Server<C, R> {
+    /// Takes a read that the protocol has confirmed. It is answered once `at` is applied.
+    #[inline]
+    pub(super) fn on_read_ready(
+        &mut self,
+        now: Now<'_>,
+        ticket: Ticket,
+        at: Index,
+        out: &mut Effects<C, R>,
+    ) {
+        let at = if self.has_bug(Mutant::ReadBeforeApplied) { Index::ZERO } else { at };
+        self.reads.wait(at, ticket);
+        self.serve_reads(now, out);
+    }
+
+    /// Answers the reads whose index is applied. A stopped replica refuses the others, so that
+    /// another node answers them.
+    pub(super) fn serve_reads(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
+        if self.reads.is_empty() {
+            return;
+        }
+        if self.is_lent() && !self.has_bug(Mutant::LentStateRead) {
+            self.refer_to_leader(now, out);
+        } else if !self.has_diverged() {
+            while let Some(ticket) = self.reads.pop_ready(self.replica.applied()) {
+                self.read(now, ticket, now.time, out);
+            }
+        }
+        if self.is_stopped() {
+            let error = match self.other_leader() {
+                None => SubmitError::NotLeader { leader: None },
+                leader => SubmitError::NoState { leader },
+            };
+            let waiting = self.reads.take(&|_| true);
+            self.refuse(now, waiting, &error, out);
+        }
+    }
+
+    /// Answers a query from the state, or lets it wait for a lock. It has waited since `since`.
+    pub(super) fn read(
+        &mut self,
+        now: Now<'_>,
+        ticket: Ticket,
+        since: Time,
+        out: &mut Effects<C, R>,
+    ) {
+        if self.waits_for_barrier(ticket) {
+            return;
+        }
+        let reply = match self.query(ticket) {
+            // The caller has given up.
+            None => Err(Rejection::Malformed),
+            Some(_) if self.awaits_span() => Err(Rejection::Moved),
+            Some(query) => self.replica.query(query),
+        };
+        self.count_query_as_load(ticket);
+        // All replicas must give a remote client the same answer, so that client asks again.
+        if reply == Err(Rejection::Locked) && !is_signed(ticket) {
+            return self.locks.hold_read(ticket, since);
+        }
+        self.reply(now, ticket, reply, out);
+    }
+
+    /// Returns the query of a waiting request, if that is a read.
+    pub(super) fn query(&self, ticket: Ticket) -> Option<&Bytes> {
+        match own_attempt(ticket) {
+            Some(attempt) => self.client.query(attempt),
+            None if is_signed(ticket) => self.signed_replies.query(ticket),
+            None => self.tickets.query(ticket),
+        }
+    }
+
+    /// Removes the reads whose callers on this node have given up.
+    pub(super) fn drop_abandoned_reads(&mut self) {
+        let is_abandoned =
+            |ticket| own_attempt(ticket).is_some_and(|attempt| !self.client.awaits(attempt));
+        self.reads.take(&is_abandoned);
+    }
+
+    #[inline]
+    pub(super) fn is_catching_up(&self) -> bool {
+        !self.reads.has_caught_up() && self.protocol_leader.is_some()
+    }
+
+    /// Requests the catch-up read when it is due, and gives it up while there is no leader.
+    #[inline]
+    pub(super) fn check_caught_up(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
+        let catch_up = if self.protocol_leader.is_none() {
+            self.set_caught_up(false, out);
+            None
+        } else if self.reads.is_catch_up_due(now.time, self.config.timeouts.retry_after) {
+            // No state machine can decode this query. It only matters that it reaches the state.
+            let ticket = self.tickets.issue(Requester::CatchUp, Some(Bytes::new()));
+            self.unsent.reads.push(Read { ticket, level: ReadLevel::Linearizable });
+            Some(CatchUpRead { ticket, requested_at: now.time })
+        } else {
+            return;
+        };
+        if let Some(previous) = self.reads.replace_catch_up(catch_up) {
+            self.tickets.remove(previous);
+        }
+    }
+
+    pub(super) fn on_catch_up_answered(
+        &mut self,
+        refusal: Option<&SubmitError>,
+        out: &mut Effects<C, R>,
+    ) {
+        // A witness has no state, so it lacks nothing. Without a leader there are no witnesses, and
+        // a running replica gives the same refusal while it is behind.
+        let needs_no_state = matches!(refusal, Some(SubmitError::NoState { .. }))
+            && (!self.config.is_leaderless || self.is_stopped());
+        self.set_caught_up(refusal.is_none() || needs_no_state, out);
+    }
+
+    fn set_caught_up(&mut self, has_caught_up: bool, out: &mut Effects<C, R>) {
+        if self.reads.set_caught_up(has_caught_up) {
+            out.push(Effect::Note(Event::CaughtUp(has_caught_up)));
+        }
     }
 }

@@ -5,10 +5,13 @@ use std::mem;
 
 use bytes::Bytes;
 
-use super::{Effects, Now, Server, State};
+use super::{Effects, Now, Server};
 use crate::{
     base::time::Time,
-    contract::process::Submission,
+    contract::{
+        log::Decided,
+        process::{Submission, Ticket},
+    },
     state::{
         ranges::{Action, HandOver, Layout, Next, Progress, Step},
         replica::{Batch, EnvelopeRef, GroupCommand, Rejection, Size, with_key_of},
@@ -21,45 +24,58 @@ const SAMPLES_MAX: usize = 128;
 
 #[derive(Default)]
 pub(super) struct RegionWork {
-    /// The entries that wait for a hand-over, each with when it began to.
-    pub(super) held: Vec<(Time, Submission)>,
+    /// The entries that wait for a hand-over, oldest first, each with the time of its arrival.
+    held: Vec<(Time, Submission)>,
     /// The calls since the last measurement, and its time.
     calls: u64,
     since: Time,
-    /// The key of one in 2^`thinned` requests.
-    called: Vec<String>,
+    /// The key of one in 2^`halvings` requests.
+    sampled_keys: Vec<String>,
     requests: u64,
-    thinned: u32,
+    halvings: u32,
     /// Whether the states were measured for the next report of the size.
     are_states_measured: bool,
 }
 
 impl RegionWork {
-    /// Counts a request with so many calls.
-    #[inline]
-    pub(super) fn count(&mut self, calls: u8, request: &Bytes, is_entry: bool) {
-        (self.calls, self.requests) = (self.calls + u64::from(calls), self.requests + 1);
-        if self.requests.trailing_zeros() >= self.thinned {
-            self.sample(if is_entry { first_call(request) } else { Some(request.clone()) });
-        }
+    pub(super) fn hold(&mut self, now: Time, entry: Submission) {
+        self.held.push((now, entry));
     }
 
-    fn sample(&mut self, call: Option<Bytes>) {
-        self.called.extend(
-            call.and_then(|it| with_key_of(&it, |key| String::from_utf8_lossy(key).into_owned())),
-        );
-        if self.called.len() == SAMPLES_MAX {
-            self.called = mem::take(&mut self.called).into_iter().step_by(2).collect();
-            self.thinned += 1;
+    #[inline]
+    pub(super) fn has_held(&self) -> bool {
+        !self.held.is_empty()
+    }
+
+    /// Counts a request with so many calls. Returns whether it belongs in the sample.
+    #[inline]
+    fn count(&mut self, calls: u8) -> bool {
+        self.calls += u64::from(calls);
+        self.requests += 1;
+        self.requests.trailing_zeros() >= self.halvings
+    }
+
+    /// Adds the key of a call to the sample. A full sample is halved, and so is the rate of
+    /// sampling.
+    fn sample(&mut self, call: &[u8]) {
+        let Some(key) = with_key_of(call, |key| String::from_utf8_lossy(key).into_owned()) else {
+            return;
+        };
+        self.sampled_keys.push(key);
+        if self.sampled_keys.len() == SAMPLES_MAX {
+            self.sampled_keys = mem::take(&mut self.sampled_keys).into_iter().step_by(2).collect();
+            self.halvings += 1;
         }
     }
 }
 
+/// Returns the first command or query in an entry. It stands for the entry in the sample.
 fn first_call(entry: &Bytes) -> Option<Bytes> {
     match (Batch::in_entry(entry), GroupCommand::in_entry(entry)) {
-        (Some(mut batch), _) => batch.next().map(|it| entry.slice_ref(it)),
-        (_, Some(GroupCommand::Transaction(it))) => {
-            it.calls().first().map(|(Call::Command(it) | Call::Query(it))| it.clone())
+        (Some(mut batch), _) => batch.next().map(|command| entry.slice_ref(command)),
+        (_, Some(GroupCommand::Transaction(transaction))) => {
+            let (Call::Command(call) | Call::Query(call)) = transaction.calls().first()?;
+            Some(call.clone())
         }
         (None, _) => EnvelopeRef::command(entry),
     }
@@ -73,8 +89,10 @@ impl<C, R> Server<C, R> {
         process: &mut HandOver,
         reply: &Progress,
     ) -> Option<Next> {
-        (matches!(self.state, State::Present) && !self.is_stopped())
-            .then(|| process.step(now, &mut self.replica, reply.clone()))
+        if !self.has_state() || self.is_stopped() {
+            return None;
+        }
+        Some(process.step(now, &mut self.replica, reply.clone()))
     }
 
     /// Returns whether the region was called since it was last measured.
@@ -86,7 +104,7 @@ impl<C, R> Server<C, R> {
     ///
     /// A host calls this with pauses, so that a large region does not keep its callers waiting.
     pub fn prepare_measurement(&mut self) -> bool {
-        let is_done = !matches!(self.state, State::Present) || self.replica.measure_states();
+        let is_done = !self.has_state() || self.replica.measure_states();
         self.region.are_states_measured = is_done;
         is_done
     }
@@ -103,14 +121,46 @@ impl<C, R> Server<C, R> {
         }
         let work = &mut self.region;
         work.are_states_measured = false;
-        let millis = now.since(mem::replace(&mut work.since, now)).as_millis() as u64;
-        let (calls, called) = (mem::take(&mut work.calls), mem::take(&mut work.called));
-        work.thinned = 0;
-        let size = matches!(self.state, State::Present).then(|| self.replica.size(&called))??;
-        let key_percent = (self.replica.key_usage(self.stamps.latest() + self.stamps.age(now)).kept
-            * 100
-            / self.config.keys_max.max(1)) as u64;
-        Some(Size { calls: calls * 1_000 / millis.max(1), key_percent, ..size })
+        let elapsed_ms = now.since(work.since).as_millis() as u64;
+        work.since = now;
+        let calls = mem::take(&mut work.calls);
+        let sampled_keys = mem::take(&mut work.sampled_keys);
+        work.halvings = 0;
+        if !self.has_state() {
+            return None;
+        }
+        let size = self.replica.size(&sampled_keys)?;
+        let wall = self.stamps.latest() + self.stamps.age(now);
+        let idempotency_keys = self.replica.key_usage(wall).kept;
+        let key_percent = (idempotency_keys * 100 / self.config.keys_max.max(1)) as u64;
+        let calls_per_second = calls * 1_000 / elapsed_ms.max(1);
+        Some(Size { calls: calls_per_second, key_percent, ..size })
+    }
+
+    /// Counts an applied entry towards the load of a region, if this node has proposed it.
+    #[inline]
+    pub(super) fn count_entry_as_load(&mut self, entry: &Decided, calls: u8) {
+        if self.config.root.is_none() || entry.ticket.is_none() {
+            return;
+        }
+        let Some(command) = &entry.command else { return };
+        let is_sampled = self.region.count(calls);
+        if is_sampled && let Some(call) = first_call(command) {
+            self.region.sample(&call);
+        }
+    }
+
+    /// Counts a query towards the load of a region, if this node leads.
+    #[inline]
+    pub(super) fn count_query_as_load(&mut self, ticket: Ticket) {
+        if self.config.root.is_none() || !self.leads() {
+            return;
+        }
+        let Some(query) = self.query(ticket).cloned() else { return };
+        let is_sampled = self.region.count(1);
+        if is_sampled {
+            self.region.sample(&query);
+        }
     }
 
     /// Returns whether the group was made for a split that has not reached it.
@@ -120,7 +170,8 @@ impl<C, R> Server<C, R> {
             && self.replica.ownership().is_none()
     }
 
-    /// Returns the entry that the root of a family in ranges needs before its first command.
+    /// Returns the entry that a root with the layout `range` needs before its first command, unless
+    /// that entry is applied.
     pub(super) fn missing_layout(&self) -> Option<GroupCommand> {
         let is_missing = self.config.root == Some((self.config.group, Layout::Range))
             && self.replica.ownership().is_none();
@@ -129,16 +180,37 @@ impl<C, R> Server<C, R> {
         })
     }
 
+    /// Proposes the missing layout if the group is ready for it, and looks again later.
+    pub(super) fn propose_missing_layout(&mut self, now: Now<'_>) {
+        let Some(command) = self.missing_layout() else { return };
+        self.releases.review_later(now.time);
+        if self.replica.knows_effects() && now.node.is_region() {
+            self.call_group(now.time, &command);
+        }
+    }
+
     /// Returns whether an entry must wait because a region is new. Before it is raised, idempotency
     /// keys would follow the rules of the first release.
-    pub(super) fn is_too_early(&self, now: Now<'_>, entry: &Bytes) -> bool {
-        (!self.replica.knows_effects() || self.awaits_span() || self.missing_layout().is_some())
+    #[inline]
+    pub(super) fn is_too_early_for_region(&self, now: Now<'_>, entry: &Bytes) -> bool {
+        if self.config.root.is_none() {
+            return false;
+        }
+        let is_new =
+            !self.replica.knows_effects() || self.awaits_span() || self.missing_layout().is_some();
+        is_new
             && now.node.is_region()
             && EnvelopeRef::command(entry).is_some()
             && matches!(
                 GroupCommand::in_entry(entry),
                 None | Some(GroupCommand::Transaction(_) | GroupCommand::Effect(_))
             )
+    }
+
+    /// Returns whether an entry is for keys that a hand-over is moving.
+    #[inline]
+    pub(super) fn waits_for_hand_over(&self, entry: &Bytes) -> bool {
+        self.replica.holds_entries() && self.replica.must_hold(entry)
     }
 
     /// Admits the held entries if their hand-over has gone on, and refuses those that have waited

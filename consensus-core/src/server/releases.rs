@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use super::{Config, Now, Refusal};
+use super::{Config, Effect, Effects, Event, Now, Refusal, Server};
 use crate::{
     base::{codec::Decode, time::Time},
     contract::membership::voters::NodeId,
     state::{
         effects::EFFECTS_FROM,
         releases::{Duty, Release, Releases},
-        replica::{AnyReplica, EnvelopeRef, GroupCommand, TRANSACTIONS_FROM, Versions},
+        replica::{AnyReplica, EnvelopeRef, GroupCommand, StopReason, TRANSACTIONS_FROM, Versions},
     },
 };
 
@@ -29,11 +29,11 @@ pub(super) struct MemberReleases {
 
 impl MemberReleases {
     pub(super) fn new(config: &Config, replica: &AnyReplica) -> Self {
-        let own = Release::of_type(replica.state_type(), replica.program())
+        let own_release = Release::of_type(replica.state_type(), replica.program())
             .with_key_lifetime(config.key_lifetime)
             .with_framework(config.framework_version);
-        let known =
-            Releases::new(own, config.version_max).tolerating(config.faulty_max.unwrap_or(0));
+        let known = Releases::new(own_release, config.version_max)
+            .tolerating(config.faulty_max.unwrap_or(0));
         Self {
             node: config.node,
             known,
@@ -124,7 +124,7 @@ impl MemberReleases {
         if replica.awaits_effects(command)
             && let Some(node) = self.known.find_older(
                 EFFECTS_FROM,
-                membership().members().filter(|it| self.known.of(*it).is_some()),
+                membership().members().filter(|member| self.known.of(*member).is_some()),
             )
         {
             return Err(Refusal::UnknownCommand(format!(
@@ -146,18 +146,79 @@ impl MemberReleases {
         Ok(())
     }
 
-    /// Returns whether an entry may be sent to a leader. One without effects would lose them.
+    /// Returns whether an entry may be sent to the leader `to`. If its release does not know
+    /// effects, it would lose those of the entry's command.
     #[inline]
     pub(super) fn may_send(&self, to: NodeId, replica: &AnyReplica, entry: &bytes::Bytes) -> bool {
-        let has_effects = replica.knows_effects()
+        let knows_effects = |release: &Release| release.versions().framework >= EFFECTS_FROM;
+        let leader_knows_effects = replica.knows_effects()
             || to == self.node
-            || self.known.of(to).is_some_and(|it| it.versions().framework >= EFFECTS_FROM);
-        self.known.may_send(to, entry)
-            && (has_effects
-                || EnvelopeRef::command(entry).is_none_or(|it| !replica.awaits_effects(&it)))
+            || self.known.of(to).is_some_and(knows_effects);
+        let would_lose_effects = !leader_knows_effects
+            && EnvelopeRef::command(entry).is_some_and(|command| replica.awaits_effects(&command));
+        self.known.may_send(to, entry) && !would_lose_effects
     }
 
     pub(super) fn are_all_stopped(&self, now: Now<'_>) -> bool {
         self.known.are_all_stopped(self.node, now.node.membership().voters().voters())
+    }
+}
+
+impl<C, R> Server<C, R> {
+    /// Returns the releases of the members.
+    pub fn releases(&self) -> &Releases {
+        self.releases.known()
+    }
+
+    pub(super) fn on_peer_release(
+        &mut self,
+        peer: NodeId,
+        release: Release,
+        out: &mut Effects<C, R>,
+    ) {
+        if self.releases.hear(peer, release) {
+            // The peer may have started after this node sent its report to all peers.
+            out.extend([Effect::SendRelease(Some(peer)), Effect::Note(Event::ReleasesChanged)]);
+        }
+    }
+
+    pub(super) fn on_peer_reachable(&mut self, peer: NodeId, out: &mut Effects<C, R>) {
+        self.releases.review_soon();
+        out.push(Effect::SendRelease(Some(peer)));
+    }
+
+    /// Reports a change of the group's versions, and reviews the releases if that is due.
+    #[inline]
+    pub(super) fn check_releases(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
+        if self.releases.set_versions(self.rules().versions()) {
+            // The review proposes the layout, which the new versions may allow.
+            if self.missing_layout().is_some() {
+                self.releases.review_soon();
+            }
+            out.push(Effect::Note(Event::ReleasesChanged));
+        }
+        if self.releases.take_review(now.time) {
+            self.review_releases(now, out);
+        }
+    }
+
+    /// Lets a leader raise the group's versions, or pass on the leadership. A follower that has
+    /// stopped because an entry was passed over discards its state, so that it gets a snapshot.
+    fn review_releases(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
+        if !self.leads() {
+            let reason = self.replica.stopped().map(|stopped| &stopped.reason);
+            if matches!(reason, Some(StopReason::PassedOver { .. })) && !self.is_restoring() {
+                out.push(Effect::DiscardState);
+            }
+        } else if !self.config.is_first_release {
+            match self.releases.duty(now, &self.replica) {
+                Some(Duty::HandOver(to)) => self.transfer(Some(to)),
+                Some(Duty::Raise(raise)) if self.replica.may_raise() && !self.awaits_span() => {
+                    self.call_group(now.time, &raise)
+                }
+                Some(Duty::Raise(_)) | None => {}
+            }
+            self.propose_missing_layout(now);
+        }
     }
 }

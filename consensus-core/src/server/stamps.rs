@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::{Now, Server};
+use super::{Effect, Effects, Event, Now, Server};
 use crate::{
     base::time::{Time, WallTime},
-    state::replica::{AnyReplica, VoterClocks},
+    state::replica::{AnyReplica, GroupCommand, VoterClocks},
 };
 
 /// The first version of the framework in which replicas know `GroupCommand::Advance`.
@@ -40,7 +40,7 @@ impl Stamps {
         if self.clocks.is_ahead() { self.latest.since(log) } else { Duration::ZERO }
     }
 
-    /// Returns how long ago that time stamp was read.
+    /// Returns how long ago the clocks were read for the latest time stamp.
     pub(super) fn age(&self, now: Time) -> Duration {
         now.since(self.read_at)
     }
@@ -51,6 +51,7 @@ impl Stamps {
         self.due = Time::ZERO;
     }
 
+    /// Returns whether the latest time stamp can be used without reading the clocks again.
     #[inline]
     pub(super) fn is_current(&self, now: Time, log: WallTime) -> bool {
         now == self.read_at && now < self.due && log <= self.latest
@@ -71,7 +72,8 @@ impl Stamps {
         }
         // Under PBFT, the primary's clock may have moved the time in the log far ahead.
         let has_jumped = log > self.latest;
-        (self.latest, self.read_at) = (self.clocks.stamp(time, node.clocks(time), log), time);
+        self.latest = self.clocks.stamp(time, node.clocks(time), log);
+        self.read_at = time;
         is_due || has_jumped
     }
 
@@ -98,7 +100,30 @@ impl<C, R> Server<C, R> {
 
     /// Returns by how many percent the time in the log is slowed while it is ahead.
     pub fn log_time_slowdown(&self) -> u8 {
-        // Under PBFT, an entry must have about the time of the clocks, so the log's time stands still.
+        // Under PBFT, an entry must have about the time of the clocks, so the log's time stands
+        // still.
         if self.config.faulty_max.is_some() { 100 } else { self.config.clock_slew }
+    }
+
+    /// Returns the time stamp for commands. If clocks were corrected, a leader also proposes to
+    /// advance the time in the log.
+    #[inline]
+    pub(super) fn stamp(&mut self, now: Now<'_>, out: &mut Effects<C, R>) -> WallTime {
+        let log = self.replica.now();
+        if self.stamps.is_current(now.time, log) {
+            return self.stamps.latest();
+        }
+        let may_have_jumped = self.stamps.read(now, log);
+        if may_have_jumped {
+            out.push(Effect::Note(Event::VoterTime(self.stamps.latest())));
+            if self.leads()
+                && self.trusts_peers()
+                && let Some(to) = self.stamps.due_advance(now, &self.replica)
+            {
+                out.push(Effect::Note(Event::TimeAdvanced));
+                self.call_group(now.time, &GroupCommand::Advance { to });
+            }
+        }
+        self.stamps.latest()
     }
 }

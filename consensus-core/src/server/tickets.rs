@@ -30,8 +30,13 @@ pub(super) enum Requester<R> {
 
 pub(super) struct Tickets<R> {
     last: Ticket,
-    /// Each requester, with its query if it reads.
-    requests: Table<Ticket, (Requester<R>, Option<Bytes>)>,
+    requests: Table<Ticket, Waiting<R>>,
+}
+
+struct Waiting<R> {
+    requester: Requester<R>,
+    /// The query, if the request is a read.
+    query: Option<Bytes>,
 }
 
 impl<R> Tickets<R> {
@@ -41,7 +46,7 @@ impl<R> Tickets<R> {
 
     pub(super) fn issue(&mut self, requester: Requester<R>, query: Option<Bytes>) -> Ticket {
         self.last.0 += 1;
-        self.requests.insert(self.last, (requester, query));
+        self.requests.insert(self.last, Waiting { requester, query });
         self.last
     }
 
@@ -50,11 +55,11 @@ impl<R> Tickets<R> {
     }
 
     pub(super) fn query(&self, ticket: Ticket) -> Option<&Bytes> {
-        self.requests.get(ticket)?.1.as_ref()
+        self.requests.get(ticket)?.query.as_ref()
     }
 
     pub(super) fn remove(&mut self, ticket: Ticket) -> Option<Requester<R>> {
-        self.requests.remove(ticket).map(|(requester, _)| requester)
+        self.requests.remove(ticket).map(|waiting| waiting.requester)
     }
 }
 

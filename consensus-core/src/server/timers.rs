@@ -66,8 +66,9 @@ impl Timers {
         }
         let Some(first) = replica.effects().timers().first() else { return };
         let left = first.time().since(wall);
+        let tolerated = (left / UNLOGGED_SHARE).min(UNLOGGED_MAX);
         if !left.is_zero()
-            && unlogged >= (left / UNLOGGED_SHARE).min(UNLOGGED_MAX)
+            && unlogged >= tolerated
             && !replica.node_bugs.has(NodeMutant::SlowTimeNotLogged)
         {
             self.firing = propose(EffectCommand::Fire { behind: None });
@@ -82,15 +83,16 @@ impl Timers {
         replica: &AnyReplica,
         propose: &mut dyn FnMut(EffectCommand) -> Option<CallId>,
     ) -> Option<Time> {
-        let first = replica.effects().timers().first().filter(|_| {
-            self.firing.is_none() && !replica.effects().is_suspended() && !replica.is_outbox_full()
-        })?;
-        let due = (now + first.time().since(wall).min(SLEEP_MAX))
-            .max(self.not_before)
-            .max(self.is_new_leader_until);
+        let first = replica.effects().timers().first()?;
+        if self.firing.is_some() || replica.effects().is_suspended() || replica.is_outbox_full() {
+            return None;
+        }
+        let sleep = first.time().since(wall).min(SLEEP_MAX);
+        let due = (now + sleep).max(self.not_before).max(self.is_new_leader_until);
         if due > now {
             return Some(due);
         }
+        // One entry fires the due timers that are not locked. Another waits for the first lock.
         for (timer, is_locked) in replica.due_timers(wall) {
             if !is_locked {
                 self.firing = propose(EffectCommand::Fire { behind: None });
@@ -107,13 +109,19 @@ impl Timers {
 
     /// Notes the end of a call of the server, with its reply.
     pub(super) fn on_finished(&mut self, now: Time, call: CallId, reply: Option<u64>) {
-        self.waiting.take_if(|it| *it == call);
-        if self.firing.take_if(|it| *it == call).is_some() {
-            match reply.unwrap_or(0) as usize {
-                0 => self.not_before = now + RETRY,
-                fired if fired > ENTRY_LIMIT.items / 2 => self.not_before = now,
-                _ => {}
-            }
+        if self.waiting == Some(call) {
+            self.waiting = None;
+        }
+        if self.firing != Some(call) {
+            return;
+        }
+        self.firing = None;
+        let fired = reply.unwrap_or(0) as usize;
+        if fired == 0 {
+            self.not_before = now + RETRY;
+        } else if fired > ENTRY_LIMIT.items / 2 {
+            // The entry may have been full, so more timers may be due.
+            self.not_before = now;
         }
     }
 }
