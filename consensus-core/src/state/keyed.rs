@@ -174,9 +174,15 @@ impl<S: StateMachine> StateMachine for Keyed<S> {
     fn withhold(&mut self, known: &[String]) {
         match &self.last {
             Some(last) => {
-                self.states.get_mut(last).into_iter().for_each(|state| state.withhold(known))
+                if let Some(state) = self.states.get_mut(last) {
+                    state.withhold(known);
+                }
             }
-            None => self.states.values_mut().for_each(|state| state.withhold(known)),
+            None => {
+                for state in self.states.values_mut() {
+                    state.withhold(known);
+                }
+            }
         }
     }
 

@@ -380,7 +380,8 @@ impl<S> Cx<S> {
     ///
     /// Anyone who can read the log can predict them, so do not use them for secrets.
     pub fn rng(&mut self) -> &mut ChaCha12Rng {
-        let (group, mut index) = (self.group.0, u128::from(self.index.0));
+        let group = self.group.0;
+        let mut index = u128::from(self.index.0);
         if self.is_typed && self.rng.is_none() && self.collected.counter.is_some() {
             index = u128::from(self.next_number()) << 64;
         }

@@ -58,7 +58,9 @@ impl StateDigest {
     #[doc(hidden)]
     #[must_use]
     pub fn with_effects(mut self, digest: Option<u64>) -> Self {
-        self.fields.extend(digest.map(|it| ("timers, events or messages".to_owned(), it)));
+        if let Some(digest) = digest {
+            self.fields.insert("timers, events or messages".to_owned(), digest);
+        }
         self
     }
 

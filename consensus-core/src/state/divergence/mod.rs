@@ -76,19 +76,21 @@ impl Reports {
         let own = report(node)?;
         let voters = || membership.voters().voters();
         let comparable = || {
-            voters().filter_map(report).filter(|it| {
-                (it.schema, &it.digest.skipped) == (own.schema, &own.digest.skipped)
+            voters().filter_map(report).filter(|report| {
+                (report.schema, &report.digest.skipped) == (own.schema, &own.digest.skipped)
                     || self.bugs.has(Mutant::OtherSchemaCompared)
             })
         };
         let needed =
             if self.bugs.has(Mutant::MinorityDecides) { 1 } else { voters().count() / 2 + 1 };
         let differences = |other: &Report| own.digest.differences(&other.digest);
-        match comparable().find(|it| comparable().filter(|other| other == it).count() >= needed) {
+        let votes_for =
+            |candidate: &Report| comparable().filter(|report| *report == candidate).count();
+        match comparable().find(|report| votes_for(report) >= needed) {
             Some(agreed) if agreed.digest == own.digest => Some(Verdict::Agrees),
             Some(agreed) => Some(Verdict::Diverged(differences(agreed))),
             None => comparable()
-                .find(|it| it.digest != own.digest)
+                .find(|report| report.digest != own.digest)
                 .map(differences)
                 .map(Verdict::Disputed),
         }

@@ -125,7 +125,8 @@ impl Releases {
             }
             return replica.check_entry(entry).map_err(NotAdmitted::Unreadable);
         }
-        if matches!(group_command, Some(GroupCommand::KeyLifetime(it)) if it != self.own().key_lifetime)
+        if let Some(GroupCommand::KeyLifetime(lifetime)) = group_command
+            && lifetime != self.own().key_lifetime
         {
             return Err(NotAdmitted::Unreadable("this node has another key lifetime".to_owned()));
         }
@@ -150,7 +151,8 @@ impl Releases {
         is_reached: impl Fn(NodeId) -> bool,
     ) -> Option<Duty> {
         if self.own().is_stopped() {
-            let voters = membership.voters().voters().filter(|it| !membership.is_witness(*it));
+            let voters =
+                membership.voters().voters().filter(|voter| !membership.is_witness(*voter));
             return self.successor(here, voters, is_reached).map(Duty::HandOver);
         }
         let is_early = replica.bugs().has(Mutant::RaisedTooEarly);
@@ -161,8 +163,9 @@ impl Releases {
         }
         // During a rolling change of the setting, a leader with the former value must not undo it.
         let lifetime = self.own().key_lifetime;
-        let agrees =
-            |node| node == here || self.of(node).is_some_and(|it| it.key_lifetime == lifetime);
+        let agrees = |node| {
+            node == here || self.of(node).is_some_and(|release| release.key_lifetime == lifetime)
+        };
         let is_agreed = membership.reached_by_majority(|node| u8::from(agrees(node))) == 1
             && membership.members().all(|node| agrees(node) || !is_reached(node));
         (lifetime != replica.key_lifetime()

@@ -236,7 +236,7 @@ impl Releases {
             return;
         }
         self.disputed =
-            self.own.commands.keys().filter(|it| self.is_disputed(it)).cloned().collect();
+            self.own.commands.keys().filter(|command| self.is_disputed(command)).cloned().collect();
     }
 
     fn is_disputed(&self, command: &str) -> bool {
@@ -313,12 +313,18 @@ impl Releases {
         if to == present {
             return None;
         }
-        let trusted = self.others.values().filter(|_| self.faulty_max == 0);
-        let releases = std::iter::once(&self.own).chain(trusted);
-        let fields = releases.filter(|it| it.versions.program == program).map(|it| &it.fields);
+        // Where replicas may lie, only this node's release is trusted.
+        let mut releases = vec![&self.own];
+        if self.faulty_max == 0 {
+            releases.extend(self.others.values());
+        }
+        let fields = releases
+            .into_iter()
+            .filter(|release| release.versions.program == program)
+            .map(|release| &release.fields);
         Some(GroupCommand::Raise {
             to,
-            fields: fields.max().map(|it| it.to_vec()).unwrap_or_default(),
+            fields: fields.max().map(|fields| fields.to_vec()).unwrap_or_default(),
         })
     }
 
@@ -395,8 +401,8 @@ impl Releases {
 /// new.
 fn fields(state: &StateType, program: Program) -> Vec<String> {
     let written = (state.default_fields)();
-    let is_same =
-        written.len() == state.fields.len() && written.iter().all(|it| state.fields.contains(it));
+    let is_same = written.len() == state.fields.len()
+        && written.iter().all(|field| state.fields.contains(field));
     let known = if is_same { program.fields_of(state) } else { &[] };
     known.iter().map(|field| (*field).to_owned()).collect()
 }
@@ -410,7 +416,9 @@ fn arguments(command: &[u8]) -> Vec<String> {
 
 fn put_names<'a>(out: &mut Vec<u8>, names: impl ExactSizeIterator<Item = &'a String>) {
     put_u32(out, names.len() as u32);
-    names.for_each(|name| put_bytes(out, name.as_bytes()));
+    for name in names {
+        put_bytes(out, name.as_bytes());
+    }
 }
 
 fn take_count(input: &mut Bytes) -> Result<usize, DecodeError> {
@@ -459,7 +467,7 @@ impl Decode for Release {
         }
         let key_lifetime = commands
             .remove(KEY_LIFETIME_NAME)
-            .and_then(|it: BTreeSet<String>| it.first()?.parse().ok())
+            .and_then(|texts: BTreeSet<String>| texts.first()?.parse().ok())
             .map_or(KEY_LIFETIME, Duration::from_millis);
         Ok(Self { versions, commands: Arc::new(commands), fields, is_stopped, key_lifetime })
     }

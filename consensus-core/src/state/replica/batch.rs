@@ -53,7 +53,8 @@ impl<'a> Batch<'a> {
     #[inline]
     pub fn in_command(command: &'a [u8]) -> Option<Self> {
         let (prefix, rest) = command.split_first_chunk()?;
-        let (has_keys, (count, rest)) = (*prefix == PREFIX_WITH_KEYS, rest.split_first()?);
+        let has_keys = *prefix == PREFIX_WITH_KEYS;
+        let (count, rest) = rest.split_first()?;
         (has_keys || *prefix == PREFIX).then_some(Self {
             has_keys,
             left: usize::from(*count),
@@ -79,14 +80,17 @@ impl<'a> Batch<'a> {
 
     #[inline]
     fn read(&mut self) -> Option<(Option<&'a [u8]>, &'a [u8])> {
-        let (left, mut key, mut rest) = (self.left.checked_sub(1)?, &[][..], self.rest);
+        let left = self.left.checked_sub(1)?;
+        let mut key = &[][..];
+        let mut rest = self.rest;
         if self.has_keys {
             let (length, after) = rest.split_first()?;
             (key, rest) = after.split_at_checked(usize::from(*length))?;
         }
         let (length, rest) = rest.split_first_chunk()?;
         let (command, rest) = rest.split_at_checked(usize::from(u16::from_le_bytes(*length)))?;
-        (self.left, self.rest) = (left, rest);
+        self.left = left;
+        self.rest = rest;
         Some((Some(key).filter(|key| !key.is_empty()), command))
     }
 
@@ -104,7 +108,7 @@ impl<'a> Batch<'a> {
     /// As [`Self::encode`], and beyond [`KEY_BYTES_MAX`](super::KEY_BYTES_MAX).
     pub fn encode_with_keys(commands: &[Bytes], keys: &[Bytes]) -> Bytes {
         assert!(commands.len() <= BATCH_COMMANDS_MAX, "a batch has a limited number of commands");
-        let length: usize = commands.iter().chain(keys).map(|it| 2 + it.len()).sum();
+        let length: usize = commands.iter().chain(keys).map(|part| 2 + part.len()).sum();
         let mut bytes = Vec::with_capacity(PREFIX.len() + 1 + length);
         bytes.extend_from_slice(if keys.is_empty() { &PREFIX } else { &PREFIX_WITH_KEYS });
         bytes.push(commands.len() as u8);
@@ -192,9 +196,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
     pub(super) fn check_batch(&self, batch: Batch<'_>) -> Result<Box<dyn Commands>, String> {
         batch.clone().try_for_each(|command| self.check_limits(command))?;
         let commands = self.read_batch(batch).map_err(|reason| reason.to_string())?;
-        match commands.may_share_entry() || self.bugs.has(Mutant::IndexShared) {
-            true => Ok(commands),
-            false => Err("a command of the batch needs an entry of its own".to_owned()),
+        if commands.may_share_entry() || self.bugs.has(Mutant::IndexShared) {
+            Ok(commands)
+        } else {
+            Err("a command of the batch needs an entry of its own".to_owned())
         }
     }
 
@@ -224,14 +229,16 @@ impl<S: AnyState + ?Sized> Replica<S> {
         batch: &[u8],
     ) -> Reply {
         let mut keyed = Batch::in_command(batch)
-            .filter(|it| it.has_keys && !self.bugs.has(Mutant::BatchIgnoresKeys));
+            .filter(|batch| batch.has_keys && !self.bugs.has(Mutant::BatchIgnoresKeys));
         // A reply of one byte takes six.
         let mut replies = Vec::with_capacity(1 + 6 * count);
         replies.push(0);
         let mut executed = 0;
-        let mut unchecked = self.looks_at_keys().then(|| Batch::in_command(batch)).flatten();
+        let mut unchecked = if self.looks_at_keys() { Batch::in_command(batch) } else { None };
         for _ in 0..count {
-            if unchecked.as_mut().and_then(Batch::next).is_some_and(|it| self.enter(it).is_err()) {
+            if let Some(command) = unchecked.as_mut().and_then(Batch::next)
+                && self.enter(command).is_err()
+            {
                 break;
             }
             let result = match keyed.as_mut().and_then(Batch::read) {
@@ -251,7 +258,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 break;
             }
         }
-        replies.first_mut().into_iter().for_each(|count| *count = executed);
+        if let Some(count) = replies.first_mut() {
+            *count = executed;
+        }
         Ok(replies.into_boxed_slice().into())
     }
 
@@ -263,7 +272,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
         key: &[u8],
         command: &[u8],
     ) -> Reply {
-        let (digest, mut is_repeat) = (twox_hash::XxHash3_128::oneshot(command), true);
+        let digest = twox_hash::XxHash3_128::oneshot(command);
+        let mut is_repeat = true;
         let reply = self.apply_keyed(key, digest, command, |replica| {
             is_repeat = false;
             replica.execute_single(commands)

@@ -92,7 +92,8 @@ impl<S: StateMachine> Typed<S> {
     }
 
     pub(crate) fn decoded(commands: Option<Box<dyn Commands>>) -> Decoded<S::Command> {
-        match commands.and_then(|it| (it as Box<dyn Any>).downcast().ok()).map(|it| *it) {
+        let typed = commands.and_then(|commands| (commands as Box<dyn Any>).downcast().ok());
+        match typed.map(|boxed| *boxed) {
             None | Some(Self::Single(None)) => Decoded::Nothing,
             Some(Self::Single(Some(command))) => Decoded::Command(command),
             Some(Self::Batch(commands)) => Decoded::Batch(commands.into_iter().flatten().collect()),
@@ -120,7 +121,9 @@ impl<S: StateMachine> Commands for Typed<S> {
     fn may_share_entry(&self) -> bool {
         match self {
             Self::Single(command) => command.as_ref().is_some_and(S::may_batch),
-            Self::Batch(all) => all.iter().all(|it| it.as_ref().is_some_and(S::may_batch)),
+            Self::Batch(all) => {
+                all.iter().all(|command| command.as_ref().is_some_and(S::may_batch))
+            }
         }
     }
 

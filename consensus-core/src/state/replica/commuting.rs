@@ -26,8 +26,10 @@ const WEIGHT_BYTES: usize = 4 << 10;
 pub(super) struct Unsettled {
     now: WallTime,
     acknowledged: BTreeMap<SessionId, RequestId>,
-    /// By request and key. A faulty client may use one number for two keys, which have no order.
+    /// The digest of each command and its reply, by request and hash of the state's key. A faulty
+    /// client may use one number for two keys, which have no order.
     replies: BTreeMap<(SessionId, RequestId, u64), (u64, Reply)>,
+    /// The digest of each command and its reply, by idempotency key.
     pub(super) keys: BTreeMap<Vec<u8>, (u128, Reply)>,
     weight: usize,
 }
@@ -40,7 +42,11 @@ pub(crate) fn key_hash(request: &[u8]) -> Option<u64> {
 /// Returns the hash of an entry's key, unless the entry is a barrier.
 #[inline]
 pub(crate) fn commuting_key(entry: &[u8]) -> Option<u64> {
-    if is_marked(entry) { key_hash(EnvelopeRef::read(entry).ok()?.body.command()?) } else { None }
+    if !is_marked(entry) {
+        return None;
+    }
+    let envelope = EnvelopeRef::read(entry).ok()?;
+    key_hash(envelope.body.command()?)
 }
 
 #[inline]
@@ -51,10 +57,11 @@ pub(crate) fn is_marked(entry: &[u8]) -> bool {
 /// Returns an entry with or without the mark that it commutes with the entries of other keys.
 #[inline]
 pub fn marked(entry: Bytes, commutes: bool) -> Bytes {
-    match entry.split_first().filter(|_| is_marked(&entry) != commutes) {
-        Some((tag, rest)) => [&[tag ^ COMMUTES], rest].concat().into(),
-        None => entry,
+    if is_marked(&entry) == commutes {
+        return entry;
     }
+    let Some((tag, rest)) = entry.split_first() else { return entry };
+    [&[tag ^ COMMUTES], rest].concat().into()
 }
 
 impl<S: AnyState + ?Sized> Replica<S> {
@@ -67,13 +74,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns the number of entries since the last barrier. Long replies count as more.
     #[inline]
     pub(crate) fn unsettled_weight(&self) -> usize {
-        self.unsettled.as_ref().map_or(0, |it| it.weight)
+        self.unsettled.as_ref().map_or(0, |unsettled| unsettled.weight)
     }
 
     /// Returns the number of idempotency keys that wait for a barrier.
     #[inline]
     pub(super) fn unsettled_keys(&self) -> usize {
-        self.unsettled.as_ref().map_or(0, |it| it.keys.len())
+        self.unsettled.as_ref().map_or(0, |unsettled| unsettled.keys.len())
     }
 
     /// Returns whether a family's entry with these commands may be marked.
@@ -82,49 +89,48 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.versions.framework >= super::SCOPED_KEYS_FROM
             && commands.batched().is_none()
             && commands.may_share_entry()
-            && EnvelopeRef::command(entry).is_some_and(|it| !self.has_effects(&it))
+            && EnvelopeRef::command(entry).is_some_and(|command| !self.has_effects(&command))
     }
 
+    /// Applies a marked entry at most once, and keeps its reply for the next barrier.
     #[inline(never)]
     pub(super) fn apply_commuting(
         &mut self,
-        state: u64,
+        key_hash: u64,
         envelope: EnvelopeRef<'_>,
         read: Read,
     ) -> Reply {
-        let mut own = self.unsettled.take().unwrap_or_default();
-        own.now = own.now.max(envelope.at);
+        let mut unsettled = self.unsettled.take().unwrap_or_default();
+        unsettled.now = unsettled.now.max(envelope.at);
         if self.bugs.has(Mutant::TimeBeforeBarrier) {
-            self.now = self.now.max(own.now);
+            self.now = self.now.max(unsettled.now);
         }
         // The command and the transactions that it affects see the same time everywhere.
-        let seen = self.now.max(envelope.at);
-        let execute = |it: &mut Self, command| {
-            let real = mem::replace(&mut it.now, seen);
-            let reply = it.execute(read, command);
-            it.now = real;
-            reply
-        };
+        let seen_time = self.now.max(envelope.at);
+
         let reply = match envelope.body {
             BodyRef::Open => Err(Rejection::Malformed),
             BodyRef::InSession { session, request, low, command } => {
-                let acknowledged = own.acknowledged.entry(session).or_default();
+                let acknowledged = unsettled.acknowledged.entry(session).or_default();
                 *acknowledged = low.max(*acknowledged);
-                let early = if self.bugs.has(Mutant::AcknowledgedBeforeBarrier) {
+                // The session learns of the acknowledgement only at the barrier.
+                let session_low = if self.bugs.has(Mutant::AcknowledgedBeforeBarrier) {
                     low
                 } else {
                     RequestId(0)
                 };
-                let state = if self.bugs.has(Mutant::RequestSharedByKeys) { 0 } else { state };
-                match self.sessions.check(session, request, early, command, self.now) {
-                    // The session's window moves at barriers, so that of the request counts.
+                let key_hash =
+                    if self.bugs.has(Mutant::RequestSharedByKeys) { 0 } else { key_hash };
+                // The session's window moves at barriers, so that of the request counts.
+                let is_in_window = request.0.saturating_sub(low.0) < SESSION_WINDOW;
+                match self.sessions.check(session, request, session_low, command, self.now) {
                     RequestCheck::Fresh | RequestCheck::Refused(Rejection::SessionWindow)
-                        if request.0.saturating_sub(low.0) < SESSION_WINDOW =>
+                        if is_in_window =>
                     {
-                        once(&mut own.replies, (session, request, state), digest(command), || {
-                            execute(self, command)
-                        })
-                        .unwrap_or(Err(Rejection::RequestReused))
+                        let identity = (session, request, key_hash);
+                        let execute = || self.execute_at(seen_time, read, command);
+                        once(&mut unsettled.replies, identity, digest(command), execute)
+                            .unwrap_or(Err(Rejection::RequestReused))
                     }
                     RequestCheck::Fresh => Err(Rejection::SessionWindow),
                     RequestCheck::Repeated(reply) => reply,
@@ -134,13 +140,26 @@ impl<S: AnyState + ?Sized> Replica<S> {
             BodyRef::Keyed { key, digest, command } => {
                 self.expire_keys();
                 let key = self.stored_key(key, command).into_owned();
-                self.first_reply(&key, digest, command)
-                    .or_else(|| once(&mut own.keys, key, digest, || execute(self, command)))
-                    .unwrap_or(Err(Rejection::KeyReused))
+                match self.first_reply(&key, digest, command) {
+                    Some(reply) => reply,
+                    None => {
+                        let execute = || self.execute_at(seen_time, read, command);
+                        once(&mut unsettled.keys, key, digest, execute)
+                            .unwrap_or(Err(Rejection::KeyReused))
+                    }
+                }
             }
         };
-        own.weight += 1 + reply.as_ref().map_or(0, Bytes::len) / WEIGHT_BYTES;
-        self.unsettled = Some(own);
+        unsettled.weight += 1 + reply.as_ref().map_or(0, Bytes::len) / WEIGHT_BYTES;
+        self.unsettled = Some(unsettled);
+        reply
+    }
+
+    /// Executes a command that sees the time `at`, and leaves the time in the log as it was.
+    fn execute_at(&mut self, at: WallTime, read: Read, command: &[u8]) -> Reply {
+        let log_time = mem::replace(&mut self.now, at);
+        let reply = self.execute(read, command);
+        self.now = log_time;
         reply
     }
 

@@ -1,4 +1,5 @@
-//! Checks and applies the entries that fire timers, deliver messages, fence commands and delete states.
+//! Checks and applies the entries that fire timers, deliver messages, fence commands and delete
+//! states.
 
 use std::mem;
 
@@ -24,7 +25,7 @@ use crate::{
 /// The beginning of an encoded `Err`.
 const ERROR_PREFIX: &[u8] = b"\x81\xa3Err";
 
-/// A dead letter keeps no longer reply.
+/// The maximum length of the reply that a dead letter keeps.
 const REFUSAL_BYTES_MAX: usize = 4 << 10;
 
 /// Checks.
@@ -57,10 +58,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns whether a request has a command that takes a `Cx<Self>`.
     pub(crate) fn has_effects(&self, request: &[u8]) -> bool {
         let names = self.state_type.effects.commands;
-        let check = |command: &[u8]| {
-            operation_name(command).filter(|name| names.contains(name)).map_or(Ok(()), |_| Err(()))
+        // An error ends the search at the first such command.
+        let fail_on_effects = |command: &[u8]| match operation_name(command) {
+            Some(name) if names.contains(&name) => Err(()),
+            Some(_) | None => Ok(()),
         };
-        !names.is_empty() && check_each(request, check).is_err()
+        !names.is_empty() && check_each(request, fail_on_effects).is_err()
     }
 
     /// Returns whether a request must wait until the group knows effects.
@@ -78,9 +81,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if !names.is_empty() && !GroupCommand::is_encoded_in(command) {
             // An alias or the number of a variant could stand for an internal command.
             let name = operation_name(command).unwrap_or_default();
-            if names.contains(&name)
-                || self.state_type.interface.commands.iter().all(|it| it.name != name)
-            {
+            let is_declared =
+                self.state_type.interface.commands.iter().any(|declared| declared.name == name);
+            if names.contains(&name) || !is_declared {
                 return Err(format!(
                     "{name:?} is not for callers: only timers and messages call an internal command"
                 ));
@@ -89,6 +92,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         Ok(())
     }
 
+    /// Checks that an entry about effects may go into the log, or returns the reason against it.
     pub(super) fn check_effect_command(&self, command: &EffectCommand) -> Result<(), String> {
         let reason = match command {
             _ if !self.knows_effects() => "not all members of the group know effects yet",
@@ -101,7 +105,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
             EffectCommand::Delete(key) => return self.check_state_keys(&with_key(key, &[])),
             EffectCommand::Claim(name) if name.len() > NAME_BYTES_MAX => "the name is too long",
             EffectCommand::Fenced { command, .. } => return self.check_limits(command),
-            _ => return command.commands().into_iter().try_for_each(|it| self.check_version(it)),
+            _ => {
+                return command
+                    .commands()
+                    .into_iter()
+                    .try_for_each(|inner| self.check_version(inner));
+            }
         };
         Err(reason.to_owned())
     }
@@ -117,10 +126,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
             EffectCommand::Fire { .. } => self
                 .timers_to_fire(self.now.max(at))
                 .iter()
-                .try_for_each(|it| read(&self.command_of(it))),
-            EffectCommand::RetryLetter(revision) => {
-                self.effects.dead_letters.find(*revision).map_or(Ok(()), |it| read(it.value()))
-            }
+                .try_for_each(|timer| read(&self.command_of(timer))),
+            EffectCommand::RetryLetter(revision) => match self.effects.dead_letters.find(*revision)
+            {
+                Some(letter) => read(letter.value()),
+                None => Ok(()),
+            },
             _ => command.commands().into_iter().try_for_each(read),
         }
     }
@@ -148,13 +159,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Returns the first timers that are due, each with whether a transaction has locked its state.
     pub(crate) fn due_timers(&self, now: WallTime) -> impl Iterator<Item = (&Item, bool)> {
-        let is_due = move |it: &&Item| {
+        let is_due = move |timer: &&Item| {
             !self.effects.is_suspended()
-                && (it.time() <= now || self.bugs.has(Mutant::TimerFiresEarly))
+                && (timer.time() <= now || self.bugs.has(Mutant::TimerFiresEarly))
         };
-        let is_locked = |it: &Item| {
+        let is_locked = |timer: &Item| {
             self.has_locks()
-                && self.is_locked(&self.parts_of(it.key()))
+                && self.is_locked(&self.parts_of(timer.key()))
                 && !self.bugs.has(Mutant::LockedTimerLost)
         };
         self.effects
@@ -162,16 +173,14 @@ impl<S: AnyState + ?Sized> Replica<S> {
             .iter()
             .take_while(is_due)
             .take(EXAMINED_MAX)
-            .filter(|it| self.check_key(it.key(), true).is_ok())
-            .map(move |it| (it, is_locked(it)))
+            .filter(|timer| self.check_key(timer.key(), true).is_ok())
+            .map(move |timer| (timer, is_locked(timer)))
     }
 
+    /// Returns the due timers that are not locked, as many as one entry may fire.
     fn timers_to_fire(&self, now: WallTime) -> Vec<Item> {
-        ENTRY_LIMIT.take(
-            &mut self
-                .due_timers(now)
-                .filter_map(|(timer, is_locked)| (!is_locked).then_some(timer)),
-        )
+        let unlocked = self.due_timers(now).filter(|(_, is_locked)| !is_locked);
+        ENTRY_LIMIT.take(&mut unlocked.map(|(timer, _)| timer))
     }
 
     fn command_of(&self, timer: &Item) -> Vec<u8> {
@@ -191,6 +200,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.effects.store(mem::take(&mut cx.collected), self.state_type.effects.events);
     }
 
+    /// Applies an entry about effects. Most kinds reply with a number: a count, a revision or a
+    /// token.
     pub(super) fn execute_effect_command(&mut self, command: EffectCommand) -> Reply {
         if self.ranges.is_some() {
             self.check_effect_keys(&command)?;
@@ -205,10 +216,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
             EffectCommand::DeliverWithin { from, spans, messages } => {
                 self.deliver(from, spans, &messages)
             }
+            // In another epoch, the revisions may be those of other messages.
             EffectCommand::AcknowledgeIn(epoch, _) if epoch != self.epoch() => 0,
-            EffectCommand::Acknowledge(all) | EffectCommand::AcknowledgeIn(_, all) => {
-                all.into_iter().filter_map(|it| self.effects.outbox.remove_revision(it)).count()
-                    as u64
+            EffectCommand::Acknowledge(revisions) | EffectCommand::AcknowledgeIn(_, revisions) => {
+                self.acknowledge(&revisions)
             }
             EffectCommand::Claim(_) if self.effects.is_suspended() => 0,
             EffectCommand::Claim(name) => {
@@ -219,10 +230,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
             EffectCommand::Fenced { group, name, token, command } => {
                 let is_latest =
                     group == self.group && self.effects.numbers.tokens.get(&name) == Some(&token);
-                return match is_latest || self.bugs.has(Mutant::OldTokenAccepted) {
-                    true => self.execute_encoded(&command),
-                    false => Err(Rejection::Fenced),
-                };
+                if !is_latest && !self.bugs.has(Mutant::OldTokenAccepted) {
+                    return Err(Rejection::Fenced);
+                }
+                return self.execute_encoded(&command);
             }
             EffectCommand::Delete(key) => return self.delete(key),
             EffectCommand::Resume => mem::take(&mut self.effects.numbers.is_suspended).into(),
@@ -230,18 +241,35 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 self.enter(&with_key(&key, &[]))?;
                 self.effects.cancel_timer(key.as_bytes(), name.as_bytes()).is_some().into()
             }
-            EffectCommand::RetryLetter(revision) => {
-                let letter = self.effects.dead_letters.find(revision).cloned();
-                let is_accepted =
-                    letter.map(|it| self.execute_message(&it)).transpose()? == Some(None);
-                (is_accepted && self.effects.dead_letters.remove_revision(revision).is_some())
-                    .into()
-            }
+            EffectCommand::RetryLetter(revision) => self.retry_letter(revision)?.into(),
             EffectCommand::DropLetter(revision) => {
                 self.effects.dead_letters.remove_revision(revision).is_some().into()
             }
         };
         Ok(to_compact(&number))
+    }
+
+    /// Removes messages from the outbox. Returns how many of them were still there.
+    fn acknowledge(&mut self, revisions: &[u64]) -> u64 {
+        let mut removed = 0;
+        for revision in revisions {
+            if self.effects.outbox.remove_revision(*revision).is_some() {
+                removed += 1;
+            }
+        }
+        removed
+    }
+
+    /// Applies a dead letter again. Returns whether it was accepted, and is therefore removed.
+    fn retry_letter(&mut self, revision: u64) -> Result<bool, Rejection> {
+        let Some(letter) = self.effects.dead_letters.find(revision).cloned() else {
+            return Ok(false);
+        };
+        let refusal = self.execute_message(&letter)?;
+        if refusal.is_some() {
+            return Ok(false);
+        }
+        Ok(self.effects.dead_letters.remove_revision(revision).is_some())
     }
 
     fn execute_encoded(&mut self, command: &[u8]) -> Reply {
@@ -252,9 +280,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.execute_single(&mut *commands)
     }
 
+    /// Runs the commands of the due timers. Returns how many have fired.
     fn fire(&mut self) -> u64 {
         let mut fired = 0;
         for timer in self.timers_to_fire(self.now) {
+            // The command of an earlier timer may have cancelled this one.
             if self.effects.begin_firing(&timer, self.now) {
                 fired += 1;
                 if self.execute_encoded(&self.command_of(&timer)) == Err(Rejection::Panicked) {
@@ -265,12 +295,14 @@ impl<S: AnyState + ?Sized> Replica<S> {
         fired
     }
 
-    /// Applies new messages in order, up to one whose state is locked.
+    /// Applies new messages in order, until a state is locked or the dead letters are full. Returns
+    /// the revision up to which the group now has the messages.
     fn deliver(&mut self, from: GroupId, spans: Spans, messages: &[Item]) -> u64 {
         let Some(first) = messages.first() else { return 0 };
         let sender = self.effects.sender(from, first);
-        let (mut last, marks) =
-            (*self.effects.delivered(&sender), self.effects.marks(&sender, first.revision()));
+        let mut last = *self.effects.delivered(&sender);
+        // A mark says up to which revision the messages between two spans were applied.
+        let marks = self.effects.marks(&sender, first.revision());
         for message in messages {
             if message.revision() <= last && !self.bugs.has(Mutant::MessageAppliedAgain) {
                 continue;
@@ -279,7 +311,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 spans.has(message, self.layout())
                     || self.range_bugs.has(ranges::Mutant::MarkIgnoresSpans)
             };
-            if marks.iter().any(|(spans, upto)| message.revision() <= *upto && is_within(spans)) {
+            let was_applied =
+                marks.iter().any(|(spans, upto)| message.revision() <= *upto && is_within(spans));
+            if was_applied {
                 last = message.revision();
                 continue;
             }
@@ -288,21 +322,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             }
             match self.execute_message(message) {
                 Ok(Some(refusal)) if !self.bugs.has(Mutant::RefusedMessageLost) => {
-                    let letter = Item::new(
-                        Kind::DeadLetter,
-                        self.now,
-                        message.key(),
-                        &refusal,
-                        message.value(),
-                    );
-                    self.effects.store(
-                        Collected {
-                            counter: self.counter(),
-                            items: vec![letter],
-                            ..Collected::default()
-                        },
-                        None,
-                    );
+                    self.store_dead_letter(message, &refusal);
                 }
                 Ok(_) => {}
                 Err(_) if self.bugs.has(Mutant::DeliveryPassesLock) => {}
@@ -310,14 +330,23 @@ impl<S: AnyState + ?Sized> Replica<S> {
             }
             last = message.revision();
         }
-        match spans.is_all() {
-            true => *self.effects.delivered(&sender) = last,
-            false => self.effects.add_mark(sender, spans, last),
+        if spans.is_all() {
+            *self.effects.delivered(&sender) = last;
+        } else {
+            self.effects.add_mark(sender, spans, last);
         }
         last
     }
 
-    /// Applies a message, unless its state is locked. Returns the reply if that refuses the message.
+    fn store_dead_letter(&mut self, message: &Item, refusal: &[u8]) {
+        let letter = Item::new(Kind::DeadLetter, self.now, message.key(), refusal, message.value());
+        let collected =
+            Collected { counter: self.counter(), items: vec![letter], ..Collected::default() };
+        self.effects.store(collected, None);
+    }
+
+    /// Applies a message, unless its state is locked. Returns the reply if that refuses the
+    /// message.
     fn execute_message(&mut self, message: &Item) -> Result<Option<Bytes>, Rejection> {
         Ok(match self.execute_encoded(message.value()) {
             Err(Rejection::Locked) => return Err(Rejection::Locked),
@@ -330,6 +359,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         })
     }
 
+    /// Deletes the state of a key, in the same way as a command that deletes its own state.
     fn delete(&mut self, key: String) -> Reply {
         self.enter(&with_key(&key, &[]))?;
         let parts = self.parts_of(key.as_bytes());
@@ -338,7 +368,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
         self.transactions.note_change(&parts, self.applied);
         let mut cx = Cx::new(self.group, self.applied, self.now).with_counter(self.counter());
-        (cx.collected.key, cx.collected.deletes) = (key, true);
+        cx.collected.key = key;
+        cx.collected.deletes = true;
         self.end_command(&mut cx);
         Ok(to_compact(&()))
     }

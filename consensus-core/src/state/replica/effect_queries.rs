@@ -7,7 +7,7 @@ use crate::{
     base::codec::to_compact,
     contract::log::Index,
     state::{
-        effects::{EffectQuery, KeyPage, KeyRange, PAGE_LIMIT, Table},
+        effects::{EffectQuery, Item, KeyPage, KeyRange, PAGE_LIMIT, Table},
         keyed::with_key,
         ranges::{Layout, Span},
     },
@@ -29,27 +29,30 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.transactions.forget_changes();
     }
 
+    /// Answers a query of the framework. Scans, events and former bounds are limited to `span`.
     pub(super) fn answer_effect_query(&self, query: EffectQuery, span: &Span) -> Reply {
         let tables = &self.effects;
         Ok(match query {
             EffectQuery::Scan(range) => to_compact(&self.scan(&range, span)?),
             EffectQuery::Events { key, start } => {
-                key.as_ref().map_or_else(
-                    || self.check_span(span, false),
-                    |it| self.check_key(it.as_bytes(), false),
-                )?;
+                match &key {
+                    Some(key) => self.check_key(key.as_bytes(), false)?,
+                    None => self.check_span(span, false)?,
+                }
                 to_compact(&tables.read_events_within(self.layout(), span, key.as_deref(), start))
             }
             EffectQuery::Within(span, query) => {
-                let query = EffectQuery::in_request(&query).filter(|it| {
-                    matches!(
-                        it,
-                        EffectQuery::Scan(_)
-                            | EffectQuery::Events { key: None, .. }
-                            | EffectQuery::FormerBounds
-                    )
-                });
-                return self.answer_effect_query(query.ok_or(Rejection::Malformed)?, &span);
+                let query = EffectQuery::in_request(&query).ok_or(Rejection::Malformed)?;
+                let takes_span = matches!(
+                    query,
+                    EffectQuery::Scan(_)
+                        | EffectQuery::Events { key: None, .. }
+                        | EffectQuery::FormerBounds
+                );
+                if !takes_span {
+                    return Err(Rejection::Malformed);
+                }
+                return self.answer_effect_query(query, &span);
             }
             EffectQuery::FormerBounds => {
                 self.check_span(span, false)?;
@@ -66,44 +69,51 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 let token = tables.numbers.tokens.get(&name).copied().unwrap_or(0);
                 to_compact(&(!tables.is_suspended()).then_some(token))
             }
-            EffectQuery::List { table, key, after } => to_compact(&match (table, key) {
-                (Table::Timers, Some(key)) if self.check_key(key.as_bytes(), false).is_err() => {
-                    (0, Vec::new())
-                }
-                (Table::Timers, Some(key)) => (
-                    tables.timers_of(key.as_bytes()).count(),
-                    PAGE_LIMIT.take(&mut tables.timers_of(key.as_bytes())),
-                ),
-                (Table::Timers, None) => (
-                    tables.timers().len(),
-                    PAGE_LIMIT.take(
-                        &mut tables
-                            .timers()
-                            .iter()
-                            .filter(|it| self.check_key(it.key(), false).is_ok()),
-                    ),
-                ),
-                (Table::Outbox, _) => {
-                    (tables.outbox.len(), PAGE_LIMIT.take(&mut tables.outbox.after(after)))
-                }
-                (Table::DeadLetters, _) => (
-                    tables.dead_letters.len(),
-                    PAGE_LIMIT.take(&mut tables.dead_letters.after(after)),
-                ),
-            }),
+            EffectQuery::List { table, key, after } => {
+                to_compact(&self.list_table(table, key.as_deref(), after))
+            }
         })
     }
 
+    /// Returns the number of items in a table, and a page of them. `key` selects timers, and the
+    /// revision `after` selects messages and dead letters.
+    fn list_table(&self, table: Table, key: Option<&str>, after: u64) -> (usize, Vec<Item>) {
+        let list = match table {
+            Table::Timers => return self.list_timers(key),
+            Table::Outbox => &self.effects.outbox,
+            Table::DeadLetters => &self.effects.dead_letters,
+        };
+        (list.len(), PAGE_LIMIT.take(&mut list.after(after)))
+    }
+
+    fn list_timers(&self, key: Option<&str>) -> (usize, Vec<Item>) {
+        // During a hand-over, the table also has timers of keys that another region serves.
+        let is_served = |key: &[u8]| self.check_key(key, false).is_ok();
+        match key.map(str::as_bytes) {
+            Some(key) if !is_served(key) => (0, Vec::new()),
+            Some(key) => {
+                let count = self.effects.timers_of(key).count();
+                (count, PAGE_LIMIT.take(&mut self.effects.timers_of(key)))
+            }
+            None => {
+                let timers = self.effects.timers();
+                let mut served = timers.iter().filter(|timer| is_served(timer.key()));
+                (timers.len(), PAGE_LIMIT.take(&mut served))
+            }
+        }
+    }
+
+    /// Returns a page of the keys that are in both `range` and `span`.
+    ///
     /// A page ends before a locked key, which a committed transaction may have created or deleted.
     /// The next page waits for that lock alone, so a scan goes on among many transactions.
     fn scan(&self, range: &KeyRange, span: &Span) -> Result<KeyPage, Rejection> {
         self.check_span(span, false)?;
         let mut range = range.clone();
         if self.layout() == Layout::Range {
-            (range.start, range.end) = (
-                range.start.max(span.start.clone()),
-                range.end.into_iter().chain(span.end.clone()).min(),
-            );
+            // Positions are keys here, so the span narrows the range. An end of `None` is open.
+            range.start = range.start.max(span.start.clone());
+            range.end = range.end.into_iter().chain(span.end.clone()).min();
         }
         let locked = self.transactions.first_locked(range.first()).filter(|key| range.reaches(key));
         if locked == Some(range.first()) {
@@ -112,13 +122,15 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let mut keys = self
             .machine
             .keys_from(range.first())
-            .take_while(|key| locked.is_none_or(|it| *key < it));
+            .take_while(|key| locked.is_none_or(|locked| *key < locked));
         let answer = |key: &str| {
-            (span.is_all() || self.layout().is_in(key.as_bytes(), span)).then(|| {
-                match &range.query {
-                    Some(query) => self.query(&with_key(key, query)),
-                    None => Ok(Bytes::new()),
-                }
+            let is_in_span = span.is_all() || self.layout().is_in(key.as_bytes(), span);
+            if !is_in_span {
+                return None;
+            }
+            Some(match &range.query {
+                Some(query) => self.query(&with_key(key, query)),
+                None => Ok(Bytes::new()),
             })
         };
         let page = range.page(&mut keys, &answer)?;

@@ -212,8 +212,9 @@ impl<'a> EnvelopeRef<'a> {
                 let (session, rest) = number(rest)?;
                 let (request, rest) = number(rest)?;
                 let (low, command) = number(rest)?;
-                let (session, request, low) =
-                    (SessionId(session), RequestId(request), RequestId(low));
+                let session = SessionId(session);
+                let request = RequestId(request);
+                let low = RequestId(low);
                 BodyRef::InSession { session, request, low, command }
             }
             3 => {
@@ -291,8 +292,11 @@ mod tests {
     // Goal: borrowed and decoded envelopes are equal, and a truncated envelope is refused.
     #[test]
     fn borrowed_and_decoded_envelopes_are_equal() {
-        let (session, request, low) = (SessionId(7), RequestId(300), RequestId(298));
-        let (key, command) = (Bytes::from_static(b"key"), Bytes::from_static(b"command"));
+        let session = SessionId(7);
+        let request = RequestId(300);
+        let low = RequestId(298);
+        let key = Bytes::from_static(b"key");
+        let command = Bytes::from_static(b"command");
         let digest = u128::MAX / 3;
         for body in [
             Body::Open,
@@ -308,7 +312,10 @@ mod tests {
             for length in 0..encoded.len() {
                 let borrowed = EnvelopeRef::read(&encoded[..length]);
                 let decoded = Envelope::decode_all(Bytes::copy_from_slice(&encoded[..length]));
-                assert_eq!(borrowed, decoded.as_ref().map(Envelope::borrowed).map_err(|it| *it));
+                assert_eq!(
+                    borrowed,
+                    decoded.as_ref().map(Envelope::borrowed).map_err(|error| *error)
+                );
                 // A truncated command is not detected here, because its length is not encoded.
                 assert_eq!(borrowed.is_ok(), length >= encoded.len() - command_bytes, "{length}");
             }

@@ -167,7 +167,9 @@ impl Decode for GroupCommand {
 /// Appends the names of fields.
 pub(super) fn put_fields(out: &mut Vec<u8>, fields: &[String]) {
     put_u32(out, fields.len() as u32);
-    fields.iter().for_each(|field| put_bytes(out, field.as_bytes()));
+    for field in fields {
+        put_bytes(out, field.as_bytes());
+    }
 }
 
 /// Reads the names of fields.

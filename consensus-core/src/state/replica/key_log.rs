@@ -79,7 +79,7 @@ impl KeyLog {
 
     /// Returns about how much memory the records and the index take.
     pub(super) fn bytes(&self) -> usize {
-        self.segments.iter().map(|it| it.bytes.len() + 12 * it.ends.len()).sum()
+        self.segments.iter().map(|segment| segment.bytes.len() + 12 * segment.ends.len()).sum()
     }
 
     /// Returns the number below which all records have expired.
@@ -104,7 +104,11 @@ impl KeyLog {
 
     /// Returns the time of the last record.
     pub(super) fn latest(&self) -> WallTime {
-        self.numbers.clone().rev().find_map(|it| Some(self.record(it)?.at)).unwrap_or_default()
+        self.numbers
+            .clone()
+            .rev()
+            .find_map(|number| Some(self.record(number)?.at))
+            .unwrap_or_default()
     }
 
     fn records(&self, numbers: Range<u64>) -> impl Iterator<Item = (u64, Record<'_>)> {
@@ -128,10 +132,10 @@ impl KeyLog {
     pub(super) fn find(&self, key: &[u8]) -> Option<(u64, Record<'_>)> {
         let hash = hash(key);
         let (_, page) = self.index.range(..=hash).next_back()?;
-        let from = page.get(page.partition_point(|it| it.hash < hash)..)?;
-        from.iter().take_while(|it| it.hash == hash).find_map(|entry| {
+        let from = page.get(page.partition_point(|entry| entry.hash < hash)..)?;
+        from.iter().take_while(|entry| entry.hash == hash).find_map(|entry| {
             let number = entry.number_in(&self.numbers)?;
-            Some((number, self.record(number).filter(|it| it.key == key)?))
+            Some((number, self.record(number).filter(|record| record.key == key)?))
         })
     }
 
@@ -153,7 +157,8 @@ impl KeyLog {
             // Shrinking in place would leave a gap that no other segment fits into.
             segment.bytes = segment.bytes.clone();
         }
-        (self.numbers.end, self.len) = (number + 1, self.len + 1);
+        self.numbers.end = number + 1;
+        self.len += 1;
         self.add_to_index(IndexEntry { hash: hash(key), number: number as u32 });
         number
     }
@@ -165,15 +170,15 @@ impl KeyLog {
         };
         let page = Arc::make_mut(page);
         if page.len() == page.capacity() {
-            page.retain(|it| it.number_in(&self.numbers).is_some());
+            page.retain(|indexed| indexed.number_in(&self.numbers).is_some());
             page.reserve_exact(PAGE_STEP - page.len() % PAGE_STEP);
         }
-        page.insert(page.partition_point(|it| it.hash < entry.hash), entry);
+        page.insert(page.partition_point(|indexed| indexed.hash < entry.hash), entry);
         if page.len() >= 16 * PAGE_STEP
             && let Some(&IndexEntry { hash, .. }) = page.get(page.len() / 2)
         {
             // Equal hashes stay in one page.
-            let upper = page.split_off(page.partition_point(|it| it.hash < hash));
+            let upper = page.split_off(page.partition_point(|indexed| indexed.hash < hash));
             page.shrink_to_fit();
             self.index.insert(hash, Arc::new(upper));
         }
@@ -185,10 +190,13 @@ impl KeyLog {
         let place = self.segment_of(number);
         let segment = Arc::make_mut(self.segments.get_mut(place)?);
         let length = segment.bytes.drain(segment.range(number)?).len() as u32;
-        segment.ends.iter_mut().skip((number % SEGMENT) as usize).for_each(|end| *end -= length);
-        (segment.len, self.len) = (segment.len - 1, self.len - 1);
+        for end in segment.ends.iter_mut().skip((number % SEGMENT) as usize) {
+            *end -= length;
+        }
+        segment.len -= 1;
+        self.len -= 1;
         let (_, page) = self.index.range_mut(..=hash(key)).next_back()?;
-        Arc::make_mut(page).retain(|it| it.number != number as u32);
+        Arc::make_mut(page).retain(|entry| entry.number != number as u32);
         Some(number)
     }
 
@@ -210,18 +218,22 @@ impl KeyLog {
     /// Returns how many records have a lower number.
     pub(super) fn count_before(&self, number: u64) -> usize {
         let whole: usize =
-            self.segments.iter().take(self.segment_of(number)).map(|it| it.len).sum();
+            self.segments.iter().take(self.segment_of(number)).map(|segment| segment.len).sum();
         whole + self.records(self.numbers.start.max(number - number % SEGMENT)..number).count()
     }
 
     /// Removes the records with a lower number. It visits the records of one segment at most.
     pub(super) fn expire_before(&mut self, number: u64) {
-        let (expired, segments) = (self.count_before(number), self.segment_of(number));
-        let whole: usize = self.segments.drain(..segments).map(|it| it.len).sum();
-        if let Some(first) = self.segments.front_mut().filter(|_| expired > whole) {
+        let expired = self.count_before(number);
+        let segments = self.segment_of(number);
+        let whole: usize = self.segments.drain(..segments).map(|segment| segment.len).sum();
+        if expired > whole
+            && let Some(first) = self.segments.front_mut()
+        {
             Arc::make_mut(first).len -= expired - whole;
         }
-        (self.numbers.start, self.len) = (number, self.len - expired);
+        self.numbers.start = number;
+        self.len -= expired;
         if self.len == 0 {
             self.index.clear();
         }
@@ -244,33 +256,37 @@ mod tests {
     // Method: random operations, with tiny blocks, many equal hashes, and numbers beyond 2^32.
     #[test]
     fn log_equals_a_list() {
-        let keys: Vec<_> = (0..300).map(|it: u32| it.to_string().into_bytes()).collect();
+        let keys: Vec<_> = (0..300).map(|number: u32| number.to_string().into_bytes()).collect();
         for seed in 0..50 {
-            let (mut random, mut now, first) = (Random::new(seed, 0), 1_000, (1 << 32) - 64 * seed);
-            let (mut log, mut list) =
-                (KeyLog { numbers: first..first, ..KeyLog::default() }, Vec::<Record<'_>>::new());
+            let mut random = Random::new(seed, 0);
+            let mut now = 1_000;
+            let first = (1 << 32) - 64 * seed;
+            let mut log = KeyLog { numbers: first..first, ..KeyLog::default() };
+            let mut list = Vec::<Record<'_>>::new();
             let mut copy = (log.clone(), list.clone());
             for step in 0..2_000 {
                 now += random.below(2);
                 let key = &keys[random.below(300) as usize];
-                let known = list.iter().position(|it| it.key == key);
-                assert_eq!(log.find(key).map(|(_, it)| it), known.map(|at| list[at]));
+                let known = list.iter().position(|record| record.key == key);
+                assert_eq!(log.find(key).map(|(_, record)| record), known.map(|at| list[at]));
                 match (random.below(40), known) {
                     (0, _) => {
                         let time = WallTime(now + 20 - random.below(400));
-                        let (number, old) =
-                            (log.first_from(time), list.partition_point(|it| it.at < time));
+                        let number = log.first_from(time);
+                        let old = list.partition_point(|record| record.at < time);
                         assert_eq!(log.count_before(number), old);
                         log.expire_before(number);
                         list.drain(..old);
                     }
                     (1, _) => {
                         log.advance(7);
-                        list.iter_mut().for_each(|it| it.at.0 += 7);
+                        for record in &mut list {
+                            record.at.0 += 7;
+                        }
                         now += 7;
                     }
                     (2, _) => {
-                        assert!(copy.0.iter().map(|(_, it)| it).eq(copy.1));
+                        assert!(copy.0.iter().map(|(_, record)| record).eq(copy.1));
                         copy = (log.clone(), list.clone());
                     }
                     (_, Some(at)) => assert!(log.remove(list.remove(at).key).is_some()),

@@ -56,9 +56,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
             Some(EffectCommand::Delete(state)) => Some(with_key(&state, &[])),
             Some(_) | None => None,
         };
-        let (command, digest) = inner
-            .as_deref()
-            .map_or((command, digest), |it| (it, twox_hash::XxHash3_128::oneshot(it)));
+        let (command, digest) = match inner.as_deref() {
+            Some(inner) => (inner, twox_hash::XxHash3_128::oneshot(inner)),
+            None => (command, digest),
+        };
         if !super::GroupCommand::is_encoded_in(command) {
             self.check_operation(command, true)?;
         }
@@ -72,9 +73,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if matches!(reply, Err(Rejection::Locked | Rejection::Fenced)) {
             return reply;
         }
-        match self.versions.framework < KEYS_STAY_FROM {
-            true => self.keys.remember_in_first_release(&key, digest, reply.clone(), self.now),
-            false => self.keys.remember(&key, digest, reply.clone(), self.now),
+        if self.versions.framework < KEYS_STAY_FROM {
+            self.keys.remember_in_first_release(&key, digest, reply.clone(), self.now)
+        } else {
+            self.keys.remember(&key, digest, reply.clone(), self.now)
         }
         reply
     }

@@ -98,7 +98,7 @@ impl Keys {
     pub(super) fn expire_before(&mut self, time: WallTime) {
         self.log.expire_before(self.log.first_from(time));
         while let Some(oldest) =
-            self.long_replies.first_entry().filter(|it| *it.key() < self.log.start())
+            self.long_replies.first_entry().filter(|entry| *entry.key() < self.log.start())
         {
             self.long_bytes -= oldest.remove().len();
         }
@@ -181,9 +181,10 @@ impl Keys {
         while self.long_bytes > LONG_REPLIES_BYTES_MAX
             && let Some(&oldest) = self.long_replies.keys().next()
         {
-            match self.bugs.has(Mutant::KeyGoesWithReply) {
-                true => self.remove_oldest(),
-                false => self.take_long_reply(oldest),
+            if self.bugs.has(Mutant::KeyGoesWithReply) {
+                self.remove_oldest()
+            } else {
+                self.take_long_reply(oldest)
             }
         }
     }
@@ -230,7 +231,7 @@ impl Keys {
             let key = unpacked(record.key);
             let plain = unquoted(&key);
             let exists = self.contains(&plain)
-                || old.log.find(&packed(&plain)).is_some_and(|(it, _)| it > number);
+                || old.log.find(&packed(&plain)).is_some_and(|(found, _)| found > number);
             let reply = old.reply(number, record).map(Bytes::copy_from_slice);
             self.insert(if exists { &key } else { &plain }, record.digest, reply, record.at);
         }
@@ -238,8 +239,9 @@ impl Keys {
 
     /// Returns the length of what [`Self::write`] writes.
     pub(super) fn encoded_bytes(&self) -> usize {
-        let length = |(number, it): (u64, Record<'_>)| {
-            29 + unpacked_length(it.key) + self.reply(number, it).map_or(0, |reply| 4 + reply.len())
+        let length = |(number, record): (u64, Record<'_>)| {
+            29 + unpacked_length(record.key)
+                + self.reply(number, record).map_or(0, |reply| 4 + reply.len())
         };
         4 + self.log.iter().map(length).sum::<usize>()
     }
@@ -270,7 +272,8 @@ impl Keys {
         next: &mut u64,
         left: &mut usize,
     ) -> (Bytes, bool) {
-        let (mut out, mut records) = (Vec::new(), self.log.iter_from(*next));
+        let mut out = Vec::new();
+        let mut records = self.log.iter_from(*next);
         for (number, record) in records.by_ref().take(EXAMINED_MAX) {
             *next = number + 1;
             // A key without a scope counts for all states.
@@ -314,7 +317,9 @@ impl Keys {
                 foreign.push(key);
             }
         }
-        foreign.iter().for_each(|key| self.forget(key));
+        for key in &foreign {
+            self.forget(key);
+        }
         has_seen_all
     }
 
@@ -328,10 +333,12 @@ impl Keys {
     pub(super) fn add_moved(&mut self, mut input: Bytes) -> Result<(), DecodeError> {
         let mut latest = self.log.latest();
         while !input.is_empty() {
-            let (at, key) = (WallTime(take_u64(&mut input)?), take_bytes(&mut input)?);
-            let (digest, reply) = (take_u128(&mut input)?, take_reply(&mut input)?);
+            let at = WallTime(take_u64(&mut input)?);
+            let key = take_bytes(&mut input)?;
+            let digest = take_u128(&mut input)?;
+            let reply = take_reply(&mut input)?;
             // A span that returns finds the keys that it has left.
-            if self.log.find(&packed(&key)).is_none_or(|(_, it)| it.at < at)
+            if self.log.find(&packed(&key)).is_none_or(|(_, record)| record.at < at)
                 || self.get(&key) != Some((digest, reply.clone()))
             {
                 latest = latest.max(at);
@@ -344,8 +351,10 @@ impl Keys {
 
     /// Reads one key that [`Self::write`] wrote, and adds it to `keys`. An error adds nothing.
     pub(super) fn take_one(keys: Option<&mut Self>, input: &mut Bytes) -> Result<(), DecodeError> {
-        let (at, key) = (WallTime(take_u64(input)?), take_bytes(input)?);
-        let (digest, reply) = (take_u128(input)?, take_reply(input)?);
+        let at = WallTime(take_u64(input)?);
+        let key = take_bytes(input)?;
+        let digest = take_u128(input)?;
+        let reply = take_reply(input)?;
         if let Some(keys) = keys {
             keys.insert(&key, digest, reply, at);
         }
@@ -396,11 +405,13 @@ fn unpacked_length(packed: &[u8]) -> usize {
 
 fn unpacked(packed: &[u8]) -> Vec<u8> {
     let (saved, rest) = packed.split_last().expect("a packed key has its last byte");
-    let Some((prefix, uuid)) = rest.split_last_chunk().filter(|_| *saved > 0) else {
-        return rest.to_vec();
+    let (prefix, uuid) = match rest.split_last_chunk() {
+        Some(parts) if *saved > 0 => parts,
+        Some(_) | None => return rest.to_vec(),
     };
-    let (mut key, mut uuid) = ([prefix, UUID].concat(), u128::from_le_bytes(*uuid));
-    for place in key.iter_mut().skip(prefix.len()).filter(|it| **it == b'x') {
+    let mut key = [prefix, UUID].concat();
+    let mut uuid = u128::from_le_bytes(*uuid);
+    for place in key.iter_mut().skip(prefix.len()).filter(|byte| **byte == b'x') {
         uuid = uuid.rotate_left(4);
         *place = match uuid as u8 & 0xf {
             digit @ ..10 => b'0' + digit,
@@ -428,7 +439,8 @@ pub(crate) fn without_scope(key: &[u8]) -> Option<&[u8]> {
 /// section 3.3.3), and any other key unchanged.
 pub(crate) fn unquoted(key: &[u8]) -> Cow<'_, [u8]> {
     let [b'"', quoted @ .., b'"'] = key else { return Cow::Borrowed(key) };
-    let (mut plain, mut rest) = (Vec::with_capacity(quoted.len()), quoted.iter());
+    let mut plain = Vec::with_capacity(quoted.len());
+    let mut rest = quoted.iter();
     while let Some(byte) = rest.next() {
         plain.push(match byte {
             b'"' => return Cow::Borrowed(key),
@@ -450,7 +462,8 @@ mod tests {
     // used again after a day.
     #[test]
     fn key_is_valid_for_one_command_for_a_day() {
-        let (key, morning) = (Bytes::from_static(b"k"), WallTime(1_000));
+        let key = Bytes::from_static(b"k");
+        let morning = WallTime(1_000);
         let mut keys = Keys::default();
         assert_eq!(keys.find_reply(&key, 1), None);
         keys.remember(&key, 1, Ok(Bytes::from_static(b"r")), morning);

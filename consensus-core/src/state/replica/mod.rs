@@ -215,7 +215,9 @@ impl AnyReplica {
     /// Returns an empty replica of the same group, which checks calls as one with these values does.
     pub(crate) fn without_data(&self, versions: Versions, key_lifetime: Duration) -> Box<Self> {
         let mut empty = self.state_type.replica(self.group);
-        (empty.program, empty.bugs, empty.key_lifetime) = (self.program, self.bugs, key_lifetime);
+        empty.program = self.program;
+        empty.bugs = self.bugs;
+        empty.key_lifetime = key_lifetime;
         empty.set_versions(versions);
         empty
     }
@@ -258,7 +260,8 @@ impl AnyReplica {
     /// [`take_back`](Self::take_back), this one must get no entry to apply or check, and no query.
     #[must_use]
     pub fn lend(&mut self) -> Box<Self> {
-        let (sessions, keys) = (mem::take(&mut self.sessions), mem::take(&mut self.keys));
+        let sessions = mem::take(&mut self.sessions);
+        let keys = mem::take(&mut self.keys);
         let mut machine = (self.state_type.default)();
         machine.exchange(&mut self.machine);
         machine.into_replica(Replica { sessions, keys, ..self.copy_without_state() })
@@ -271,7 +274,8 @@ impl AnyReplica {
     pub fn take_back(&mut self, lent: &mut Self) {
         assert!(self.applied == lent.applied, "nothing is applied while the state is lent");
         self.machine.exchange(&mut lent.machine);
-        (self.sessions, self.keys) = (mem::take(&mut lent.sessions), mem::take(&mut lent.keys));
+        self.sessions = mem::take(&mut lent.sessions);
+        self.keys = mem::take(&mut lent.keys);
     }
 }
 
@@ -290,7 +294,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     #[cfg(feature = "mutants")]
     pub(crate) fn set_bugs(&mut self, bugs: Bugs<Mutant>) {
-        (self.bugs, self.sessions.bugs, self.keys.bugs) = (bugs, bugs, bugs);
+        self.bugs = bugs;
+        self.sessions.bugs = bugs;
+        self.keys.bugs = bugs;
         self.effects.bugs = bugs;
     }
 
@@ -423,7 +429,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 self.apply_in_session(session, request, low, command, read)
             }
             BodyRef::Keyed { key, digest, command } => {
-                self.apply_keyed(key, digest, command, |it| it.execute(read, command))
+                self.apply_keyed(key, digest, command, |replica| replica.execute(read, command))
             }
         })
     }
@@ -517,9 +523,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
         self.transactions
             .note_change(if self.notes_parts { &parts } else { &Parts::All }, self.applied);
-        let version = match self.bugs.has(Mutant::OwnVersionUsed) {
-            true => self.program.version(),
-            false => self.versions.program,
+        let version = if self.bugs.has(Mutant::OwnVersionUsed) {
+            self.program.version()
+        } else {
+            self.versions.program
         };
         let mut cx = Cx::new(self.group, self.seen_index(), self.now).with_version(version);
         cx.collected.counter = self.counter();

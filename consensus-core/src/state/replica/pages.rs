@@ -29,8 +29,11 @@ use crate::{
 /// How far a copy has read.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CopyCursor {
-    key: String,
+    /// The key at which the first pass over the states and timers goes on.
+    next_key: String,
+    /// Whether that pass has ended.
     has_all_keys: bool,
+    /// The number of the next record in the table of idempotency keys.
     idempotency_key: u64,
     /// The last revisions of events, messages and dead letters.
     revisions: [u64; 3],
@@ -47,7 +50,8 @@ struct Page {
     time: WallTime,
     /// The version in which the encoding of the states last changed.
     form: u32,
-    /// Each key with a family that has its state, or none. Its timers follow in `items`.
+    /// Each key with an encoded family that has only this key's state, or is empty if the key has
+    /// none. The key's timers are in `items`.
     states: Vec<(String, Bytes)>,
     items: Vec<Item>,
     idempotency_keys: Bytes,
@@ -56,7 +60,10 @@ struct Page {
 }
 
 /// A page with its decoded states.
-pub(super) struct ReadPage(Page, Vec<Box<dyn AnyState>>);
+pub(super) struct ReadPage {
+    page: Page,
+    states: Vec<Box<dyn AnyState>>,
+}
 
 impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns the keys from `first` on that have a state or a timer.
@@ -64,8 +71,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         &'a self,
         first: &str,
     ) -> impl Iterator<Item = &'a str> + use<'a, S> {
-        let (mut states, mut timers) =
-            (self.machine.keys_from(first).peekable(), self.effects.timer_keys(first).peekable());
+        let mut states = self.machine.keys_from(first).peekable();
+        let mut timers = self.effects.timer_keys(first).peekable();
+        // Both lists are sorted. A key that is in both is returned once.
         std::iter::from_fn(move || {
             let key = *states.peek().into_iter().chain(timers.peek()).min()?;
             states.next_if_eq(&key);
@@ -79,7 +87,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.effects.cancel_timers(key.as_bytes());
     }
 
-    /// Returns the next page of about `bytes`, and whether nothing is left after it.
+    /// Returns the next page of the hand-over `id`, of about `bytes`, and whether nothing is left
+    /// after it.
     pub(crate) fn read_page(
         &mut self,
         id: u64,
@@ -87,32 +96,28 @@ impl<S: AnyState + ?Sized> Replica<S> {
         bytes: usize,
         is_frozen: bool,
     ) -> Result<(Bytes, bool), String> {
-        let changes = self.ranges.as_mut().and_then(|it| it.changes.take_if(|it| it.id == id));
-        let mut changes = changes.ok_or("the leader has changed")?;
-        let (mut page, mut left) =
-            (Page { time: self.now, form: self.program.form(), ..Page::default() }, bytes);
-        let (layout, span) = (self.layout(), changes.span.clone());
-        let mut is_whole = self.add_unread_keys(&mut page, &mut left, cursor, &mut changes)?;
-        if is_whole && !self.range_bugs.has(Mutant::KeysLeftBehind) {
-            (page.idempotency_keys, is_whole) =
-                self.keys.read_span(layout, &span, &mut cursor.idempotency_key, &mut left);
+        // Only the replica that has begun this copy knows which keys have changed.
+        let mut changes = self.take_changes(id).ok_or("the leader has changed")?;
+        let mut page = Page { time: self.now, form: self.program.form(), ..Page::default() };
+        let mut room = bytes;
+        let layout = self.layout();
+        let span = changes.span.clone();
+        // Each kind of data is read only when the kinds before it have been read to their end.
+        let mut has_read_all = self.add_unread_keys(&mut page, &mut room, cursor, &mut changes)?;
+        if has_read_all && !self.range_bugs.has(Mutant::KeysLeftBehind) {
+            (page.idempotency_keys, has_read_all) =
+                self.keys.read_span(layout, &span, &mut cursor.idempotency_key, &mut room);
         }
-        is_whole = is_whole
-            && self.effects.read_span(
-                layout,
-                &span,
-                &mut cursor.revisions,
-                &mut left,
-                &mut page.items,
-            );
-        while is_whole
-            && left > 0
-            && let Some(key) = changes.keys.pop_first()
-        {
-            self.add_key(&mut page, &mut left, &key)?;
+        if has_read_all {
+            let revisions = &mut cursor.revisions;
+            has_read_all =
+                self.effects.read_span(layout, &span, revisions, &mut room, &mut page.items);
         }
-        is_whole &= changes.keys.is_empty();
-        if is_whole && is_frozen {
+        if has_read_all {
+            has_read_all = self.add_changed_keys(&mut page, &mut room, &mut changes)?;
+        }
+        // A frozen span does not change any more, so this page is the last one.
+        if has_read_all && is_frozen {
             let keeps_marks = !self.range_bugs.has(Mutant::MarksLeftBehind);
             page.last =
                 Some((self.effects.counter(), self.effects.remainder(layout, &span, keeps_marks)));
@@ -120,52 +125,74 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if let Some(ranges) = &mut self.ranges {
             ranges.changes = Some(changes);
         }
-        Ok((to_compact(&page), is_whole))
+        Ok((to_compact(&page), has_read_all))
     }
 
-    /// Returns whether all keys were read once.
+    fn take_changes(&mut self, id: u64) -> Option<Changes> {
+        self.ranges.as_mut()?.changes.take_if(|changes| changes.id == id)
+    }
+
+    /// Adds the keys that were never read, while the page has `room` for more bytes. Returns
+    /// whether all keys were read once.
     fn add_unread_keys(
         &self,
         page: &mut Page,
-        left: &mut usize,
+        room: &mut usize,
         cursor: &mut CopyCursor,
-        Changes { span, keys, .. }: &mut Changes,
+        Changes { span, keys: changed_keys, .. }: &mut Changes,
     ) -> Result<bool, String> {
         if cursor.has_all_keys {
             return Ok(true);
         }
+        // With the layout `hash`, the keys of a span lie anywhere among the others.
         let first = if self.layout() == Layout::Range {
-            (&cursor.key).max(&span.start)
+            (&cursor.next_key).max(&span.start)
         } else {
-            &cursor.key
+            &cursor.next_key
         };
         for (examined, key) in self.keys_with_data(first).enumerate() {
-            if *left == 0 || examined == EXAMINED_MAX {
-                key.clone_into(&mut cursor.key);
+            if *room == 0 || examined == EXAMINED_MAX {
+                key.clone_into(&mut cursor.next_key);
                 return Ok(false);
             }
             if self.layout().is_in(key.as_bytes(), span) {
-                keys.remove(key);
-                self.add_key(page, left, key)?;
+                // The page gets the present state, with all changes so far.
+                changed_keys.remove(key);
+                self.add_key(page, room, key)?;
             }
         }
         cursor.has_all_keys = true;
         Ok(true)
     }
 
-    fn add_key(&self, page: &mut Page, left: &mut usize, key: &str) -> Result<(), String> {
+    /// Adds the keys that have changed since they were read. Returns whether none is left.
+    fn add_changed_keys(
+        &self,
+        page: &mut Page,
+        room: &mut usize,
+        changes: &mut Changes,
+    ) -> Result<bool, String> {
+        while *room > 0
+            && let Some(key) = changes.keys.pop_first()
+        {
+            self.add_key(page, room, &key)?;
+        }
+        Ok(changes.keys.is_empty())
+    }
+
+    /// Adds the state and the timers of a key, and subtracts their length from `room`.
+    fn add_key(&self, page: &mut Page, room: &mut usize, key: &str) -> Result<(), String> {
         let encoded = catch_unwind(AssertUnwindSafe(|| self.encode_checked(key)))
             .unwrap_or_else(|_| Err("it panics".to_owned()));
         let state =
             encoded.map_err(|reason| format!("the state of {key:?} cannot be copied: {reason}"))?;
-        *left = left.saturating_sub(key.len() + state.len());
+        *room = room.saturating_sub(key.len() + state.len());
         page.states.push((key.to_owned(), state.into()));
-        for timer in self
-            .effects
-            .timers_of(key.as_bytes())
-            .filter(|_| !self.range_bugs.has(Mutant::TimersLeftBehind))
-        {
-            *left = left.saturating_sub(timer.encoded().len());
+        if self.range_bugs.has(Mutant::TimersLeftBehind) {
+            return Ok(());
+        }
+        for timer in self.effects.timers_of(key.as_bytes()) {
+            *room = room.saturating_sub(timer.encoded().len());
             page.items.push(timer.clone());
         }
         Ok(())
@@ -173,60 +200,65 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Encodes a family with the state of one key, and checks that it reads back as it was.
     fn encode_checked(&self, key: &str) -> Result<Vec<u8>, String> {
-        let (mut state, mut bytes) =
-            (self.machine.copy(Some(&Parts::of_key(Some(Key::new(key))))), Vec::new());
-        let nils = state.write_to(&mut bytes, Nils::noted()).map_err(|it| it.to_string())?;
-        state.read_from(self.program.form(), &mut &*bytes).map_err(|it| it.to_string())?;
+        let mut state = self.machine.copy(Some(&Parts::of_key(Some(Key::new(key)))));
+        let mut bytes = Vec::new();
+        let nils = state.write_to(&mut bytes, Nils::noted()).map_err(|error| error.to_string())?;
+        state.read_from(self.program.form(), &mut &*bytes).map_err(|error| error.to_string())?;
         match state.compare_to(&mut &*bytes, &nils) {
             Err(error) if !state.is_reordering_of(&mut &*bytes, &nils) => Err(error.to_string()),
             Ok(()) | Err(_) => Ok(bytes),
         }
     }
 
-    /// Decodes the page that a step ends, if the step fits.
+    /// Decodes the page whose last piece a step carries. Returns `None` for any other step, and for
+    /// one that does not fit the phase of the hand-over.
     pub(super) fn read_ended_page(&self, step: &Step) -> Result<Option<ReadPage>, StopReason> {
-        let ranges = self
-            .ranges
-            .as_ref()
-            .filter(|it| it.own.after(step, Default::default(), self.range_bugs).is_some());
-        let (Some(ranges), Action::Load { piece, ends_page: true, .. }) = (ranges, &step.action)
-        else {
+        let Some(ranges) = &self.ranges else { return Ok(None) };
+        let Action::Load { piece, ends_page: true, .. } = &step.action else { return Ok(None) };
+        let fits = ranges.own.after(step, Default::default(), self.range_bugs).is_some();
+        if !fits {
             return Ok(None);
-        };
-        let bytes = Vec::from_iter(ranges.pieces.iter().chain([piece]).map(|it| &**it)).concat();
-        let page: Page = from_compact(&bytes, "page").map_err(StopReason::UnreadableEntry)?;
-        let read = |(key, bytes): &(String, Bytes)| {
-            let (mut state, version, known) =
-                ((self.state_type.default)(), self.versions.program, self.program.version());
-            let unreadable = |error| StopReason::UnreadableCommand {
-                command: "hand-over".to_owned(),
-                version,
-                known,
-                reason: format!("the state of {key:?}: {error}"),
-            };
-            state.read_from(page.form, &mut &**bytes).map(|()| state).map_err(unreadable)
-        };
-        let states = page.states.iter().map(read).collect::<Result<_, _>>()?;
-        Ok(Some(ReadPage(page, states)))
+        }
+        let pieces: Vec<&[u8]> = ranges.pieces.iter().chain([piece]).map(Bytes::as_ref).collect();
+        let page: Page =
+            from_compact(&pieces.concat(), "page").map_err(StopReason::UnreadableEntry)?;
+        let mut states = Vec::new();
+        for (key, encoded) in &page.states {
+            let mut state = (self.state_type.default)();
+            if let Err(error) = state.read_from(page.form, &mut &**encoded) {
+                return Err(StopReason::UnreadableCommand {
+                    command: "hand-over".to_owned(),
+                    version: self.versions.program,
+                    known: self.program.version(),
+                    reason: format!("the state of {key:?}: {error}"),
+                });
+            }
+            states.push(state);
+        }
+        Ok(Some(ReadPage { page, states }))
     }
 
-    /// States, timers and idempotency keys go to their usual places. Nothing reaches them there
-    /// until the group owns them.
+    /// Stores a received page. States, timers and idempotency keys go to their usual places, where
+    /// nothing reaches them until the group owns them.
     pub(super) fn store_page(
         &mut self,
         ranges: &mut Ranges,
-        ReadPage(page, states): ReadPage,
+        ReadPage { page, states }: ReadPage,
     ) -> Result<(), &'static str> {
         ranges.pieces.clear();
-        self.raise(page.time, page.last.as_ref().map_or(0, |it| it.0));
+        let (counter, remainder) = page.last.unzip();
+        self.raise(page.time, counter.unwrap_or(0));
         for ((key, _), mut state) in page.states.iter().zip(states) {
+            // An earlier page may have brought a state or timers that were deleted since.
             if !self.range_bugs.has(Mutant::DeletesForgotten) {
                 self.remove_key(key);
             }
-            self.kept_fields.iter().for_each(|kept| state.keep_fields(kept));
+            if let Some(kept) = &self.kept_fields {
+                state.keep_fields(kept);
+            }
             self.machine.take_states(&mut *state);
         }
         self.keys.add_moved(page.idempotency_keys).or(Err("a page is damaged"))?;
-        self.effects.stage(&mut ranges.staged, page.items, page.last.map(|it| it.1))
+        self.effects.stage(&mut ranges.staged, page.items, remainder)
     }
 }

@@ -251,7 +251,7 @@ mod tests {
             List([u8; 2]),
         }
         let program = Program::of::<Jobs>();
-        let encoded = |it: &Command| rmp_serde::to_vec_named(it).expect("it is encoded");
+        let encoded = |command: &Command| rmp_serde::to_vec_named(command).expect("it is encoded");
         for weight in [None, Some(1), Some(u64::MAX)] {
             let put = Command::Put { name: "a".to_owned(), weight };
             assert_eq!(program.read::<Jobs>(&encoded(&put)), Ok(put));

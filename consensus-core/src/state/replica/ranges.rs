@@ -49,7 +49,7 @@ pub(super) struct Ranges {
     /// The time up to which a sweep has removed idempotency keys.
     #[serde(default, skip_serializing_if = "crate::state::fields::is_default")]
     keys_swept: WallTime,
-    /// Only the replica of the running process has it.
+    /// Only the replica from which the pages are read has it.
     #[serde(skip)]
     pub(super) changes: Option<Changes>,
 }
@@ -84,12 +84,13 @@ pub fn with_key_of<T>(request: &[u8], read: impl FnOnce(&[u8]) -> T) -> Option<T
     }
 }
 
+/// Returns the key of the state that a command or query of the framework is for.
 fn inner_key(request: &[u8]) -> Option<Vec<u8>> {
     match (EffectCommand::in_request(request), EffectQuery::in_request(request)) {
         (Some(EffectCommand::Delete(key) | EffectCommand::CancelTimer { key, .. }), _)
         | (_, Some(EffectQuery::Events { key: Some(key), .. })) => Some(key.into()),
-        (Some(EffectCommand::Fenced { command: it, .. }), _)
-        | (_, Some(EffectQuery::WithCursor(it))) => Some(split_key(&it)?.0.into()),
+        (Some(EffectCommand::Fenced { command: inner, .. }), _)
+        | (_, Some(EffectQuery::WithCursor(inner))) => Some(split_key(&inner)?.0.into()),
         _ => None,
     }
 }
@@ -111,48 +112,54 @@ impl<S: AnyState + ?Sized> Replica<S> {
     #[doc(hidden)]
     #[inline]
     pub fn ownership(&self) -> Option<&Ownership> {
-        self.ranges.as_ref().map(|it| &it.own)
+        self.ranges.as_ref().map(|ranges| &ranges.own)
     }
 
     /// Returns the id of the last hand-over that has changed which keys the group owns.
     #[doc(hidden)]
     pub fn epoch(&self) -> u64 {
-        self.ownership().map_or(0, |it| it.epoch)
+        self.ownership().map_or(0, |ownership| ownership.epoch)
     }
 
     pub(crate) fn layout(&self) -> Layout {
-        self.ownership().map(|it| it.layout).unwrap_or_default()
+        self.ownership().map(|ownership| ownership.layout).unwrap_or_default()
+    }
+
+    /// Returns whether the group is a region without a span.
+    pub(super) fn owns_nothing(&self) -> bool {
+        self.ownership().is_some_and(|ownership| ownership.span.is_none())
     }
 
     /// Returns the index that a command sees.
     #[inline]
     pub(super) fn seen_index(&self) -> Index {
-        Index(self.applied.0 + self.ranges.as_ref().map_or(0, |it| it.index_offset))
+        Index(self.applied.0 + self.ranges.as_ref().map_or(0, |ranges| ranges.index_offset))
     }
 
     /// Returns false while the versions must stay equal to those of another group.
     pub(crate) fn may_raise(&self) -> bool {
-        self.ownership().is_none_or(|it| it.phase == Phase::Idle)
+        self.ownership().is_none_or(|ownership| ownership.phase == Phase::Idle)
             || self.range_bugs.has(Mutant::RaisedDuringCopy)
     }
 
     /// Checks that the group serves a key. `Locked` means that the request must wait.
     #[inline]
     pub(super) fn check_key(&self, key: &[u8], writes: bool) -> Result<(), Rejection> {
-        let Some(own) =
-            self.ownership().filter(|_| writes || !self.range_bugs.has(Mutant::MovedKeyRead))
-        else {
+        let Some(ownership) = self.ownership() else { return Ok(()) };
+        if !writes && self.range_bugs.has(Mutant::MovedKeyRead) {
             return Ok(());
-        };
-        own.layout.with_position(key, |it| {
-            own.check(it, writes && !self.range_bugs.has(Mutant::FrozenKeyChanged))
-        })
+        }
+        let writes = writes && !self.range_bugs.has(Mutant::FrozenKeyChanged);
+        ownership.layout.with_position(key, |position| ownership.check(position, writes))
     }
 
+    /// Checks that the group serves all keys of a span.
     pub(super) fn check_span(&self, span: &Span, writes: bool) -> Result<(), Rejection> {
-        self.ownership()
-            .filter(|_| writes || !self.range_bugs.has(Mutant::PartialSpanRead))
-            .map_or(Ok(()), |it| it.check_span(span, writes))
+        let Some(ownership) = self.ownership() else { return Ok(()) };
+        if !writes && self.range_bugs.has(Mutant::PartialSpanRead) {
+            return Ok(());
+        }
+        ownership.check_span(span, writes)
     }
 
     /// Checks the key of an encoded command or query of the user.
@@ -161,13 +168,16 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if self.ranges.is_none() {
             return Ok(());
         }
-        self.check_key(split_key(operation).ok_or(Rejection::Malformed)?.0, writes)
+        let (key, _) = split_key(operation).ok_or(Rejection::Malformed)?;
+        self.check_key(key, writes)
     }
 
     /// Checks the key of a command that is about to run, and notes that it changes.
     #[inline]
     pub(super) fn enter(&mut self, command: &[u8]) -> Result<(), Rejection> {
-        self.check_operation(command, true).map(|()| self.note_changed(command))
+        self.check_operation(command, true)?;
+        self.note_changed(command);
+        Ok(())
     }
 
     /// Returns whether [`Self::enter`] has anything to do.
@@ -176,6 +186,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.ranges.is_some() || self.size_sample.is_some()
     }
 
+    /// Notes that the state of a command must be measured again, and copied again if it is moving.
     #[inline]
     fn note_changed(&mut self, command: &[u8]) {
         if let Some(sample) = &mut self.size_sample
@@ -184,31 +195,28 @@ impl<S: AnyState + ?Sized> Replica<S> {
             sample.note_change(key);
         }
         if let Some(Ranges { own, changes: Some(changes), .. }) = self.ranges.as_deref_mut()
-            && let Some((key, _)) =
-                split_key(command).filter(|(key, _)| own.layout.is_in(key, &changes.span))
+            && let Some((key, _)) = split_key(command)
+            && own.layout.is_in(key, &changes.span)
         {
             changes.keys.insert(String::from_utf8_lossy(key).into_owned());
         }
     }
 
+    /// Checks that the group serves the keys of a transaction's calls, and the key that it claims.
     fn check_transaction_keys(&self, command: &TransactionCommand) -> Result<(), Rejection> {
-        command
-            .calls()
-            .iter()
-            .try_for_each(|(Call::Command(it) | Call::Query(it))| self.check_operation(it, true))?;
+        for Call::Command(operation) | Call::Query(operation) in command.calls() {
+            self.check_operation(operation, true)?;
+        }
         match command {
             TransactionCommand::Begin { key, .. } => {
-                key.claimed().map_or(Ok(()), |it| self.check_key(it, true))
+                key.claimed().map_or(Ok(()), |claimed| self.check_key(claimed, true))
             }
-            TransactionCommand::Commit { .. }
-                if self.ownership().is_some_and(|it| it.span.is_none()) =>
-            {
-                Err(Rejection::Moved)
-            }
+            TransactionCommand::Commit { .. } if self.owns_nothing() => Err(Rejection::Moved),
             // It must not wait, since the hand-over may be waiting for its locks.
-            TransactionCommand::Commit { key: Some(key), .. } => key
-                .claimed()
-                .map_or(Ok(()), |it| self.check_key(it, true).or(Err(Rejection::Moved))),
+            TransactionCommand::Commit { key: Some(key), .. } => match key.claimed() {
+                Some(claimed) if self.check_key(claimed, true).is_err() => Err(Rejection::Moved),
+                Some(_) | None => Ok(()),
+            },
             _ => Ok(()),
         }
     }
@@ -224,10 +232,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.check_transaction_keys(command)?;
         let is_copying = self.ranges.as_ref().is_some_and(|ranges| ranges.changes.is_some());
         if is_copying || self.size_sample.is_some() {
-            for Call::Command(it) | Call::Query(it) in
-                [command.calls(), self.transactions.calls_committed_by(command)].concat()
-            {
-                self.note_changed(&it);
+            let committed = self.transactions.calls_committed_by(command);
+            let calls = [command.calls(), committed].concat();
+            for Call::Command(operation) | Call::Query(operation) in calls {
+                self.note_changed(&operation);
             }
         }
         Ok(())
@@ -236,23 +244,24 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns whether some entries must wait for a hand-over.
     #[inline]
     pub(crate) fn holds_entries(&self) -> bool {
-        self.ownership().is_some_and(|it| matches!(it.phase, Phase::Frozen(_) | Phase::Loaded(_)))
+        self.ownership()
+            .is_some_and(|ownership| matches!(ownership.phase, Phase::Frozen(_) | Phase::Loaded(_)))
     }
 
     /// Returns whether the leader keeps an entry back, since the replicas would let it wait.
     pub(crate) fn must_hold(&self, entry: &Bytes) -> bool {
-        let Some(command) =
-            EnvelopeRef::command(entry).filter(|it| Batch::in_command(it).is_none())
-        else {
+        let Some(command) = EnvelopeRef::command(entry) else { return false };
+        if Batch::in_command(&command).is_some() {
             return false;
-        };
-        let checked = with_key_of(&command, |key| self.check_key(key, true)).unwrap_or_else(|| {
-            match GroupCommand::decode_all(command) {
-                Ok(GroupCommand::Transaction(it)) => self.check_transaction_keys(&it),
-                Ok(GroupCommand::Effect(it)) => self.check_effect_keys(&it),
+        }
+        let checked = match with_key_of(&command, |key| self.check_key(key, true)) {
+            Some(checked) => checked,
+            None => match GroupCommand::decode_all(command) {
+                Ok(GroupCommand::Transaction(command)) => self.check_transaction_keys(&command),
+                Ok(GroupCommand::Effect(command)) => self.check_effect_keys(&command),
                 Ok(_) | Err(_) => Ok(()),
-            }
-        });
+            },
+        };
         checked == Err(Rejection::Locked)
     }
 
@@ -261,18 +270,20 @@ impl<S: AnyState + ?Sized> Replica<S> {
         match command {
             EffectCommand::Deliver { .. } => self.check_span(&Span::default(), true),
             EffectCommand::DeliverWithin { spans, .. } => self.check_span(&spans.receivers, true),
-            EffectCommand::RetryLetter(it) | EffectCommand::DropLetter(it) => self
-                .effects
-                .dead_letters
-                .find(*it)
-                .map_or(Ok(()), |it| self.check_operation(it.value(), true)),
+            EffectCommand::RetryLetter(revision) | EffectCommand::DropLetter(revision) => {
+                match self.effects.dead_letters.find(*revision) {
+                    Some(letter) => self.check_operation(letter.value(), true),
+                    None => Ok(()),
+                }
+            }
             _ => Ok(()),
         }
     }
 
+    /// Returns whether the hand-over `id` has frozen its span, and no transaction has a lock in it.
     pub(crate) fn is_frozen_without_locks(&self, id: u64) -> bool {
         let Some(Ownership { layout, phase: Phase::Frozen(given), .. }) =
-            self.ownership().filter(|it| it.last == id)
+            self.ownership().filter(|ownership| ownership.last == id)
         else {
             return false;
         };
@@ -283,6 +294,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
 /// Changes.
 impl<S: AnyState + ?Sized> Replica<S> {
+    /// Returns what the receiver of a span adopts, or compares with its own.
     pub(crate) fn rules(&self) -> Rules {
         Rules {
             versions: self.versions,
@@ -293,16 +305,16 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
     }
 
+    /// Returns the numbers that must not go back for the keys of a span when that moves.
     pub(crate) fn counters(&self) -> Counters {
         Counters { index: self.seen_index().0, time: self.now, revision: self.effects.counter() }
     }
 
     /// Notes from now on which keys of a span change.
     pub(crate) fn note_changes(&mut self, id: u64, span: &Span) {
-        if let Some(ranges) = self
-            .ranges
-            .as_mut()
-            .filter(|it| it.own.last == id && matches!(it.own.phase, Phase::Copying(_)))
+        if let Some(ranges) = &mut self.ranges
+            && ranges.own.last == id
+            && matches!(ranges.own.phase, Phase::Copying(_))
         {
             ranges.changes = Some(Changes { id, span: span.clone(), keys: BTreeSet::new() });
         }
@@ -310,10 +322,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Applies a step. `page` is the page that it ends.
     pub(super) fn execute_step(&mut self, step: Step, page: Option<ReadPage>) -> Reply {
-        // A snapshot could not keep the result.
-        if !self.state_type.is_family
-            || !self.knows_effects() && !matches!(step.action, Action::Expect(..))
-        {
+        // Before the group knows effects, a snapshot could not keep the result. `Expect` is exempt,
+        // since a new region gets its versions from it.
+        let is_too_early = !self.knows_effects() && !matches!(step.action, Action::Expect(..));
+        if !self.state_type.is_family || is_too_early {
             return Err(Rejection::Malformed);
         }
         let counters = self.counters();
@@ -323,12 +335,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
             None => ranges.own.without_effect(&step),
             Some(next) => self
                 .take_step(&mut ranges, next, step.action, page)
-                .unwrap_or_else(|it| Progress::Failed(it.to_owned())),
+                .unwrap_or_else(|reason| Progress::Failed(reason.to_owned())),
         };
         self.ranges = Some(ranges);
         Ok(to_compact(&progress))
     }
 
+    /// Carries out an action that fits the phase. Unless it fails, the ownership becomes `next`.
     fn take_step(
         &mut self,
         ranges: &mut Ranges,
@@ -343,9 +356,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
                     return Err("idempotency keys of an earlier release must first expire");
                 }
             }
+            // In a split, the receiver has no span yet, and adopts the rules of the giver.
             Action::Expect(_, rules) if next.span.is_none() => {
-                (self.fields, self.key_lifetime, self.effects.numbers.origin) =
-                    (rules.fields, rules.key_lifetime, rules.origin);
+                self.fields = rules.fields;
+                self.key_lifetime = rules.key_lifetime;
+                self.effects.numbers.origin = rules.origin;
                 self.set_versions(rules.versions);
             }
             Action::Expect(_, rules) if rules.versions != self.versions => {
@@ -371,7 +386,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
             Action::Activate(counters) => self.activate(ranges, counters),
             Action::Abort => ranges.changes = None,
             Action::Drop | Action::Discard => {
-                (ranges.pieces, ranges.staged) = Default::default();
+                ranges.pieces = Vec::new();
+                ranges.staged = Staged::default();
                 self.sweep(&mut next, &mut ranges.keys_swept, SWEPT_MAX);
             }
             Action::Own | Action::Expect(..) | Action::Freeze => {}
@@ -382,13 +398,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
             self.transactions.note_change(&Parts::All, self.applied);
         }
         ranges.own = next;
-        Ok(if matches!(ranges.own.phase, Phase::Sweeping(_)) {
-            Progress::Partly
-        } else {
-            Progress::Done
-        })
+        let is_sweeping = matches!(ranges.own.phase, Phase::Sweeping(_));
+        Ok(if is_sweeping { Progress::Partly } else { Progress::Done })
     }
 
+    /// Raises the group's counters to those of the giver, and puts the staged effects in force.
     fn activate(&mut self, ranges: &mut Ranges, Counters { index, time, revision }: Counters) {
         if !self.range_bugs.has(Mutant::IndexNotRaised) {
             ranges.index_offset = ranges.index_offset.max(index.saturating_sub(self.applied.0));
@@ -410,6 +424,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
     }
 
+    /// Raises the time in the log and the counter of effects to at least these values.
     pub(super) fn raise(&mut self, time: WallTime, revision: u64) {
         if !self.range_bugs.has(Mutant::TimeNotRaised) {
             self.now = self.now.max(time);
@@ -424,30 +439,38 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.versions.framework >= MOVED_KEYS_REMOVED_FROM
     }
 
-    /// Frees up to `limit` idempotency keys and states outside the span.
-    fn sweep(&mut self, own: &mut Ownership, keys_swept: &mut WallTime, limit: usize) {
-        let Phase::Sweeping(first) = &own.phase else { return };
+    /// Frees idempotency keys and states outside the span, and looks at up to `limit` of each. The
+    /// phase records where the next call goes on, and becomes `Idle` at the end.
+    fn sweep(&mut self, ownership: &mut Ownership, keys_swept: &mut WallTime, limit: usize) {
+        let Phase::Sweeping(first) = &ownership.phase else { return };
         if self.removes_moved_keys() && !self.node_bugs.has(NodeMutant::MovedKeysKept) {
-            let is_done =
-                self.keys.remove_outside(own.layout, own.span.as_ref(), keys_swept, limit);
+            let is_done = self.keys.remove_outside(
+                ownership.layout,
+                ownership.span.as_ref(),
+                keys_swept,
+                limit,
+            );
             if !is_done {
                 return;
             }
         }
+        let is_owned = |key: &str| {
+            ownership.span.as_ref().is_some_and(|span| ownership.layout.is_in(key.as_bytes(), span))
+        };
         let mut keys = self.keys_with_data(first);
-        let foreign = keys
-            .by_ref()
-            .take(limit)
-            .filter(|key| own.span.as_ref().is_none_or(|it| !own.layout.is_in(key.as_bytes(), it)));
-        let (foreign, next) =
-            (Vec::from_iter(foreign.map(str::to_owned)), keys.next().map(str::to_owned));
+        let examined = keys.by_ref().take(limit);
+        let foreign: Vec<String> =
+            examined.filter(|key| !is_owned(key)).map(str::to_owned).collect();
+        let next = keys.next().map(str::to_owned);
         drop(keys);
-        foreign.iter().for_each(|key| self.remove_key(key));
+        for key in &foreign {
+            self.remove_key(key);
+        }
         if next.is_none() {
-            self.effects.keep_events(own);
+            self.effects.keep_events(ownership);
             *keys_swept = WallTime::default();
         }
-        own.phase = next.map_or(Phase::Idle, Phase::Sweeping);
+        ownership.phase = next.map_or(Phase::Idle, Phase::Sweeping);
     }
 
     /// Gives a copy its span in a new cluster, and ends its hand-over.
@@ -460,6 +483,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if let Some(mut ranges) = self.ranges.take() {
             self.activate(&mut ranges, Counters::default());
         }
+        // One sweep without a limit removes all data that the copy does not keep.
         let mut kept = Ownership {
             span: settlement.kept.clone(),
             phase: Phase::Sweeping(String::new()),

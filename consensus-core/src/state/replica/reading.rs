@@ -95,9 +95,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// The reason, as text.
     #[inline]
     pub fn check_state_keys(&self, request: &[u8]) -> Result<(), String> {
-        match self.state_type.is_family && request.len() > STATE_KEY_BYTES_MAX {
-            true => self.check_long_request(request),
-            false => Ok(()),
+        if self.state_type.is_family && request.len() > STATE_KEY_BYTES_MAX {
+            self.check_long_request(request)
+        } else {
+            Ok(())
         }
     }
 
@@ -117,17 +118,17 @@ impl<S: AnyState + ?Sized> Replica<S> {
             Some(_) | None => Ok(()),
         };
         if let Some(Ok(GroupCommand::Transaction(command))) = group_command(request) {
-            return command
-                .calls()
-                .iter()
-                .try_for_each(|(Call::Command(it) | Call::Query(it))| check(it));
+            for Call::Command(operation) | Call::Query(operation) in command.calls() {
+                check(operation)?;
+            }
+            return Ok(());
         }
         if let Some(EffectCommand::Delete(key)) = EffectCommand::in_request(request) {
             return check(&with_key(&key, &[]));
         }
         let query = request.strip_prefix(&[MARK]).map(Bytes::copy_from_slice);
         match query.and_then(|query| TransactionQuery::decode_all(query).ok()) {
-            Some(query) => query.queries().iter().try_for_each(|it| check(it)),
+            Some(query) => query.queries().iter().try_for_each(|query| check(query)),
             None => check(request),
         }
     }
@@ -229,7 +230,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
     ) -> Result<(), StopReason> {
         commands.push(&self.program, command).map_err(|reason| {
             let command = operation_name(command).unwrap_or("without a name").to_owned();
-            let (version, known) = (self.versions.program, self.program.version());
+            let version = self.versions.program;
+            let known = self.program.version();
             StopReason::UnreadableCommand { command, version, known, reason }
         })
     }
@@ -238,11 +240,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
     pub(super) fn check_versions(&self, needed: Versions) -> Result<(), StopReason> {
         let known = Versions::known(self.program.version());
         if needed.framework > known.framework {
-            let (needed, known) = (needed.framework, known.framework);
+            let needed = needed.framework;
+            let known = known.framework;
             return Err(StopReason::OlderFramework { needed, known });
         }
         if needed.program > known.program && !self.bugs.has(Mutant::OlderProgramGoesOn) {
-            let (needed, known) = (needed.program, known.program);
+            let needed = needed.program;
+            let known = known.program;
             return Err(StopReason::OlderProgram { needed, known });
         }
         Ok(())
@@ -262,7 +266,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let is_full_for = |key: &[u8]| {
             are_keys_many
                 && self.keys.is_full_for(key, room, earlier(now, self.key_lifetime))
-                && self.unsettled.as_ref().is_none_or(|it| !it.keys.contains_key(key))
+                && self.unsettled.as_ref().is_none_or(|unsettled| !unsettled.keys.contains_key(key))
         };
         if let Some(batch) = Batch::in_command(command) {
             return batch.with_keys().any(|(key, command)| {

@@ -106,8 +106,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Writes the tables, preceded by their length. The keys may be too many for a buffer.
     fn write_tables(&self, out: &mut dyn Write) -> io::Result<()> {
-        let ([head, tail], none) = (self.tables_around_keys(), Keys::default());
-        let keys = if self.bugs.has(Mutant::KeysNotSaved) { &none } else { &self.keys };
+        let [head, tail] = self.tables_around_keys();
+        let no_keys = Keys::default();
+        let keys = if self.bugs.has(Mutant::KeysNotSaved) { &no_keys } else { &self.keys };
         let length =
             u32::try_from(head.len() + keys.encoded_bytes() + tail.len()).map_err(|_| {
                 io::Error::other(
@@ -121,7 +122,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 
     fn tables_around_keys(&self) -> [Vec<u8>; 2] {
-        let (mut tables, mut tail) = (Vec::new(), Vec::new());
+        let mut tables = Vec::new();
+        let mut tail = Vec::new();
         put_u64(&mut tables, self.group.0);
         put_u64(&mut tables, self.applied.0);
         put_u64(&mut tables, self.now.0);
@@ -206,7 +208,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let form = self.take_versions(&mut tables.buffer)?;
         self.check_versions(self.versions).map_err(RestoreError::OtherVersion)?;
         if form > self.program.version() {
-            let (needed, known) = (form, self.program.version());
+            let needed = form;
+            let known = self.program.version();
             return Err(RestoreError::OtherVersion(StopReason::OlderProgram { needed, known }));
         }
         if self.knows_effects() {
@@ -239,7 +242,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Reads the tables of a snapshot. Returns whether those around the keys are this replica's.
     fn has_tables(&self, saved: &mut dyn Read) -> io::Result<bool> {
         let [head, tail] = self.tables_around_keys();
-        let (mut input, mut former) = (TableReader::new(saved)?.input, Vec::new());
+        let mut input = TableReader::new(saved)?.input;
+        let mut former = Vec::new();
         (&mut input).take(head.len() as u64).read_to_end(&mut former)?;
         let keys = input.limit().saturating_sub(tail.len() as u64);
         io::copy(&mut (&mut input).take(keys), &mut io::sink())?;
@@ -272,7 +276,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
         if versions.framework >= KEY_SETTINGS_FROM && !self.bugs.has(Mutant::KeyLifetimeNotSaved) {
             put_u64(out, self.key_lifetime.as_millis() as u64);
-            self.ranges.iter().for_each(|it| out.extend_from_slice(&to_compact(it)));
+            if let Some(ranges) = &self.ranges {
+                out.extend_from_slice(&to_compact(ranges));
+            }
         }
     }
 

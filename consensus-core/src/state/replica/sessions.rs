@@ -229,10 +229,12 @@ impl Sessions {
     pub(super) fn take(&mut self, input: &mut Bytes) -> Result<(), DecodeError> {
         take_all(input, |input| {
             let id = SessionId(take_u64(input)?);
-            let (last_active, low) = (WallTime(take_u64(input)?), RequestId(take_u64(input)?));
+            let last_active = WallTime(take_u64(input)?);
+            let low = RequestId(take_u64(input)?);
             let mut session = Session { last_active, low, replies: VecDeque::new() };
             take_all(input, |input| {
-                let (request, digest) = (RequestId(take_u64(input)?), take_u64(input)?);
+                let request = RequestId(take_u64(input)?);
+                let digest = take_u64(input)?;
                 let kept = session.remember(request, digest, take_reply(input)?);
                 kept.ok_or(DecodeError::Invalid("request of a session"))
             })?;

@@ -24,7 +24,7 @@ const STEP_BYTES: u64 = 2 << 20;
 /// Finding and copying a state takes as long as encoding so many bytes.
 const BYTES_FOR_A_STATE: u64 = 512;
 
-/// A state of this size is named.
+/// From this size on, the largest state is reported with its key.
 const LARGE_BYTES: u64 = 64 << 10;
 
 /// The size of a region.
@@ -76,6 +76,7 @@ impl AnyReplica {
             bytes + BYTES_FOR_A_STATE
         };
         if let Some(first) = sample.next_key.take() {
+            // The first round measures all states.
             for key in self.machine.keys_from(&first) {
                 if work >= STEP_BYTES {
                     sample.next_key = Some(key.to_owned());
@@ -84,6 +85,7 @@ impl AnyReplica {
                 work += measure(&mut sample, key);
             }
         } else {
+            // Later rounds measure the states that have changed.
             while work < STEP_BYTES
                 && let Some(key) = sample.due.pop_first()
             {
@@ -91,7 +93,9 @@ impl AnyReplica {
             }
             sample.renew_if_thin(self.machine.key_count());
         }
-        self.size_sample.insert(sample).is_round_over()
+        let is_done = sample.is_round_over();
+        self.size_sample = Some(sample);
+        is_done
     }
 
     /// Frees what [`Self::measure_states`] has found out.
@@ -131,10 +135,10 @@ impl AnyReplica {
             bytes: weights.values().sum::<u64>() + self.effects.outbox().bytes() as u64,
             middle: middle(self.layout(), &weights),
             largest,
-            call_middle: middle(self.layout(), &calls).filter(|_| hot_key.is_none()),
+            call_middle: if hot_key.is_some() { None } else { middle(self.layout(), &calls) },
             hot_key,
             splits_keys: self.removes_moved_keys() && !self.keys.has_shared_keys(),
-            is_finished: has_finished && self.ownership().is_some_and(|it| it.span.is_none()),
+            is_finished: has_finished && self.owns_nothing(),
             ..Size::default()
         })
     }
@@ -144,6 +148,7 @@ impl AnyReplica {
         let mut weights: SortedMap<_, _> =
             self.size_sample.iter().flat_map(|sample| sample.weights()).collect();
         let timers = self.effects.timers();
+        // Each timer in an evenly spaced sample stands for an equal share of all timers' bytes.
         let stride = timers.len().clamp(1, TIMERS_MAX).div_ceil(TIMER_SAMPLES);
         let sample = Vec::from_iter(timers.iter().take(TIMERS_MAX).step_by(stride));
         for key in sample.iter().filter_map(|timer| str::from_utf8(timer.key()).ok()) {
@@ -152,6 +157,7 @@ impl AnyReplica {
         weights
     }
 
+    /// Returns the encoded length of a state. If encoding fails or panics, the bytes so far count.
     fn state_bytes(&self, key: &str) -> u64 {
         if !self.machine.contains(key) {
             return 0;
@@ -170,13 +176,20 @@ impl AnyReplica {
 /// Returns a short position that has about half of the weight below it.
 fn middle(layout: Layout, weights: &SortedMap<&str, u64>) -> Option<String> {
     let sorted: SortedMap<_, _> =
-        weights.iter().map(|(key, it)| (layout.position(key.as_bytes()), *it)).collect();
-    let (total, mut below) = (sorted.values().sum::<u64>(), 0);
-    let ((lower, _), upper) =
-        sorted.iter().zip(sorted.keys().skip(1)).min_by_key(|((_, weight), _)| {
-            below += **weight;
-            total.abs_diff(2 * below)
-        })?;
+        weights.iter().map(|(key, weight)| (layout.position(key.as_bytes()), *weight)).collect();
+    let total: u64 = sorted.values().sum();
+    // A cut lies between two neighbouring positions. The first with the least imbalance is taken.
+    let mut best_cut = None;
+    let mut below = 0;
+    for ((lower, weight), upper) in sorted.iter().zip(sorted.keys().skip(1)) {
+        below += *weight;
+        let imbalance = total.abs_diff(2 * below);
+        if best_cut.is_none_or(|(least, _, _)| imbalance < least) {
+            best_cut = Some((imbalance, lower, upper));
+        }
+    }
+    let (_, lower, upper) = best_cut?;
+    // The shortest prefix of `upper` that is greater than `lower` separates the two.
     let shared = lower.chars().zip(upper.chars()).take_while(|(a, b)| a == b).count();
     Some(upper.chars().take(shared + 1).collect())
 }

@@ -113,9 +113,11 @@ impl SizeSample {
     }
 }
 
-/// A key that is not drawn at one threshold is not drawn at a higher one either.
+/// Returns whether a state is in the sample. One that is not drawn at some threshold is not drawn
+/// at a higher one either.
 fn is_drawn(key: &str, bytes: u64, threshold: u64) -> bool {
     let lot = XxHash3_64::oneshot_with_seed(LOT_SEED, key.as_bytes());
+    // This scales the lot to a number below the threshold.
     let needed = (u128::from(lot) * u128::from(threshold)) >> u64::BITS;
     u128::from(bytes) > needed
 }
@@ -160,7 +162,9 @@ mod tests {
         sample.next_key = None;
         sample.renew_if_thin(20_000);
         assert!(sample.is_round_over());
-        (0..2_000).for_each(|state| sample.set(&state.to_string(), 0));
+        for state in 0..2_000 {
+            sample.set(&state.to_string(), 0);
+        }
         sample.renew_if_thin(18_000);
         assert!(!sample.is_round_over());
     }

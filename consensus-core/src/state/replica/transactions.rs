@@ -213,7 +213,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 
     fn set_key_state(&mut self, key: &TransactionKey, state: &KeyState) {
-        let (digest, key) = (key.digest, unquoted(&key.key));
+        let digest = key.digest;
+        let key = unquoted(&key.key);
         self.keys.forget(&key);
         self.keys.remember(&key, digest, Ok(state.encoded().into()), self.now);
     }
@@ -225,7 +226,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if query.queries().iter().any(|query| is_deeper(query, COMMAND_DEPTH_MAX)) {
             return Err(Rejection::Malformed);
         }
-        query.queries().iter().try_for_each(|it| self.check_operation(it, false))?;
+        query.queries().iter().try_for_each(|query| self.check_operation(query, false))?;
         match self.transactions.answer(&self.machine, query) {
             Ok(answer) => Ok(answer.encoded().into()),
             Err(Blocked) => Err(Rejection::Locked),

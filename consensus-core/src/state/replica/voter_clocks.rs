@@ -88,7 +88,8 @@ struct Origins {
 impl Origins {
     fn new(reading: ClockReading, at: Time) -> Self {
         let origin = |shown| since_1970(shown).saturating_sub(nanoseconds(at));
-        let (wall, steady) = (origin(reading.wall), origin(reading.steady));
+        let wall = origin(reading.wall);
+        let steady = origin(reading.steady);
         Self { wall, steady: steady.min(wall) }
     }
 }

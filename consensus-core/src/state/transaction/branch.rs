@@ -68,13 +68,16 @@ impl Branch {
         group: GroupId,
         parts: impl FnOnce(&[Call]) -> Parts,
     ) -> Result<Self, DecodeError> {
-        let (home, expires) = (GroupId(take_u64(input)?), WallTime(take_u64(input)?));
-        let (index, now) = (Index(take_u64(input)?), WallTime(take_u64(input)?));
+        let home = GroupId(take_u64(input)?);
+        let expires = WallTime(take_u64(input)?);
+        let index = Index(take_u64(input)?);
+        let now = WallTime(take_u64(input)?);
         let position = Position { group, index, now, version: take_u32(input)?, counter: None };
         // The calls are copied, so that they do not keep the whole snapshot in memory.
         let calls = take_list::<Call>(input, CALLS_MAX)?;
         let calls: Vec<Call> = calls.into_iter().map(copied).collect();
-        let replies = take_blobs(input)?.iter().map(|it| Bytes::copy_from_slice(it)).collect();
+        let replies =
+            take_blobs(input)?.iter().map(|reply| Bytes::copy_from_slice(reply)).collect();
         Ok(Self { home, expires, position, parts: parts(&calls), calls, replies })
     }
 }

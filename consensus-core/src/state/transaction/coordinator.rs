@@ -227,7 +227,11 @@ impl Coordinator {
     }
 
     fn with_role(&self, role: Role) -> impl Iterator<Item = usize> + '_ {
-        self.roles.iter().enumerate().filter(move |(_, it)| **it == role).map(|(at, _)| at)
+        self.roles
+            .iter()
+            .enumerate()
+            .filter(move |(_, assigned)| **assigned == role)
+            .map(|(at, _)| at)
     }
 
     fn has_readers(&self) -> bool {
@@ -407,10 +411,7 @@ impl Coordinator {
     }
 
     fn verdict_without_record(&self) -> Verdict {
-        match self.bugs.has(Mutant::MissingRecordAborts) {
-            true => Verdict::Expired,
-            false => Verdict::Unknown,
-        }
+        if self.bugs.has(Mutant::MissingRecordAborts) { Verdict::Expired } else { Verdict::Unknown }
     }
 
     fn keeps_no_record(&self) -> bool {
@@ -471,7 +472,7 @@ impl Coordinator {
     fn on_deadline(&mut self, out: &mut Vec<Effect>) {
         match self.phase {
             Phase::Beginning | Phase::Reading | Phase::Preparing | Phase::Checking => {
-                let late = self.standings.iter().position(|it| *it == Standing::Asked);
+                let late = self.standings.iter().position(|standing| *standing == Standing::Asked);
                 self.abort(Verdict::TimedOut(late), out);
             }
             Phase::Deciding | Phase::Resolving => self.answer(Verdict::Unknown, out),

@@ -50,7 +50,7 @@ impl KeyHome {
     pub fn of(answer: &Answer) -> Option<Self> {
         [Self::Own, Self::OwnAfterFormer, Self::Former]
             .into_iter()
-            .find(|it| it.answer() == *answer)
+            .find(|variant| variant.answer() == *answer)
     }
 
     pub(crate) fn answer(self) -> Answer {

@@ -153,9 +153,11 @@ impl LockQueue {
             }
             Some(_) if self.waiting.len() >= WAITING_MAX => Admission::Refused(submission.ticket),
             Some(behind) => {
-                let created_at =
-                    EnvelopeRef::read(&submission.command).map(|it| it.at).unwrap_or_default();
-                let place = self.waiting.partition_point(|it| it.created_at <= created_at);
+                let created_at = EnvelopeRef::read(&submission.command)
+                    .map(|envelope| envelope.at)
+                    .unwrap_or_default();
+                let place =
+                    self.waiting.partition_point(|waiting| waiting.created_at <= created_at);
                 self.waiting
                     .insert(place, Waiter { submission, lock, since: now, created_at, behind });
                 Admission::Waits
@@ -237,10 +239,10 @@ impl LockQueue {
         let expired = self
             .waiting
             .iter()
-            .filter(|it| is_expired(it))
-            .map(|it| it.submission.ticket)
+            .filter(|waiting| is_expired(waiting))
+            .map(|waiting| waiting.submission.ticket)
             .collect();
-        self.waiting.retain(|it| !is_expired(it));
+        self.waiting.retain(|waiting| !is_expired(waiting));
         expired
     }
 
@@ -249,6 +251,9 @@ impl LockQueue {
         self.proposed.clear();
         self.finishing.clear();
         self.locks = LockTable::default();
-        std::mem::take(&mut self.waiting).into_iter().map(|it| it.submission.ticket).collect()
+        std::mem::take(&mut self.waiting)
+            .into_iter()
+            .map(|waiting| waiting.submission.ticket)
+            .collect()
     }
 }

@@ -64,7 +64,7 @@ impl LockTable {
     }
 
     pub(super) fn has_where(&self, is_wanted: &dyn Fn(&str) -> bool) -> bool {
-        self.whole.is_some() || self.keys.keys().any(|it| is_wanted(it.as_str()))
+        self.whole.is_some() || self.keys.keys().any(|key| is_wanted(key.as_str()))
     }
 
     /// Locks parts that are free.
@@ -156,7 +156,8 @@ mod tests {
     // Goal: two transactions cannot lock the same part, and the whole state includes each part.
     #[test]
     fn a_part_has_one_holder() {
-        let (first, second) = (TransactionId(1), TransactionId(2));
+        let first = TransactionId(1);
+        let second = TransactionId(2);
         let mut locks = LockTable::default();
         locks.lock(first, &keys(["a", "b"]));
         assert_eq!(locks.holder(&keys(["b", "c"])), Some(first));

@@ -95,7 +95,8 @@ impl Recovery {
         now: Time,
         unfinished: impl Iterator<Item = Unfinished>,
     ) -> Vec<Action> {
-        let (mut schedules, mut actions) = (BTreeMap::new(), Vec::new());
+        let mut schedules = BTreeMap::new();
+        let mut actions = Vec::new();
         for Unfinished { id, waits_for, .. } in unfinished {
             let first = Schedule { seen: now, due: now + TIME_LIMIT, pause: TIME_LIMIT };
             let mut schedule = self.schedules.get(&id).copied().unwrap_or(first);

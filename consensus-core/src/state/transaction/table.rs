@@ -150,10 +150,9 @@ impl TransactionTable {
     }
 
     pub(crate) fn set_counters(&mut self, counters: Vec<Option<u64>>) {
-        self.branches
-            .values_mut()
-            .zip(counters)
-            .for_each(|(branch, it)| branch.position.counter = it);
+        for (branch, counter) in self.branches.values_mut().zip(counters) {
+            branch.position.counter = counter;
+        }
     }
 
     /// Notes that a command has changed these parts.
@@ -174,21 +173,21 @@ impl TransactionTable {
             since: committed.at,
             waits_for: WaitsFor::Participants(committed.participants.clone()),
         });
-        let overrides = self.overrides.iter().map(|(id, it)| Unfinished {
+        let overrides = self.overrides.iter().map(|(id, overridden)| Unfinished {
             id: *id,
-            since: it.at,
+            since: overridden.at,
             waits_for: WaitsFor::Operator {
-                decision: it.decision,
-                actual: it.actual,
-                home: it.home,
-                expires: it.expires,
+                decision: overridden.decision,
+                actual: overridden.actual,
+                home: overridden.home,
+                expires: overridden.expires,
             },
         });
         branches.chain(committed).chain(overrides)
     }
 
     pub(crate) fn locks_of(&self, id: TransactionId) -> Option<&Parts> {
-        self.branches.get(&id).map(|it| &it.parts)
+        self.branches.get(&id).map(|branch| &branch.parts)
     }
 
     /// Returns the calls of the prepared branch that an entry commits, if it does.
@@ -199,9 +198,10 @@ impl TransactionTable {
         else {
             return &[];
         };
-        let branch = self.branches.get(id);
-        let branch = branch.filter(|_| !self.bugs.has(Mutant::UnreadableBranchSkipped));
-        branch.map_or(&[], |branch| &branch.calls)
+        if self.bugs.has(Mutant::UnreadableBranchSkipped) {
+            return &[];
+        }
+        self.branches.get(id).map_or(&[], |branch| &branch.calls)
     }
 
     /// Returns whether the group has finished all transactions.
@@ -230,7 +230,9 @@ impl TransactionTable {
                 Ok(self.finish(state, site, id, decision))
             }
             TransactionCommand::Forget { ids } => {
-                ids.iter().for_each(|id| drop(self.committed.remove(id)));
+                for id in ids.iter() {
+                    self.committed.remove(id);
+                }
                 Ok(Answer::Done)
             }
             TransactionCommand::Resolve { id, expires } => {
@@ -270,9 +272,10 @@ impl TransactionTable {
         if let Some(answer) = self.check_locks(&parts, waits)? {
             return Ok(answer);
         }
-        let tried = match self.bugs.has(Mutant::EffectAtPrepare) {
-            true => carry_out(state, site, &calls),
-            false => carry_out(&mut *state.copy(Some(&parts)), site, &calls),
+        let tried = if self.bugs.has(Mutant::EffectAtPrepare) {
+            carry_out(state, site, &calls)
+        } else {
+            carry_out(&mut *state.copy(Some(&parts)), site, &calls)
         };
         let replies = match tried {
             Ok(tried) => self.keep_numbers(tried),
@@ -335,9 +338,10 @@ impl TransactionTable {
             prepared.unwrap_or_default()
         } else {
             let leaves_changes = self.bugs.has(Mutant::RefusalLeavesChanges);
-            let tried = match leaves_changes {
-                true => carry_out(state, site, calls),
-                false => carry_out(&mut *state.copy(Some(&parts)), site, calls),
+            let tried = if leaves_changes {
+                carry_out(state, site, calls)
+            } else {
+                carry_out(&mut *state.copy(Some(&parts)), site, calls)
             };
             let replies = match tried {
                 Ok(tried) => self.keep_numbers(tried),
@@ -396,7 +400,8 @@ impl TransactionTable {
         // The home always knows the decision, or that there is none.
         let in_doubt = |branch: &&Branch| branch.home != site.position.group;
         let Some(branch) = self.branches.get(&id).filter(in_doubt) else { return Answer::Expired };
-        let (home, expires) = (branch.home, branch.expires);
+        let home = branch.home;
+        let expires = branch.expires;
         self.finish(state, site, id, decision);
         let at = site.position.now;
         let overridden = Override { decision, home, expires, at, actual: None };
@@ -496,9 +501,10 @@ impl TransactionTable {
             overridden.encode(out);
         });
         if framework >= DEMANDS_FROM {
-            match self.bugs.has(Mutant::CutoffNotSaved) {
-                true => Cutoffs::default().encode(out),
-                false => self.cutoffs.encode(out),
+            if self.bugs.has(Mutant::CutoffNotSaved) {
+                Cutoffs::default().encode(out)
+            } else {
+                self.cutoffs.encode(out)
             }
         }
     }
@@ -521,7 +527,8 @@ impl TransactionTable {
             Ok(())
         })?;
         take_all(input, |input| {
-            let (id, at) = (TransactionId::decode(input)?, WallTime(take_u64(input)?));
+            let id = TransactionId::decode(input)?;
+            let at = WallTime(take_u64(input)?);
             let participants = take_list(input, REGIONS_MAX)?;
             self.committed.insert(id, Committed { at, participants });
             Ok(())

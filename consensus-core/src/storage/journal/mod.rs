@@ -321,7 +321,8 @@ impl<D: Disk> Journal<D> {
 
     /// Creates the next segment; the current one is then complete.
     fn begin_segment(&mut self) -> Result<(), JournalError> {
-        let (number, length) = (self.next_segment, self.config.segment_bytes());
+        let number = self.next_segment;
+        let length = self.config.segment_bytes();
         let header = Header { journal: self.id, number, length, first: self.link };
         let installed = segment::install(&mut self.disk, number, length, &header.encode());
         installed.map_err(|error| self.on_disk_error(error))?;

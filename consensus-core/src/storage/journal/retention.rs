@@ -104,7 +104,9 @@ impl Retention {
         let oldest = self.closed.front().filter(|oldest| oldest.ends.iter().all(is_released));
         let number = oldest.map(|oldest| oldest.number);
         match number {
-            Some(_) => drop(self.closed.pop_front()),
+            Some(_) => {
+                self.closed.pop_front();
+            }
             None => self.changed = false,
         }
         number

@@ -124,8 +124,8 @@ impl<D: Disk> Draft<D> {
         bytes_max: impl Fn() -> u64,
     ) -> Result<Manifest, SnapshotError> {
         let written = self.write_replica(replica.borrow());
-        let (mut empty, at) =
-            (replica.borrow().state_type().replica(self.group), replica.borrow().now());
+        let mut empty = replica.borrow().state_type().replica(self.group);
+        let at = replica.borrow().now();
         empty.set_program(replica.borrow().program());
         let key_bytes = replica.borrow().saved_key_bytes() as u64;
         let has_effects = replica.borrow().knows_effects();
@@ -228,7 +228,8 @@ impl<D: Disk> Draft<D> {
         }
         let outline = Outline::read(&mut body, start)?;
         for range in outline.ranges() {
-            let (mut part, mut left) = (Vec::new(), bytes_max);
+            let mut part = Vec::new();
+            let mut left = bytes_max;
             let mut source = |Range { start, end }: Range<u64>| {
                 let rest = left.checked_sub(end - start);
                 left = rest.ok_or_else(|| io::Error::other("a part is too large"))?;

@@ -49,7 +49,8 @@ pub struct Manifest {
 impl Manifest {
     /// Creates the manifest of a snapshot without a body, for a replica that stores no commands.
     pub(crate) fn without_body(group: GroupId, cut: Cut) -> Self {
-        let (at, chunk_bytes) = (WallTime::default(), CHUNK_BYTES_MAX);
+        let at = WallTime::default();
+        let chunk_bytes = CHUNK_BYTES_MAX;
         Self { group, cut, at, length: 0, chunk_bytes, sums: Vec::new() }
     }
 
@@ -97,14 +98,18 @@ impl Manifest {
         put_u64(out, self.length);
         put_u32(out, self.chunk_bytes as u32);
         put_u32(out, self.sums.len() as u32);
-        self.sums.iter().for_each(|sum| put_u64(out, *sum));
+        for sum in &self.sums {
+            put_u64(out, *sum);
+        }
     }
 }
 
 /// Returns the checksum of a chunk. It is valid only for this group, point of the log and position.
 pub(super) fn sum(group: GroupId, cut: &Cut, chunk: usize, bytes: &[u8]) -> u64 {
     let mut place = Vec::with_capacity(32);
-    [group.0, cut.index.0, cut.term, chunk as u64].iter().for_each(|n| put_u64(&mut place, *n));
+    for number in [group.0, cut.index.0, cut.term, chunk as u64] {
+        put_u64(&mut place, number);
+    }
     XxHash3_64::oneshot_with_seed(XxHash3_64::oneshot(&place), bytes)
 }
 
@@ -123,9 +128,12 @@ impl Decode for Manifest {
         if take_u32(input)? != VERSION {
             return Err(DecodeError::Invalid("version of a snapshot"));
         }
-        let (group, cut) = (GroupId(take_u64(input)?), Cut::decode(input)?);
-        let (at, length) = (WallTime(take_u64(input)?), take_u64(input)?);
-        let (chunk_bytes, count) = (take_u32(input)? as usize, take_u32(input)? as usize);
+        let group = GroupId(take_u64(input)?);
+        let cut = Cut::decode(input)?;
+        let at = WallTime(take_u64(input)?);
+        let length = take_u64(input)?;
+        let chunk_bytes = take_u32(input)? as usize;
+        let count = take_u32(input)? as usize;
         if !(1..=CHUNK_BYTES_MAX).contains(&chunk_bytes)
             || count > CHUNKS_MAX
             || count as u64 != length.div_ceil(chunk_bytes as u64)

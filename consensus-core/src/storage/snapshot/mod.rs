@@ -83,7 +83,8 @@ use crate::storage::journal::disk::DiskError;
 
 impl From<&Manifest> for Saved {
     fn from(manifest: &Manifest) -> Self {
-        let (id, cut) = (manifest.id(), manifest.cut.clone());
+        let id = manifest.id();
+        let cut = manifest.cut.clone();
         Self { id, cut, parts: manifest.parts(), length: manifest.length }
     }
 }

@@ -82,7 +82,7 @@ impl Outline {
         }
         let value = Self::read(input, self.bytes.end)?;
         self.bytes.end = value.bytes.end;
-        let large = Some(value).filter(|it| !is_small(&it.bytes));
+        let large = if is_small(&value.bytes) { None } else { Some(value) };
         match self.runs.as_mut_slice() {
             // The first entry is in every part, so it stays alone.
             [_, .., last] if large.is_none() && is_small(&last.bytes) => {
@@ -111,7 +111,9 @@ impl Outline {
             Kind::Text | Kind::Binary if !range.contains(&self.bytes.start) => {
                 let mut prefix = source(self.content..self.content + PREFIX_BYTES)?;
                 if self.kind == Kind::Text {
-                    prefix.truncate(prefix.utf8_chunks().next().map_or(0, |it| it.valid().len()));
+                    prefix.truncate(
+                        prefix.utf8_chunks().next().map_or(0, |chunk| chunk.valid().len()),
+                    );
                     out.push(0xa0 | prefix.len() as u8);
                 } else {
                     out.extend([0xc4, prefix.len() as u8]);
@@ -191,7 +193,9 @@ fn read_header(input: &mut dyn Read) -> io::Result<(Kind, u64, u64)> {
         0xdc..=0xdd => (Kind::List, 2 << (marker - 0xdc), 0),
         0xde..=0xdf => (Kind::Map, 2 << (marker - 0xde), 0),
     };
-    let length =
-        (0..length_bytes).try_fold(0, |all, _| next().map(|it| all << 8 | u64::from(it)))?;
+    let mut length = 0;
+    for _ in 0..length_bytes {
+        length = length << 8 | u64::from(next()?);
+    }
     Ok((kind, 1 + length_bytes, length + u64::from(fixed)))
 }

@@ -84,7 +84,8 @@ impl<D: Disk> Reader<D> {
     }
 
     fn rewind(&mut self) -> BufReader<&mut Self> {
-        (self.next, self.chunk) = (0, Bytes::new());
+        self.next = 0;
+        self.chunk = Bytes::new();
         BufReader::with_capacity(BUFFER_BYTES, self)
     }
 
@@ -95,7 +96,8 @@ impl<D: Disk> Reader<D> {
                 let reason = "a chunk does not match its sum";
                 return Err(SnapshotError::Damaged { id: self.manifest.id(), reason });
             }
-            (self.chunk, self.next) = (chunk, self.next + 1);
+            self.chunk = chunk;
+            self.next += 1;
         }
         Ok(())
     }

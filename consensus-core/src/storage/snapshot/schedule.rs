@@ -46,7 +46,8 @@ pub(crate) struct SnapshotSchedule {
 impl SnapshotSchedule {
     /// Records that a snapshot at `at` is being taken. The thresholds count from there.
     pub(crate) fn on_started(&mut self, at: Index) {
-        (self.last_start, self.new_bytes) = (at, 0);
+        self.last_start = at;
+        self.new_bytes = 0;
     }
 
     /// Records that there is a snapshot at `at`, taken here or received from a peer.
@@ -70,7 +71,8 @@ impl SnapshotSchedule {
         self.new_bytes = self.new_bytes.saturating_add(bytes);
         let since = upto.0.saturating_sub(self.last_start.0);
         let (entries, enough_bytes) = thresholds.after(self.last_start);
-        let (length, fresh) = (last.map_or(0, |saved| saved.length), self.new_bytes as u64);
+        let length = last.map_or(0, |saved| saved.length);
+        let fresh = self.new_bytes as u64;
         let repays = length <= SMALL_BYTES || fresh >= length.min(4 * thresholds.bytes as u64);
         since > 0 && (since >= entries || self.new_bytes >= enough_bytes) && repays
     }

@@ -111,7 +111,9 @@ impl<D: Disk> Store<D> {
                 manifest.group == group && manifest.id() == id && files.contains(&body_name(id))
             });
             match manifest {
-                Some(manifest) => drop(store.whole.insert(id, manifest)),
+                Some(manifest) => {
+                    store.whole.insert(id, manifest);
+                }
                 None => opened.damaged.push(file.clone()),
             }
         }
@@ -226,7 +228,9 @@ impl<D: Disk> Store<D> {
 
     fn begin(&mut self, id: SnapshotId, manifest: &[u8]) -> Result<(), SnapshotError> {
         let manifest = Manifest::decode_all(Bytes::copy_from_slice(manifest)).ok();
-        let Some(manifest) = manifest.filter(|it| it.group == self.group && it.id() == id) else {
+        let Some(manifest) =
+            manifest.filter(|manifest| manifest.group == self.group && manifest.id() == id)
+        else {
             return Ok(());
         };
         if let Some(former) = self.receiving.take() {
@@ -240,7 +244,8 @@ impl<D: Disk> Store<D> {
     /// Completes the received snapshot if no part is missing.
     fn finish(&mut self) -> Result<Received, SnapshotError> {
         let Some(receiving) = &self.receiving else { return Ok(Received { next: 0, whole: None }) };
-        let (next, parts) = (receiving.next as u32 + 1, receiving.manifest.parts());
+        let next = receiving.next as u32 + 1;
+        let parts = receiving.manifest.parts();
         if next < parts {
             return Ok(Received { next, whole: None });
         }
