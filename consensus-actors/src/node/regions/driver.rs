@@ -30,15 +30,19 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
         merge_after: settings.get(&REGIONS_MERGE_AFTER),
         linger: settings.get(&REGIONS_LINGER),
     };
-    let (mut changes, mut driver) = (directory.regions.changes.subscribe(), new_driver(limits));
+    let mut changes = directory.regions.changes.subscribe();
+    let mut driver = new_driver(limits);
     let mut has_sent = false;
     loop {
         directory.regions.pause(&mut changes, IDLE_PAUSE).await;
         node.backup_peers.pause.wait_for_end().await;
-        if directory.status().is_none_or(|it| it.leader != Some(node.id)) {
+        let leads_directory =
+            directory.status().is_some_and(|status| status.leader == Some(node.id));
+        if !leads_directory {
             driver = new_driver(limits);
             continue;
         }
+        // The local copy of the state may still lack the commands of the last round.
         let state = if has_sent {
             directory.current_state().await.ok().map(Arc::new)
         } else {
@@ -46,10 +50,13 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
         };
         let Some(state) = state else { continue };
         let now = Time::ZERO + node.started.elapsed();
-        let actions =
-            driver.plan(now, state.regions(), state.members(), &directory.regions.reports(&node));
-        let commands =
-            Vec::from_iter(actions.into_iter().filter_map(|it| carry_out(&node, &state, it)));
+        let reports = directory.regions.reports(&node);
+        let mut commands = Vec::new();
+        for action in driver.plan(now, state.regions(), state.members(), &reports) {
+            if let Some(command) = carry_out(&node, &state, action) {
+                commands.push(command);
+            }
+        }
         has_sent = !commands.is_empty();
         // After a failure, a later round plans the same.
         directory.change_regions(commands).await.ok();
@@ -65,7 +72,7 @@ fn new_driver(limits: Limits) -> Driver {
 
 /// Starts a transfer, or returns the command for the directory.
 fn carry_out(node: &Shared, state: &Directory, action: Action) -> Option<Command> {
-    let name = |group| state.regions().regions.get(group).map_or("", |it| &*it.name);
+    let name = |group| state.regions().regions.get(group).map_or("", |region| &*region.name);
     match action {
         Action::Transfer(group, to) => {
             let group = node.groups.find(&node.groups.name(group)?)?;

@@ -33,10 +33,10 @@ pub(crate) struct RegionFile {
     pub(crate) replicas: LocalReplicas,
 }
 
-/// What splits and merges have made. Copies of any age can be added up.
+/// The regions that splits have made and merges have deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Splits {
-    /// The regions that are no roots, each with whether an operator has split it off.
+    /// The regions that were split off, each with whether an operator has asked for that.
     pub(crate) regions: BTreeMap<String, bool>,
     pub(crate) deleted: BTreeSet<GroupId>,
     /// The id of the last hand-over.
@@ -48,8 +48,8 @@ impl Splits {
         let regions = map
             .regions
             .values()
-            .filter(|it| is_split_off(&it.name))
-            .map(|it| (it.name.clone(), it.keys.is_pinned));
+            .filter(|region| is_split_off(&region.name))
+            .map(|region| (region.name.clone(), region.keys.is_pinned));
         Self { regions: regions.collect(), deleted: map.deleted.clone(), last_id: map.last_id }
     }
 
@@ -57,7 +57,8 @@ impl Splits {
     pub(super) fn add_name(&mut self, name: &str) {
         if is_split_off(name) && !self.deleted.contains(&GroupId::named(name)) {
             self.regions.entry(name.to_owned()).or_default();
-            self.last_id = self.last_id.max(root_of(name).1);
+            let (_, split_id) = root_of(name);
+            self.last_id = self.last_id.max(split_id);
         }
     }
 
@@ -65,6 +66,7 @@ impl Splits {
         self.last_id == 0
     }
 
+    /// Adds what `other` knows, which may be older or newer. A deleted region stays deleted.
     pub(crate) fn add(&mut self, other: &Self) {
         self.regions.extend(other.regions.clone());
         self.deleted.extend(&other.deleted);
@@ -74,14 +76,17 @@ impl Splits {
 }
 
 impl RegionFile {
+    /// Reads the file, and adds the families and splits of the seed. The file may be missing only
+    /// if the identity file does not say that it was written.
     pub(crate) fn read(data: &DiskPath, seed: Option<&Seed>) -> Result<Self> {
         let path = data.join(FILE);
-        let is_required = IdentityFile::read(data)?.is_some_and(|it| it.has_regions());
+        let is_required = IdentityFile::read(data)?.is_some_and(|identity| identity.has_regions());
         let read = match path.read() {
             Err(error) if error.kind() == io::ErrorKind::NotFound && !is_required => {
                 Ok(Self::default())
             }
-            bytes => bytes.and_then(|it| Ok(serde_json::from_slice::<Self>(&it)?)),
+            Err(error) => Err(error),
+            Ok(bytes) => serde_json::from_slice::<Self>(&bytes).map_err(io::Error::from),
         };
         let mut file = read.map_err(|error| {
             Error::new(
@@ -93,11 +98,12 @@ impl RegionFile {
             )
         })?;
         if let Some(seed) = seed {
-            file.families.extend(
-                seed.sharded
-                    .iter()
-                    .filter_map(|(name, it)| Some((name.clone(), it.values().next()?.layout))),
-            );
+            for (family, settlements) in &seed.sharded {
+                // All regions of a family have the same layout.
+                if let Some(settlement) = settlements.values().next() {
+                    file.families.insert(family.clone(), settlement.layout);
+                }
+            }
             file.splits.add(&seed.splits);
         }
         Ok(file)
@@ -112,17 +118,15 @@ impl RegionFile {
         keep_reserve_for(data, FILE);
     }
 
+    /// Returns whether the files with the id `storage` belong to a deleted replica.
     pub(super) fn is_deleted(&self, storage: GroupId) -> bool {
         self.replicas.owner(storage).is_some_and(|(_, is_deleted)| is_deleted)
     }
 
     /// Removes the files of deleted replicas. A later call removes what is left.
     pub(super) fn remove_deleted(&self, data: &DiskPath) {
-        for storage in group_files::with_snapshots(data)
-            .into_iter()
-            .flatten()
-            .filter(|it| self.is_deleted(*it))
-        {
+        let Ok(stored) = group_files::with_snapshots(data) else { return };
+        for storage in stored.into_iter().filter(|storage| self.is_deleted(*storage)) {
             group_files::divergence_marker(data, storage).remove().ok();
             group_files::snapshot_directory(data, storage).remove().ok();
         }

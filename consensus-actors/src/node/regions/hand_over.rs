@@ -39,21 +39,23 @@ fn planned<'a>(region: &HostedRegion, state: &'a Directory) -> Option<&'a Plan> 
 pub(super) fn unfinished(region: &HostedRegion) -> Option<Plan> {
     let (id, given) = lock(&region.group.log.status.giving).clone()?;
     // A split names the new region after its id.
-    let is_merge = root_of(&given.to).1 != id;
+    let (_, target_split_id) = root_of(&given.to);
+    let is_merge = target_split_id != id;
     let plan = Plan { id, source: region.id, target: given.to, span: given.span, is_merge };
     (!KnownBug::HandOverNeedsDirectory.is_back()).then_some(plan)
 }
 
 /// Returns the latest hand-over of a region, if this node must run it.
 fn due_plan(region: &HostedRegion, node: &Shared, state: &Directory) -> Option<Plan> {
-    if region.group.status().1.leader != Some(node.id) || region.group.log.status.is_stopped() {
+    let is_leader = region.group.status().1.leader == Some(node.id);
+    if !is_leader || region.group.log.status.is_stopped() {
         return None;
     }
     let plans = unfinished(region).into_iter().chain(planned(region, state).cloned());
     plans.max_by_key(|plan| plan.id)
 }
 
-/// Starts the process, if one is due.
+/// Starts a task for the hand-over that is due, unless the region has such a task already.
 pub(super) fn start(
     region: &Arc<HostedRegion>,
     node: &Arc<Shared>,
@@ -61,17 +63,22 @@ pub(super) fn start(
     state: &Directory,
 ) {
     let Some(plan) = due_plan(region, node, state) else { return };
-    if std::mem::replace(&mut lock(&region.state).is_handing_over, true) {
+    let was_running = std::mem::replace(&mut lock(&region.state).is_handing_over, true);
+    if was_running {
         return;
     }
-    let (region, node, directory) = (Arc::clone(region), Arc::clone(node), Arc::clone(directory));
+    let region = Arc::clone(region);
+    let node = Arc::clone(node);
+    let directory = Arc::clone(directory);
     runtime::spawn(async move {
         if let Some(result) = run(&region, &node, &directory, &plan).await {
-            let (from, to) = (&region.group.name, &plan.target);
+            let from = &region.group.name;
+            let to = &plan.target;
             match &result {
                 Ok(()) => tracing::info!(from, to, span = %plan.span, "keys have moved"),
                 Err(reason) => tracing::warn!(from, to, ?reason, "a split or a merge is aborted"),
             }
+            // The plan stays due until the map shows its end, or this node no longer leads.
             let ended = Command::Ended(plan.source, plan.id, result);
             while is_due(&region, &node, &directory, &plan) {
                 directory.change_regions(vec![ended.clone()]).await.ok();
@@ -84,34 +91,34 @@ pub(super) fn start(
 }
 
 fn is_due(region: &HostedRegion, node: &Shared, directory: &LocalDirectory, plan: &Plan) -> bool {
-    due_plan(region, node, &directory.newest_state().unwrap_or_default()).as_ref() == Some(plan)
+    let state = directory.newest_state().unwrap_or_default();
+    due_plan(region, node, &state).as_ref() == Some(plan)
 }
 
-/// Returns the result, unless this node loses the leadership.
+/// Takes the steps of a hand-over, and returns its result. Returns `None` if it is no longer due,
+/// as when this node loses the leadership.
 async fn run(
     region: &HostedRegion,
     node: &Shared,
     directory: &LocalDirectory,
     plan: &Plan,
 ) -> Option<Result<(), String>> {
-    let mut process =
-        HandOver::new(plan.clone(), region.family.layout, node.settings().get(&REGIONS_FREEZE_MAX))
-            .with_page_bytes(node.surroundings.limits.page_bytes);
+    let freeze_max = node.settings().get(&REGIONS_FREEZE_MAX);
+    let mut process = HandOver::new(plan.clone(), region.family.layout, freeze_max)
+        .with_page_bytes(node.surroundings.limits.page_bytes);
     let mut reply = Progress::Done;
     while is_due(region, node, directory, plan) {
         if process.may_pause() {
             sleep(PAGE_PAUSE).await;
             node.backup_peers.pause.wait_for_end().await;
         }
+        // The process needs the region's state, so it moves to the replica's actor and back.
+        let stepped = region.group.log.replica().ask(move |host| {
+            let next = host.server.hand_over(host.now(), &mut process, &reply);
+            (next, process, reply)
+        });
         let next;
-        (next, process, reply) = region
-            .group
-            .log
-            .replica()
-            .ask(move |host| {
-                (host.server.hand_over(host.now(), &mut process, &reply), process, reply)
-            })
-            .await?;
+        (next, process, reply) = stepped.await?;
         match next {
             None | Some(Next::Wait) => sleep(POLL_EVERY).await,
             Some(Next::Ended(result)) => return Some(result),
@@ -128,6 +135,7 @@ async fn run(
     None
 }
 
+/// Sends a step as a command to the region `to`, and returns its reply.
 async fn send(
     node: &Shared,
     to: GroupId,

@@ -40,7 +40,8 @@ use crate::{
 
 /// How many entries and bytes of the log stay in memory after a snapshot. A node has many regions,
 /// and their snapshots are quickly sent.
-const TAIL: (u64, usize) = (32, 8 << 10);
+const TAIL_ENTRIES: u64 = 32;
+const TAIL_BYTES: usize = 8 << 10;
 
 /// Returns the id under which a node lists the layout of a sharded family among its protocols.
 pub(crate) fn sharding_id(family: &str) -> GroupId {
@@ -55,7 +56,8 @@ fn refusal(family: &str, reason: &str) -> Error {
 }
 
 impl Shared {
-    /// Returns the sharding of a family that is about to be hosted. `in_code` is the program's.
+    /// Returns the sharding of a family that is about to be hosted. `in_code` is the sharding that
+    /// the program has set, if any.
     pub(in crate::node) fn sharding_of(
         &self,
         name: &str,
@@ -67,12 +69,9 @@ impl Shared {
             layers.set_for_group(name, &SHARDING, sharding)?;
             self.configure(name, layers)?;
         }
-        let all = plan.settings()?;
-        let settings = all.group(name);
-        let placed =
-            self.directory.as_ref().and_then(|it| it.regions.file().families.get(name).copied());
-        let placed =
-            placed.map(|it| if it == Layout::Range { Sharding::Range } else { Sharding::Hash });
+        let node_settings = plan.settings()?;
+        let settings = node_settings.group(name);
+        let placed = self.placed_sharding(name);
         let sharding = match (settings.get(&SHARDING), placed) {
             (Sharding::Fixed, None) => return Ok(Sharding::Fixed),
             (Sharding::Range, None) if self.was_founded_unsharded(name) => {
@@ -81,7 +80,9 @@ impl Shared {
                     "only a new family can use range; set `sharding` to hash",
                 ));
             }
-            (set, Some(placed)) if set != placed && !settings.is_default(&SHARDING) => {
+            (configured, Some(placed))
+                if configured != placed && !settings.is_default(&SHARDING) =>
+            {
                 let message = format!(
                     "family {name:?} is sharded, which cannot be undone or changed; set `sharding` \
                      to {}",
@@ -89,19 +90,29 @@ impl Shared {
                 );
                 return Err(Error::new(Code::Config, message));
             }
-            (set, placed) => placed.unwrap_or(set),
+            (_, Some(placed)) => placed,
+            (configured, None) => configured,
         };
-        group_config::check_sharding(&all, name, self.identity.auth.is_some())
+        group_config::check_sharding(&node_settings, name, self.identity.auth.is_some())
             .map_err(|reason| refusal(name, reason))?;
         Ok(sharding)
     }
 
+    /// Returns the sharding that `regions.json` has for a family.
+    fn placed_sharding(&self, family: &str) -> Option<Sharding> {
+        let file = self.directory.as_ref()?.regions.file();
+        match file.families.get(family)? {
+            Layout::Range => Some(Sharding::Range),
+            Layout::Hash => Some(Sharding::Hash),
+        }
+    }
+
     fn was_founded_unsharded(&self, family: &str) -> bool {
-        let groups = self
-            .directory
-            .as_ref()
-            .and_then(|it| crate::node::read_families(&it.regions.data).ok()?.remove(family));
-        groups.is_some_and(|it| self.has_begun(family, it as usize))
+        let Some(directory) = &self.directory else { return false };
+        let Ok(group_counts) = crate::node::read_families(&directory.regions.data) else {
+            return false;
+        };
+        group_counts.get(family).is_some_and(|count| self.has_begun(family, *count as usize))
     }
 
     /// Returns what the regions of a family share. A cluster in memory has no regions.
@@ -112,12 +123,13 @@ impl Shared {
         groups: usize,
         plan: &HostingPlan,
     ) -> Result<Option<Arc<ShardedFamily>>> {
-        let Some(directory) = self.directory.as_ref().filter(|_| sharding != Sharding::Fixed)
-        else {
+        let Some(directory) = &self.directory else { return Ok(None) };
+        if sharding == Sharding::Fixed {
             return Ok(None);
-        };
-        let (all, state) = (plan.settings()?, plan.kind.state);
-        let settings = all.group(name);
+        }
+        let node_settings = plan.settings()?;
+        let settings = node_settings.group(name);
+        let state = plan.kind.state;
         let release = Release::of_type(state, state.program)
             .with_key_lifetime(settings.get(&IDEMPOTENCY_KEY_LIFETIME))
             .with_framework(self.surroundings.limits.framework_version);
@@ -142,10 +154,9 @@ impl Shared {
         group: &Arc<Group>,
         thread: Option<Thread>,
     ) -> Result {
-        let Some((directory, family)) = self.directory.as_ref().zip(group.family.clone()) else {
-            return Ok(());
-        };
-        let (id, changes) = (GroupId::named(&group.name), directory.regions.changes.clone());
+        let Some(directory) = &self.directory else { return Ok(()) };
+        let Some(family) = group.family.clone() else { return Ok(()) };
+        let id = GroupId::named(&group.name);
         if !is_split_off(&group.name) {
             self.identity.peer_table.update_membership(id, &Membership::default());
         }
@@ -157,7 +168,7 @@ impl Shared {
             group: Arc::clone(group),
             family,
             thread,
-            changes,
+            changes: directory.regions.changes.clone(),
             state: Mutex::default(),
         });
         lock(&directory.regions.hosted).insert(id, Arc::clone(&region));
@@ -174,10 +185,12 @@ impl Shared {
         for name in splits.regions.keys() {
             let is_new = family_of(name) == Some(&family.name)
                 && self.groups.name(GroupId::named(name)).is_none();
+            if !is_new {
+                continue;
+            }
             let plan = lock(&directory.regions.plans)
                 .get(&family.name)
-                .filter(|_| is_new)
-                .map(|plan| plan(name.clone()));
+                .map(|plan_group| plan_group(name.clone()));
             if let Some(mut plan) = plan {
                 plan.family = Some(Arc::clone(family));
                 plan.host().await?;
@@ -193,8 +206,8 @@ impl Shared {
         plan: super::PlanGroup,
     ) -> Result {
         let members = self.known_members();
-        if let Some(witness) =
-            members.members().find(|it| members.is_witness(*it) && !family.is_placed())
+        if let Some(witness) = members.members().find(|member| members.is_witness(*member))
+            && !family.is_placed()
         {
             return Err(refusal(
                 &family.name,
@@ -212,19 +225,26 @@ impl Shared {
     }
 }
 
+/// The replica of a region that must run on this node.
+pub(super) struct WantedReplica {
+    pub(super) generation: u32,
+    first_members: Membership,
+}
+
 impl HostedRegion {
     pub(super) fn replica(&self) -> Option<Arc<RegionReplica>> {
         lock(&self.state).replica.clone()
     }
 
-    /// Returns the generation and the first members of the replica that must run.
-    pub(super) fn wanted_replica(&self, directory: &LocalDirectory) -> Option<(u32, Membership)> {
-        let unsharded = directory.known_first_members(self.id);
-        let stored = directory.regions.file().replicas.running(self.id, unsharded.is_some())?;
-        Some((
-            stored.generation,
-            if stored.generation == 0 { unsharded? } else { stored.first_members() },
-        ))
+    /// Returns the replica that must run on this node, if any.
+    pub(super) fn wanted_replica(&self, directory: &LocalDirectory) -> Option<WantedReplica> {
+        let unsharded_members = directory.known_first_members(self.id);
+        let stored =
+            directory.regions.file().replicas.running(self.id, unsharded_members.is_some())?;
+        // A replica of generation 0 is from before its family was sharded.
+        let first_members =
+            if stored.generation == 0 { unsharded_members? } else { stored.first_members() };
+        Some(WantedReplica { generation: stored.generation, first_members })
     }
 
     /// Gives the region's actor a state and the roles in `protocol`, before these start.
@@ -236,8 +256,10 @@ impl HostedRegion {
         is_restoring: bool,
     ) -> Arc<RegionReplica> {
         let replica = Arc::new(RegionReplica::new(id, protocol, self.changes.clone()));
-        let (own, me) = (Arc::clone(&replica), self.group.log.replica().of_replica(&replica));
-        self.group.log.replica().run(move |host| host.start_replica(own, me, state, is_restoring));
+        let actor = self.group.log.replica();
+        let started = Arc::clone(&replica);
+        let address = actor.of_replica(&replica);
+        actor.run(move |host| host.start_replica(started, address, state, is_restoring));
         lock(&self.state).replica = Some(Arc::clone(&replica));
         replica
     }
@@ -255,32 +277,34 @@ impl NodeActor {
     pub(in crate::node) fn prepare_regions(&mut self) {
         let Some(directory) = &self.directory else { return };
         directory.regions.links.set(self.links.clone()).ok();
-        self.dispatch
-            .add(routing::address(), Arc::new(routing::ReportInput(Arc::downgrade(directory))));
+        let report_input = routing::ReportInput(Arc::downgrade(directory));
+        self.dispatch.add(routing::address(), Arc::new(report_input));
         let file = directory.regions.file();
         self.groups.set_deleted(file.splits.deleted.clone());
-        self.recovered
-            .records
-            .keys()
-            .filter(|it| file.is_deleted(**it))
-            .for_each(|it| self.records.delete(*it));
+        for storage in self.recovered.records.keys() {
+            if file.is_deleted(*storage) {
+                self.records.delete(*storage);
+            }
+        }
         self.recovered.records.retain(|storage, _| !file.is_deleted(*storage));
         file.remove_deleted(&directory.regions.data);
     }
 
     /// Starts the actor that takes the calls of a region.
     pub(in crate::node) fn start_region(&mut self, new: NewGroup) -> Result<Started> {
-        let (name, layout) = (new.name.clone(), new.family.as_ref().map(|it| it.layout));
+        let name = new.name.clone();
+        let layout = new.family.as_ref().map(|family| family.layout);
         let (log, thread) = self.start_replica(new, no_roles(), None, None)?;
         self.run_without_roles(&name, &log);
-        if let Some(layout) = layout.filter(|_| !is_split_off(&name)) {
-            let (groups, deadline) =
-                (Arc::downgrade(&self.groups), self.settings.group(&name).get(&DEADLINE));
+        // One router serves a root and all regions that were split off from it.
+        if let Some(layout) = layout
+            && !is_split_off(&name)
+        {
+            let groups = Arc::downgrade(&self.groups);
+            let deadline = self.settings.group(&name).get(&DEADLINE);
             let connect = Box::new(move |name: &str| groups.upgrade()?.sink(GroupId::named(name)));
-            self.groups.add_router(
-                GroupId::named(&name),
-                Router::new(Arc::clone(&log.inbox) as _, layout, deadline, connect),
-            );
+            let router = Router::new(Arc::clone(&log.inbox) as _, layout, deadline, connect);
+            self.groups.add_router(GroupId::named(&name), router);
         }
         Ok(Started {
             protocol: self.settings.group(&name).get(&PROTOCOL),
@@ -290,6 +314,7 @@ impl NodeActor {
         })
     }
 
+    /// Lets a region take calls while this node has no replica of it.
     fn run_without_roles(&self, name: &str, log: &Log) {
         let (input, running) = self.inputs(name, log, no_roles(), None);
         self.groups.connect(GroupId::named(name), input);
@@ -303,31 +328,36 @@ impl NodeActor {
 
     /// Ends and starts the replica of a region, as `regions.json` says.
     pub(super) fn update_replica(&mut self, region: &Arc<HostedRegion>) -> Result {
-        let Some(directory) =
-            self.directory.clone().filter(|_| self.groups.name(region.id).is_some())
-        else {
+        let Some(directory) = self.directory.clone() else { return Ok(()) };
+        let is_hosted = self.groups.name(region.id).is_some();
+        if !is_hosted {
             return Ok(());
-        };
-        let (wanted, Group { name, kind, log, .. }) =
-            (region.wanted_replica(&directory), &*region.group);
-        let deleted = lock(&region.state)
+        }
+        let Group { name, kind, log, .. } = &*region.group;
+        let wanted = region.wanted_replica(&directory);
+        let wanted_generation = wanted.as_ref().map(|wanted| wanted.generation);
+
+        let unwanted = lock(&region.state)
             .replica
-            .take_if(|it| wanted.as_ref().is_none_or(|wanted| wanted.0 != it.id.generation));
-        if let Some(deleted) = deleted {
-            deleted.end();
+            .take_if(|running| Some(running.id.generation) != wanted_generation);
+        if let Some(unwanted) = unwanted {
+            unwanted.end();
             self.run_without_roles(name, log);
             log.replica().run(ReplicaHost::delete_replica);
-            self.records.delete(deleted.id.storage(region.id));
-            self.archive.do_send(Close(deleted.id.storage(region.id)));
+            let storage = unwanted.id.storage(region.id);
+            self.records.delete(storage);
+            self.archive.do_send(Close(storage));
         }
-        if let Some((generation, first)) = wanted.filter(|_| region.replica().is_none()) {
-            let id = ReplicaId { node: self.settings.id, generation };
-            let mut config = self.log_config(name, id.member(), first)?;
-            (config.tail_entries, config.tail_bytes) = TAIL;
-            self.start_log(
-                config,
-                NewGroup { region: Some((Arc::clone(region), id)), ..NewGroup::new(name, kind) },
-            )?;
+        if let Some(wanted) = wanted
+            && region.replica().is_none()
+        {
+            let id = ReplicaId { node: self.settings.id, generation: wanted.generation };
+            let mut config = self.log_config(name, id.member(), wanted.first_members)?;
+            config.tail_entries = TAIL_ENTRIES;
+            config.tail_bytes = TAIL_BYTES;
+            let new =
+                NewGroup { region: Some((Arc::clone(region), id)), ..NewGroup::new(name, kind) };
+            self.start_log(config, new)?;
         }
         directory.regions.wake();
         Ok(())

@@ -68,16 +68,19 @@ pub(super) fn registrations(
     }
     let zone = node.settings().find(&ZONE).unwrap_or_else(|| node.id.to_string());
     let mut record = NodeRecord { zone, ..map.nodes.get(&node.id).cloned().unwrap_or_default() };
-    let has_seed = |name| node.seed.as_ref().is_some_and(|seed| seed.sharded.contains_key(name));
-    record
-        .families
-        .extend(families.iter().map(|family| (family.name.clone(), has_seed(&family.name))));
+    for family in &families {
+        let has_seed =
+            node.seed.as_ref().is_some_and(|seed| seed.sharded.contains_key(&family.name));
+        record.families.insert(family.name.clone(), has_seed);
+    }
     if map.nodes.get(&node.id) != Some(&record) {
         return vec![Command::Register(node.id, record)];
     }
-    let inherited = node.seed.as_ref().map(|seed| &seed.splits);
-    if let Some(splits) = inherited.filter(|splits| splits.last_id > map.last_id) {
-        return inherit(directory, splits);
+
+    if let Some(seed) = &node.seed
+        && seed.splits.last_id > map.last_id
+    {
+        return inherit(directory, &seed.splits);
     }
     families
         .iter()
@@ -103,9 +106,11 @@ fn add_first_regions(
     hosted: &[Arc<HostedRegion>],
 ) -> Vec<Command> {
     let map = state.regions();
+    // A restored region begins with the keys that the seed gives it, and a new root with all keys.
     let first_keys = |name: &str| {
         let restored = node.seed.as_ref().and_then(|seed| seed.keys_of(name));
-        restored.or_else(|| (root_of(name).1 == 0).then(RegionKeys::all))
+        let (_, split_id) = root_of(name);
+        restored.or_else(|| (split_id == 0).then(RegionKeys::all))
     };
     let missing = hosted
         .iter()
@@ -117,8 +122,9 @@ fn add_first_regions(
     let replicas = family.report.replicas;
     let family = &family.name;
     if map.may_add_family(by, family, state.members()) {
-        let add = |regions| Command::AddFamily { by, family: family.clone(), regions, replicas };
-        return Vec::from_iter(parts.next().map(add));
+        // The other parts follow in a later round, once the map has the family.
+        let Some(regions) = parts.next() else { return Vec::new() };
+        return vec![Command::AddFamily { by, family: family.clone(), regions, replicas }];
     }
     let version = directory.log.get().map_or(0, |log| log.status.versions().framework);
     if version < ADD_REGIONS_FROM || !map.may_add_regions(by, family, state.members()) {

@@ -22,11 +22,11 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
     loop {
         let reports = directory.regions.reports(&node);
         let indexes = reports.iter().map(|(peer, report)| (report.directory_index, *peer));
-        let highest = indexes.max();
+        let most_advanced = indexes.max();
         // A healthy replica reaches that index meanwhile.
         sleep(IDLE_PAUSE).await;
         let own_index = directory.newest().map_or(0, |(index, _)| index);
-        if let Some((index, peer)) = highest
+        if let Some((index, peer)) = most_advanced
             && own_index < index
             && directory.regions.has_families()
             && !KnownBug::RegionsOnlyFromOwnDirectory.is_back()

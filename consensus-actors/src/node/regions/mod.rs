@@ -59,8 +59,9 @@ pub(super) type PlanGroup = Box<dyn Fn(String) -> super::HostingPlan + Send>;
 /// What a node knows of regions, besides the directory.
 pub(crate) struct Regions {
     data: DiskPath,
+    /// How many bytes of replicas this node may hold.
     capacity: u64,
-    /// What is durable.
+    /// The content of `regions.json`.
     file: Mutex<Arc<RegionFile>>,
     /// The families of which all regions are hosted.
     families: Mutex<Vec<Arc<ShardedFamily>>>,
@@ -70,7 +71,9 @@ pub(crate) struct Regions {
     links: OnceLock<Links>,
     /// Whether all replicas have caught up once since the start.
     was_ready: AtomicBool,
+    /// Wakes the task that measures regions.
     spans_changed: tokio::sync::Notify,
+    /// Wakes the tasks that wait in [`Self::pause`].
     changes: broadcast::Sender<()>,
 }
 
@@ -88,22 +91,24 @@ pub(super) struct HostedRegion {
 #[derive(Default)]
 struct RegionState {
     replica: Option<Arc<RegionReplica>>,
-    /// What the server has got last.
+    /// The route that the server was given last.
     route: Option<Route>,
     /// The latest report of any leader.
     led: Option<Led>,
     /// What this node has measured as the leader.
     measured: Option<Measured>,
-    /// The applied index, and since when it has that value. The time is `None` once the region is idle.
-    applied: (Index, Option<Instant>),
-    /// Whether a step of a move is under way, and why the move does not go on.
+    activity: sizes::Activity,
+    /// Whether a step of a move is under way.
     is_stepping: bool,
+    /// Why the move does not go on.
     obstacle: Option<String>,
     /// Whether this node runs the process of a hand-over.
     is_handing_over: bool,
 }
 
+/// What a leader has measured of its region.
 struct Measured {
+    /// The applied index when the measurement began.
     at: Index,
     size: Size,
     key_lifetime: Duration,
@@ -116,10 +121,12 @@ impl Regions {
         seed: Option<&Seed>,
     ) -> Result<Self> {
         let data = surroundings.path(&settings.data);
+        let capacity = match settings.find(&REGIONS_CAPACITY) {
+            Some(configured) => configured.0,
+            None => surroundings.platform.memory().free() / 2,
+        };
         Ok(Self {
-            capacity: settings
-                .find(&REGIONS_CAPACITY)
-                .map_or_else(|| surroundings.platform.memory().free() / 2, |it| it.0),
+            capacity,
             file: Mutex::new(Arc::new(RegionFile::read(&data, seed)?)),
             data,
             families: Mutex::default(),
@@ -154,12 +161,13 @@ impl Regions {
         lock(&self.hosted).values().cloned().collect()
     }
 
-    /// Waits for the next round of a task.
+    /// Waits for the next round of a task: until something changes, or `limit` has passed.
     async fn pause(&self, changes: &mut broadcast::Receiver<()>, limit: Duration) {
         let began = Instant::now();
         timeout(limit, changes.recv()).await.ok();
         let regions = lock(&self.hosted).len() as u32;
-        sleep((PAUSE_MIN + PAUSE_FOR_REGION * regions).saturating_sub(began.elapsed())).await;
+        let least_pause = PAUSE_MIN + PAUSE_FOR_REGION * regions;
+        sleep(least_pause.saturating_sub(began.elapsed())).await;
         // The round that begins now covers all changes so far.
         while matches!(changes.try_recv(), Ok(()) | Err(TryRecvError::Lagged(_))) {}
     }
@@ -168,7 +176,8 @@ impl Regions {
 impl Shared {
     /// Returns the sharded families of which all regions are hosted.
     pub(crate) fn sharded_families(&self) -> Vec<Arc<ShardedFamily>> {
-        self.directory.as_ref().map(|it| lock(&it.regions.families).clone()).unwrap_or_default()
+        let Some(directory) = &self.directory else { return Vec::new() };
+        lock(&directory.regions.families).clone()
     }
 }
 
@@ -176,12 +185,11 @@ pub(super) fn spawn_tasks(
     node: &Arc<Shared>,
     directory: &Arc<LocalDirectory>,
 ) -> [JoinHandle<()>; 5] {
-    let (node, directory) = (|| Arc::clone(node), || Arc::clone(directory));
     [
-        runtime::spawn(routing::run(node(), directory())),
-        runtime::spawn(replicas::run(node(), directory())),
-        runtime::spawn(driver::run(node(), directory())),
-        runtime::spawn(sizes::run(node(), directory())),
-        runtime::spawn(map_copy::run(node(), directory())),
+        runtime::spawn(routing::run(Arc::clone(node), Arc::clone(directory))),
+        runtime::spawn(replicas::run(Arc::clone(node), Arc::clone(directory))),
+        runtime::spawn(driver::run(Arc::clone(node), Arc::clone(directory))),
+        runtime::spawn(sizes::run(Arc::clone(node), Arc::clone(directory))),
+        runtime::spawn(map_copy::run(Arc::clone(node), Arc::clone(directory))),
     ]
 }

@@ -3,7 +3,7 @@
 use consensus_core::{
     GroupId, NodeId,
     directory::Directory,
-    regions::{Command, Move, Reason},
+    regions::{Command, Move, Reason, RegionMap, Reports},
 };
 
 use crate::{
@@ -12,12 +12,39 @@ use crate::{
     node::{Shared, directory::LocalDirectory},
 };
 
+/// How many replicas a drained node still has, and how many of their regions are in each condition.
+#[derive(Default)]
+struct Remaining {
+    replicas: usize,
+    leaderless: usize,
+    moving: usize,
+}
+
 pub(super) fn refusal(message: String) -> Error {
     Error::new(Code::BadChange, message)
 }
 
-fn progress(done: bool, effect: String) -> Change {
-    Change { done, effect, groups: None }
+fn done(effect: String) -> Change {
+    Change { done: true, effect, groups: None }
+}
+
+fn under_way(effect: String) -> Change {
+    Change { done: false, effect, groups: None }
+}
+
+/// Refuses to move a region that has no leader, or to a node that is down or has no room for it.
+fn check_target(list: &RegionList, name: &str, to: NodeId) -> Result {
+    let Some(region) = list.regions.iter().find(|row| row.name == name && row.leader.is_some())
+    else {
+        return Err(refusal(format!("{name} has no leader; start its nodes")));
+    };
+    let Some(target) = list.nodes.iter().find(|node| node.id == to.number() && node.up) else {
+        return Err(refusal(format!("{to} is down; start it first")));
+    };
+    if target.bytes + region.bytes > target.capacity {
+        return Err(refusal(format!("{to} has no room for {name}; raise its `regions.capacity`")));
+    }
+    Ok(())
 }
 
 /// Refuses to drain a node whose replicas cannot fit on the others. `wanted` is the number of
@@ -33,10 +60,13 @@ fn check_room(list: &RegionList, drained: u64, wanted: usize) -> Result {
     let advice = "`add` a node first, or raise `regions.capacity`";
     let mut needed = 0;
     for region in &list.regions {
-        let candidates = takers.iter().filter(|node| !region.nodes.contains(&node.id));
         let must_move = region.nodes.contains(&drained) && region.nodes.len() <= wanted;
+        if !must_move {
+            continue;
+        }
+        let candidates = takers.iter().filter(|node| !region.nodes.contains(&node.id));
         // Without any candidate, the region ends up with fewer replicas.
-        let Some(most_room) = candidates.map(|node| room(node)).max().filter(|_| must_move) else {
+        let Some(most_room) = candidates.map(|node| room(node)).max() else {
             continue;
         };
         if region.bytes > most_room {
@@ -57,23 +87,31 @@ fn check_room(list: &RegionList, drained: u64, wanted: usize) -> Result {
 }
 
 impl Shared {
+    /// Returns the directory, and its state with all that was committed before the call.
     pub(super) async fn current_map(&self) -> Result<(&LocalDirectory, Directory)> {
         self.check_membership()?;
-        let directory =
-            self.directory.as_ref().filter(|_| self.has_placed_family()).ok_or_else(|| {
-                refusal("no family is sharded on all nodes; see docs/sharding.md".to_owned())
-            })?;
-        Ok((directory, directory.current_state().await?))
+        match &self.directory {
+            Some(directory) if self.has_placed_family() => {
+                Ok((directory, directory.current_state().await?))
+            }
+            Some(_) | None => {
+                Err(refusal("no family is sharded on all nodes; see docs/sharding.md".to_owned()))
+            }
+        }
     }
 
     pub(crate) fn has_placed_family(&self) -> bool {
-        self.directory.as_ref().is_some_and(|it| !it.regions.file().families.is_empty())
+        self.directory
+            .as_ref()
+            .is_some_and(|directory| !directory.regions.file().families.is_empty())
     }
 
     pub(crate) async fn pause_driver(&self, is_on: bool) -> Result {
-        self.current_map().await?.0.change_regions(vec![Command::Pause(is_on)]).await
+        let (directory, _) = self.current_map().await?;
+        directory.change_regions(vec![Command::Pause(is_on)]).await
     }
 
+    /// Begins to move a region's replica, or tells how far that move is. A preview only checks.
     pub(crate) async fn move_replica(
         &self,
         name: &str,
@@ -82,34 +120,23 @@ impl Shared {
         is_preview: bool,
     ) -> Result<Change> {
         let (directory, state) = self.current_map().await?;
-        let (group, effect) = (GroupId::named(name), format!("{name} moves from {from} to {to}"));
-        let region = state
-            .regions()
-            .regions
-            .get(&group)
-            .ok_or_else(|| super::summary::unknown_region(name))?;
-        if region.moving.is_some_and(|it| (it.from, it.to) == (Some(from), Some(to))) {
-            return Ok(progress(false, effect));
+        let map = state.regions();
+        let group = GroupId::named(name);
+        let region = map.regions.get(&group).ok_or_else(|| super::unknown_region(name))?;
+        let effect = format!("{name} moves from {from} to {to}");
+        if region.moving.is_some_and(|moving| moving.from == Some(from) && moving.to == Some(to)) {
+            return Ok(under_way(effect));
         }
         if region.replica_on(from).is_none() && region.replica_on(to).is_some() {
-            return Ok(progress(true, format!("{name} is on {to}, and not on {from}")));
+            return Ok(done(format!("{name} is on {to}, and not on {from}")));
         }
         let change = Move { from: Some(from), to: Some(to), reason: Reason::Manual };
-        state.regions().check_move(region, change, state.members()).map_err(refusal)?;
-        let list = self.describe_regions(None);
-        let row = list.regions.iter().find(|it| it.name == name && it.leader.is_some());
-        let row = row.ok_or_else(|| refusal(format!("{name} has no leader; start its nodes")))?;
-        let target = list.nodes.iter().find(|it| it.id == to.number() && it.up);
-        let target = target.ok_or_else(|| refusal(format!("{to} is down; start it first")))?;
-        if target.bytes + row.bytes > target.capacity {
-            return Err(refusal(format!(
-                "{to} has no room for {name}; raise its `regions.capacity`"
-            )));
-        }
+        map.check_move(region, change, state.members()).map_err(refusal)?;
+        check_target(&self.describe_regions(None), name, to)?;
         if !is_preview {
             directory.change_regions(vec![Command::Move(group, region.generation, change)]).await?;
         }
-        Ok(progress(false, effect))
+        Ok(under_way(effect))
     }
 
     /// Moves all replicas off a node. Only with `may_shrink` can regions end up with fewer replicas.
@@ -122,17 +149,18 @@ impl Shared {
         let (directory, mut state) = self.current_map().await?;
         if !state.members().is_member(node) {
             let message = format!("{node} is not a member; see `members`");
-            return if may_shrink { Ok(progress(true, message)) } else { Err(refusal(message)) };
+            return if may_shrink { Ok(done(message)) } else { Err(refusal(message)) };
         }
         let families = self.sharded_families();
-        let others = state
-            .members()
-            .voters()
-            .voters()
-            .filter(|it| *it != node && !state.regions().draining.contains(it))
-            .count();
-        let wanted = families.iter().map(|it| it.report.replicas).max().unwrap_or(1);
-        if others < if may_shrink { usize::from(!is_preview) } else { wanted } {
+        let stays = |voter: &NodeId| *voter != node && !state.regions().draining.contains(voter);
+        let others = state.members().voters().voters().filter(stays).count();
+        let wanted = families.iter().map(|family| family.report.replicas).max().unwrap_or(1);
+        let others_min = match (may_shrink, is_preview) {
+            (false, _) => wanted,
+            (true, false) => 1,
+            (true, true) => 0,
+        };
+        if others < others_min {
             return Err(refusal(format!(
                 "regions need {wanted} nodes, and without {node} there are {others}; `add` a node first"
             )));
@@ -146,39 +174,53 @@ impl Shared {
             directory.change_regions(vec![Command::Drain(node, true)]).await?;
             state = directory.current_state().await?;
         }
-        let (map, reports) = (state.regions(), directory.regions.reports(self));
+        let map = state.regions();
+        let reports = directory.regions.reports(self);
         let is_converting = |name| !map.has_family(name) && map.registration(node, name).is_some();
-        if let Some(family) =
-            families.iter().find(|it| is_converting(&it.name) && self.identity.is_up(node))
+        if let Some(family) = families.iter().find(|family| is_converting(&family.name))
+            && self.identity.is_up(node)
         {
             return Err(refusal(format!(
                 "{} is about to be sharded; see `doctor`, and call again",
                 family.name
             )));
         }
+        let Remaining { replicas, leaderless, moving } = self.remaining_on(node, map, &reports);
+        if replicas == 0 {
+            return Ok(done(format!("{node} has no replicas")));
+        }
+        let note = if map.is_paused {
+            ", after `regions resume`".to_owned()
+        } else if leaderless > 0 {
+            format!(", and {leaderless} of them wait for a leader")
+        } else if others < wanted {
+            format!(", and {others} nodes are left for each region")
+        } else if moving == 0 && !is_preview {
+            "; if none moves, see `doctor`".to_owned()
+        } else {
+            String::new()
+        };
+        Ok(under_way(format!("{replicas} replicas must leave {node}{note}")))
+    }
+
+    /// Counts the replicas that must still leave a node that is drained.
+    fn remaining_on(&self, node: NodeId, map: &RegionMap, reports: &Reports) -> Remaining {
         // Nothing moves the regions of a family that the program no longer has.
         let is_hosted = |family| {
-            self.is_starting() || reports.values().any(|it| it.families.contains_key(family))
+            self.is_starting()
+                || reports.values().any(|report| report.families.contains_key(family))
         };
-        let left = map
-            .regions
-            .iter()
-            .filter(|(_, it)| it.replica_on(node).is_some() && is_hosted(&it.family));
-        let stuck = left
-            .clone()
-            .filter(|(group, _)| reports.values().all(|it| !it.led.contains_key(group)))
-            .count();
-        let note = match left.clone().count() {
-            0 => return Ok(progress(true, format!("{node} has no replicas"))),
-            _ if map.is_paused => ", after `regions resume`".to_owned(),
-            _ if stuck > 0 => format!(", and {stuck} of them wait for a leader"),
-            _ if others < wanted => format!(", and {others} nodes are left for each region"),
-            _ if left.clone().all(|(_, it)| it.moving.is_none()) && !is_preview => {
-                "; if none moves, see `doctor`".to_owned()
+        let mut remaining = Remaining::default();
+        for (group, region) in &map.regions {
+            if region.replica_on(node).is_none() || !is_hosted(&region.family) {
+                continue;
             }
-            _ => String::new(),
-        };
-        Ok(progress(false, format!("{} replicas must leave {node}{note}", left.count())))
+            let has_leader = reports.values().any(|report| report.led.contains_key(group));
+            remaining.replicas += 1;
+            remaining.leaderless += usize::from(!has_leader);
+            remaining.moving += usize::from(region.moving.is_some());
+        }
+        remaining
     }
 
     pub(crate) async fn end_drain(&self, node: NodeId) -> Result<Change> {
@@ -188,6 +230,6 @@ impl Shared {
         }
         directory.change_regions(vec![Command::Drain(node, false)]).await?;
         let note = if state.members().is_voter(node) { "" } else { ", after `promote`" };
-        Ok(progress(true, format!("{node} takes replicas again{note}")))
+        Ok(done(format!("{node} takes replicas again{note}")))
     }
 }

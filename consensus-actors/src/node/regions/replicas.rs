@@ -10,6 +10,7 @@ use consensus_core::{
     client::Admin,
     directory::{Directory, Origin},
     regions::{Reports, Step},
+    sorted::SortedMap,
 };
 use tokio::time::{Instant, sleep};
 
@@ -24,6 +25,7 @@ use crate::{
         sync::lock,
     },
     config::sharding::is_split_off,
+    group::region::ShardedFamily,
     net::transport::Feature,
     node::{Shared, directory::LocalDirectory},
 };
@@ -31,8 +33,12 @@ use crate::{
 /// The pause between two rounds while nothing changes.
 const REST: Duration = Duration::from_secs(5);
 
+/// The pause before a step of a move is tried again.
+const FAILED_STEP_PAUSE: Duration = BUSY_PAUSE.saturating_mul(4);
+
 pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
-    let (mut changes, mut last_error) = (directory.regions.changes.subscribe(), None);
+    let mut changes = directory.regions.changes.subscribe();
+    let mut last_error = None;
     let mut cleaned_at = Instant::now();
     loop {
         // A snapshot that was being written may have outlasted the deletion of its replica.
@@ -41,27 +47,32 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
             cleaned_at = Instant::now();
         }
         let error = run_round(&node, &directory).await.err();
-        if let Some(error) = error.as_ref().filter(|it| last_error != Some(it.code())) {
+        if let Some(error) = &error
+            && last_error != Some(error.code())
+        {
             tracing::warn!(node = %node.id, %error, "this node cannot follow the map of regions");
         }
-        last_error = error.map(|it| it.code());
-        directory
-            .regions
-            .pause(&mut changes, if last_error.is_some() { IDLE_PAUSE } else { REST })
-            .await;
+        last_error = error.map(|error| error.code());
+        let pause = if last_error.is_some() { IDLE_PAUSE } else { REST };
+        directory.regions.pause(&mut changes, pause).await;
     }
 }
 
+/// Makes `regions.json`, the hosted regions and their replicas match the map. Returns the first
+/// error.
 async fn run_round(node: &Arc<Shared>, directory: &Arc<LocalDirectory>) -> Result {
     if !directory.regions.has_families() {
         return Ok(());
     }
-    let (all, reports) = (directory.regions.all(), directory.regions.reports(node));
+    let hosted = directory.regions.all();
+    let reports = directory.regions.reports(node);
     let state = directory.newest_state().filter(|state| state.is_complete()).unwrap_or_default();
-    all.iter().for_each(|region| take_step(region, node, directory, &state, &reports));
-    let splits = known_splits(directory, &state, &reports, &all);
+    for region in &hosted {
+        take_step(region, node, directory, &state, &reports);
+    }
+    let splits = known_splits(directory, &state, &reports, &hosted);
     // Calls must reach all regions even if nothing can be stored, so the round goes on after an error.
-    let stored = match learn_origins(node, directory, &state, &all) {
+    let stored = match learn_origins(node, directory, &state, &hosted) {
         Ok(()) => update_file(node, directory, &state, &reports, &splits).await,
         Err(error) => Err(error),
     };
@@ -71,10 +82,10 @@ async fn run_round(node: &Arc<Shared>, directory: &Arc<LocalDirectory>) -> Resul
         result = result.and(node.host_new_regions(directory, &family, &splits).await);
     }
     let file = directory.regions.file();
-    for region in &all {
-        if region.wanted_replica(directory).map(|it| it.0)
-            != region.replica().map(|it| it.id.generation)
-        {
+    for region in &hosted {
+        let wanted_generation = region.wanted_replica(directory).map(|wanted| wanted.generation);
+        let running_generation = region.replica().map(|replica| replica.id.generation);
+        if wanted_generation != running_generation {
             let region = Arc::clone(region);
             result = result.and(node.on_actor(move |actor| actor.update_replica(&region)).await);
         }
@@ -88,7 +99,8 @@ async fn run_round(node: &Arc<Shared>, directory: &Arc<LocalDirectory>) -> Resul
         remove_deleted_replicas(node, directory).await;
         remove_unused_seeds(node, &state).await;
     }
-    result.and(directory.change_regions(registrations(node, directory, &state, &all)).await)
+    let commands = registrations(node, directory, &state, &hosted);
+    result.and(directory.change_regions(commands).await)
 }
 
 /// Returns all splits that this node knows of. While the directory has no majority, a region may be
@@ -102,9 +114,11 @@ fn known_splits(
     let mut splits = directory.regions.file().splits.clone();
     splits.add(&Splits::of_map(state.regions()));
     if !KnownBug::RegionsOnlyFromOwnDirectory.is_back() {
-        let led = reports.values().flat_map(|report| report.led.values());
-        led.filter_map(|led| led.owned.as_ref())
-            .for_each(|(_, owner)| splits.add_name(&owner.name));
+        for led in reports.values().flat_map(|report| report.led.values()) {
+            if let Some((_, owner)) = &led.owned {
+                splits.add_name(&owner.name);
+            }
+        }
     }
     for plan in hosted.iter().filter_map(|region| hand_over::unfinished(region)) {
         splits.add_name(&plan.target);
@@ -112,32 +126,54 @@ fn known_splits(
     splits
 }
 
-/// Finds the regions of which this node needs a replica from before their family was sharded.
+/// Stores the origins of the roots of which this node needs a replica from before their family was
+/// sharded. Such a replica has generation 0.
 fn learn_origins(
     node: &Shared,
     directory: &LocalDirectory,
     state: &Directory,
-    all: &[Arc<HostedRegion>],
+    hosted: &[Arc<HostedRegion>],
 ) -> Result {
     let features = &node.identity.features;
     let joins_earlier_release = directory.founders.is_empty()
-        && features.peers().any(|it| features.has(it, Feature::Directory) == Some(false));
-    let origins = all.iter().filter(|it| !is_split_off(&it.group.name)).filter_map(|it| {
-        let region = state.regions().regions.get(&it.id);
-        let is_needed =
-            region.is_none_or(|it| it.replica_on(node.id).is_some_and(|it| it.generation == 0));
-        let origin =
-            state.origin(it.id).or_else(|| joins_earlier_release.then_some(&Origin::Founders));
-        Some((it.id, origin.filter(|_| is_needed)?.clone()))
-    });
-    directory.learn(origins.collect()).map_err(disk_error)
+        && features.peers().any(|peer| features.has(peer, Feature::Directory) == Some(false));
+    let mut origins = SortedMap::new();
+    for root in hosted.iter().filter(|region| !is_split_off(&region.group.name)) {
+        let is_needed = state.regions().regions.get(&root.id).is_none_or(|region| {
+            region.replica_on(node.id).is_some_and(|replica| replica.generation == 0)
+        });
+        if !is_needed {
+            continue;
+        }
+        if let Some(origin) = state.origin(root.id) {
+            origins.insert(root.id, origin.clone());
+        } else if joins_earlier_release {
+            // A peer without a directory cannot be asked, and begins all groups with the founders.
+            origins.insert(root.id, Origin::Founders);
+        }
+    }
+    directory.learn(origins).map_err(disk_error)
 }
 
 fn disk_error(error: std::io::Error) -> Error {
     Error::new(Code::Disk, format!("cannot store which replicas this node has: {error}"))
 }
 
-/// Returns whether `regions.json` has changed.
+/// Returns whether a family can be sharded for good: the map has it, or all members report the same
+/// layout for it and none of them is a witness.
+fn can_place(family: &ShardedFamily, state: &Directory, reports: &Reports) -> bool {
+    let members = state.members();
+    if members.is_empty() {
+        return false;
+    }
+    let layout_on = |member| Some(&reports.get(&member)?.families.get(&family.name)?.layout);
+    let agrees =
+        |member| layout_on(member) == Some(&family.report.layout) && !members.is_witness(member);
+    state.regions().has_family(&family.name) || members.members().all(agrees)
+}
+
+/// Stores the splits, this node's replicas and the newly placed families in `regions.json`. Returns
+/// whether the file has changed.
 async fn update_file(
     node: &Shared,
     directory: &Arc<LocalDirectory>,
@@ -145,16 +181,14 @@ async fn update_file(
     reports: &Reports,
     splits: &Splits,
 ) -> Result<bool> {
-    let (regions, map, members) = (&directory.regions, state.regions(), state.members());
-    let (mut file, families) = (RegionFile::clone(&regions.file()), node.sharded_families());
+    let regions = &directory.regions;
+    let mut file = RegionFile::clone(&regions.file());
+    let families = node.sharded_families();
     file.splits.clone_from(splits);
-    let mut has_changed =
-        file.replicas.follow(node.id, map) || file.splits != regions.file().splits;
-    for family in families.iter().filter(|it| !it.is_placed() && !members.is_empty()) {
-        let layout = |member| Some(&reports.get(&member)?.families.get(&family.name)?.layout);
-        let agrees =
-            |member| layout(member) == Some(&family.report.layout) && !members.is_witness(member);
-        if map.has_family(&family.name) || members.members().all(agrees) {
+    let have_replicas_changed = file.replicas.follow(node.id, state.regions());
+    let mut has_changed = have_replicas_changed || file.splits != regions.file().splits;
+    for family in &families {
+        if !family.is_placed() && can_place(family, state, reports) {
             has_changed |= file.families.insert(family.name.clone(), family.layout).is_none();
         }
     }
@@ -165,16 +199,21 @@ async fn update_file(
     let write = move || {
         file.write(&writer.regions.data)?;
         if !writer.store.read().has_regions() {
-            writer.store.change(|it| it.set_has_regions())?;
+            writer.store.change(|identity| identity.set_has_regions())?;
         }
         Ok(Arc::new(file))
     };
     let file = node.surroundings.platform.unblock(write).await.map_err(disk_error)?;
-    for family in
-        families.iter().filter(|it| !it.is_placed() && file.families.contains_key(&it.name))
-    {
-        let own = regions.all().into_iter().filter(|it| it.family.name == family.name);
-        own.for_each(|it| node.identity.peer_table.add_region(it.id));
+
+    // A family counts as placed only once that is durable.
+    for family in &families {
+        let is_newly_placed = !family.is_placed() && file.families.contains_key(&family.name);
+        if !is_newly_placed {
+            continue;
+        }
+        for region in regions.all().iter().filter(|region| region.family.name == family.name) {
+            node.identity.peer_table.add_region(region.id);
+        }
         family.is_placed.store(true, Ordering::Release);
     }
     node.groups.set_deleted(file.splits.deleted.clone());
@@ -197,10 +236,14 @@ async fn remove_deleted_replicas(node: &Shared, directory: &LocalDirectory) {
 async fn remove_unused_seeds(node: &Shared, state: &Directory) {
     let Some(seed) = &node.seed else { return };
     let map = state.regions();
-    let others = map.regions.iter().filter(|(_, region)| region.replica_on(node.id).is_none());
-    let unused = others.map(|(group, _)| group).chain(&map.deleted);
+    let elsewhere = map.regions.iter().filter(|(_, region)| region.replica_on(node.id).is_none());
+    let unused = elsewhere.map(|(group, _)| group).chain(&map.deleted);
     let files = Vec::from_iter(unused.map(|group| seed.file_of(*group)));
-    let remove = move || files.iter().for_each(|file| drop(file.remove()));
+    let remove = move || {
+        for file in &files {
+            file.remove().ok();
+        }
+    };
     node.surroundings.platform.unblock(remove).await;
 }
 
@@ -212,40 +255,43 @@ fn take_step(
     state: &Directory,
     reports: &Reports,
 ) {
-    let mut own = lock(&region.state);
-    let Some(replica) = own
-        .replica
-        .as_ref()
-        .filter(|_| !own.is_stepping && region.group.status().1.leader == Some(node.id))
-    else {
+    let mut local = lock(&region.state);
+    let Some(replica) = &local.replica else { return };
+    if local.is_stepping || region.group.status().1.leader != Some(node.id) {
         return;
-    };
-    let step = state
-        .regions()
-        .regions
-        .get(&region.id)
-        .and_then(|it| it.next_step(replica.id, &replica.members(), reports));
-    let (request, result) = match step {
-        None => return own.obstacle = None,
-        Some(Step::Await(node)) => return own.obstacle = Some(format!("{node} has not caught up")),
-        Some(Step::Transfer(to)) => (Admin::Transfer { to: Some(to.node) }, None),
-        Some(Step::Change(change, result)) => (Admin::Change(change), result),
-    };
-    own.is_stepping = true;
-    let (region, directory, pause) =
-        (Arc::clone(region), Arc::clone(directory), Arc::clone(&node.backup_peers.pause));
-    runtime::spawn(async move {
-        pause.wait_for_end().await;
-        let done = async {
-            region.group.admin(request, None).await?;
-            directory.change_regions(result.into_iter().collect()).await
-        };
-        let obstacle = done.await.err().map(|it| it.message().to_owned());
-        if obstacle.is_some() {
-            sleep(BUSY_PAUSE * 4).await;
+    }
+    let mapped = state.regions().regions.get(&region.id);
+    let step = mapped.and_then(|mapped| mapped.next_step(replica.id, &replica.members(), reports));
+    let (request, map_command) = match step {
+        None => {
+            local.obstacle = None;
+            return;
         }
-        let mut own = lock(&region.state);
-        (own.is_stepping, own.obstacle) = (false, obstacle);
+        Some(Step::Await(node)) => {
+            local.obstacle = Some(format!("{node} has not caught up"));
+            return;
+        }
+        Some(Step::Transfer(to)) => (Admin::Transfer { to: Some(to.node) }, None),
+        Some(Step::Change(change, map_command)) => (Admin::Change(change), map_command),
+    };
+    local.is_stepping = true;
+
+    let region = Arc::clone(region);
+    let directory = Arc::clone(directory);
+    let backup_pause = Arc::clone(&node.backup_peers.pause);
+    runtime::spawn(async move {
+        backup_pause.wait_for_end().await;
+        let attempt = async {
+            region.group.admin(request, None).await?;
+            directory.change_regions(Vec::from_iter(map_command)).await
+        };
+        let obstacle = attempt.await.err().map(|error| error.message().to_owned());
+        if obstacle.is_some() {
+            sleep(FAILED_STEP_PAUSE).await;
+        }
+        let mut local = lock(&region.state);
+        local.is_stepping = false;
+        local.obstacle = obstacle;
         directory.regions.wake();
     });
 }

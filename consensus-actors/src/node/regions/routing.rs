@@ -19,11 +19,11 @@ use consensus_core::{
 use tokio::time::Instant;
 use twox_hash::XxHash3_64;
 
-use super::{BUSY_PAUSE, HostedRegion, IDLE_PAUSE, Regions};
+use super::{BUSY_PAUSE, HostedRegion, IDLE_PAUSE, RegionState, Regions};
 use crate::{
     base::sync::lock,
     config::table::{BALANCE_LEADERS, PRIORITY},
-    group::region::{NO_ROLE, node_of},
+    group::region::{NO_ROLE, ShardedFamily, node_of},
     net::transport::{Feature, GroupReceiver, Item, Kind},
     node::{Group, Shared, diagnosis::PROGRAM_RELEASE, directory::LocalDirectory},
 };
@@ -36,7 +36,7 @@ const SIZES_AFTER: Duration = Duration::from_millis(900);
 
 #[derive(Default)]
 pub(super) struct Exchange {
-    /// The latest report of each node, with this one.
+    /// The latest report of each node, including this one.
     reports: Reports,
     /// The peers that have this node's report.
     informed: SortedSet<NodeId>,
@@ -52,12 +52,11 @@ pub(super) struct ReportInput(pub(super) Weak<LocalDirectory>);
 
 impl GroupReceiver for ReportInput {
     fn deliver(&self, from: NodeId, items: Vec<Item>) -> Result<(), DecodeError> {
-        if let Some((directory, item)) = self.0.upgrade().zip(items.last()) {
-            directory.regions.store_report(
-                from,
-                read_value(&item.bytes).map_err(|_| DecodeError::Invalid("report"))?,
-            );
-        }
+        let Some(directory) = self.0.upgrade() else { return Ok(()) };
+        // Each report replaces the one before it.
+        let Some(latest) = items.last() else { return Ok(()) };
+        let report = read_value(&latest.bytes).map_err(|_| DecodeError::Invalid("report"))?;
+        directory.regions.store_report(from, report);
         Ok(())
     }
 
@@ -80,19 +79,20 @@ impl Regions {
         reports
     }
 
-    /// Returns whether more than sizes have changed.
+    /// Keeps a node's report. If more than sizes have changed, it wakes the tasks and returns true.
     fn store_report(&self, from: NodeId, report: Report) -> bool {
         let report = Arc::new(report);
         let former = lock(&self.exchange).reports.insert(from, Arc::clone(&report));
-        let is_urgent = former.is_none_or(|it| it.differs_beyond_sizes(&report));
+        let is_urgent = former.is_none_or(|former| former.differs_beyond_sizes(&report));
         if is_urgent {
             self.wake();
         }
         is_urgent
     }
 
+    /// Sends this node's report to the peers that understand reports and do not have it yet.
     fn send_report(&self, node: &Shared, report: &Report) {
-        let mut bytes = None;
+        let mut encoded = None;
         for peer in node.answering_peers() {
             if let Some(links) = self.links.get()
                 && node.identity.features.has(peer, Feature::Regions) == Some(true)
@@ -100,14 +100,8 @@ impl Regions {
             {
                 let encode =
                     || Bytes::from(rmp_serde::to_vec_named(report).expect("it has plain values"));
-                links.send(
-                    peer,
-                    vec![Item {
-                        group: address(),
-                        kind: Kind::Message,
-                        bytes: bytes.get_or_insert_with(encode).clone(),
-                    }],
-                );
+                let bytes = encoded.get_or_insert_with(encode).clone();
+                links.send(peer, vec![Item { group: address(), kind: Kind::Message, bytes }]);
             }
         }
     }
@@ -115,42 +109,64 @@ impl Regions {
 
 pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
     let regions = &directory.regions;
-    let (mut changes, mut releases) = (regions.changes.subscribe(), KnownReleases::default());
-    let (mut sent, mut sent_at) = (Report::default(), Instant::now());
+    let mut changes = regions.changes.subscribe();
+    let mut releases = KnownReleases::default();
+    let mut sent = Report::default();
+    let mut sent_at = Instant::now();
     loop {
-        let all = regions.all();
+        let hosted = regions.all();
         let mut report = report_of_node(&node, regions);
         report.directory_index = directory.newest().map_or(0, |(index, _)| index);
-        let awaited = all.iter().filter(|it| it.add_to_report(&mut report)).count();
-        let due = if report == sent { REPEAT_AFTER } else { SIZES_AFTER };
-        if report.led.iter().any(|(id, it)| {
-            it.owned.is_some() && sent.led.get(id).is_none_or(|old| old.owned != it.owned)
-        }) {
+        let mut changes_soon = false;
+        for region in &hosted {
+            changes_soon |= region.add_to_report(&mut report);
+        }
+        if has_new_span(&report, &sent) {
             regions.spans_changed.notify_one();
         }
-        if regions.store_report(node.id, report.clone()) || sent_at.elapsed() >= due {
+
+        let send_after = if report == sent { REPEAT_AFTER } else { SIZES_AFTER };
+        let is_urgent = regions.store_report(node.id, report.clone());
+        if is_urgent || sent_at.elapsed() >= send_after {
             lock(&regions.exchange).informed = SortedSet::new();
-            (sent, sent_at) = (report, Instant::now());
+            sent = report;
+            sent_at = Instant::now();
         }
         regions.send_report(&node, &sent);
+
         let reports = regions.reports(&node);
-        releases.pass_on(&node, &all, &reports);
+        releases.pass_on(&node, &hosted, &reports);
         let leaders = leaders(&reports);
-        all.iter().for_each(|it| it.route(&reports, leaders.get(&it.id).copied()));
+        for region in &hosted {
+            region.route(&reports, leaders.get(&region.id).copied());
+        }
         let state = directory.newest_state().unwrap_or_default();
-        all.iter().for_each(|it| it.learn_span(state.regions()));
-        regions.pause(&mut changes, if awaited > 0 { BUSY_PAUSE } else { IDLE_PAUSE }).await;
+        for region in &hosted {
+            region.learn_span(state.regions());
+        }
+        regions.pause(&mut changes, if changes_soon { BUSY_PAUSE } else { IDLE_PAUSE }).await;
     }
+}
+
+/// Returns whether `report` gives a region a span that the `former` report does not.
+fn has_new_span(report: &Report, former: &Report) -> bool {
+    report.led.iter().any(|(id, led)| {
+        led.owned.is_some() && former.led.get(id).is_none_or(|old| old.owned != led.owned)
+    })
 }
 
 /// Returns this node's report without its regions.
 fn report_of_node(node: &Shared, regions: &Regions) -> Report {
-    let families: SortedMap<_, _> =
-        node.sharded_families().iter().map(|it| (it.name.clone(), it.report.clone())).collect();
+    let families: SortedMap<_, _> = node
+        .sharded_families()
+        .iter()
+        .map(|family| (family.name.clone(), family.report.clone()))
+        .collect();
     let program = [env!("CARGO_PKG_VERSION"), PROGRAM_RELEASE.get().unwrap_or(&"")].join(" ");
-    let release = families.values().fold(XxHash3_64::oneshot(program.as_bytes()), |hash, it| {
-        XxHash3_64::oneshot_with_seed(hash, &it.release)
-    });
+    let release =
+        families.values().fold(XxHash3_64::oneshot(program.as_bytes()), |hash, family| {
+            XxHash3_64::oneshot_with_seed(hash, &family.release)
+        });
     let takes_more = !node.request_gate.is_closed() && !node.records.is_disk_full();
     let mut report = Report {
         capacity: if takes_more { regions.capacity } else { 0 },
@@ -163,15 +179,19 @@ fn report_of_node(node: &Shared, regions: &Regions) -> Report {
     if !balances {
         return Report { keeps_leaders: true, ..report };
     }
-    for (name, group) in node
-        .groups
-        .unsharded()
-        .iter()
-        .filter(|(_, it)| !it.is_eventual() && !it.protocol.is_leaderless())
-    {
-        let (id, status) = (GroupId::named(name), group.status().1);
-        report.behind.extend((!is_current(group)).then_some(id));
-        report.prioritized.extend((!settings.group(name).is_default(&PRIORITY)).then_some(id));
+    // The driver also balances the leaders of the groups that are not regions.
+    for (name, group) in &node.groups.unsharded() {
+        if group.is_eventual() || group.protocol.is_leaderless() {
+            continue;
+        }
+        let id = GroupId::named(name);
+        let (_, status, _) = group.status();
+        if !is_current(group) {
+            report.behind.push(id);
+        }
+        if !settings.group(name).is_default(&PRIORITY) {
+            report.prioritized.push(id);
+        }
         if status.leader == Some(node.id) {
             report.led.insert(id, describe(group, status.term, &status.membership));
         }
@@ -183,8 +203,9 @@ fn is_current(group: &Group) -> bool {
     group.log.status.has_caught_up() && !group.log.status.is_stopped()
 }
 
+/// Returns what the leader of a group reports of it, without its size.
 fn describe(group: &Group, term: u64, members: &consensus_core::Membership) -> Led {
-    let voters = members.voters().voters().filter(|it| !members.is_witness(*it)).collect();
+    let voters = members.voters().voters().filter(|voter| !members.is_witness(*voter)).collect();
     let owned = lock(&group.log.status.owned)
         .clone()
         .map(|(span, epoch)| (span, Owner { name: group.name.clone(), epoch }));
@@ -192,45 +213,50 @@ fn describe(group: &Group, term: u64, members: &consensus_core::Membership) -> L
 }
 
 impl HostedRegion {
-    /// Returns whether the report will soon change without a notification.
+    /// Adds this node's replica to its report. Returns whether that entry will soon change without
+    /// waking the task.
     fn add_to_report(&self, report: &mut Report) -> bool {
         let mut state = lock(&self.state);
         let Some(replica) = state.replica.clone() else { return false };
-        let (status, members, is_current) =
-            (self.group.status().1, replica.members(), is_current(&self.group));
-        report.behind.extend((!is_current).then_some(self.id));
-        report.ready.extend(
-            (is_current && members.is_learner(replica.id.member()))
-                .then_some((self.id, replica.id)),
-        );
+        let (_, status, _) = self.group.status();
+        let members = replica.members();
+        if !is_current(&self.group) {
+            report.behind.push(self.id);
+        } else if members.is_learner(replica.id.member()) {
+            report.ready.push((self.id, replica.id));
+        }
         if status.leader != Some(replica.id.node) {
-            (state.measured, state.obstacle) = (None, None);
+            state.measured = None;
+            state.obstacle = None;
             return !self.group.log.status.has_caught_up() && status.leader.is_some();
         }
         let mut led = Led {
             obstacle: state.obstacle.clone(),
             ..describe(&self.group, status.term, &members)
         };
-        let measured = state.measured.as_ref().map(|it| (it.size.clone(), it.key_lifetime));
-        if let Some(known) =
-            measured.or_else(|| state.led.as_ref().map(|it| (it.size.clone(), it.key_lifetime)))
-        {
-            (led.size, led.key_lifetime) = known;
+        if let Some(measured) = &state.measured {
+            led.size = measured.size.clone();
+            led.key_lifetime = measured.key_lifetime;
+        } else if let Some(reported) = &state.led {
+            // A new leader repeats the last report until it has measured the region itself.
+            led.size = reported.size.clone();
+            led.key_lifetime = reported.key_lifetime;
         }
-        let is_new = led.versions.framework == 0;
+        let lacks_versions = led.versions.framework == 0;
         report.led.insert(self.id, led);
-        is_new || !self.group.log.status.has_caught_up()
+        lacks_versions || !self.group.log.status.has_caught_up()
     }
 
     /// Tells the router which keys the map and the leader give to this region.
     fn learn_span(&self, map: &RegionMap) {
         let Some(router) = &self.group.router else { return };
         if let Some(RegionKeys { span: Some(span), epoch, .. }) =
-            map.regions.get(&self.id).map(|it| &it.keys)
+            map.regions.get(&self.id).map(|region| &region.keys)
         {
             router.learn(span, &self.group.name, *epoch);
         }
-        if let Some((span, owner)) = lock(&self.state).led.as_ref().and_then(|it| it.owned.as_ref())
+        if let Some(led) = &lock(&self.state).led
+            && let Some((span, owner)) = &led.owned
         {
             router.learn(span, &owner.name, owner.epoch);
         }
@@ -238,37 +264,24 @@ impl HostedRegion {
 
     /// Tells the server where calls go, and shows the leader in the status of a node without roles.
     fn route(&self, reports: &Reports, leader: Option<(NodeId, &Led)>) {
-        let (mut state, here) = (lock(&self.state), self.group.identity.node);
-        if let Some((_, led)) = leader.filter(|(_, led)| state.led.as_ref() != Some(led)) {
-            state.led = Some(led.clone());
+        let mut state = lock(&self.state);
+        let here = self.group.identity.node;
+        let (leader, led) = leader.unzip();
+        if led.is_some() && state.led.as_ref() != led {
+            state.led = led.cloned();
         }
-        let serves = state.replica.as_ref().is_some_and(|it| {
+        let serves_here = state.replica.as_ref().is_some_and(|replica| {
             !self.family.is_placed()
-                || it.id.serves(&it.members(), self.group.status().1.term, leader.map(|it| it.1))
+                || replica.id.serves(&replica.members(), self.group.status().1.term, led)
         });
-        let voters = || state.led.iter().flat_map(|it| &it.voters).map(|it| node_of(*it));
-        let leader = leader.map(|it| it.0).filter(|it| *it != here);
-        let route = (!serves).then(|| Route {
-            leader,
-            reachable: voters()
-                .find(|it| leader.is_none() && *it != here && reports.contains_key(it)),
-            rules: state
-                .led
-                .as_ref()
-                .filter(|it| it.versions.framework > 0)
-                .map(|it| (it.versions, it.key_lifetime)),
-        });
-        let publish = || {
-            let (term, membership) =
-                (state.led.as_ref().map_or(0, |it| it.term), voters().collect::<Members>().into());
-            self.group.log.status.set_status(Status {
-                role: NO_ROLE,
-                leader,
-                term,
-                membership,
-                ..Status::default()
-            });
+        let remote_leader = leader.filter(|leader| *leader != here);
+        let route = if serves_here {
+            None
+        } else {
+            Some(state.route_to_peers(here, remote_leader, reports))
         };
+
+        let publish = || self.group.log.status.set_status(state.reported_status(remote_leader));
         match &state.replica {
             Some(replica) => replica.unless_member(publish),
             None => publish(),
@@ -280,38 +293,89 @@ impl HostedRegion {
     }
 }
 
-/// The releases of the peers' families that the servers have got.
+impl RegionState {
+    /// Returns the nodes of the voters in the latest report of a leader.
+    fn reported_voters(&self) -> impl Iterator<Item = NodeId> {
+        self.led.iter().flat_map(|led| &led.voters).map(|voter| node_of(*voter))
+    }
+
+    /// Returns where the node `here` forwards calls: to the leader, or else to a voter that is up.
+    fn route_to_peers(&self, here: NodeId, leader: Option<NodeId>, reports: &Reports) -> Route {
+        let reachable = match leader {
+            Some(_) => None,
+            None => self.reported_voters().find(|node| *node != here && reports.contains_key(node)),
+        };
+        let with_versions = self.led.as_ref().filter(|led| led.versions.framework > 0);
+        let rules = with_versions.map(|led| (led.versions, led.key_lifetime));
+        Route { leader, reachable, rules }
+    }
+
+    /// Returns the status of the region on a node that knows it only from reports.
+    fn reported_status(&self, leader: Option<NodeId>) -> Status {
+        Status {
+            role: NO_ROLE,
+            leader,
+            term: self.led.as_ref().map_or(0, |led| led.term),
+            membership: self.reported_voters().collect::<Members>().into(),
+            ..Status::default()
+        }
+    }
+}
+
+/// The releases of the peers' families that the regions' servers were given.
 #[derive(Default)]
 struct KnownReleases {
-    encoded: SortedMap<(NodeId, String), (Bytes, Release)>,
+    /// The release of each peer and family, as it was reported and decoded.
+    releases: SortedMap<(NodeId, String), (Bytes, Release)>,
+    /// The regions that were given the releases.
     regions: SortedSet<GroupId>,
     peers: Vec<NodeId>,
 }
 
 impl KnownReleases {
-    fn pass_on(&mut self, node: &Shared, all: &[Arc<HostedRegion>], reports: &Reports) {
+    /// Gives the releases to the regions that are new, or to all regions after a change.
+    fn pass_on(&mut self, node: &Shared, hosted: &[Arc<HostedRegion>], reports: &Reports) {
+        let has_changed = self.update(node, reports);
+        for region in hosted {
+            let is_new = self.regions.insert(region.id);
+            if is_new || has_changed {
+                let releases = self.of_family(&region.family, reports);
+                region.group.log.replica().run(move |host| host.on_family_releases(releases));
+            }
+        }
+    }
+
+    /// Takes the releases from the reports. Returns whether a release or the peers have changed.
+    fn update(&mut self, node: &Shared, reports: &Reports) -> bool {
         let peers = node.identity.peer_table.peer_ids();
-        let mut has_changed = std::mem::replace(&mut self.peers, peers) != self.peers;
+        let mut has_changed = peers != self.peers;
+        self.peers = peers;
         for (peer, report) in reports.iter().filter(|(peer, _)| **peer != node.id) {
             for (name, family) in &report.families {
                 let key = (*peer, name.clone());
-                if self.encoded.get(&key).is_none_or(|(known, _)| *known != family.release)
-                    && let Ok(release) = Release::decode(&mut family.release.clone())
-                {
-                    self.encoded.insert(key, (family.release.clone(), release));
+                let is_known =
+                    self.releases.get(&key).is_some_and(|(encoded, _)| *encoded == family.release);
+                if !is_known && let Ok(release) = Release::decode(&mut family.release.clone()) {
+                    self.releases.insert(key, (family.release.clone(), release));
                     has_changed = true;
                 }
             }
         }
-        for region in all.iter().filter(|it| self.regions.insert(it.id) || has_changed) {
-            let own = self.encoded.iter().filter(|((peer, name), _)| {
-                *name == region.family.name
-                    && (region.family.is_placed()
-                        || reports.get(peer).is_some_and(|it| it.families.contains_key(name)))
-            });
-            let releases =
-                Vec::from_iter(own.map(|((peer, _), (_, release))| (*peer, release.clone())));
-            region.group.log.replica().run(move |host| host.on_family_releases(releases));
+        has_changed
+    }
+
+    /// Returns each peer's release of a family. Until the family is placed, only the peers that
+    /// still report it count.
+    fn of_family(&self, family: &ShardedFamily, reports: &Reports) -> Vec<(NodeId, Release)> {
+        let is_reported_by = |peer| {
+            reports.get(peer).is_some_and(|report| report.families.contains_key(&family.name))
+        };
+        let mut releases = Vec::new();
+        for ((peer, name), (_, release)) in &self.releases {
+            if *name == family.name && (family.is_placed() || is_reported_by(peer)) {
+                releases.push((*peer, release.clone()));
+            }
         }
+        releases
     }
 }

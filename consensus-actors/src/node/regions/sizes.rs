@@ -1,6 +1,9 @@
 //! The task that measures the regions that this node leads, finds idle ones, and sizes the journal.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use consensus_core::{Index, sorted::SortedSet};
 use tokio::time::{Instant, sleep, timeout};
@@ -18,22 +21,41 @@ const PAUSE_FACTOR: u32 = 20;
 /// After so long without an entry, a region is idle.
 const IDLE_AFTER: Duration = Duration::from_secs(30);
 
+/// When a region has last applied an entry.
+#[derive(Default)]
+pub(super) struct Activity {
+    applied: Index,
+    /// Since when `applied` has its value. It is `None` once the region is idle.
+    since: Option<Instant>,
+}
+
+impl Activity {
+    /// Notes the applied index. Returns true once when it has not changed for [`IDLE_AFTER`].
+    fn becomes_idle(&mut self, applied: Index) -> bool {
+        if self.applied != applied {
+            self.applied = applied;
+            self.since = Some(Instant::now());
+        }
+        let is_idle = self.since.is_some_and(|since| since.elapsed() >= IDLE_AFTER);
+        if is_idle {
+            self.since = None;
+        }
+        is_idle
+    }
+}
+
 pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
-    let segment = node.settings().get(&JOURNAL_SEGMENT).0;
+    let segment_bytes = node.settings().get(&JOURNAL_SEGMENT).0;
     let mut measured_regions = SortedSet::new();
     loop {
-        let mut snapshots = 0;
+        let mut snapshot_bytes = 0;
         for region in directory.regions.all() {
-            let (status, at) = region.group.log.status.read();
-            snapshots += region.group.log.status.snapshot_bytes();
-            if is_newly_idle(&mut lock(&region.state).applied, at) {
+            let (status, applied) = region.group.log.status.read();
+            snapshot_bytes += region.group.log.status.snapshot_bytes();
+            if lock(&region.state).activity.becomes_idle(applied) {
                 region.group.log.replica().run(|host| host.on_idle());
             }
-            let is_known = lock(&region.state)
-                .measured
-                .as_ref()
-                .is_some_and(|it| it.at == at && it.size.calls == 0)
-                && !region.group.log.status.was_called.load(std::sync::atomic::Ordering::Relaxed);
+            let is_known = has_current_measurement(&region, applied);
             if status.leader != Some(node.id) {
                 if measured_regions.remove(&region.id) {
                     region.group.log.replica().run(|host| host.server.end_measurements());
@@ -44,7 +66,7 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
                 continue;
             }
             measured_regions.insert(region.id);
-            if let Some(measured) = measure(&region, at).await {
+            if let Some(measured) = measure(&region, applied).await {
                 let epoch = measured.size.epoch;
                 let former = lock(&region.state).measured.replace(measured);
                 if former.map_or(0, |former| former.size.epoch) != epoch {
@@ -52,7 +74,8 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
                 }
             }
         }
-        node.records.allow_segments((snapshots / 2).div_ceil(segment) as usize);
+        // The journal may grow to half the size of all snapshots before groups must make room.
+        node.records.allow_segments((snapshot_bytes / 2).div_ceil(segment_bytes) as usize);
         // After a split or a merge, the old sizes are far off.
         timeout(IDLE_PAUSE, directory.regions.spans_changed.notified()).await.ok();
     }
@@ -78,9 +101,10 @@ async fn measure(region: &HostedRegion, at: Index) -> Option<Measured> {
     }
 }
 
-fn is_newly_idle((known, since): &mut (Index, Option<Instant>), applied: Index) -> bool {
-    if std::mem::replace(known, applied) != applied {
-        *since = Some(Instant::now());
-    }
-    since.take_if(|it| it.elapsed() >= IDLE_AFTER).is_some()
+/// Returns whether the last measurement has found no calls, and no entry or call has come since.
+fn has_current_measurement(region: &HostedRegion, applied: Index) -> bool {
+    let state = lock(&region.state);
+    let Some(measured) = &state.measured else { return false };
+    let was_called = region.group.log.status.was_called.load(Ordering::Relaxed);
+    measured.at == applied && measured.size.calls == 0 && !was_called
 }

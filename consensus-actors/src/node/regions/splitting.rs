@@ -5,18 +5,18 @@ use std::time::Duration;
 use consensus_core::{
     GroupId, STATE_KEY_BYTES_MAX,
     ranges::{Layout, Span},
-    regions::{Command, Region, RegionMap, leaders, root_of},
+    regions::{Command, Region, RegionMap, Reports, leaders, root_of},
 };
 use tokio::time::{Instant, sleep};
 
 use super::{BUSY_PAUSE, operations::refusal, unknown_region};
 use crate::{answers::HandOverState, base::error::Result, node::Shared};
 
-/// How long a request waits for the end.
+/// How long a request waits for the end of its hand-over.
 const WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Returns a region that can begin a hand-over, and its span.
-fn free<'a>(map: &'a RegionMap, name: &str) -> Result<(&'a Region, &'a Span)> {
+fn free_region<'a>(map: &'a RegionMap, name: &str) -> Result<(&'a Region, &'a Span)> {
     let region = map.regions.get(&GroupId::named(name)).ok_or_else(|| unknown_region(name))?;
     match (&region.hand_over, &region.keys.span) {
         (Some(_), _) => Err(refusal(format!("{name} is being split or merged; call again later"))),
@@ -27,9 +27,65 @@ fn free<'a>(map: &'a RegionMap, name: &str) -> Result<(&'a Region, &'a Span)> {
 
 /// Returns the position that halves a span of hashes.
 fn middle_hash(span: &Span) -> Option<String> {
-    let number = |it: &str| u128::from_str_radix(&format!("{it:0<16}"), 16).ok();
-    let middle = number(&span.start)?.midpoint(span.end.as_deref().map_or(Some(1 << 64), number)?);
+    // A position is a 64-bit hash in hexadecimal digits, which may lack its trailing zeros.
+    let hash_at = |position: &str| u128::from_str_radix(&format!("{position:0<16}"), 16).ok();
+    let start = hash_at(&span.start)?;
+    let end = match &span.end {
+        Some(end) => hash_at(end)?,
+        None => 1 << 64,
+    };
+    let middle = start.midpoint(end);
     Some(format!("{middle:016x}").trim_end_matches('0').to_owned())
+}
+
+/// Returns the middle that a region's leader has reported, if it was measured for the present span.
+fn measured_middle(region: &Region, reports: &Reports) -> Option<String> {
+    let (_, led) = *leaders(reports).get(&GroupId::named(&region.name))?;
+    if led.size.epoch == region.keys.epoch { led.size.middle.clone() } else { None }
+}
+
+/// Returns the id of the latest hand-over of `source`, if that may be the requested one: a split at
+/// the position `split_at`, or else a merge.
+fn requested_hand_over(source: &Region, split_at: Option<&String>) -> Option<u64> {
+    if let Some(running) = &source.hand_over {
+        let is_giving = running.target != source.name;
+        let is_as_requested = match split_at {
+            Some(at) => !running.is_merge && running.span.start == *at,
+            None => running.is_merge,
+        };
+        return (is_giving && is_as_requested).then_some(running.id);
+    }
+    if let Some((aborted_id, _)) = &source.failure {
+        return Some(*aborted_id);
+    }
+    // After a split, the source ends at the position. After a merge, it has no span.
+    let span = source.keys.span.as_ref();
+    let has_ended = match split_at {
+        Some(at) => span.is_some_and(|span| span.end.as_ref() == Some(at)),
+        None => span.is_none(),
+    };
+    has_ended.then_some(source.keys.epoch)
+}
+
+/// Describes the result of the hand-over `id` of `source`, which is not under way.
+fn effect_of_ended(map: &RegionMap, source: &Region, id: u64) -> Result<String> {
+    let name = &source.name;
+    if let Some((aborted_id, reason)) = &source.failure
+        && *aborted_id == id
+    {
+        return Err(refusal(format!("{name} keeps its keys: {reason}; call again later")));
+    }
+    // A split names the new region after its id.
+    let (root, founding_id) = root_of(name);
+    let new = format!("{root}.r{id}");
+    let is_in_lifetime = founding_id < id && id <= source.keys.epoch;
+    if is_in_lifetime && map.regions.contains_key(&GroupId::named(&new)) {
+        return Ok(format!("{name} is split; the new region is {new}"));
+    }
+    if source.keys.epoch == id && source.keys.span.is_none() {
+        return Ok(format!("{name} is merged"));
+    }
+    Err(refusal(format!("{name} has no split or merge {id}; see `regions show`")))
 }
 
 impl Shared {
@@ -37,6 +93,7 @@ impl Shared {
     pub(crate) async fn region_of(&self, family: &str, key: &str) -> Result<String> {
         let root = self.group_of(family, Some(key))?;
         let Some(router) = &root.router else { return Ok(root.name.clone()) };
+        // The router may not know of the latest split or merge.
         router.refresh(Some(router.owner(key.as_bytes())?.name()), 0).await;
         Ok(router.owner(key.as_bytes())?.name().to_owned())
     }
@@ -47,32 +104,24 @@ impl Shared {
         name: &str,
         key: Option<&str>,
     ) -> Result<HandOverState> {
-        if key.is_some_and(|it| it.len() > STATE_KEY_BYTES_MAX) {
+        if key.is_some_and(|key| key.len() > STATE_KEY_BYTES_MAX) {
             return Err(refusal(format!("a key has {STATE_KEY_BYTES_MAX} bytes at most")));
         }
         let (directory, state) = self.current_map().await?;
-        let name = match key.filter(|_| self.is_family(name)) {
-            Some(key) => self.region_of(name, key).await?,
-            None => name.to_owned(),
+        let name = match key {
+            Some(key) if self.is_family(name) => self.region_of(name, key).await?,
+            Some(_) | None => name.to_owned(),
         };
-        let (map, id, reports) =
-            (state.regions(), GroupId::named(&name), directory.regions.reports(self));
-        let (region, span) = free(map, &name)?;
-        let layout = directory
-            .regions
-            .file()
-            .families
-            .get(&region.family)
-            .copied()
-            .ok_or_else(|| unknown_region(&name))?;
-        let size = leaders(&reports)
-            .get(&id)
-            .map(|(_, it)| &it.size)
-            .filter(|it| it.epoch == region.keys.epoch);
+        let map = state.regions();
+        let reports = directory.regions.reports(self);
+        let (region, span) = free_region(map, &name)?;
+        let Some(layout) = directory.regions.file().families.get(&region.family).copied() else {
+            return Err(unknown_region(&name));
+        };
         let at = match (key, layout) {
             (Some(key), _) => Some(layout.position(key.as_bytes())),
             (None, Layout::Hash) => middle_hash(span),
-            (None, Layout::Range) => size.and_then(|it| it.middle.clone()),
+            (None, Layout::Range) => measured_middle(region, &reports),
         };
         let at = at.ok_or_else(|| {
             refusal(format!("{name} has no known middle yet; name a key with `--at`"))
@@ -91,127 +140,88 @@ impl Shared {
                 region.family
             )));
         }
-        let nodes = Vec::from_iter(region.wanted().map(|it| it.node));
-        if let Some(node) =
-            nodes.iter().find(|it| map.draining.contains(it) || !state.members().is_voter(**it))
-        {
+        // The new region begins on the nodes of its source.
+        let nodes = Vec::from_iter(region.wanted().map(|replica| replica.node));
+        let must_leave = |node| map.draining.contains(&node) || !state.members().is_voter(node);
+        if let Some(node) = nodes.iter().find(|node| must_leave(**node)) {
             return Err(refusal(format!("{name} must first leave {node}; call again later")));
         }
-        self.begin_hand_over(
-            map,
-            &[&name],
-            Command::Split { source: (id, region.keys.epoch), at, nodes, is_pinned: true },
-        )
-        .await
+        let source = (GroupId::named(&name), region.keys.epoch);
+        let split = Command::Split { source, at, nodes, is_pinned: true };
+        self.begin_hand_over(map, &[&name], split).await
     }
 
     /// Merges a region into the one before it.
     pub(crate) async fn merge_region(&self, name: &str) -> Result<HandOverState> {
         let (_, state) = self.current_map().await?;
-        let (region, _) = free(state.regions(), name)?;
-        let below = state.regions().below(region).ok_or_else(|| {
+        let map = state.regions();
+        let (region, _) = free_region(map, name)?;
+        let below = map.below(region).ok_or_else(|| {
             refusal(format!(
                 "{name} has founded the family, and stays; name a region that was split off"
             ))
         })?;
-        free(state.regions(), &below.name)?;
-        self.begin_hand_over(
-            state.regions(),
-            &[name, &below.name],
-            Command::Merge(GroupId::named(name), region.keys.epoch),
-        )
-        .await
+        free_region(map, &below.name)?;
+        let merge = Command::Merge(GroupId::named(name), region.keys.epoch);
+        self.begin_hand_over(map, &[name, &below.name], merge).await
     }
 
-    /// Sends a command about `regions`, of which the source is the first.
+    /// Sends a split or a merge to the map, and waits some time for its end. `regions` take part in
+    /// it, the source first. `before` is the map from which the command was made.
     async fn begin_hand_over(
         &self,
         before: &RegionMap,
         regions: &[&str],
         command: Command,
     ) -> Result<HandOverState> {
-        let (directory, name) = (self.current_map().await?.0, regions[0]);
-        for group in regions.iter().filter_map(|it| self.groups.find(it)) {
+        let (directory, _) = self.current_map().await?;
+        let name = regions[0];
+        // If a region has no leader, this fails before the map is changed.
+        for group in regions.iter().filter_map(|region| self.groups.find(region)) {
             group.read_index().await?;
         }
         directory.change_regions(vec![command.clone()]).await?;
         let after = directory.current_state().await?;
-        let region = after
-            .regions()
-            .regions
-            .get(&GroupId::named(name))
-            .ok_or_else(|| unknown_region(name))?;
+        let Some(source) = after.regions().regions.get(&GroupId::named(name)) else {
+            return Err(unknown_region(name));
+        };
+        let split_at = if let Command::Split { at, .. } = &command { Some(at) } else { None };
         // Another request or the driver may have come first. This one may also have ended already.
-        let start = match &command {
-            Command::Split { at, .. } => Some(at),
-            _ => None,
-        };
-        let id = match (&region.hand_over, &region.failure) {
-            (Some(it), _)
-                if it.target != name && (!it.is_merge).then_some(&it.span.start) == start =>
-            {
-                it.id
-            }
-            (None, Some((id, _))) => *id,
-            (None, None)
-                if region.keys.span.as_ref().map(|it| it.end.as_ref()) == start.map(Some) =>
-            {
-                region.keys.epoch
-            }
-            _ => 0,
-        };
-        if id <= before.last_id {
+        let Some(id) = requested_hand_over(source, split_at).filter(|id| *id > before.last_id)
+        else {
             return Err(refusal(format!("{name} has just changed; call again")));
-        }
+        };
         self.await_hand_over(name, id).await
     }
 
     /// Waits some time for the end of a region's hand-over.
     pub(crate) async fn await_hand_over(&self, name: &str, id: u64) -> Result<HandOverState> {
-        let (until, group) = (Instant::now() + WAIT_MAX, GroupId::named(name));
+        let until = Instant::now() + WAIT_MAX;
+        let group = GroupId::named(name);
         let answer = |done, effect| Ok(HandOverState { region: name.to_owned(), id, done, effect });
         loop {
             let (directory, state) = self.current_map().await?;
-            let new = format!("{}.r{id}", root_of(name).0);
-            let Some(region) = state.regions().regions.get(&group) else {
-                return if state.regions().deleted.contains(&group) {
-                    answer(true, format!("{name} is merged"))
-                } else {
-                    Err(unknown_region(name))
-                };
+            let map = state.regions();
+            let Some(region) = map.regions.get(&group) else {
+                if map.deleted.contains(&group) {
+                    return answer(true, format!("{name} is merged"));
+                }
+                return Err(unknown_region(name));
             };
             // The next request to this node must see the result.
             let is_known_here = directory
                 .state()
-                .is_some_and(|it| it.regions().regions.get(&group) == Some(region));
-            match (&region.hand_over, &region.failure) {
-                (Some(it), _) if it.id == id && Instant::now() >= until => {
-                    return answer(false, format!("{name} gives {} to {}", it.span, it.target));
+                .is_some_and(|local| local.regions().regions.get(&group) == Some(region));
+            let is_time_up = Instant::now() >= until;
+            let running = region.hand_over.as_ref().filter(|plan| plan.id == id);
+            match running {
+                Some(plan) if is_time_up => {
+                    return answer(false, format!("{name} gives {} to {}", plan.span, plan.target));
                 }
-                (it, _)
-                    if it.as_ref().is_some_and(|it| it.id == id)
-                        || !is_known_here && Instant::now() < until =>
-                {
-                    sleep(BUSY_PAUSE).await
+                None if is_known_here || is_time_up => {
+                    return answer(true, effect_of_ended(map, region, id)?);
                 }
-                (_, Some((failed, reason))) if *failed == id => {
-                    return Err(refusal(format!(
-                        "{name} keeps its keys: {reason}; call again later"
-                    )));
-                }
-                _ if (root_of(name).1 + 1..=region.keys.epoch).contains(&id)
-                    && state.regions().regions.contains_key(&GroupId::named(&new)) =>
-                {
-                    return answer(true, format!("{name} is split; the new region is {new}"));
-                }
-                _ if region.keys.epoch == id && region.keys.span.is_none() => {
-                    return answer(true, format!("{name} is merged"));
-                }
-                _ => {
-                    return Err(refusal(format!(
-                        "{name} has no split or merge {id}; see `regions show`"
-                    )));
-                }
+                Some(_) | None => sleep(BUSY_PAUSE).await,
             }
         }
     }

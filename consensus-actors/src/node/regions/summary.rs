@@ -23,25 +23,39 @@ use crate::{
 /// The status of a family has the warnings of so many regions.
 const WARNINGS_MAX: usize = 5;
 
-/// Returns why a region stays above a limit.
-fn warning(
-    size: &Size,
-    (bytes_max, calls_max): (u64, u64),
-    failure: Option<&str>,
-) -> Option<String> {
-    let (is_large, is_busy) = (size.bytes > bytes_max, size.calls > calls_max);
-    Some(match (&size.largest, &size.hot_key, failure) {
-        (Some((key, bytes)), ..) if *bytes > bytes_max => {
-            format!("the key {key:?} alone takes {bytes} bytes")
-        }
-        (_, Some(key), _) if is_busy => {
-            format!("the key {key:?} gets most of {} calls a second", size.calls)
-        }
-        (.., Some(reason)) if is_large || is_busy => {
-            format!("its last split was aborted: {reason}")
-        }
-        _ => return None,
-    })
+/// The size and the calls a second beyond which a region is split.
+#[derive(Clone, Copy)]
+struct SplitLimits {
+    bytes: u64,
+    calls: u64,
+}
+
+/// Returns why a region stays above a limit. `failure` is why its last hand-over was aborted.
+fn warning(size: &Size, limits: SplitLimits, failure: Option<&str>) -> Option<String> {
+    let is_large = size.bytes > limits.bytes;
+    let is_busy = size.calls > limits.calls;
+    if let Some((key, bytes)) = &size.largest
+        && *bytes > limits.bytes
+    {
+        return Some(format!("the key {key:?} alone takes {bytes} bytes"));
+    }
+    if is_busy && let Some(key) = &size.hot_key {
+        return Some(format!("the key {key:?} gets most of {} calls a second", size.calls));
+    }
+    let reason = failure?;
+    (is_large || is_busy).then(|| format!("its last split was aborted: {reason}"))
+}
+
+/// Returns whether the loss of one zone would cost a region its majority. Regions that are moving,
+/// or have fewer than three replicas, do not count.
+fn depends_on_one_zone(region: &RegionRow, nodes: &[RegionNode]) -> bool {
+    if region.moving.is_some() || region.nodes.len() < 3 {
+        return false;
+    }
+    let zone_of = |id: &u64| nodes.iter().find(|node| node.id == *id)?.zone.as_ref();
+    let zones = || region.nodes.iter().filter_map(zone_of);
+    let replicas_in = |zone| zones().filter(|replica_zone| *replica_zone == zone).count();
+    zones().any(|zone| replicas_in(zone) * 2 >= region.nodes.len())
 }
 
 pub(crate) fn unknown_region(name: &str) -> Error {
@@ -55,49 +69,70 @@ impl Shared {
     /// Describes the regions of one family, or of all.
     pub(crate) fn describe_regions(&self, only: Option<&str>) -> RegionList {
         let Some(directory) = &self.directory else { return RegionList::default() };
-        let (state, reports) =
-            (directory.newest_state().unwrap_or_default(), directory.regions.reports(self));
-        let (map, leaders) = (state.regions(), leaders(&reports));
+        let state = directory.newest_state().unwrap_or_default();
+        let reports = directory.regions.reports(self);
+        let leaders = leaders(&reports);
         let settings = self.settings();
-        let limits = (settings.get(&REGIONS_SPLIT_BYTES).0, settings.get(&REGIONS_SPLIT_CALLS));
-        let is_wanted = |family: &ShardedFamily| only.is_none_or(|it| it == family.name);
-        let all = directory.regions.all().into_iter().filter(|it| is_wanted(&it.family));
-        let mut regions = Vec::from_iter(
-            all.map(|it| it.describe(&state, limits, leaders.get(&it.id).map(|it| it.0))),
-        );
-        regions.sort_by_cached_key(|it| {
-            let root = root_of(&it.name).0;
-            (it.family.clone(), root.len(), root.to_owned(), !it.serves, it.span.clone())
+        let limits = SplitLimits {
+            bytes: settings.get(&REGIONS_SPLIT_BYTES).0,
+            calls: settings.get(&REGIONS_SPLIT_CALLS),
+        };
+        let is_wanted = |family: &ShardedFamily| only.is_none_or(|name| name == family.name);
+
+        let mut regions = Vec::new();
+        for region in directory.regions.all().iter().filter(|region| is_wanted(&region.family)) {
+            let leader = leaders.get(&region.id).map(|(node, _)| *node);
+            regions.push(region.describe(&state, limits, leader));
+        }
+        regions.sort_by_cached_key(|row| {
+            // Shorter names come first, so that the roots are in the order of their numbers.
+            let (root, _) = root_of(&row.name);
+            (row.family.clone(), root.len(), root.to_owned(), !row.serves, row.span.clone())
         });
-        let members =
-            if state.members().is_empty() { self.known_members() } else { state.members().clone() };
-        let nodes = Vec::from_iter(members.members().map(|node| {
-            let own = regions.iter().filter(|it| it.nodes.contains(&node.number()));
-            RegionNode {
-                id: node.number(),
-                zone: map.nodes.get(&node).map(|it| it.zone.clone()),
-                up: self.identity.is_up(node),
-                draining: map.draining.contains(&node) || !members.is_voter(node),
-                replicas: own.clone().count(),
-                leaders: own.clone().filter(|it| it.leader == Some(node.number())).count(),
-                bytes: own.map(|it| it.bytes).sum(),
-                capacity: reports.get(&node).map_or(0, |it| it.capacity),
-            }
-        }));
+        let nodes = self.describe_region_nodes(&regions, &state, &reports);
         let mut list = RegionList {
-            paused: map.is_paused,
+            paused: state.regions().is_paused,
             lacks_directory: !directory.is_founded(),
-            lacks_directory_leader: directory.status().is_some_and(|it| it.leader.is_none())
+            lacks_directory_leader: directory
+                .status()
+                .is_some_and(|status| status.leader.is_none())
                 || !self.hears_majority(),
             families: Vec::new(),
             nodes,
             regions,
         };
-        let families = self.sharded_families().into_iter().filter(|it| is_wanted(it));
-        list.families = families.map(|it| self.sum_up(&it, &list, &state, &reports)).collect();
+        let families = self.sharded_families().into_iter().filter(|family| is_wanted(family));
+        list.families =
+            families.map(|family| self.sum_up(&family, &list, &state, &reports)).collect();
         list
     }
 
+    /// Describes each member of the cluster, with its share of `regions`.
+    fn describe_region_nodes(
+        &self,
+        regions: &[RegionRow],
+        state: &Directory,
+        reports: &Reports,
+    ) -> Vec<RegionNode> {
+        let map = state.regions();
+        let members =
+            if state.members().is_empty() { self.known_members() } else { state.members().clone() };
+        Vec::from_iter(members.members().map(|node| {
+            let held = regions.iter().filter(|row| row.nodes.contains(&node.number()));
+            RegionNode {
+                id: node.number(),
+                zone: map.nodes.get(&node).map(|record| record.zone.clone()),
+                up: self.identity.is_up(node),
+                draining: map.draining.contains(&node) || !members.is_voter(node),
+                replicas: held.clone().count(),
+                leaders: held.clone().filter(|row| row.leader == Some(node.number())).count(),
+                bytes: held.map(|row| row.bytes).sum(),
+                capacity: reports.get(&node).map_or(0, |report| report.capacity),
+            }
+        }))
+    }
+
+    /// Sums up those regions of a family that have keys.
     fn sum_up(
         &self,
         family: &ShardedFamily,
@@ -105,54 +140,46 @@ impl Shared {
         state: &Directory,
         reports: &Reports,
     ) -> FamilyStatus {
-        let (rows, here) = (
-            list.regions.iter().filter(|it| it.family == family.name && it.serves),
-            self.id.number(),
-        );
-        let count = |test: &dyn Fn(&RegionRow) -> bool| rows.clone().filter(|it| test(it)).count();
-        let node = |id: &u64| list.nodes.iter().find(|it| it.id == *id);
-        let wanted =
-            family.report.replicas.min(list.nodes.iter().filter(|it| !it.draining).count());
+        let here = self.id.number();
+        let rows = list.regions.iter().filter(|row| row.family == family.name && row.serves);
+        let count =
+            |test: &dyn Fn(&RegionRow) -> bool| rows.clone().filter(|row| test(row)).count();
+
+        // While this node has no state of the directory, it goes by what it knows of the regions.
+        let seems_placed = family.is_placed() && rows.clone().any(|row| !row.nodes.is_empty());
         let is_placed = state.regions().has_family(&family.name)
-            || family.is_placed()
-                && state.members().is_empty()
-                && count(&|it| !it.nodes.is_empty()) > 0;
-        let layout =
+            || (state.members().is_empty() && seems_placed);
+
+        // Only a node that is up and hosts the family reports a layout.
+        let layout_on =
             |id: u64| Some(&reports.get(&NodeId::new(id)?)?.families.get(&family.name)?.layout);
-        let depends_on_zone = |row: &RegionRow| {
-            let zones = || row.nodes.iter().filter_map(|it| node(it)?.zone.as_ref());
-            row.moving.is_none()
-                && row.nodes.len() > 2
-                && zones()
-                    .any(|zone| zones().filter(|it| *it == zone).count() * 2 >= row.nodes.len())
+        let is_awaited = |node: &&RegionNode| {
+            (node.up || !is_placed) && layout_on(node.id) != Some(&family.report.layout)
         };
+        let is_live =
+            |id: u64| list.nodes.iter().any(|node| node.id == id) && layout_on(id).is_some();
+        let live_replicas = |row: &RegionRow| row.nodes.iter().filter(|id| is_live(**id)).count();
+        let usable_nodes = list.nodes.iter().filter(|node| !node.draining).count();
+        let wanted_replicas = family.report.replicas.min(usable_nodes);
         FamilyStatus {
             name: family.name.clone(),
             layout: family.report.layout.clone(),
             is_placed,
-            awaited_nodes: list
-                .nodes
-                .iter()
-                .filter(|it| (it.up || !is_placed) && layout(it.id) != Some(&family.report.layout))
-                .map(|it| it.id)
-                .collect(),
-            regions: count(&|_| true),
-            leaderless: count(&|it| it.leader.is_none()),
-            under_replicated: count(&|it| {
-                it.nodes.iter().filter_map(node).filter(|it| layout(it.id).is_some()).count()
-                    < wanted
-            }),
-            in_one_zone: count(&depends_on_zone),
-            moving: count(&|it| it.moving.is_some() || it.hand_over.is_some()),
+            awaited_nodes: list.nodes.iter().filter(is_awaited).map(|node| node.id).collect(),
+            regions: rows.clone().count(),
+            leaderless: count(&|row| row.leader.is_none()),
+            under_replicated: count(&|row| live_replicas(row) < wanted_replicas),
+            in_one_zone: count(&|row| depends_on_one_zone(row, &list.nodes)),
+            moving: count(&|row| row.moving.is_some() || row.hand_over.is_some()),
             warnings: rows
                 .clone()
-                .filter_map(|it| Some((it.name.clone(), it.warning.clone()?)))
+                .filter_map(|row| Some((row.name.clone(), row.warning.clone()?)))
                 .take(WARNINGS_MAX)
                 .collect(),
-            replicas_here: count(&|it| it.nodes.contains(&here)),
-            leaders_here: count(&|it| it.leader == Some(here)),
-            keys: rows.clone().map(|it| it.keys).sum(),
-            bytes: rows.clone().map(|it| it.bytes).sum(),
+            replicas_here: count(&|row| row.nodes.contains(&here)),
+            leaders_here: count(&|row| row.leader == Some(here)),
+            keys: rows.clone().map(|row| row.keys).sum(),
+            bytes: rows.clone().map(|row| row.bytes).sum(),
         }
     }
 
@@ -160,93 +187,98 @@ impl Shared {
     /// Without `only`, a region that has lost its majority does not count.
     pub(in crate::node) fn unready_region(&self, only: Option<&str>) -> Option<String> {
         let directory = self.directory.as_ref()?;
-        let (mut all, reports) = (directory.regions.all(), directory.regions.reports(self));
-        all.retain(|it| only.is_none_or(|only| only == it.family.name || only == it.group.name));
-        all.retain(|it| it.group.is_routed());
-        // A family that is new to a running cluster begins when all nodes are updated.
-        all.retain(|it| {
-            it.family.is_placed()
-                || !it.group.has_replica()
-                    && (directory.is_new && !directory.founders.is_empty() || only.is_some())
-        });
-        let leaders = leaders(&reports);
-        let led = all.iter().filter(|it| leaders.contains_key(&it.id)).count();
-        if led < all.len() && (led == 0 || only.is_some()) {
-            return Some(format!(
-                "no leader known for {} of {} regions",
-                all.len() - led,
-                all.len()
-            ));
+        let mut needed = directory.regions.all();
+        let reports = directory.regions.reports(self);
+        if let Some(name) = only {
+            needed.retain(|region| name == region.family.name || name == region.group.name);
         }
-        if !all.is_empty() && self.answering_peers().iter().any(|it| !reports.contains_key(it)) {
+        needed.retain(|region| region.group.is_routed());
+        // A family that is new to a running cluster begins when all nodes are updated.
+        let is_new_cluster = directory.is_new && !directory.founders.is_empty();
+        let awaits_new_families = is_new_cluster || only.is_some();
+        needed.retain(|region| {
+            region.family.is_placed() || (!region.group.has_replica() && awaits_new_families)
+        });
+
+        let leaders = leaders(&reports);
+        let leaderless = needed.iter().filter(|region| !leaders.contains_key(&region.id)).count();
+        if leaderless > 0 && (leaderless == needed.len() || only.is_some()) {
+            return Some(format!("no leader known for {leaderless} of {} regions", needed.len()));
+        }
+        if !needed.is_empty()
+            && self.answering_peers().iter().any(|peer| !reports.contains_key(peer))
+        {
             return Some("not all peers have reported their regions".to_owned());
         }
-        let mut behind = all.iter().filter(|region| {
-            let own = region.replica().zip(leaders.get(&region.id));
-            own.is_some_and(|(own, (_, led))| led.voters.contains(&own.id.member()))
-                && !region.group.log.status.has_caught_up()
+
+        let mut behind = needed.iter().filter(|region| {
+            let Some(replica) = region.replica() else { return false };
+            let Some((_, led)) = leaders.get(&region.id) else { return false };
+            led.voters.contains(&replica.id.member()) && !region.group.log.status.has_caught_up()
         });
         // Elections come and go in single regions. They must not take a node out of service.
-        match behind.next().filter(|_| only.is_some() || !directory.regions.was_ready.load(Relaxed))
+        let must_catch_up = only.is_some() || !directory.regions.was_ready.load(Relaxed);
+        if let Some(first) = behind.next()
+            && must_catch_up
         {
-            Some(first) => Some(format!(
+            return Some(format!(
                 "the state is behind that of the leader: {} and {} more regions",
                 first.group.name,
                 behind.count()
-            )),
-            None => {
-                directory
-                    .regions
-                    .was_ready
-                    .fetch_or(only.is_none() && !all.is_empty() && !self.is_starting(), Relaxed);
-                None
-            }
+            ));
         }
+        let has_checked_all = only.is_none() && !needed.is_empty() && !self.is_starting();
+        if has_checked_all {
+            directory.regions.was_ready.store(true, Relaxed);
+        }
+        None
     }
 }
 
 impl HostedRegion {
-    /// `limits` are the bytes and the calls beyond which a region is split.
-    fn describe(&self, state: &Directory, limits: (u64, u64), leader: Option<NodeId>) -> RegionRow {
-        let (region, led, status) = (
-            state.regions().regions.get(&self.id),
-            lock(&self.state).led.clone(),
-            self.group.status().1,
-        );
+    /// Describes the region from the map, or else from its leader's report or its own status.
+    fn describe(
+        &self,
+        state: &Directory,
+        limits: SplitLimits,
+        reported_leader: Option<NodeId>,
+    ) -> RegionRow {
+        let region = state.regions().regions.get(&self.id);
+        let led = lock(&self.state).led.clone();
+        let (_, status, _) = self.group.status();
         let mut nodes = match (region, &led) {
-            (Some(region), _) => numbers(region.replicas.iter().map(|it| it.node)),
-            (None, Some(led)) => numbers(led.voters.iter().map(|it| node_of(*it))),
+            (Some(region), _) => numbers(region.replicas.iter().map(|replica| replica.node)),
+            (None, Some(led)) => numbers(led.voters.iter().map(|voter| node_of(*voter))),
             (None, None) => numbers(status.membership.members()),
         };
         nodes.sort_unstable();
-        let (size, obstacle) = led.map(|it| (it.size, it.obstacle)).unwrap_or_default();
+        let (size, obstacle) = led.map(|led| (led.size, led.obstacle)).unwrap_or_default();
+        let leader = if self.family.is_placed() { reported_leader } else { status.leader };
+        let hand_over = region.and_then(|region| region.hand_over.as_ref()).map(|plan| {
+            if plan.source == self.id {
+                format!("gives {} to {}", plan.span, plan.target)
+            } else {
+                format!("gets {}", plan.span)
+            }
+        });
+        let failure = region.and_then(|region| region.failure.as_ref());
         RegionRow {
             name: self.group.name.clone(),
             family: self.family.name.clone(),
-            leader: if self.family.is_placed() { leader } else { status.leader }
-                .map(NodeId::number),
+            leader: leader.map(NodeId::number),
             nodes,
             serves: self.group.is_routed(),
-            span: region.and_then(|it| it.keys.span.clone()),
-            pinned: region.is_some_and(|it| it.keys.is_pinned),
-            hand_over: region.and_then(|it| it.hand_over.as_ref()).map(|it| {
-                match it.source == self.id {
-                    true => format!("gives {} to {}", it.span, it.target),
-                    false => format!("gets {}", it.span),
-                }
-            }),
-            warning: warning(
-                &size,
-                limits,
-                region.and_then(|it| it.failure.as_ref()).map(|it| &*it.1),
-            ),
+            span: region.and_then(|region| region.keys.span.clone()),
+            pinned: region.is_some_and(|region| region.keys.is_pinned),
+            hand_over,
+            warning: warning(&size, limits, failure.map(|(_, reason)| reason.as_str())),
             calls: size.calls,
             keys: size.keys,
             bytes: size.bytes,
-            moving: region.and_then(|it| it.moving).map(|it| RegionMove {
-                from: it.from.map(NodeId::number),
-                to: it.to.map(NodeId::number),
-                reason: format!("{:?}", it.reason).to_lowercase(),
+            moving: region.and_then(|region| region.moving).map(|moving| RegionMove {
+                from: moving.from.map(NodeId::number),
+                to: moving.to.map(NodeId::number),
+                reason: format!("{:?}", moving.reason).to_lowercase(),
                 obstacle,
             }),
         }
