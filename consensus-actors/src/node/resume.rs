@@ -27,6 +27,13 @@ use crate::{
 const MOVES_TIMEOUT: Duration = Duration::from_secs(4);
 const PAUSE: Duration = Duration::from_millis(50);
 
+/// The keys of a group, and the epoch since which it has them.
+#[derive(PartialEq)]
+struct SettledSpan {
+    span: Span,
+    epoch: u64,
+}
+
 /// Resumes the suspended groups among those that `list_groups` returns. With `has_whole_families`,
 /// that list has all regions of its families.
 pub(crate) async fn resume(
@@ -43,8 +50,11 @@ pub(crate) async fn resume(
             changed += resume_group(group).await?;
             let after = settled_span(group).await?;
             let spans = resumed_spans.entry(root_name(group)).or_default();
-            if before == after {
-                spans.extend(after.map(|(span, _)| span));
+            // A span counts only if the group has had it all the time while it was resumed.
+            if before == after
+                && let Some(settled) = after
+            {
+                spans.push(settled.span);
             }
         }
         let is_done = !has_whole_families || resumed_spans.into_values().all(covers_all_keys);
@@ -76,20 +86,19 @@ async fn resume_group(group: &Group) -> Result<u64> {
     Call::<u64>::of_effect_command(group.sink(), &EffectCommand::Resume).await
 }
 
-/// Returns the keys of a group, and the epoch since which it has them. Returns `None` if it has no
-/// keys, or has frozen some for a hand-over: their new owner may have copied the suspension.
-async fn settled_span(group: &Group) -> Result<Option<(Span, u64)>> {
-    let ownership: Option<Ownership> = match group.is_placed() {
-        true => {
-            Call::<Option<Ownership>>::of_effect_query(group.sink(), &EffectQuery::Ownership)
-                .await?
-        }
-        false => None,
+/// Returns the keys of a group. Returns `None` if it has no keys, or has frozen some for a
+/// hand-over: their new owner may have copied the suspension.
+async fn settled_span(group: &Group) -> Result<Option<SettledSpan>> {
+    let ownership = if group.is_placed() {
+        Call::<Option<Ownership>>::of_effect_query(group.sink(), &EffectQuery::Ownership).await?
+    } else {
+        None
     };
     Ok(match ownership {
-        None => Some((Span::default(), 0)),
+        // A group that never had a hand-over has all keys.
+        None => Some(SettledSpan { span: Span::default(), epoch: 0 }),
         Some(Ownership { phase: Phase::Frozen(_), .. }) => None,
-        Some(Ownership { span, epoch, .. }) => span.map(|span| (span, epoch)),
+        Some(Ownership { span, epoch, .. }) => span.map(|span| SettledSpan { span, epoch }),
     })
 }
 

@@ -16,7 +16,11 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{Shared, backup::copies::PendingState, read_families};
+use super::{
+    Shared,
+    backup::copies::{CopiedGroup, PendingState},
+    read_families,
+};
 use crate::{
     base::error::{Code, Error, Result},
     group::{calls::call::Call, hosted::Group, write_pause::INTERVAL_FACTOR},
@@ -43,12 +47,23 @@ const DECISIONS_AT_ONCE: usize = 256;
 /// The backup of an eventual group needs up to this many times the size of its records in memory.
 const RECORD_COPIES: usize = 2;
 
+/// The pause between two rounds of reads in search of a cut.
+const READ_PAUSE: Duration = Duration::from_millis(5);
+
 type Groups = SortedMap<String, Arc<Group>>;
+
+/// What a linearizable read has found of a group.
+struct GroupReading {
+    group: Arc<Group>,
+    index: Index,
+    /// The keys of a region that has had a hand-over.
+    ownership: Option<Ownership>,
+}
 
 /// The states of all groups.
 pub(crate) struct Backup {
     header: Header,
-    states: Vec<(String, Index, PendingState)>,
+    states: Vec<CopiedGroup>,
     decisions: BTreeMap<String, Bytes>,
 }
 
@@ -71,6 +86,8 @@ fn is_new_family(group: &Group) -> bool {
 }
 
 impl Shared {
+    /// Copies all groups at one cut, and reads the decisions. Writes are held back for at most
+    /// `pause_max` at a time.
     pub(crate) async fn backup(self: Arc<Self>, pause_max: Duration) -> Result<Backup> {
         let limit = self.backup_peers.pause_max();
         if pause_max > limit {
@@ -89,7 +106,9 @@ impl Shared {
         let _turn = self.backup_peers.turn.lock().await;
         let directory = self.directory_for_backup().await;
         let groups = self.groups_to_save(&directory);
-        groups.iter().try_for_each(|(name, group)| self.check_group(name, group))?;
+        for (name, group) in &groups {
+            self.check_group(name, group)?;
+        }
         pull_eventual_data(&groups).await?;
         check_room_for_records(&groups, &*self.surroundings.platform).await?;
         let (states, Spans { sharded, splits, .. }) = self.find_cut(&directory, pause_max).await?;
@@ -100,25 +119,24 @@ impl Shared {
         if !inventory.groups.is_subset(&self.identity.peer_table.groups()) {
             return Err(refusal("a peer hosts more groups; ask a node that hosts all of them"));
         }
-        let silent = inventory
-            .silent
-            .iter()
-            .map(|peer| format!("{peer} has not listed its groups and decisions"));
-        let mut warnings: Vec<String> = silent.collect();
+        let mut warnings = Vec::new();
+        for peer in &inventory.silent {
+            warnings.push(format!("{peer} has not listed its groups and decisions"));
+        }
         if inventory.lacks_acceptors {
             warnings.push("decisions may be missing: too few acceptors have listed theirs".into());
         }
-        let mut decisions = self.seed.as_ref().map(|it| it.decisions.clone()).unwrap_or_default();
-        if let Err(error) =
-            self.read_decisions(&Vec::from_iter(inventory.decisions), &mut decisions).await
-        {
+        let mut decisions =
+            self.seed.as_ref().map(|seed| seed.decisions.clone()).unwrap_or_default();
+        let names = Vec::from_iter(inventory.decisions);
+        if let Err(error) = self.read_decisions(&names, &mut decisions).await {
             warnings.push(format!("decisions are missing: {error}"));
         }
         let header = Header {
             cluster: self.cluster.to_string(),
             time,
             groups: states.len(),
-            index_max: states.iter().map(|(_, index, _)| index.0).max().unwrap_or_default(),
+            index_max: states.iter().map(|copy| copy.index.0).max().unwrap_or_default(),
             families: read_families(&self.data())?,
             sharded,
             splits,
@@ -128,10 +146,11 @@ impl Shared {
         Ok(Backup { header, states, decisions })
     }
 
+    /// Refuses the backup early if a group could not be copied.
     fn check_group(&self, name: &str, group: &Group) -> Result {
-        if group.log.status.is_stopped() && !group.is_placed()
-            || group.status().1.membership.is_witness(self.id)
-        {
+        // A region is copied by its leader, so its replica on this node does not matter.
+        let is_stopped = group.log.status.is_stopped() && !group.is_placed();
+        if is_stopped || group.status().1.membership.is_witness(self.id) {
             return Err(refusal(format!(
                 "this node has no current state of {name:?}; ask another"
             )));
@@ -146,100 +165,99 @@ impl Shared {
     fn seems_new(&self, group: &Group) -> bool {
         let id = GroupId::named(&group.name);
         let is_restored = self.seed.as_ref().is_some_and(|seed| seed.groups.contains(&id));
-        is_new_family(group) || !is_restored && self.why_group_cannot_begin(&group.name).is_some()
+        is_new_family(group) || (!is_restored && self.why_group_cannot_begin(&group.name).is_some())
     }
 
     /// Reads the directory if there are regions or new groups. Its local state may be too old.
     async fn directory_for_backup(&self) -> Arc<Directory> {
         let is_needed =
             self.groups.all().values().any(|group| group.is_placed() || self.seems_new(group));
-        let Some(directory) = self.directory.as_ref().filter(|_| is_needed) else {
+        if !is_needed {
             return Arc::default();
-        };
+        }
+        let Some(directory) = &self.directory else { return Arc::default() };
         self.await_directory(Instant::now() + DIRECTORY_WAIT).await;
         directory.current_state().await.map(Into::into).unwrap_or_default()
     }
 
-    /// Leaves out the new regions of splits that are not decided, and families that have no data
-    /// yet. A merged region may have decisions. `first` is the directory at the start of the backup.
+    /// Returns the groups that belong in the backup. `first` is the directory at its start.
+    ///
+    /// The new regions of splits that are not decided are left out, and so are groups that have no
+    /// data yet. A merged region stays in, since it may have decisions.
     fn groups_to_save(&self, first: &Directory) -> Groups {
-        let local = self.directory.as_ref().and_then(|it| it.state()).unwrap_or_default();
+        let local =
+            self.directory.as_ref().and_then(|directory| directory.state()).unwrap_or_default();
         let mut groups = self.groups.all();
         groups.retain(|name, group| {
             let id = GroupId::named(name);
-            let has_had_keys =
-                |it: &Directory| it.regions().regions.get(&id).is_some_and(|it| it.keys.epoch > 0);
-            let is_founded = |it: &Directory| {
-                it.origin(id).is_some()
-                    || group.family.as_ref().is_some_and(|own| it.regions().has_family(&own.name))
+            let has_had_keys = |state: &Directory| {
+                state.regions().regions.get(&id).is_some_and(|region| region.keys.epoch > 0)
             };
-            (group.is_routed() || has_had_keys(first) || has_had_keys(&local))
-                && (!self.seems_new(group)
-                    || !first.is_complete()
-                    || is_founded(first)
-                    || is_founded(&local))
+            let is_undecided = !group.is_routed() && !has_had_keys(first) && !has_had_keys(&local);
+            if is_undecided {
+                return false;
+            }
+            let family = group.family.as_ref();
+            let is_founded = |state: &Directory| {
+                state.origin(id).is_some()
+                    || family.is_some_and(|family| state.regions().has_family(&family.name))
+            };
+            let has_no_data = self.seems_new(group)
+                && first.is_complete()
+                && !is_founded(first)
+                && !is_founded(&local);
+            !has_no_data
         });
         groups
     }
 
     /// Reads the index of each group, and the span of each region.
-    async fn read_groups(
-        &self,
-        directory: &Directory,
-    ) -> Result<Vec<(Arc<Group>, Index, Option<Ownership>)>> {
-        let reads = self.groups_to_save(directory).into_values().map(async |group| {
-            let read = match group.is_placed() {
-                true => Call::<Option<Ownership>>::of_effect_query(
-                    group.sink(),
-                    &EffectQuery::Ownership,
-                )
-                .token()
-                .await
-                .map(|(own, it)| (it.index(), own)),
-                false => group.read_index().await.map(|it| (it, None)),
-            };
-            match read {
-                Ok((index, own)) => Ok(Some((group, index, own))),
-                Err(_) if self.groups.is_deleted(GroupId::named(&group.name)) => Ok(None),
-                Err(error) => Err(error.with_outcome(Outcome::NotApplied)),
-            }
-        });
+    async fn read_groups(&self, directory: &Directory) -> Result<Vec<GroupReading>> {
+        let reads =
+            self.groups_to_save(directory).into_values().map(async |group| {
+                match read_group(&group).await {
+                    Ok(reading) => Ok(Some(reading)),
+                    Err(_) if self.groups.is_deleted(GroupId::named(&group.name)) => Ok(None),
+                    Err(error) => Err(error.with_outcome(Outcome::NotApplied)),
+                }
+            });
         Ok(join_all(reads).await?.into_iter().flatten().collect())
     }
 
-    /// Returns `None` if keys have moved to a region that was not read.
-    fn spans_of(&self, groups: &[(Arc<Group>, Index, Option<Ownership>)]) -> Option<Spans> {
-        let file = self.directory.as_ref().map(|it| it.regions.file()).unwrap_or_default();
-        let claims = groups
+    /// Returns the spans of the regions, or `None` if keys have moved to one that was not read.
+    fn spans_of(&self, readings: &[GroupReading]) -> Option<Spans> {
+        let file =
+            self.directory.as_ref().map(|directory| directory.regions.file()).unwrap_or_default();
+        let claims = readings
             .iter()
-            .filter(|it| it.0.is_placed())
-            .map(|(group, _, own)| (group.name.clone(), own.clone().into()));
+            .filter(|reading| reading.group.is_placed())
+            .map(|reading| (reading.group.name.clone(), reading.ownership.clone().into()))
+            .collect();
         // The copies are from one moment, so the map knows no move that they lack.
-        Some(Spans::new(&file.families, &file.splits, claims.collect(), &RegionMap::default()))
-            .filter(|it| it.gaps.is_empty())
+        let spans = Spans::new(&file.families, &file.splits, claims, &RegionMap::default());
+        spans.gaps.is_empty().then_some(spans)
     }
 
+    /// Pauses writes, reads all groups until two rounds agree, and copies them at these indexes.
     async fn find_cut(
         self: &Arc<Self>,
         directory: &Directory,
         pause_max: Duration,
-    ) -> Result<(Vec<(String, Index, PendingState)>, Spans)> {
+    ) -> Result<(Vec<CopiedGroup>, Spans)> {
         // Nodes that have just paused refuse to do so again. By the second attempt all accept.
         for delay in [Duration::ZERO, pause_max * INTERVAL_FACTOR] {
             sleep(delay).await;
             // If a group has no leader, this fails before any write is delayed.
             let mut before = self.read_groups(directory).await?;
-            let (_resume, end) = (ResumeOnDrop(&self.backup_peers), Instant::now() + pause_max);
+            let _resume = ResumeOnDrop(&self.backup_peers);
+            let end = Instant::now() + pause_max;
             self.backup_peers.pause_all(pause_max);
             loop {
                 let after = self.read_groups(directory).await?;
-                if before
-                    .iter()
-                    .map(|it| (&it.0.name, it.1))
-                    .eq(after.iter().map(|it| (&it.0.name, it.1)))
+                let cut = after.iter().map(|reading| (&reading.group, reading.index));
+                if have_same_indexes(&before, &after)
                     && let Some(spans) = self.spans_of(&after)
-                    && let Some(states) =
-                        self.copy_everywhere(after.iter().map(|it| (&it.0, it.1))).await
+                    && let Some(states) = self.copy_everywhere(cut).await
                 {
                     return Ok((states, spans));
                 }
@@ -247,7 +265,7 @@ impl Shared {
                     break;
                 }
                 before = after;
-                sleep(Duration::from_millis(5)).await;
+                sleep(READ_PAUSE).await;
             }
         }
         Err(refusal(
@@ -256,27 +274,47 @@ impl Shared {
         ))
     }
 
+    /// Adds to `decided` the values of those `names` that are decided.
     async fn read_decisions(
         self: &Arc<Self>,
         names: &[Name],
         decided: &mut BTreeMap<String, Bytes>,
     ) -> Result {
         for names in names.chunks(DECISIONS_AT_ONCE) {
-            let values = join_all(names.iter().cloned().map(|name| {
+            let reads = names.iter().cloned().map(|name| {
                 let node = Arc::clone(self);
                 async move { node.decide(name, None, None).await }
-            }));
-            decided.extend(
-                names
-                    .iter()
-                    .zip(values.await?)
-                    .filter_map(|(name, value)| Some((name.to_string(), value?))),
-            );
+            });
+            let values = join_all(reads).await?;
+            for (name, value) in names.iter().zip(values) {
+                if let Some(value) = value {
+                    decided.insert(name.to_string(), value);
+                }
+            }
         }
         Ok(())
     }
 }
 
+async fn read_group(group: &Arc<Group>) -> Result<GroupReading> {
+    let group = Arc::clone(group);
+    if !group.is_placed() {
+        let index = group.read_index().await?;
+        return Ok(GroupReading { group, index, ownership: None });
+    }
+    let query = Call::<Option<Ownership>>::of_effect_query(group.sink(), &EffectQuery::Ownership);
+    let (ownership, token) = query.token().await?;
+    Ok(GroupReading { group, index: token.index(), ownership })
+}
+
+/// Returns whether two rounds have read the same groups at the same indexes.
+fn have_same_indexes(before: &[GroupReading], after: &[GroupReading]) -> bool {
+    let before = before.iter().map(|reading| (&reading.group.name, reading.index));
+    let after = after.iter().map(|reading| (&reading.group.name, reading.index));
+    before.eq(after)
+}
+
+/// Awaits all futures, and then returns their values or the first error.
 async fn join_all<T>(
     futures: impl Iterator<Item = impl Future<Output = Result<T>>>,
 ) -> Result<Vec<T>> {
@@ -286,7 +324,7 @@ async fn join_all<T>(
 async fn read_indexes(groups: &Groups) -> Result<Vec<Index>> {
     join_all(groups.values().map(|group| group.read_index()))
         .await
-        .map_err(|it| it.with_outcome(Outcome::NotApplied))
+        .map_err(|error| error.with_outcome(Outcome::NotApplied))
 }
 
 /// Waits until the eventual groups have all writes that were acknowledged at a quorum before.
@@ -337,7 +375,7 @@ impl Backup {
     pub(crate) async fn write(self, pieces: mpsc::Sender<Bytes>) -> io::Result<()> {
         let mut out = Output { writer: Writer::new(Vec::new()), pieces };
         out.put(&Part::Header(self.header)).await?;
-        for (name, index, state) in self.states {
+        for CopiedGroup { name, index, state } in self.states {
             if let Err(error) = out.put_state(&name, index, state).await {
                 out.put(&Part::Failed(format!("the node cannot save {name:?}: {error}"))).await?;
                 out.put(&Part::End).await?;

@@ -32,16 +32,14 @@ pub(super) fn first_state(
             directory.create_directory()?;
             let (store, _) =
                 Store::open(FileDisk::new(directory.clone()), group).map_err(io::Error::other)?;
-            if store.manifests().all(|it| it.cut != *cut) {
+            let is_written = store.manifests().any(|manifest| manifest.cut == *cut);
+            if !is_written {
                 let replica = seed.build(state, group)?;
-                let draft = Draft::begin(
-                    store.into_disk(),
-                    group,
-                    cut.clone(),
-                    surroundings.limits.chunk_bytes,
-                );
+                let chunk_bytes = surroundings.limits.chunk_bytes;
+                let draft = Draft::begin(store.into_disk(), group, cut.clone(), chunk_bytes)
+                    .map_err(io::Error::other)?;
                 draft
-                    .and_then(|it| it.save_within::<dyn AnyState>(replica, || u64::MAX))
+                    .save_within::<dyn AnyState>(replica, || u64::MAX)
                     .map_err(io::Error::other)?;
             }
             Ok(None)

@@ -36,8 +36,12 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 #[derive(Default)]
 pub(crate) struct Pins(Mutex<SortedMap<u64, Pinned>>);
 
-/// The time of the last request, and the copies by name.
-type Pinned = (Instant, SortedMap<String, LocalCopy>);
+/// The copies of one attempt.
+struct Pinned {
+    /// The time of the last request.
+    used_at: Instant,
+    copies: SortedMap<String, LocalCopy>,
+}
 
 /// A request about the copies of one attempt.
 #[derive(Clone, Serialize, Deserialize)]
@@ -54,6 +58,13 @@ type Piece = (u64, Bytes);
 
 /// The answer to a [`CopyRequest`].
 type Answer = Result<Piece, String>;
+
+/// A group's state at the cut of a backup.
+pub(in crate::node) struct CopiedGroup {
+    pub(in crate::node) name: String,
+    pub(in crate::node) index: Index,
+    pub(in crate::node) state: PendingState,
+}
 
 /// The copy of a state for a backup, on this node or on a peer.
 pub(in crate::node) enum PendingState {
@@ -122,7 +133,9 @@ impl Encoded {
         let mut bytes = vec![0; self.unread.min(piece_bytes as u64) as usize];
         self.reader.read_exact(&mut bytes)?;
         self.unread -= bytes.len() as u64;
-        Ok(((self.length, bytes.into()), (self.unread > 0).then_some(self)))
+        let piece = (self.length, bytes.into());
+        let rest = (self.unread > 0).then_some(self);
+        Ok((piece, rest))
     }
 }
 
@@ -134,7 +147,9 @@ impl LocalCopy {
         let directory = node.data().join(SCRATCH).join(platform.random()?.to_string());
         let stage = if is_lent {
             let (sender, written) = oneshot::channel();
-            platform.run_blocking(Box::new(|| drop(sender.send(Encoded::write(save, directory)))));
+            platform.run_blocking(Box::new(|| {
+                sender.send(Encoded::write(save, directory)).ok();
+            }));
             Stage::Writing(written)
         } else {
             Stage::Unwritten(save, directory)
@@ -173,43 +188,53 @@ impl Shared {
     pub(in crate::node) async fn copy_everywhere(
         self: &Arc<Self>,
         groups: impl Iterator<Item = (&Arc<Group>, Index)>,
-    ) -> Option<Vec<(String, Index, PendingState)>> {
+    ) -> Option<Vec<CopiedGroup>> {
         let mut by_node = SortedMap::<NodeId, Vec<_>>::new();
         for (group, index) in groups {
             let node = if group.is_placed() { group.status().1.leader? } else { self.id };
             by_node.entry(node).or_default().push((group.name.clone(), index));
         }
-        let copies = by_node.into_iter().map(|(peer, wanted)| async move {
-            let states = match peer == self.id {
-                true => {
-                    self.copy_here(&wanted).await?.into_iter().map(PendingState::Local).collect()
-                }
-                false => RemoteCopies::make(Arc::clone(self), peer, &wanted).await?,
-            };
-            Some(wanted.into_iter().zip(states).map(|((name, index), state)| (name, index, state)))
-        });
-        let copies = runtime::join_all(copies).await.into_iter().collect::<Option<Vec<_>>>()?;
-        let mut states = Vec::from_iter(copies.into_iter().flatten());
-        states.sort_unstable_by(|a, b| a.0.cmp(&b.0));
-        Some(states)
+        let requests = by_node.into_iter().map(|(node, wanted)| self.copy_on(node, wanted));
+        let answers = runtime::join_all(requests).await.into_iter().collect::<Option<Vec<_>>>()?;
+        let mut copies = Vec::from_iter(answers.into_iter().flatten());
+        copies.sort_unstable_by(|left, right| left.name.cmp(&right.name));
+        Some(copies)
     }
 
+    /// Has this node or a peer copy the `wanted` groups at their indexes.
+    async fn copy_on(
+        self: &Arc<Self>,
+        node: NodeId,
+        wanted: Vec<(String, Index)>,
+    ) -> Option<Vec<CopiedGroup>> {
+        let states = if node == self.id {
+            self.copy_here(&wanted).await?.into_iter().map(PendingState::Local).collect()
+        } else {
+            RemoteCopies::make(Arc::clone(self), node, &wanted).await?
+        };
+        let copies = wanted.into_iter().zip(states);
+        Some(copies.map(|((name, index), state)| CopiedGroup { name, index, state }).collect())
+    }
+
+    /// Copies groups from this node's replicas. Returns `None` if a transaction is in doubt, or a
+    /// group cannot be copied at its index.
     async fn copy_here(&self, wanted: &[(String, Index)]) -> Option<Vec<LocalCopy>> {
         let groups: Vec<_> =
             wanted.iter().map(|(name, _)| self.groups.find(name)).collect::<Option<_>>()?;
-        for report in Vec::from_iter(groups.iter().map(|it| it.transactions())) {
-            if report
-                .await
-                .ok()?
-                .unfinished
+        // All groups are asked before the first answer is awaited.
+        let reports = Vec::from_iter(groups.iter().map(|group| group.transactions()));
+        for report in reports {
+            let unfinished = report.await.ok()?.unfinished;
+            let is_in_doubt = unfinished
                 .iter()
-                .any(|it| matches!(it.waits_for, WaitsFor::Decision { .. }))
-            {
+                .any(|transaction| matches!(transaction.waits_for, WaitsFor::Decision { .. }));
+            if is_in_doubt {
                 return None;
             }
         }
         let mut states = Vec::new();
         for (group, (_, index)) in groups.iter().zip(wanted) {
+            // The data of an eventual group is not in its log's state, so commands add it.
             let additions = match group.eventual() {
                 Some(data) => seed_commands(&data.records().await?),
                 None => Vec::new(),
@@ -226,40 +251,45 @@ impl Shared {
         attempt: u64,
         request: CopyRequest,
     ) -> Answer {
-        let pins = &self.backup_peers.pins.0;
         match request {
             CopyRequest::Make(peer, wanted) => {
                 let states = self.copy_here(&wanted).await.ok_or("a region has gone on")?;
-                lock(pins).insert(
-                    attempt,
-                    (Instant::now(), wanted.into_iter().map(|it| it.0).zip(states).collect()),
-                );
-                runtime::spawn(async move {
-                    let is_used = || {
-                        lock(&self.backup_peers.pins.0)
-                            .get(&attempt)
-                            .is_some_and(|it| it.0.elapsed() < TIME_LIMIT)
-                    };
-                    while is_used() && self.identity.is_up(peer) {
-                        sleep(CHECK_EVERY).await;
-                    }
-                    self.drop_copies(attempt);
-                });
+                let copies = wanted.into_iter().map(|(name, _)| name).zip(states).collect();
+                let pinned = Pinned { used_at: Instant::now(), copies };
+                lock(&self.backup_peers.pins.0).insert(attempt, pinned);
+                runtime::spawn(self.drop_copies_when_abandoned(peer, attempt));
             }
-            CopyRequest::Read(name) => {
-                let copy =
-                    lock(pins).get_mut(&attempt).and_then(|(_, copies)| copies.remove(&name));
-                let mut copy = copy.ok_or("its leader no longer has the copy; try again")?;
-                let piece = copy.next_piece().await.map_err(|error| error.to_string())?;
-                if let Some((used, copies)) = lock(pins).get_mut(&attempt) {
-                    *used = Instant::now();
-                    copies.insert(name, copy);
-                }
-                return Ok(piece);
-            }
+            CopyRequest::Read(name) => return self.read_pinned(attempt, name).await,
             CopyRequest::Drop => self.drop_copies(attempt),
         }
+        // Only the answer to `Read` has content.
         Ok((0, Bytes::new()))
+    }
+
+    /// Returns the next piece of a copy that this node keeps for a peer.
+    async fn read_pinned(&self, attempt: u64, name: String) -> Answer {
+        let pins = &self.backup_peers.pins.0;
+        // The copy is taken out and put back, so that the lock is not held while a worker reads.
+        let copy = lock(pins).get_mut(&attempt).and_then(|pinned| pinned.copies.remove(&name));
+        let mut copy = copy.ok_or("its leader no longer has the copy; try again")?;
+        let piece = copy.next_piece().await.map_err(|error| error.to_string())?;
+        if let Some(pinned) = lock(pins).get_mut(&attempt) {
+            pinned.used_at = Instant::now();
+            pinned.copies.insert(name, copy);
+        }
+        Ok(piece)
+    }
+
+    /// Drops the copies of an attempt once `peer` is down, or has long not asked for them.
+    async fn drop_copies_when_abandoned(self: Arc<Self>, peer: NodeId, attempt: u64) {
+        let is_used = || {
+            let pins = lock(&self.backup_peers.pins.0);
+            pins.get(&attempt).is_some_and(|pinned| pinned.used_at.elapsed() < TIME_LIMIT)
+        };
+        while is_used() && self.identity.is_up(peer) {
+            sleep(CHECK_EVERY).await;
+        }
+        self.drop_copies(attempt);
     }
 
     fn drop_copies(&self, attempt: u64) {
@@ -267,7 +297,8 @@ impl Shared {
     }
 
     async fn ask_for_copies(&self, peer: NodeId, attempt: u64, request: CopyRequest) -> Answer {
-        let (began, question) = (Instant::now(), Question::Copies(attempt, request));
+        let began = Instant::now();
+        let question = Question::Copies(attempt, request);
         let lost = async {
             while began.elapsed() < TIME_LIMIT && self.identity.is_up(peer) {
                 sleep(CHECK_EVERY).await;

@@ -85,11 +85,14 @@ impl<W: Write> Writer<W> {
         Self { out, checksum: 0, has_begun: false }
     }
 
+    /// Writes a part. The first one decides the version with which the file begins.
     pub(crate) fn put(&mut self, part: &Part) -> io::Result<()> {
-        if !std::mem::replace(&mut self.has_begun, true) {
+        if !self.has_begun {
+            self.has_begun = true;
             let has_regions = matches!(part, Part::Header(header) if !header.sharded.is_empty());
+            let version = if has_regions { WITH_REGIONS } else { VERSION };
             self.out.write_all(&MAGIC)?;
-            self.out.write_all(&if has_regions { WITH_REGIONS } else { VERSION }.to_le_bytes())?;
+            self.out.write_all(&version.to_le_bytes())?;
         }
         let body = rmp_serde::to_vec_named(part).map_err(io::Error::other)?;
         self.checksum = XxHash3_64::oneshot_with_seed(self.checksum, &body);
@@ -103,10 +106,11 @@ impl<W: Write> Writer<W> {
         let mut length = 0;
         loop {
             let mut chunk = Vec::new();
-            match state.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk)? {
-                0 => return Ok(length),
-                read => length += read as u64,
+            let read = state.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk)?;
+            if read == 0 {
+                return Ok(length);
             }
+            length += read as u64;
             self.put(&Part::State(chunk.into()))?;
         }
     }
@@ -143,8 +147,8 @@ impl<R: Read> Reader<R> {
         }
         match u32::from_le_bytes(reader.fill([0; 4])?) {
             VERSION | WITH_REGIONS => Ok(reader),
-            other => Err(io::Error::other(format!(
-                "it has format {other}, and this build reads up to {WITH_REGIONS}; use a later \
+            format => Err(io::Error::other(format!(
+                "it has format {format}, and this build reads up to {WITH_REGIONS}; use a later \
                  release"
             ))),
         }
@@ -153,11 +157,15 @@ impl<R: Read> Reader<R> {
     /// Returns the next part, or `None` at the end.
     pub(crate) fn next_part(&mut self) -> io::Result<Option<Part>> {
         self.peek()?;
+        // The end stays in place, so that further calls read nothing.
         Ok(self.next.take_if(|part| *part != Part::End))
     }
 
     pub(crate) fn peek(&mut self) -> io::Result<&mut Part> {
-        let part = self.next.take().map_or_else(|| self.read_part(), Ok)?;
+        let part = match self.next.take() {
+            Some(part) => part,
+            None => self.read_part()?,
+        };
         Ok(self.next.insert(part))
     }
 
@@ -166,7 +174,8 @@ impl<R: Read> Reader<R> {
         if length > PART_BYTES_MAX {
             return Err(damaged("a part is too long"));
         }
-        let (checksum, mut body) = (u64::from_le_bytes(self.fill([0; 8])?), Vec::new());
+        let checksum = u64::from_le_bytes(self.fill([0; 8])?);
+        let mut body = Vec::new();
         // The buffer grows as it is filled, so that a damaged length causes no huge allocation.
         if self.input.by_ref().take(length as u64).read_to_end(&mut body)? < length {
             return Err(damaged("its end is missing"));

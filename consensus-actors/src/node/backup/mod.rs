@@ -1,6 +1,7 @@
 //! Backups, and new clusters from a backup or from the disks that are left.
 //!
-//! * `node/save_backup.rs` copies all groups at one cut, while `pause.rs` holds back new writes.
+//! * `node/save_backup.rs` copies all groups at one cut, while `group/write_pause.rs` holds back
+//!   new writes.
 //! * `restore.rs` and `recover.rs` write a *seed*: the first state of a new cluster. They run on
 //!   files, and do not know the types of the states.
 //! * Each founder gets a copy of the seed. When it hosts a group, it builds the state from the

@@ -94,12 +94,16 @@ impl BackupPeers {
 
     pub(crate) fn pause_all(&self, limit: Duration) {
         self.pause.begin(limit);
-        self.present().for_each(|peer| self.send(peer, &Message::Pause(limit)));
+        for peer in self.present() {
+            self.send(peer, &Message::Pause(limit));
+        }
     }
 
     pub(crate) fn resume_all(&self) {
         self.pause.end();
-        self.present().for_each(|peer| self.send(peer, &Message::Resume));
+        for peer in self.present() {
+            self.send(peer, &Message::Resume);
+        }
     }
 
     /// Asks all peers that are up what they have. Each decision is known to a majority of the
@@ -108,11 +112,11 @@ impl BackupPeers {
         let own_id = self.identity.node;
         let peers = self.identity.features.peers().count();
         let rounds = (ANSWER_TIMEOUT.as_millis() / ASK_EVERY.as_millis()) as usize;
-        let (sender, mut answers) =
-            mpsc::channel(rounds * (peers + 1) * (DECISIONS_MAX / NAMES_MAX + 1));
+        let messages_per_answer = DECISIONS_MAX / NAMES_MAX + 1;
+        let (sender, mut answers) = mpsc::channel(rounds * (peers + 1) * messages_per_answer);
         *lock(&self.answers) = Some(sender);
 
-        let mut all = Inventory::default();
+        let mut inventory = Inventory::default();
         let mut answered = BTreeSet::new();
         let until = Instant::now() + ANSWER_TIMEOUT;
         let mut ask_at = Instant::now();
@@ -120,29 +124,39 @@ impl BackupPeers {
             if !answered.contains(&own_id)
                 && let Some(names) = self.decisions.names()
             {
-                all.decisions.extend(names);
+                inventory.decisions.extend(names);
                 answered.insert(own_id);
             }
-            all.silent =
+            inventory.silent =
                 self.present().chain([own_id]).filter(|node| !answered.contains(node)).collect();
             let answering = acceptors.voters().filter(|node| answered.contains(node)).count();
-            all.lacks_acceptors = answering < acceptors.majority();
-            if all.silent.is_empty() && !all.lacks_acceptors || Instant::now() >= until {
-                return all;
+            inventory.lacks_acceptors = answering < acceptors.majority();
+            let is_complete = inventory.silent.is_empty() && !inventory.lacks_acceptors;
+            if is_complete || Instant::now() >= until {
+                return inventory;
             }
             if Instant::now() >= ask_at {
                 ask_at = Instant::now() + ASK_EVERY;
-                let peers = all.silent.iter().filter(|node| **node != own_id);
-                peers.for_each(|peer| self.send(*peer, &Message::List));
+                for peer in inventory.silent.iter().filter(|node| **node != own_id) {
+                    self.send(*peer, &Message::List);
+                }
             }
-            match timeout_at(ask_at, answers.recv()).await.ok().flatten() {
-                Some((_, Message::Decisions(names))) if all.decisions.len() < DECISIONS_MAX => {
-                    all.decisions.extend(names)
+            let Ok(Some((peer, answer))) = timeout_at(ask_at, answers.recv()).await else {
+                continue;
+            };
+            match answer {
+                Message::Decisions(names) => {
+                    if inventory.decisions.len() < DECISIONS_MAX {
+                        inventory.decisions.extend(names);
+                    }
                 }
-                Some((peer, Message::Groups(groups))) if answered.insert(peer) => {
-                    all.groups.extend(groups)
+                Message::Groups(groups) => {
+                    let is_first_answer = answered.insert(peer);
+                    if is_first_answer {
+                        inventory.groups.extend(groups);
+                    }
                 }
-                Some(_) | None => {}
+                Message::Pause(_) | Message::Resume | Message::List => {}
             }
         }
     }
@@ -175,8 +189,11 @@ impl BackupPeers {
             Message::Resume => self.pause.end(),
             Message::List => {
                 // A node that has just started must hear from the directory first. It is asked again.
-                let too_early = KnownBug::DecisionsListedEarly.is_back().then(Vec::new);
-                let Some(all_names) = self.decisions.names().or(too_early) else { return };
+                let all_names = match self.decisions.names() {
+                    Some(names) => names,
+                    None if KnownBug::DecisionsListedEarly.is_back() => Vec::new(),
+                    None => return,
+                };
                 let decisions =
                     all_names.chunks(NAMES_MAX).map(|names| Message::Decisions(names.to_vec()));
                 let groups = Message::Groups(self.identity.peer_table.groups());
@@ -196,8 +213,9 @@ impl GroupReceiver for std::sync::Weak<BackupPeers> {
     fn deliver(&self, from: NodeId, items: Vec<Item>) -> Result<(), DecodeError> {
         let Some(peers) = self.upgrade() else { return Ok(()) };
         for item in items {
-            let message = read_value(&item.bytes);
-            peers.on_message(from, message.map_err(|_| DecodeError::Invalid("backup message"))?);
+            let message =
+                read_value(&item.bytes).map_err(|_| DecodeError::Invalid("backup message"))?;
+            peers.on_message(from, message);
         }
         Ok(())
     }

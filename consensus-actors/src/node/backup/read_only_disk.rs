@@ -22,9 +22,10 @@ impl Disk for ReadOnlyDisk {
 
     fn read_at(&mut self, file: &str, offset: u64, length: usize) -> Result<Bytes, DiskError> {
         let mut bytes = vec![0; length];
-        let read =
-            self.0.join(file).open(Open::Read).and_then(|file| file.read_at(offset, &mut bytes));
-        read.map(|()| bytes.into()).map_err(disk_error(Operation::Read, file))
+        let opened =
+            self.0.join(file).open(Open::Read).map_err(disk_error(Operation::Read, file))?;
+        opened.read_at(offset, &mut bytes).map_err(disk_error(Operation::Read, file))?;
+        Ok(bytes.into())
     }
 
     fn create(&mut self, _: &str, _: u64) -> Result<(), DiskError> {

@@ -106,20 +106,19 @@ impl Survivor {
             return Err(io::Error::other("its journal is empty; leave this directory out"));
         }
 
-        let mut groups: BTreeSet<GroupId> = seed.iter().flat_map(|it| it.groups.clone()).collect();
+        let mut groups: BTreeSet<GroupId> =
+            seed.iter().flat_map(|seed| seed.groups.clone()).collect();
         groups.extend(group_files::read_names(path).into_keys());
         let regions = RegionFile::read(path, seed.as_ref()).map_err(io::Error::other)?;
-        groups.extend(
-            group_files::with_snapshots(path)?
-                .into_iter()
-                .map(|it| regions.replicas.owner(it).map_or(it, |(group, _)| group)),
-        );
-        let sharded = region_names(path, &regions)?
-            .into_iter()
-            .map(|it| GroupId::named(&it))
-            .collect::<BTreeSet<_>>();
+        for storage in group_files::with_snapshots(path)? {
+            // The replica of a region keeps its files under an id of its own.
+            let group = regions.replicas.owner(storage).map_or(storage, |(region, _)| region);
+            groups.insert(group);
+        }
+        let sharded: BTreeSet<GroupId> =
+            region_names(path, &regions)?.iter().map(|name| GroupId::named(name)).collect();
         groups.extend(&sharded);
-        groups.retain(|it| !regions.splits.deleted.contains(it));
+        groups.retain(|group| !regions.splits.deleted.contains(group));
         // The new cluster founds a directory of its own.
         groups.remove(&directory_id());
         let mut survivor = Self {
@@ -132,19 +131,14 @@ impl Survivor {
             keys,
             _lock: lock,
         };
-        survivor.groups = groups
-            .into_iter()
-            .map(|id| {
-                (
-                    id,
-                    if sharded.contains(&id) {
-                        survivor.read_region(id)
-                    } else {
-                        survivor.read_group(id)
-                    },
-                )
-            })
-            .collect();
+        for group in groups {
+            let copy = if sharded.contains(&group) {
+                survivor.read_region(group)
+            } else {
+                survivor.read_group(group)
+            };
+            survivor.groups.insert(group, copy);
+        }
         Ok(survivor)
     }
 
@@ -152,14 +146,12 @@ impl Survivor {
         self.journal.records.get(&group).map_or(&[], Vec::as_slice)
     }
 
-    /// The error is `NotFound` if the node has no replica with data.
+    /// Reads the node's replica of a region. The error is `NotFound` if it has none with data.
     fn read_region(&self, group: GroupId) -> io::Result<GroupCopy> {
         let missing = || io::Error::from(io::ErrorKind::NotFound);
-        let stored = self
-            .regions
-            .replicas
-            .running(group, !self.records(group).is_empty())
-            .ok_or_else(missing)?;
+        let has_unsharded_replica = !self.records(group).is_empty();
+        let stored =
+            self.regions.replicas.running(group, has_unsharded_replica).ok_or_else(missing)?;
         let copy = match stored.generation {
             0 => self.read_group(group)?,
             generation => self.read_replica(group, generation, stored.first_members())?,
@@ -167,10 +159,12 @@ impl Survivor {
         if copy.log.last() == Index::ZERO { Err(missing()) } else { Ok(copy) }
     }
 
+    /// Reads a group that is not sharded, or the replica from before its family was sharded.
     fn read_group(&self, group: GroupId) -> io::Result<GroupCopy> {
         let IdentityFile { node, founders, first_members, .. } = &self.identity;
-        let first = match first_members.iter().find(|(id, it)| *id == group && it.is_member(*node))
-        {
+        let stored =
+            first_members.iter().find(|(id, first)| *id == group && first.is_member(*node));
+        let first = match stored {
             Some((_, first)) if group == directory_id() => without_witnesses(first),
             Some((_, first)) => first.clone(),
             None => first_membership(founders),
@@ -185,12 +179,16 @@ impl Survivor {
         members: consensus_core::Membership,
     ) -> io::Result<GroupCopy> {
         let id = ReplicaId { node: self.identity.node, generation };
-        let (storage, config) = (id.storage(group), LogConfig::new(id.member(), group, members));
-        let first = self.records(storage).first();
+        let storage = id.storage(group);
+        let config = LogConfig::new(id.member(), group, members);
+        // The first record shows which protocol has written the log.
+        let first_record = self.records(storage).first();
         let protocol = Protocol::SUPPORTED.iter().find(|protocol| {
-            first.is_none_or(|(_, record)| with_protocol!(protocol, P => P::has_written(record)))
+            first_record
+                .is_none_or(|(_, record)| with_protocol!(protocol, P => P::has_written(record)))
         });
         let protocol = protocol.ok_or_else(|| io::Error::other("its protocol is unknown"))?;
+        // Only a replica that has founded its group begins with the seed.
         let seed =
             self.seed.as_ref().filter(|seed| seed.groups.contains(&group) && generation <= 1);
         let log = with_protocol!(protocol, P => self.read_log::<P>(config, storage, seed))?;
@@ -200,7 +198,7 @@ impl Survivor {
         let base = match seed {
             Some(seed) if log.after.0 == seed.first_index => Base::Seed(
                 seed.file_of(group),
-                seed.settlement(group).map(|it| Box::new(it.ownership())),
+                seed.settlement(group).map(|settlement| Box::new(settlement.ownership())),
             ),
             _ if log.after == Index::ZERO => Base::Empty,
             _ => self.find_snapshot(group, storage, &log)?,
@@ -229,19 +227,21 @@ impl Survivor {
                 keys.signer(&self.identity.cluster, config.group),
             ));
         }
-        P::stored_log(P::configure(&config).map_err(io::Error::other)?, decode(&records)?)
-            .map_err(io::Error::other)
+        let protocol_config = P::configure(&config).map_err(io::Error::other)?;
+        P::stored_log(protocol_config, decode(&records)?).map_err(io::Error::other)
     }
 
+    /// Returns the intact snapshot after which `log` begins.
     fn find_snapshot(&self, group: GroupId, storage: GroupId, log: &StoredLog) -> io::Result<Base> {
         let directory = group_files::snapshot_directory(&self.path, storage);
         let (store, _) =
             Store::open(ReadOnlyDisk(directory.clone()), group).map_err(io::Error::other)?;
-        let intact = store.manifests().find(|it| {
-            let mut body = snapshot::Reader::new(ReadOnlyDisk(directory.clone()), (*it).clone());
-            (it.cut.index, it.cut.term) == (log.after, log.snapshot_term)
-                && it.has_body()
-                && io::copy(&mut body, &mut io::sink()).is_ok()
+        let intact = store.manifests().find(|manifest| {
+            let precedes_log =
+                manifest.cut.index == log.after && manifest.cut.term == log.snapshot_term;
+            let mut body = snapshot_body(&directory, manifest);
+            // Reading the body verifies it.
+            precedes_log && manifest.has_body() && io::copy(&mut body, &mut io::sink()).is_ok()
         });
         let intact =
             intact.ok_or_else(|| io::Error::other("its snapshot is damaged or missing"))?;
@@ -266,9 +266,10 @@ impl Recovery {
         }
         fill_gaps(&mut survivors);
         let directory = newest_directory(&survivors)?;
-        let spans = match KnownBug::RecoverIgnoresDirectory.is_back() {
-            true => spans(&survivors, &RegionMap::default())?,
-            false => spans(&survivors, directory.regions())?,
+        let spans = if KnownBug::RecoverIgnoresDirectory.is_back() {
+            settle_spans(&survivors, &RegionMap::default())?
+        } else {
+            settle_spans(&survivors, directory.regions())?
         };
         Ok(Self { survivors, spans, directory })
     }
@@ -278,7 +279,7 @@ impl Recovery {
         self.survivors.iter().flat_map(|survivor| group_files::read_names(&survivor.path)).collect()
     }
 
-    /// Returns the groups and ranges that would begin empty, in words.
+    /// Returns the groups and spans that would begin empty, in words.
     pub(crate) fn losses(&self) -> Vec<String> {
         let names = self.names();
         let mut losses = Vec::from_iter(self.spans.gaps.iter().map(ToString::to_string));
@@ -301,23 +302,22 @@ fn region_names(path: &DiskPath, regions: &RegionFile) -> io::Result<Vec<String>
     let sharded =
         read_families(path)?.into_iter().filter(|(name, _)| regions.families.contains_key(name));
     let roots = sharded.flat_map(|(name, count)| {
-        (0..count as usize).map(move |it| group_name(&name, it, count as usize))
+        (0..count as usize).map(move |number| group_name(&name, number, count as usize))
     });
     Ok(roots.chain(regions.splits.regions.keys().cloned()).collect())
 }
 
 /// Gives each key of a sharded family to the copy that has owned it last.
-fn spans(survivors: &[Survivor], map: &RegionMap) -> io::Result<Spans> {
-    let (chosen, mut known, mut claims) =
-        (choose(survivors), RegionFile::default(), BTreeMap::new());
+fn settle_spans(survivors: &[Survivor], map: &RegionMap) -> io::Result<Spans> {
+    let chosen = choose(survivors);
+    let mut known = RegionFile::default();
+    let mut claims = BTreeMap::new();
     for survivor in survivors {
         known.families.extend(survivor.regions.families.clone());
         known.splits.add(&survivor.regions.splits);
-        claims.extend(
-            region_names(&survivor.path, &survivor.regions)?
-                .into_iter()
-                .map(|it| (it, Claim::Lost)),
-        );
+        for name in region_names(&survivor.path, &survivor.regions)? {
+            claims.insert(name, Claim::Lost);
+        }
     }
     for (name, claim) in &mut claims {
         if let Some(Some(copy)) = chosen.get(&GroupId::named(name)) {
@@ -332,7 +332,14 @@ fn spans(survivors: &[Survivor], map: &RegionMap) -> io::Result<Spans> {
 fn newest_directory(survivors: &[Survivor]) -> io::Result<Directory> {
     let copies = survivors.iter().filter_map(|survivor| survivor.read_group(directory_id()).ok());
     let newest = copies.max_by_key(|copy| (copy.log.term, copy.log.last()));
-    Ok(newest.map(|copy| copy.directory()).transpose()?.unwrap_or_default())
+    match newest {
+        Some(copy) => copy.directory(),
+        None => Ok(Directory::default()),
+    }
+}
+
+fn snapshot_body(directory: &DiskPath, manifest: &Manifest) -> snapshot::Reader<ReadOnlyDisk> {
+    snapshot::Reader::new(ReadOnlyDisk(directory.clone()), manifest.clone())
 }
 
 fn decode<R: Decode>(records: &[(Token, Bytes)]) -> io::Result<Vec<(Token, R)>> {
@@ -345,19 +352,24 @@ fn decode<R: Decode>(records: &[(Token, Bytes)]) -> io::Result<Vec<(Token, R)>> 
 impl GroupCopy {
     /// Returns the time of the last command.
     pub(crate) fn time(&self) -> Option<WallTime> {
-        let mut commands = self.log.entries.iter().rev().flatten();
-        commands.find_map(|it| Some(Envelope::of_entry(it.clone()).ok()?.at)).or(match &self.base {
+        for command in self.log.entries.iter().rev().flatten() {
+            if let Ok(envelope) = Envelope::of_entry(command.clone()) {
+                return Some(envelope.at);
+            }
+        }
+        match &self.base {
             Base::Snapshot(_, manifest) => Some(manifest.at),
             Base::Empty | Base::Seed(..) => None,
-        })
+        }
     }
 
+    /// Returns the keys that the copy has after its last entry, if it has had a hand-over.
     fn ownership(&self, group: GroupId) -> io::Result<Option<Ownership>> {
         let first = match &self.base {
             Base::Empty => None,
-            Base::Seed(_, own) => own.as_deref().cloned(),
+            Base::Seed(_, ownership) => ownership.as_deref().cloned(),
             Base::Snapshot(path, manifest) => {
-                let body = snapshot::Reader::new(ReadOnlyDisk(path.clone()), manifest.clone());
+                let body = snapshot_body(path, manifest);
                 Replica::<Directory>::new(group)
                     .read_ownership(&mut io::BufReader::new(body))
                     .map_err(io::Error::other)?
@@ -370,7 +382,7 @@ impl GroupCopy {
     fn directory(&self) -> io::Result<Directory> {
         let mut replica: Replica<Directory> = match &self.base {
             Base::Snapshot(path, manifest) => {
-                let body = snapshot::Reader::new(ReadOnlyDisk(path.clone()), manifest.clone());
+                let body = snapshot_body(path, manifest);
                 Replica::restore(directory_id(), &mut io::BufReader::new(body))
                     .map_err(io::Error::other)?
             }
@@ -382,15 +394,12 @@ impl GroupCopy {
         Ok(replica.machine().clone())
     }
 
-    /// Writes the copy into the seed with the id `seed`.
+    /// Writes the copy into the seed with the id `seed`. The `additions` follow its log.
     fn write(&self, seed: u64, additions: &[Bytes], out: &mut FileWriter<'_>) -> io::Result<()> {
         match &self.base {
             Base::Empty => {}
             Base::Snapshot(directory, manifest) => {
-                out.put_state(snapshot::Reader::new(
-                    ReadOnlyDisk(directory.clone()),
-                    manifest.clone(),
-                ))?;
+                out.put_state(snapshot_body(directory, manifest))?;
             }
             Base::Seed(file, _) => {
                 let mut parts = read_parts(file)?;
@@ -399,15 +408,18 @@ impl GroupCopy {
                 }
             }
         }
-        self.log.entries.iter().try_for_each(|entry| out.put(&Part::Entry(entry.clone())))?;
+        for entry in &self.log.entries {
+            out.put(&Part::Entry(entry.clone()))?;
+        }
         let at = self.time().unwrap_or_default();
-        additions.iter().try_for_each(|command| {
+        for command in additions {
             let digest = twox_hash::XxHash3_128::oneshot(command);
             // The copy may still have the keys of an earlier recovery.
             let key = format!("recovered {digest:x} into {seed:x}").into();
             let body = Body::Keyed { key, digest, command: command.clone() };
-            out.put(&Part::Entry(Some(Envelope { at, body }.encoded().into())))
-        })
+            out.put(&Part::Entry(Some(Envelope { at, body }.encoded().into())))?;
+        }
+        Ok(())
     }
 }
 
@@ -416,7 +428,7 @@ fn fill_gaps(survivors: &mut [Survivor]) {
     for group in Vec::from_iter(choose(survivors).into_keys()) {
         let logs = survivors
             .iter_mut()
-            .filter_map(|it| Some(&mut it.groups.get_mut(&group)?.as_mut().ok()?.log));
+            .filter_map(|survivor| Some(&mut survivor.groups.get_mut(&group)?.as_mut().ok()?.log));
         StoredLog::combine(&mut Vec::from_iter(logs));
     }
 }
@@ -424,13 +436,18 @@ fn fill_gaps(survivors: &mut [Survivor]) {
 /// Returns the best copy of each group, or `None` for a group without a usable one.
 pub(crate) fn choose(survivors: &[Survivor]) -> SortedMap<GroupId, Option<&GroupCopy>> {
     let best = |group| {
-        let copies = survivors.iter().filter_map(|it| it.groups.get(group)?.as_ref().ok());
+        let copies =
+            survivors.iter().filter_map(|survivor| survivor.groups.get(group)?.as_ref().ok());
         // The later snapshot wins a tie: the votes that it has replaced correct no other copy.
         copies.max_by_key(|copy| {
             (!copy.has_diverged, copy.log.term, copy.log.last(), copy.log.after, copy.own_last)
         })
     };
-    survivors.iter().flat_map(|it| it.groups.keys()).map(|group| (*group, best(group))).collect()
+    survivors
+        .iter()
+        .flat_map(|survivor| survivor.groups.keys())
+        .map(|group| (*group, best(group)))
+        .collect()
 }
 
 fn write_seed(
@@ -442,34 +459,38 @@ fn write_seed(
 ) -> io::Result<()> {
     let mut chosen = choose(survivors);
     chosen.retain(|group, _| !splits.deleted.contains(group));
-    let additions = chosen.keys().map(|group| Ok((*group, eventual_data(survivors, *group)?)));
-    let additions = additions.collect::<io::Result<BTreeMap<_, _>>>()?;
-    let last = |(group, copy): (&GroupId, &Option<&GroupCopy>)| {
-        Some((*copy)?.log.last().0 + additions[group].len() as u64)
-    };
-    let index_max = chosen.iter().filter_map(last).max().unwrap_or_default();
+    let mut additions = BTreeMap::new();
+    let mut index_max = 0;
+    for (group, copy) in &chosen {
+        let commands = eventual_data(survivors, *group)?;
+        if let Some(copy) = copy {
+            index_max = index_max.max(copy.log.last().0 + commands.len() as u64);
+        }
+        additions.insert(*group, commands);
+    }
     let mut header = Header { index_max, sharded, splits, ..Header::default() };
     for survivor in survivors {
         header.cluster.clone_from(&survivor.identity.cluster);
         header.families.extend(read_families(&survivor.path)?);
-
         header.key_epoch = survivor.keys.as_ref().map(|keys| keys.keyring.epoch());
     }
     Seed::create(surroundings, data, &header, |seed| {
         seed.decisions = decisions(survivors, directory)?;
-        let id = seed.id;
-        chosen.iter().try_for_each(|(group, copy)| match copy {
-            Some(copy) => seed.add_group(*group, |out| copy.write(id, &additions[group], out)),
-            None if KnownBug::LostGroupBeginsAtZero.is_back()
-                && seed.settlement(*group).is_none_or(|settled| settled.epoch == 0) =>
-            {
-                Ok(())
+        let seed_id = seed.id;
+        for (group, copy) in &chosen {
+            match copy {
+                Some(copy) => {
+                    seed.add_group(*group, |out| copy.write(seed_id, &additions[group], out))?
+                }
+                None if KnownBug::LostGroupBeginsAtZero.is_back()
+                    && seed.settlement(*group).is_none_or(|settled| settled.epoch == 0) => {}
+                // A lost group begins empty, but from the seed like all others. Otherwise its
+                // numbers would fall, and receivers would take its new messages for repeats. A lost
+                // root would also take the keys of its regions.
+                None => seed.add_group(*group, |_| Ok(()))?,
             }
-            // A lost group begins empty, but from the seed like all others. Otherwise its numbers
-            // would fall, and receivers would take its new messages for repeats. A lost root would
-            // also take the keys of its regions.
-            None => seed.add_group(*group, |_| Ok(())),
-        })
+        }
+        Ok(())
     })
 }
 
@@ -486,17 +507,23 @@ fn eventual_data(survivors: &[Survivor], group: GroupId) -> io::Result<Vec<Bytes
 
 /// Returns each value that may be decided, as far as the disks show it.
 fn decisions(survivors: &[Survivor], directory: &Directory) -> io::Result<BTreeMap<String, Bytes>> {
-    let (acceptors, mut values) = (directory.acceptors(), BTreeMap::new());
-    let last_set = survivors.iter().map(|it| it.identity.first_open_set).max().unwrap_or_default();
+    let acceptors = directory.acceptors();
+    let mut values = BTreeMap::new();
+    let last_set =
+        survivors.iter().map(|survivor| survivor.identity.first_open_set).max().unwrap_or_default();
     for set in acceptors.number()..=last_set {
         values.extend(pick_values(votes::<paxos::Role>(survivors, set)?));
         values.extend(pick_values(votes::<fast_paxos::Role>(survivors, set)?));
     }
+    // The values of the directory and of earlier seeds take precedence over those from votes.
     values.extend(acceptors.values().clone());
-    values.extend(survivors.iter().flat_map(|it| &it.seed).flat_map(|old| old.decisions.clone()));
+    for seed in survivors.iter().flat_map(|survivor| &survivor.seed) {
+        values.extend(seed.decisions.clone());
+    }
     Ok(values)
 }
 
+/// Returns the votes that the survivors have cast in one set of acceptors.
 fn votes<R: DecisionRole>(survivors: &[Survivor], set: u64) -> io::Result<Vec<DecisionVote>> {
     let mut all = Vec::new();
     for survivor in survivors {

@@ -55,8 +55,8 @@ impl Contents {
     }
 
     fn check_complete(&self) -> io::Result<()> {
-        let announced = self.states.iter().map(|it| it.bytes).fold(0, u64::saturating_add);
-        if (self.states.len(), self.bytes) != (self.header.groups, announced) {
+        let announced = self.states.iter().map(|state| state.bytes).fold(0, u64::saturating_add);
+        if self.states.len() != self.header.groups || self.bytes != announced {
             return Err(damaged("a group is incomplete"));
         }
         Ok(())
@@ -73,7 +73,8 @@ pub(crate) fn check(
         contents.count(&part)?;
         on_part(&part, &contents)?;
     }
-    contents.check_complete().map(|()| contents)
+    contents.check_complete()?;
+    Ok(contents)
 }
 
 /// Checks a backup and makes a seed of it in `data`. It is read once, since it may be a pipe.
@@ -92,7 +93,9 @@ pub(crate) fn restore(
             contents.count(&part)?;
             if let Part::Group { name, .. } = part {
                 seed.add_group(GroupId::named(&name), |out| {
-                    out.put_state(&mut parts).map(|bytes| contents.bytes += bytes)
+                    // This reads all `State` parts of the group, so the loop does not count them.
+                    contents.bytes += out.put_state(&mut parts)?;
+                    Ok(())
                 })?;
             } else if let Part::Decision(name, value) = part {
                 seed.decisions.insert(name, value);
@@ -100,6 +103,7 @@ pub(crate) fn restore(
         }
         contents.check_complete()
     });
+    // A failure leaves no empty directory behind that was not there before.
     if created.is_err() && is_new && data.list().is_ok_and(|names| names.is_empty()) {
         data.remove().ok();
     }

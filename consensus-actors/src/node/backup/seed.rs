@@ -87,21 +87,31 @@ impl Seed {
             directory: Some(directory.clone()),
         };
         directory.create_directory()?;
-        let written = fill(&mut seed).and_then(|()| {
-            write_parts(&directory.join(DECISIONS), |out| {
-                seed.decisions.iter().try_for_each(|(name, value)| {
-                    out.put(&Part::Decision(name.clone(), value.clone()))
-                })
-            })?;
-            replace_json(data, crate::node::FAMILIES_FILE, &header.families)?;
-            // A seed that has a manifest is whole, also after a crash.
-            directory.sync_directory()?;
-            replace_json(&directory, MANIFEST, &seed)?;
-            Self::open(data).map(drop).map_err(io::Error::other)
-        });
-        written.inspect_err(|_| drop(directory.remove()))
+        let written = fill(&mut seed).and_then(|()| seed.finish(data, header));
+        if written.is_err() {
+            directory.remove().ok();
+        }
+        written
     }
 
+    /// Writes the files that follow those of the groups, and checks that the seed can be opened.
+    fn finish(&self, data: &DiskPath, header: &Header) -> io::Result<()> {
+        let directory = data.join(DIRECTORY);
+        write_parts(&directory.join(DECISIONS), |out| {
+            for (name, value) in &self.decisions {
+                out.put(&Part::Decision(name.clone(), value.clone()))?;
+            }
+            Ok(())
+        })?;
+        replace_json(data, crate::node::FAMILIES_FILE, &header.families)?;
+        // A seed that has a manifest is whole, also after a crash.
+        directory.sync_directory()?;
+        replace_json(&directory, MANIFEST, self)?;
+        Self::open(data).map_err(io::Error::other)?;
+        Ok(())
+    }
+
+    /// Writes the file of a group. `write` puts its state and its log entries.
     pub(crate) fn add_group(
         &mut self,
         group: GroupId,
@@ -110,51 +120,59 @@ impl Seed {
         self.groups.insert(group);
         write_parts(&self.file_of(group), |out| {
             write(out)?;
-            self.settlement(group).map_or(Ok(()), |it| out.put(&Part::Settle(it.clone())))?;
+            if let Some(settlement) = self.settlement(group) {
+                out.put(&Part::Settle(settlement.clone()))?;
+            }
             out.put(&Part::NewCluster(self.first_index))
         })
     }
 
+    /// Returns the keys of a region in the new cluster, or `None` for any other group.
     pub(crate) fn settlement(&self, group: GroupId) -> Option<&Settlement> {
         self.sharded
             .values()
             .flatten()
             .find(|(name, _)| GroupId::named(name) == group)
-            .map(|it| it.1)
+            .map(|(_, settlement)| settlement)
     }
 
     /// Returns the keys with which a region begins.
     pub(crate) fn keys_of(&self, region: &str) -> Option<RegionKeys> {
         let Settlement { span, epoch, .. } =
-            self.sharded.values().find_map(|it| it.get(region))?.clone();
+            self.sharded.values().find_map(|regions| regions.get(region))?.clone();
         Some(RegionKeys { span, epoch, is_pinned: self.splits.regions.get(region) == Some(&true) })
     }
 
     /// Reads the seed of a data directory, if it has one.
     pub(crate) fn open(data: &DiskPath) -> Result<Option<Self>> {
         let directory = data.join(DIRECTORY);
-        let read = || -> io::Result<Self> {
-            let mut seed: Self = serde_json::from_slice(&directory.join(MANIFEST).read()?)?;
-            if !(FORMAT..=WITH_REGIONS).contains(&seed.format) {
-                return Err(io::Error::other("a later release has written it"));
-            }
-            let mut decisions = read_parts(&directory.join(DECISIONS))?;
-            while let Some(Part::Decision(name, value)) = decisions.next_part()? {
-                seed.decisions.insert(name, value);
-            }
-            Ok(Self { directory: Some(directory.clone()), ..seed })
-        };
-        directory.exists().then(read).transpose().map_err(|error| {
-            Error::new(
-                Code::Disk,
-                format!("{} cannot be read: {error}; copy it again", directory.display()),
-            )
-        })
+        if !directory.exists() {
+            return Ok(None);
+        }
+        let seed = Self::read(&directory).map_err(|error| {
+            let message = format!("{} cannot be read: {error}; copy it again", directory.display());
+            Error::new(Code::Disk, message)
+        })?;
+        Ok(Some(seed))
+    }
+
+    fn read(directory: &DiskPath) -> io::Result<Self> {
+        let mut seed: Self = serde_json::from_slice(&directory.join(MANIFEST).read()?)?;
+        if !(FORMAT..=WITH_REGIONS).contains(&seed.format) {
+            return Err(io::Error::other("a later release has written it"));
+        }
+        let mut decisions = read_parts(&directory.join(DECISIONS))?;
+        while let Some(Part::Decision(name, value)) = decisions.next_part()? {
+            seed.decisions.insert(name, value);
+        }
+        Ok(Self { directory: Some(directory.clone()), ..seed })
     }
 
     /// Returns the groups that begin on all founders.
     pub(crate) fn unsharded_groups(&self) -> BTreeSet<GroupId> {
-        &self.groups - &self.sharded.values().flatten().map(|(it, _)| GroupId::named(it)).collect()
+        let regions =
+            self.sharded.values().flatten().map(|(name, _)| GroupId::named(name)).collect();
+        self.groups.difference(&regions).copied().collect()
     }
 
     pub(crate) fn file_of(&self, group: GroupId) -> DiskPath {
@@ -174,10 +192,13 @@ impl Seed {
         records: &mut Vec<(Token, Bytes)>,
     ) {
         let first = P::first_records(&self.cut(founders));
-        if records.first().is_none_or(|(token, record)| {
+        let journal_follows = records.first().is_none_or(|(token, record)| {
             token.0 == first.len() as u64 + 1 && P::has_written(record)
-        }) {
-            records.splice(..0, (1..).map(Token).zip(first.iter().map(|it| it.encoded().into())));
+        });
+        if journal_follows {
+            let tokens = (1..).map(Token);
+            let encoded = first.iter().map(|record| record.encoded().into());
+            records.splice(..0, tokens.zip(encoded));
         }
     }
 
@@ -192,7 +213,9 @@ impl Seed {
         if let Part::State(_) = parts.peek()? {
             replica.load(&mut BufReader::new(&mut parts)).map_err(io::Error::other)?;
         }
-        let (mut entries, mut settlement) = (Vec::new(), None);
+        // All entries are read before any is applied, since one may pass over an earlier one.
+        let mut entries = Vec::new();
+        let mut settlement = None;
         while let Some(part) = parts.next_part()? {
             match part {
                 Part::Entry(command) => {
@@ -201,16 +224,26 @@ impl Seed {
                     replica.look_ahead(&entry);
                     entries.push(entry);
                 }
-                Part::Settle(it) => settlement = Some(it),
+                Part::Settle(keys) => settlement = Some(keys),
+                // The file has several of these if it was recovered from an earlier seed.
                 Part::NewCluster(index) => {
-                    entries.drain(..).for_each(|entry| drop(replica.apply(&entry)));
+                    for entry in entries.drain(..) {
+                        replica.apply(&entry);
+                    }
                     if let Some(stopped) = replica.stopped() {
                         return Err(io::Error::other(stopped.clone()));
                     }
-                    settlement.take().inspect(|it| replica.settle(it));
+                    if let Some(settlement) = settlement.take() {
+                        replica.settle(&settlement);
+                    }
                     replica.begin_new_cluster(Index(index));
                 }
-                _ => return Err(damaged("a part is out of place")),
+                Part::Header(_)
+                | Part::Group { .. }
+                | Part::State(_)
+                | Part::Decision(..)
+                | Part::Failed(_)
+                | Part::End => return Err(damaged("a part is out of place")),
             }
         }
         if replica.applied().0 != self.first_index {
@@ -251,9 +284,9 @@ pub(crate) fn write_all_parts<T>(
     write: impl FnOnce(&mut FileWriter<'_>) -> io::Result<T>,
 ) -> io::Result<T> {
     let mut out = Writer::new(BufWriter::new(file));
-    let value = write(&mut out)?;
+    let output = write(&mut out)?;
     out.finish()?;
-    Ok(value)
+    Ok(output)
 }
 
 /// Reads all parts of a file, and so verifies their checksums.

@@ -23,11 +23,15 @@ pub(crate) enum Claim {
 }
 
 impl From<Option<Ownership>> for Claim {
-    fn from(own: Option<Ownership>) -> Self {
-        own.map_or(Self::Unchanged, |it| Self::Own(Box::new(it)))
+    fn from(ownership: Option<Ownership>) -> Self {
+        match ownership {
+            Some(ownership) => Self::Own(Box::new(ownership)),
+            None => Self::Unchanged,
+        }
     }
 }
 
+/// The regions with which a new cluster begins.
 #[derive(Default)]
 pub(crate) struct Spans {
     pub(crate) sharded: Sharded,
@@ -48,6 +52,14 @@ impl fmt::Display for Gap {
     }
 }
 
+/// The copies of a root and of the regions that were split off from it. The root comes first.
+#[derive(Default)]
+struct RootCopies<'a> {
+    names: Vec<&'a String>,
+    /// What the copy of each name owns, or `None` if it is lost.
+    owned: Vec<Option<Ownership>>,
+}
+
 impl Spans {
     /// Settles the copies of regions. `known` is what the old cluster has stored, and `map` is the
     /// newest map of it that is left.
@@ -57,43 +69,53 @@ impl Spans {
         copies: BTreeMap<String, Claim>,
         map: &RegionMap,
     ) -> Self {
-        let (mut roots, mut all) = (BTreeMap::<_, (Vec<_>, Vec<_>)>::new(), Self::default());
-        let layout = |name: &str| {
-            family_of(name).and_then(|it| layouts.get(it)).copied().unwrap_or_default()
+        let layout_of = |name: &str| {
+            family_of(name).and_then(|family| layouts.get(family)).copied().unwrap_or_default()
         };
+        let mut roots = BTreeMap::<&str, RootCopies<'_>>::new();
         // A root comes before the regions whose names begin with its own.
         for (name, claim) in &copies {
-            let own = match claim {
-                Claim::Own(it) => Some(Ownership::clone(it)),
-                _ if root_of(name).1 > 0 => continue,
-                Claim::Unchanged => Some(Ownership::of_root(layout(name))),
+            let (root, split_id) = root_of(name);
+            let ownership = match claim {
+                Claim::Own(ownership) => Some(Ownership::clone(ownership)),
+                // A region that was split off has keys only from a hand-over.
+                Claim::Unchanged | Claim::Lost if split_id > 0 => continue,
+                Claim::Unchanged => Some(Ownership::of_root(layout_of(name))),
                 Claim::Lost => None,
             };
-            roots.entry(root_of(name).0).or_default().extend([(name, own)]);
+            let of_root = roots.entry(root).or_default();
+            of_root.names.push(name);
+            of_root.owned.push(ownership);
         }
-        let Splits { regions, deleted, last_id } = &mut all.splits;
-        *last_id = known.last_id;
-        deleted.extend(
-            known.regions.keys().map(|it| GroupId::named(it)).chain(known.deleted.iter().copied()),
-        );
-        for (root, (names, mut owned)) in roots {
+
+        let mut spans = Self::default();
+        spans.splits.last_id = known.last_id;
+        spans.splits.deleted.extend(&known.deleted);
+        // Each region that was split off counts as deleted, unless it gets a settlement below.
+        spans.splits.deleted.extend(known.regions.keys().map(|name| GroupId::named(name)));
+        for (root, RootCopies { names, mut owned }) in roots {
             // These records have no name, and get no settlement.
-            owned.extend(unseen_moves(root, layout(root), &names, &owned, map));
-            let (settled, gaps) = settle(layout(root), &owned);
-            all.gaps.extend(gaps.into_iter().map(|span| Gap { root: root.to_owned(), span }));
+            owned.extend(unseen_moves(root, layout_of(root), &names, &owned, map));
+            let (settled, gaps) = settle(layout_of(root), &owned);
+            spans.gaps.extend(gaps.into_iter().map(|span| Gap { root: root.to_owned(), span }));
             for (name, settlement) in names.into_iter().zip(settled) {
-                *last_id = settlement.epoch.max(*last_id);
-                deleted.remove(&GroupId::named(name));
-                regions.extend(
-                    (name != root).then(|| (name.clone(), known.regions.get(name) == Some(&true))),
-                );
-                all.sharded
-                    .entry(family_of(root).unwrap_or_default().to_owned())
-                    .or_default()
-                    .insert(name.clone(), settlement);
+                spans.add_region(name, settlement, known);
             }
         }
-        all
+        spans
+    }
+
+    /// Makes a region part of the new cluster.
+    fn add_region(&mut self, name: &str, settlement: Settlement, known: &Splits) {
+        let (root, _) = root_of(name);
+        self.splits.last_id = self.splits.last_id.max(settlement.epoch);
+        self.splits.deleted.remove(&GroupId::named(name));
+        if name != root {
+            let is_pinned = known.regions.get(name) == Some(&true);
+            self.splits.regions.insert(name.to_owned(), is_pinned);
+        }
+        let family = family_of(root).unwrap_or_default().to_owned();
+        self.sharded.entry(family).or_default().insert(name.to_owned(), settlement);
     }
 }
 
@@ -110,7 +132,11 @@ fn unseen_moves(
     let mut records = Vec::new();
     for region in map.regions.values().filter(|region| root_of(&region.name).0 == root) {
         let epoch = region.keys.epoch;
-        let Some(span) = region.keys.span.as_ref().filter(|_| epoch > 0) else { continue };
+        let Some(span) = &region.keys.span else { continue };
+        let has_had_hand_over = epoch > 0;
+        if !has_had_hand_over {
+            continue;
+        }
         let given_away = |span, epoch| {
             let given = Some(Given { span, to: region.name.clone() });
             Some(Ownership { span: None, epoch, last: epoch, given, ..Ownership::of_root(layout) })
@@ -120,8 +146,9 @@ fn unseen_moves(
         let mut copied = copy.and_then(|copy| copy.span.clone());
         // A copy that has loaded a span has all of its data, if that hand-over was released. A
         // region that was split off would not be in the map otherwise.
+        let was_released = |id| copies.iter().flatten().any(|source| source.epoch == id);
         if let Some(Ownership { phase: Phase::Loaded(loaded), last, .. }) = copy
-            && (copied.is_none() || copies.iter().flatten().any(|source| source.epoch == *last))
+            && (copied.is_none() || was_released(*last))
         {
             records.push(given_away(loaded.clone(), *last));
             copied = Some(loaded.joined_to(copied.as_ref()));
@@ -131,7 +158,9 @@ fn unseen_moves(
             Some(copied) => copied.end.and_then(|end| span.from(&end)),
             None => Some(span.clone()),
         };
-        records.extend(lacking.map(|span| given_away(span, epoch)));
+        if let Some(lacking) = lacking {
+            records.push(given_away(lacking, epoch));
+        }
     }
     records
 }

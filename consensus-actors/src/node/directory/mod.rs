@@ -74,10 +74,14 @@ impl LocalDirectory {
         }
         let seeded = seed.into_iter().flat_map(Seed::unsharded_groups);
         let with_data = Vec::from_iter(recovered.records.keys().copied().chain(seeded));
-        let (file, is_new) = (store.read(), with_data.is_empty());
+        let file = store.read();
+        let is_new = with_data.is_empty();
+        // A group with data has begun with the founders, unless the file has other first members.
         let mut origins: SortedMap<_, _> =
             with_data.into_iter().map(|group| (group, Origin::Founders)).collect();
-        origins.extend(file.first_members.into_iter().map(|(id, it)| (id, Origin::Members(it))));
+        for (group, members) in file.first_members {
+            origins.insert(group, Origin::Members(members));
+        }
         Ok(Some(Arc::new(Self {
             identity: identity.clone(),
             regions: Regions::open(settings, surroundings, seed)?,
@@ -104,7 +108,7 @@ impl LocalDirectory {
         self.newest().map(|(_, state)| state)
     }
 
-    /// Returns that state with its index.
+    /// Returns the index of [`Self::newest_state`], and that state.
     pub(super) fn newest(&self) -> Option<(u64, Arc<Directory>)> {
         lock(&self.newest).clone()
     }
@@ -128,6 +132,7 @@ impl LocalDirectory {
         self.own_first_members().is_some()
     }
 
+    /// Returns the members that have founded the directory itself, if this node knows them.
     pub(super) fn own_first_members(&self) -> Option<Membership> {
         match lock(&self.origins).get(&directory_id())? {
             Origin::Members(members) => Some(members.clone()),
@@ -138,7 +143,8 @@ impl LocalDirectory {
     /// Returns whether this node may still start a new group with the founders.
     fn may_use_founders(&self) -> bool {
         let peers = self.identity.peer_table.peers();
-        let is_unchanged = peers.iter().all(|(id, it)| self.founders.is_member(*id) && !it.removed);
+        let is_unchanged =
+            peers.iter().all(|(id, peer)| self.founders.is_member(*id) && !peer.removed);
         is_unchanged && !self.founders.is_empty() && !self.is_founded()
     }
 
@@ -151,7 +157,7 @@ impl LocalDirectory {
         self.known_first_members(group)
     }
 
-    /// Returns the same for a group whose origin this node knows.
+    /// Returns the membership with which this node starts a group, if it knows the group's origin.
     pub(super) fn known_first_members(&self, group: GroupId) -> Option<Membership> {
         lock(&self.origins).get(&group).map(|origin| self.membership_of(origin))
     }
@@ -185,6 +191,8 @@ impl LocalDirectory {
         }
     }
 
+    /// Returns the membership with which this node starts a group of this origin. It is empty if
+    /// this node has joined after the group began.
     pub(super) fn membership_of(&self, origin: &Origin) -> Membership {
         match origin {
             Origin::Founders => self.founders.clone(),
@@ -196,11 +204,10 @@ impl LocalDirectory {
     /// Stores the origins that are new to this node, and then starts their groups.
     pub(super) fn learn(&self, mut found: SortedMap<GroupId, Origin>) -> io::Result<()> {
         found.retain(|group, _| !lock(&self.origins).contains_key(group));
-        found.retain(|group, origin| {
-            let mut waiting = lock(&self.waiting);
-            waiting
-                .get_mut(group)
-                .is_none_or(|waiting| waiting.can_start_here(&self.membership_of(origin)))
+        // A group whose settings do not fit its first members goes on waiting.
+        found.retain(|group, origin| match lock(&self.waiting).get_mut(group) {
+            Some(waiting) => waiting.can_start_here(&self.membership_of(origin)),
+            None => true,
         });
         if found.is_empty() {
             return Ok(());

@@ -49,12 +49,16 @@ pub(in crate::node) struct Origins {
     view: Option<Membership>,
 }
 
+/// The groups that wait for their origins on each peer.
+type WaitingOnPeers = SortedMap<NodeId, Vec<GroupId>>;
+
 /// Runs until the node ends.
 pub(in crate::node) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
     let mut last_error = None;
     loop {
         let round = run_round(&node, &directory).await;
-        let pause = if round == Ok(false) { IDLE_PAUSE } else { BUSY_PAUSE };
+        let is_idle = round == Ok(false);
+        let pause = if is_idle { IDLE_PAUSE } else { BUSY_PAUSE };
         match &round {
             Err(error) if last_error == Some(error.code()) => {}
             Err(error) if matches!(error.code(), Code::Disk | Code::JournalCorrupt) => {
@@ -70,29 +74,32 @@ pub(in crate::node) async fn run(node: Arc<Shared>, directory: Arc<LocalDirector
 
 /// Looks up origins, and sends the commands that are due. Returns whether more is left to do.
 async fn run_round(node: &Arc<Shared>, directory: &LocalDirectory) -> Result<bool> {
-    let hosts = find_origins(node, directory).await?;
+    let waiting_on_peers = find_origins(node, directory).await?;
     if directory.log.get().is_none() && directory.is_founded() {
         node.on_actor(NodeActor::start_directory).await?;
     }
-    let (Some(log), Some(state)) = (directory.log.get(), directory.state()) else {
-        return Ok(true);
-    };
+    let Some(log) = directory.log.get() else { return Ok(true) };
+    let Some(state) = directory.state() else { return Ok(true) };
     node.follow_acceptors(directory, &state).await?;
     let mut commands = due_commands(node, directory, &state).await?;
-    let mut waiting = Vec::new();
+    let mut new_groups = Vec::new();
     for (id, group) in lock(&directory.waiting).iter_mut() {
         if state.origin(*id).is_none() && group.can_start_everywhere(state.members()) {
-            waiting.push((*id, group.has_witnesses()));
+            new_groups.push((*id, group.has_witnesses()));
         }
     }
-    let is_hosted =
-        |group, host| host == node.id || hosts.get(&host).is_some_and(|it| it.contains(&group));
-    commands.extend(state.add_groups(waiting, is_hosted));
+    let is_hosted = |group, host| {
+        host == node.id || waiting_on_peers.get(&host).is_some_and(|groups| groups.contains(&group))
+    };
+    commands.extend(state.add_groups(new_groups, is_hosted));
     for command in &commands {
         directory.send(command).await?;
     }
-    let status = log.status.read().0;
-    let change = state.next_change(&status.membership).filter(|_| status.leader == Some(node.id));
+
+    // The leader makes the members of the directory's own log follow those of the cluster.
+    let (status, _) = log.status.read();
+    let is_leader = status.leader == Some(node.id);
+    let change = if is_leader { state.next_change(&status.membership) } else { None };
     let has_work = !commands.is_empty() || change.is_some();
     if let Some(change) = change {
         let call: Call<Bytes> = log.start(Ask::Admin(Admin::Change(change)));
@@ -103,66 +110,100 @@ async fn run_round(node: &Arc<Shared>, directory: &LocalDirectory) -> Result<boo
 
 /// Looks up the origins of the waiting groups and of the directory, or founds the directory.
 /// Returns the groups that wait on each peer.
-async fn find_origins(
-    node: &Arc<Shared>,
-    directory: &LocalDirectory,
-) -> Result<SortedMap<NodeId, Vec<GroupId>>> {
+async fn find_origins(node: &Arc<Shared>, directory: &LocalDirectory) -> Result<WaitingOnPeers> {
     let mut wanted: Vec<GroupId> = lock(&directory.waiting).keys().copied().collect();
-    let (mut found, mut hosts) = (SortedMap::new(), SortedMap::new());
+    let mut found = SortedMap::new();
     if let Some(state) = directory.state().filter(|state| state.is_complete()) {
-        found.extend(wanted.iter().filter_map(|it| Some((*it, state.origin(*it)?.clone()))));
-        wanted.retain(|group| !found.contains_key(group));
-    }
-    wanted.extend((!directory.is_founded()).then(directory_id));
-    if !wanted.is_empty() {
-        let limit = lock(&node.settings).get(&ELECTION_TIMEOUT);
-        let answers = node.ask_peers::<Origins>(&Question::Origins(wanted), limit).await;
-        // Nothing is awaited from here on, so this is the view with which the node answers peers.
-        let founding = Founding::new(node.id, node.known_members());
-        let mut views = Vec::new();
-        for (peer, Origins { known, waiting, view }) in answers {
-            hosts.insert(peer, waiting);
-            let is_valid = |(id, _): &(_, _)| *id != directory_id() || founding.copies_from(peer);
-            found.extend(known.into_iter().filter(is_valid));
-            views.extend(view.map(|view| (peer, view)));
-        }
-        if directory.may_use_founders() {
-            for group in lock(&directory.waiting).keys() {
-                let peers = hosts.values().filter(|groups| groups.contains(group)).count();
-                if peers + 1 >= directory.founders.voters().majority() {
-                    found.entry(*group).or_insert(Origin::Founders);
-                }
+        for group in &wanted {
+            if let Some(origin) = state.origin(*group) {
+                found.insert(*group, origin.clone());
             }
         }
-        if let Some(first) = founding.found(&views).filter(|_| node.may_found(directory)) {
-            tracing::debug!(node = %node.id, members = first.describe(), "founds the directory");
-            found.insert(directory_id(), Origin::Members(first));
-        }
+        wanted.retain(|group| !found.contains_key(group));
     }
+    if !directory.is_founded() {
+        wanted.push(directory_id());
+    }
+    let waiting_on_peers = if wanted.is_empty() {
+        SortedMap::new()
+    } else {
+        ask_for_origins(node, directory, wanted, &mut found).await
+    };
     directory.learn(found).map_err(|error| {
         Error::new(Code::Disk, format!("cannot store the first members of a group: {error}"))
     })?;
-    Ok(hosts)
+    Ok(waiting_on_peers)
 }
 
+/// Asks the peers for the origins of the `wanted` groups. Adds to `found` those that they know, and
+/// those that their answers allow this node to choose.
+async fn ask_for_origins(
+    node: &Arc<Shared>,
+    directory: &LocalDirectory,
+    wanted: Vec<GroupId>,
+    found: &mut SortedMap<GroupId, Origin>,
+) -> WaitingOnPeers {
+    let limit = lock(&node.settings).get(&ELECTION_TIMEOUT);
+    let answers = node.ask_peers::<Origins>(&Question::Origins(wanted), limit).await;
+    // Nothing is awaited until the caller has stored the origins, so this is the view with which
+    // the node answers peers.
+    let founding = Founding::new(node.id, node.known_members());
+    let mut waiting_on_peers = SortedMap::new();
+    let mut views = Vec::new();
+    for (peer, Origins { known, waiting, view }) in answers {
+        waiting_on_peers.insert(peer, waiting);
+        // The origin of the directory itself is copied only from a member.
+        let is_valid = |(id, _): &(_, _)| *id != directory_id() || founding.copies_from(peer);
+        found.extend(known.into_iter().filter(is_valid));
+        if let Some(view) = view {
+            views.push((peer, view));
+        }
+    }
+    if directory.may_use_founders() {
+        // A group begins with the founders once a majority hosts it, counting this node.
+        for group in lock(&directory.waiting).keys() {
+            let peers = waiting_on_peers.values().filter(|groups| groups.contains(group)).count();
+            if peers + 1 >= directory.founders.voters().majority() {
+                found.entry(*group).or_insert(Origin::Founders);
+            }
+        }
+    }
+    if let Some(first) = founding.found(&views)
+        && node.may_found(directory)
+    {
+        tracing::debug!(node = %node.id, members = first.describe(), "founds the directory");
+        found.insert(directory_id(), Origin::Members(first));
+    }
+    waiting_on_peers
+}
+
+/// Returns what the directory still lacks from this node: its enrollment, the members as its groups
+/// have them, and its votes as an acceptor.
 async fn due_commands(
     node: &Shared,
     directory: &LocalDirectory,
     state: &Directory,
 ) -> Result<Vec<Command>> {
     let mut commands = Vec::new();
-    if let Some(first) = directory.own_first_members().filter(|_| state.awaits(node.id)) {
+    if let Some(first) = directory.own_first_members()
+        && state.awaits(node.id)
+    {
         let origins = lock(&directory.origins);
-        let groups = origins.iter().filter(|(_, it)| **it == Origin::Founders).map(|(id, _)| *id);
-        let (groups, founders) = (groups.collect(), directory.founders.voters().clone());
+        let of_founders = origins.iter().filter(|(_, origin)| **origin == Origin::Founders);
+        let groups = of_founders.map(|(group, _)| *group).collect();
+        let founders = directory.founders.voters().clone();
         commands.push(Command::Enroll { node: node.id, first, founders, groups });
     }
     // Only a leader's view is known to be recent.
     let leads = || {
         node.groups.on_all_nodes().values().any(|group| group.status().1.leader == Some(node.id))
     };
-    let view = members_of_groups(&node.identity.peer_table.memberships());
-    commands.extend(view.and_then(|view| state.follow(view)).filter(|_| leads()));
+    if let Some(view) = members_of_groups(&node.identity.peer_table.memberships())
+        && let Some(command) = state.follow(view)
+        && leads()
+    {
+        commands.push(command);
+    }
     if state.acceptors().awaited().any(|acceptor| acceptor == node.id) {
         let votes = node.votes(state.acceptors().number()).await?;
         commands.extend(state.acceptors().report(node.id, &votes));
@@ -174,13 +215,14 @@ async fn due_commands(
 /// through old states, which are left out.
 async fn follow_state(directory: Arc<LocalDirectory>, log: Log) {
     let status = &log.status;
-    let (mut applied, mut members) = (status.follow_applied(), status.follow());
+    let mut applied = status.follow_applied();
+    let mut members = status.follow();
     while !status.has_caught_up() {
         sleep(BUSY_PAUSE).await;
     }
     loop {
         // The copy has at least this index. If it has more, another round follows.
-        let index = status.read().1;
+        let (_, index) = status.read();
         let Ok(state) = log.replica().copy_state().await else { return };
         let state = Arc::new(state);
         *lock(&directory.state) = Some(Arc::clone(&state));
@@ -249,10 +291,11 @@ impl Shared {
         let (removed, peers): (Vec<_>, Vec<_>) =
             table.peers().into_iter().partition(|(_, peer)| peer.removed);
         let voters: Members = peers.iter().map(|(id, _)| *id).chain([self.id]).collect();
-        let members = Membership::from(voters).with_retired(removed.iter().map(|(id, _)| *id));
-        peers
-            .into_iter()
-            .fold(members, |members, (id, peer)| members.with_contact(id, peer.contact))
+        let mut members = Membership::from(voters).with_retired(removed.iter().map(|(id, _)| *id));
+        for (id, peer) in peers {
+            members = members.with_contact(id, peer.contact);
+        }
+        members
     }
 
     /// Returns whether this node's view of the members counts for the founding.
@@ -277,11 +320,14 @@ impl Shared {
     pub(in crate::node) fn origins(&self, groups: &[GroupId]) -> Origins {
         let Some(directory) = &self.directory else { return Origins::default() };
         // A later member may have copied from a removed node. A state proves that it has not.
-        let is_first = directory.own_first_members().is_some_and(|it| it.is_member(self.id));
+        let is_first = directory.own_first_members().is_some_and(|first| first.is_member(self.id));
         let is_sure = is_first || directory.state().is_some();
-        let groups = groups.iter().filter(|group| **group != directory_id() || is_sure);
-        let known = groups.filter_map(|id| Some((*id, lock(&directory.origins).get(id)?.clone())));
-        let known = known.collect();
+        let mut known = Vec::new();
+        for group in groups.iter().filter(|group| **group != directory_id() || is_sure) {
+            if let Some(origin) = lock(&directory.origins).get(group) {
+                known.push((*group, origin.clone()));
+            }
+        }
         let waiting = lock(&directory.waiting).keys().copied().collect();
         Origins { known, waiting, view: self.may_found(directory).then(|| self.known_members()) }
     }
@@ -290,13 +336,13 @@ impl Shared {
     /// A member that leaves before that would take its votes as an acceptor with it.
     pub(crate) async fn await_directory(&self, until: Instant) {
         let Some(directory) = &self.directory else { return };
-        let answers = |node: NodeId| {
+        let can_enroll = |node: NodeId| {
             let has_feature = self.identity.features.has(node, Feature::Directory) == Some(true);
-            node == self.id || has_feature && self.identity.failure_detector.is_present(node)
+            node == self.id || (has_feature && self.identity.failure_detector.is_present(node))
         };
         while Instant::now() < until
             && !directory.state().is_some_and(|state| state.is_complete())
-            && self.known_members().members().all(answers)
+            && self.known_members().members().all(can_enroll)
         {
             sleep(BUSY_PAUSE).await;
         }
@@ -305,30 +351,52 @@ impl Shared {
     /// Makes an operator's change in the directory. Returns whether its log and the acceptors have
     /// followed before `until`, and this node has started all groups that the directory has.
     pub(crate) async fn change_directory(&self, change: &Change, until: Instant) -> bool {
-        let Some(directory) = self.directory.as_ref().filter(|it| it.is_founded()) else {
+        let Some(directory) = &self.directory else { return true };
+        if !directory.is_founded() {
             return true;
-        };
+        }
         while Instant::now() < until {
-            let state = directory.state().filter(|state| !state.members().is_empty());
-            if let Some((state, log)) = state.zip(directory.status()) {
-                let command = match state.change(change) {
-                    Err(ChangeError::NotAMember { .. } | ChangeError::Retired { .. }) => Ok(None),
-                    command => command,
-                };
-                if let Ok(Some(command)) = &command {
-                    directory.send(command).await.ok();
-                } else if command.is_ok()
-                    && !log.membership.is_joint()
-                    && lock(&directory.waiting).keys().all(|it| state.origin(*it).is_none())
-                    && state.next_change(&log.membership).is_none()
-                    && (!state.acceptors().is_closed() || !self.hears_awaited_acceptor(&state))
-                {
-                    return true;
+            if let Some(state) = directory.state()
+                && !state.members().is_empty()
+                && let Some(status) = directory.status()
+            {
+                match state.change(change) {
+                    Ok(Some(command)) => {
+                        directory.send(&command).await.ok();
+                    }
+                    // Nothing is left to change in the state.
+                    Ok(None)
+                    | Err(ChangeError::NotAMember { .. } | ChangeError::Retired { .. }) => {
+                        if self.has_followed(directory, &state, &status.membership) {
+                            return true;
+                        }
+                    }
+                    Err(_) => {}
                 }
             }
             sleep(BUSY_PAUSE).await;
         }
         false
+    }
+
+    /// Returns whether the directory's log, this node's groups and the acceptors that are up have
+    /// followed `state`.
+    fn has_followed(
+        &self,
+        directory: &LocalDirectory,
+        state: &Directory,
+        log_members: &Membership,
+    ) -> bool {
+        if log_members.is_joint() {
+            return false;
+        }
+        let has_unstarted_group =
+            lock(&directory.waiting).keys().any(|group| state.origin(*group).is_some());
+        if has_unstarted_group || state.next_change(log_members).is_some() {
+            return false;
+        }
+        let awaits_acceptor = state.acceptors().is_closed() && self.hears_awaited_acceptor(state);
+        !awaits_acceptor
     }
 
     fn hears_awaited_acceptor(&self, state: &Directory) -> bool {
@@ -338,8 +406,8 @@ impl Shared {
     /// Returns the number of the set of acceptors, if too few of them are left to replace it.
     pub(crate) fn lost_acceptors(&self) -> Option<u64> {
         let state = self.directory.as_ref()?.state()?;
-        (state.lacks_acceptors() && !self.hears_awaited_acceptor(&state))
-            .then(|| state.acceptors().number())
+        let is_lost = state.lacks_acceptors() && !self.hears_awaited_acceptor(&state);
+        is_lost.then(|| state.acceptors().number())
     }
 
     /// Returns whether calls must fail because too few acceptors are left.

@@ -37,21 +37,22 @@ impl WaitingGroup {
         let has_witness = members.members().any(|member| members.is_witness(member));
         if has_witness && !protocol.has(Capability::MemberChanges) {
             let name = protocol.name();
-            return self
-                .note(Err(format!("{name} has no witnesses; `remove` them first, or use raft")));
+            let reason = format!("{name} has no witnesses; `remove` them first, or use raft");
+            return self.note_check(Err(reason));
         }
         let first = if self.has_witnesses() { members.clone() } else { without_witnesses(members) };
         let check = |member| check_members(&self.settings, &self.name, member, &first);
         let checked = first.members().try_for_each(check);
-        self.note(checked)
+        self.note_check(checked)
     }
 
     /// Returns whether this node can start the group with these first members.
     pub(super) fn can_start_here(&mut self, first: &Membership) -> bool {
-        self.note(check_members(&self.settings, &self.name, self.settings.id, first))
+        self.note_check(check_members(&self.settings, &self.name, self.settings.id, first))
     }
 
-    fn note(&mut self, checked: Result<(), String>) -> bool {
+    /// Keeps the result of a check, and logs a new obstacle. Returns whether it has passed.
+    fn note_check(&mut self, checked: Result<(), String>) -> bool {
         let obstacle = checked.err();
         if obstacle.is_some() && self.obstacle != obstacle {
             let node = self.settings.id;
