@@ -47,8 +47,8 @@ pub(super) fn availability(&Availability { nodes, node_up, output }: &Availabili
     table.load_style(presets::NOTHING);
     table.set_header(["PROTOCOL", "NEEDS", "AVAILABLE", "DOWN A YEAR"]);
     for (name, needed, down) in rows {
-        let (needs, available) =
-            (format!("{needed} of {nodes}"), format!("{:.8} %", 100.0 * (1.0 - down)));
+        let needs = format!("{needed} of {nodes}");
+        let available = format!("{:.8} %", 100.0 * (1.0 - down));
         table.add_row([name, &needs, &available, &duration(down * SECONDS_A_YEAR)]);
     }
     say(table);
@@ -58,7 +58,8 @@ pub(super) fn availability(&Availability { nodes, node_up, output }: &Availabili
 
 /// Returns how many nodes each protocol needs.
 fn needed_nodes(nodes: u32) -> Vec<(&'static str, u32)> {
-    let (majority, faulty) = (nodes / 2 + 1, (nodes - 1) / 3);
+    let majority = nodes / 2 + 1;
+    let faulty = (nodes - 1) / 3;
     let pbft = (u64::from(nodes) >= NODES_MIN).then(|| ("pbft", (nodes + faulty) / 2 + 1));
     let eventual = [("eventual, one", 1), ("eventual, quorum", majority), ("eventual, all", nodes)];
     [("raft", majority), ("multi_paxos", majority), ("zab", majority)]
@@ -72,7 +73,7 @@ fn needed_nodes(nodes: u32) -> Vec<(&'static str, u32)> {
 /// Returns the probability that fewer than `needed` nodes are up.
 fn down(nodes: u32, needed: u32, up: f64) -> f64 {
     let ways = |count: u32| {
-        (0..count).map(|it| f64::from(nodes - it) / f64::from(it + 1)).product::<f64>()
+        (0..count).map(|chosen| f64::from(nodes - chosen) / f64::from(chosen + 1)).product::<f64>()
     };
     let exactly =
         |count| ways(count) * up.powi(count as i32) * (1.0 - up).powi((nodes - count) as i32);
@@ -81,7 +82,8 @@ fn down(nodes: u32, needed: u32, up: f64) -> f64 {
 
 fn duration(seconds: f64) -> String {
     let units = [("days", 86_400.0), ("h", 3_600.0), ("min", 60.0), ("s", 1.0)];
-    let (unit, length) = units.into_iter().find(|(_, it)| seconds >= *it).unwrap_or(("ms", 0.001));
+    let (unit, length) =
+        units.into_iter().find(|(_, length)| seconds >= *length).unwrap_or(("ms", 0.001));
     format!("{:.1} {unit}", seconds / length)
 }
 
@@ -102,7 +104,7 @@ mod tests {
         }
         let pbft = |nodes| needed_nodes(nodes).into_iter().find(|(name, _)| *name == "pbft");
         assert_eq!(
-            [3, 4, 5, 7].map(|it| pbft(it).map(|it| it.1)),
+            [3, 4, 5, 7].map(|nodes| pbft(nodes).map(|(_, needed)| needed)),
             [None, Some(3), Some(4), Some(5)]
         );
     }

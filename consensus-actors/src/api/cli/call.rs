@@ -19,7 +19,9 @@ use crate::{
 /// Calls a command or query. Returns exit code 0 with the reply, 1 if the call failed or was not
 /// applied, and 3 if the outcome is unknown.
 pub(super) fn call(options: &options::Call) -> Result<ExitCode> {
-    let (addr, group, name) = (&options.target.address()?, &options.group, &options.name);
+    let addr = &options.target.address()?;
+    let group = &options.group;
+    let name = &options.name;
     let (status, interface) = http::get(addr, &http::path(&["v1", "groups", group]), &[])?;
     if status != 200 {
         return Ok(print_error(&interface, options.target.output));
@@ -79,7 +81,7 @@ pub(super) fn print_error(problem: &Value, output: Output) -> ExitCode {
     match output {
         Output::Json => say(problem),
         Output::Table => {
-            let outcome = outcome.map(|it| plain_text(&to_json(&it))).unwrap_or_default();
+            let outcome = outcome.map(|outcome| plain_text(&to_json(&outcome))).unwrap_or_default();
             warn(format_args!("error: {code} {detail} ({outcome})"));
         }
     }

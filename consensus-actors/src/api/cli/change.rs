@@ -112,7 +112,8 @@ fn new_node_arguments(id: u64, address: Option<&str>) -> Vec<(String, String)> {
 
 /// Shows the effect of a change, asks for confirmation, requests the change, and waits for its end.
 fn change(mut request: Request, options: &Changing) -> Result<ExitCode> {
-    let (addr, output) = (&options.target.address()?, options.target.output);
+    let addr = &options.target.address()?;
+    let output = options.target.output;
     let group = options.group.iter().map(|group| ("group".to_owned(), group.clone()));
     request.arguments.extend(group);
     let (status, preview) = request.send(addr, true)?;
@@ -144,7 +145,7 @@ fn change(mut request: Request, options: &Changing) -> Result<ExitCode> {
             // Only the move of regions answers without groups.
             let line =
                 if groups.is_none() { Some(effect) } else { catch_up_progress(addr, &request)? };
-            if let Some(line) = line.filter(|it| *it != shown) {
+            if let Some(line) = line.filter(|line| *line != shown) {
                 say(&line);
                 shown = line;
             }

@@ -114,9 +114,9 @@ fn print_file(rows: &[ShownSetting], origin: bool) {
             say(format_args!("\n[{section}]"));
             above = section;
         }
-        match row.origin.as_ref().filter(|_| origin) {
-            Some(origin) => say(format_args!("{line:width$}  # {origin}")),
-            None => say(line),
+        match &row.origin {
+            Some(source) if origin => say(format_args!("{line:width$}  # {source}")),
+            Some(_) | None => say(line),
         }
     }
 }

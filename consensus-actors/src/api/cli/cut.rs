@@ -81,7 +81,7 @@ fn members(base_port: u16) -> Result<BTreeSet<u16>> {
         Error::new(Code::Unreachable, message)
     })?;
     let NodeStatus { groups, directory, .. } = typed(&status)?;
-    let ids =
-        groups.into_iter().map(|it| it.members).chain(directory.map(|it| it.members)).flatten();
+    let of_groups = groups.into_iter().map(|group| group.members);
+    let ids = of_groups.chain(directory.map(|directory| directory.members)).flatten();
     Ok(ids.filter(|id| *id < 100).map(|id| id as u16).collect())
 }

@@ -66,9 +66,9 @@ pub(super) fn dev(application: Application, options: Dev) -> Result<ExitCode> {
         flags: protocol.chain(sharding).collect(),
     };
     let protocols = sources.read().map_err(config::first_error)?.protocols();
-    let protocol = protocols.iter().copied().find(|it| it.is_byzantine());
+    let protocol = protocols.iter().copied().find(|protocol| protocol.is_byzantine());
     let count = options.nodes.unwrap_or_else(|| protocol.map_or(3, |_| NODES_MIN as u16));
-    let can_grow = protocols.iter().all(|it| it.has(Capability::MemberChanges));
+    let can_grow = protocols.iter().all(|protocol| protocol.has(Capability::MemberChanges));
     for protocol in protocols {
         protocol
             .check_group(count.into(), None)
@@ -101,11 +101,9 @@ fn create_temporary_directory(name: &str) -> Result<PathBuf> {
 impl Cluster {
     async fn run(&mut self) -> Result {
         use tokio::signal::unix::{SignalKind, signal};
-        let (mut interrupt, mut terminate, mut hangup) = (
-            signal(SignalKind::interrupt())?,
-            signal(SignalKind::terminate())?,
-            signal(SignalKind::hangup())?,
-        );
+        let mut interrupt = signal(SignalKind::interrupt())?;
+        let mut terminate = signal(SignalKind::terminate())?;
+        let mut hangup = signal(SignalKind::hangup())?;
         fs::create_dir_all(&self.data)?;
         if let Some(keys) = self.keys.as_ref().filter(|keys| !keys.exists()) {
             generate_keys(keys, 1..=self.count.into(), &["dev"])?;
@@ -181,13 +179,15 @@ impl Cluster {
         let name = self.application.name;
         for node in &self.nodes {
             if let State::Running(child) = &node.child {
-                let (id, http, pid) = (node.id, self.http(node.id), child.id());
+                let id = node.id;
+                let http = self.http(node.id);
+                let pid = child.id();
                 say(format_args!("node {id}  http://{http}  pid {pid}"));
             }
         }
-        let (first, addr) = (self.http(1), self.http(1));
+        let first = self.http(1);
         let addr =
-            if self.options.base_port == 4700 { String::new() } else { format!(" --addr {addr}") };
+            if self.options.base_port == 4700 { String::new() } else { format!(" --addr {first}") };
         say(format_args!(
             "data in {}\n\nopen: http://{first}/console\n\n\
              try:  {name} status{addr}\n      curl http://{first}/v1/groups\n      \
@@ -207,8 +207,11 @@ impl Cluster {
     /// Returns the commands that add one more node. The user starts that node, and it does not end
     /// with this process.
     fn commands_to_add_a_node(&self, addr: &str) -> String {
-        let (name, next) = (self.application.name, self.count + 1);
-        let (join, listen, http) = (self.peer(1), self.peer(next), self.http(next));
+        let name = self.application.name;
+        let next = self.count + 1;
+        let join = self.peer(1);
+        let listen = self.peer(next);
+        let http = self.http(next);
         let data = self.data.join(format!("node-{next}"));
         let given = |flag: &str, value: String| format!(" --{flag} {value}");
         let Dev { configured, protocol, sharding, .. } = &self.options;
@@ -274,7 +277,9 @@ impl Cluster {
             State::Waiting(_) | State::Down => None,
         });
         let mut children: Vec<Child> = running.collect();
-        children.iter_mut().for_each(|child| drop(child.stdin.take()));
+        for child in &mut children {
+            drop(child.stdin.take());
+        }
         let deadline = Instant::now() + GRACE;
         for child in &mut children {
             while matches!(child.try_wait(), Ok(None)) && Instant::now() < deadline {

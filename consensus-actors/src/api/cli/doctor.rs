@@ -41,10 +41,11 @@ pub(super) fn doctor(target: &Target) -> ExitCode {
     match target.output {
         Output::Json => say(json!({ "findings": findings })),
         Output::Table if findings.0.is_empty() => say("no findings"),
-        Output::Table => findings
-            .0
-            .iter()
-            .for_each(|it| say(format_args!("! {}\n  fix: {}", it.problem, it.fix))),
+        Output::Table => {
+            for finding in &findings.0 {
+                say(format_args!("! {}\n  fix: {}", finding.problem, finding.fix));
+            }
+        }
     }
     if findings.0.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
@@ -73,18 +74,19 @@ impl Findings {
         let problems = match sources.read() {
             // The configuration of an operator's machine, or one for all nodes, is incomplete.
             Ok(layers) if !layers.missing().is_empty() => Vec::new(),
-            Ok(layers) => {
-                Vec::from_iter(serve::complete(layers).and_then(|it| Security::open(&it)).err())
-            }
+            Ok(layers) => Vec::from_iter(
+                serve::complete(layers).and_then(|settings| Security::open(&settings)).err(),
+            ),
             Err(problems) => problems,
         };
-        problems
-            .iter()
-            .for_each(|it| self.add(it.message(), "correct it, then run `config check`"));
+        for problem in &problems {
+            self.add(problem.message(), "correct it, then run `config check`");
+        }
     }
 
     fn check_cluster(&mut self, node: &Endpoint) -> Result {
-        let (mut answer, mut first) = (diagnose(node)?, Self::default());
+        let mut answer = diagnose(node)?;
+        let mut first = Self::default();
         cluster::Cluster::new(&answer).check(&mut first);
         if !first.0.is_empty() {
             thread::sleep(SECOND_LOOK_AFTER);
@@ -94,7 +96,7 @@ impl Findings {
         let called = &answer.nodes[0];
         for GroupState { name, sagas, leader, .. } in &called.groups {
             let answers = cluster::probe(called, name)
-                .is_none_or(|it| it.answers != Some(false) && it.obstacle.is_none());
+                .is_none_or(|probe| probe.answers != Some(false) && probe.obstacle.is_none());
             if *sagas && leader.is_some() && answers {
                 let query = [("stuck".to_owned(), "true".to_owned())];
                 let (_, stuck) = http::get(node, &http::path(&["v1", "sagas", name]), &query)?;

@@ -16,7 +16,7 @@ use super::{
     say, shown,
 };
 use crate::{
-    answers::{Affected, Items},
+    answers::{Affected, Items, ListedItem},
     base::error::Result,
 };
 
@@ -115,10 +115,11 @@ pub(super) fn dead_letters(verb: DeadLettersVerb) -> Result<ExitCode> {
         DeadLettersVerb::Retry(Message { of, id }) => {
             let answer =
                 http::post(&of.target.address()?, &of.path(&["dead-letters", &id, "retry"]), &[])?;
-            let code = report(&answer, &of.target, |it| {
-                format!("applied: {}; refused again: {}", it.changed, it.unchanged)
+            let code = report(&answer, &of.target, |affected| {
+                format!("applied: {}; refused again: {}", affected.changed, affected.unchanged)
             })?;
-            Ok(if typed::<Affected>(&answer.1)?.unchanged > 0 { ExitCode::FAILURE } else { code })
+            let refused_again = typed::<Affected>(&answer.1)?.unchanged;
+            Ok(if refused_again > 0 { ExitCode::FAILURE } else { code })
         }
     }
 }
@@ -126,18 +127,21 @@ pub(super) fn dead_letters(verb: DeadLettersVerb) -> Result<ExitCode> {
 pub(super) fn resume(Resume { group, target }: Resume) -> Result<ExitCode> {
     let answer =
         http::post(&target.address()?, "/v1/resume", &http::parameters(&[("group", group)]))?;
-    report(&answer, &target, |it| {
-        format!("groups resumed: {}; not suspended: {}", it.changed, it.unchanged)
+    report(&answer, &target, |affected| {
+        format!("groups resumed: {}; not suspended: {}", affected.changed, affected.unchanged)
     })
 }
 
+/// Prints how many items a request has changed, or its error.
 fn report(
     (status, body): &http::Answer,
     target: &Target,
     text: fn(Affected) -> String,
 ) -> Result<ExitCode> {
+    if *status != 200 {
+        return Ok(print_error(body, target.output));
+    }
     match target.output {
-        output if *status != 200 => return Ok(print_error(body, output)),
         Output::Json => say(body),
         Output::Table => say(text(typed(body)?)),
     }
@@ -156,7 +160,7 @@ impl Group {
             &http::parameters(parameters),
             &[],
         )?;
-        report(&answer, &self.target, |it| format!("removed: {}", it.changed))
+        report(&answer, &self.target, |affected| format!("removed: {}", affected.changed))
     }
 
     fn list(&self, name: &str, key: Option<String>, columns: [&str; 4]) -> Result<ExitCode> {
@@ -165,32 +169,40 @@ impl Group {
             &self.path(&[name]),
             &http::parameters(&[("key", key)]),
         )?;
+        if status != 200 {
+            return Ok(print_error(&body, self.target.output));
+        }
         match self.target.output {
-            output if status != 200 => return Ok(print_error(&body, output)),
             Output::Json => say(&body),
-            Output::Table => {
-                let (Items { total, items }, mut table) = (typed(&body)?, Table::new());
-                table.load_style(presets::NOTHING).set_header(["ID"].into_iter().chain(columns));
-                for item in &items {
-                    let time = humantime::format_rfc3339_millis(
-                        SystemTime::UNIX_EPOCH + Duration::from_millis(item.time_ms.min(TIME_MAX)),
-                    );
-                    let period = item.period_ms.map_or_else(String::new, |it| {
-                        format!(", every {}", humantime::format_duration(Duration::from_millis(it)))
-                    });
-                    let cells = [
-                        item.id.clone(),
-                        format!("{time}{period}"),
-                        shown(&item.key),
-                        shown(&item.name),
-                        item.value.to_string(),
-                    ];
-                    table
-                        .add_row(cells.map(|cell| String::from_iter(cell.chars().take(SHOWN_MAX))));
-                }
-                say(format_args!("{table}\n{} of {total}", items.len()));
-            }
+            Output::Table => print_items(&typed(&body)?, columns),
         }
         Ok(ExitCode::SUCCESS)
+    }
+}
+
+/// Prints a table. `columns` are the headings for the time, key, name and value of an item.
+fn print_items(Items { total, items }: &Items, columns: [&str; 4]) {
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING).set_header(["ID"].into_iter().chain(columns));
+    for item in items {
+        let cells = [
+            item.id.clone(),
+            describe_time(item),
+            shown(&item.key),
+            shown(&item.name),
+            item.value.to_string(),
+        ];
+        table.add_row(cells.map(|cell| String::from_iter(cell.chars().take(SHOWN_MAX))));
+    }
+    say(format_args!("{table}\n{} of {total}", items.len()));
+}
+
+/// Returns the time of an item, with the period if it repeats.
+fn describe_time(item: &ListedItem) -> String {
+    let since_epoch = Duration::from_millis(item.time_ms.min(TIME_MAX));
+    let time = humantime::format_rfc3339_millis(SystemTime::UNIX_EPOCH + since_epoch);
+    match item.period_ms.map(Duration::from_millis) {
+        Some(period) => format!("{time}, every {}", humantime::format_duration(period)),
+        None => time.to_string(),
     }
 }

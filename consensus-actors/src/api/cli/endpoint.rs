@@ -35,7 +35,7 @@ impl Endpoint {
         let read = |file| -> Result<Vec<_>> {
             Ok(read_certificates(&directory.join(file))?
                 .iter()
-                .map(|it| Certificate::from_der(it).to_owned())
+                .map(|der| Certificate::from_der(der).to_owned())
                 .collect())
         };
         let mut tls = TlsConfig::builder()
@@ -72,7 +72,9 @@ impl Endpoint {
             .max_redirects(0)
             .tls_config(self.tls.clone().unwrap_or_default())
             .middleware(move |mut request: Request<SendBody<'_>>, next: MiddlewareNext<'_>| {
-                request.headers_mut().extend(authorization.clone().map(|it| (AUTHORIZATION, it)));
+                request
+                    .headers_mut()
+                    .extend(authorization.clone().map(|credentials| (AUTHORIZATION, credentials)));
                 next.handle(request)
             })
             .build()

@@ -44,7 +44,7 @@ fn error_before_sending(addr: &Endpoint, error: &ureq::Error) -> Option<Error> {
         }
         ureq::Error::HostNotFound | ureq::Error::ConnectionFailed => no_node_message(addr, error),
         ureq::Error::Io(io)
-            if io.get_ref().and_then(|it| it.downcast_ref()).is_some_and(is_of_handshake) =>
+            if io.get_ref().and_then(|cause| cause.downcast_ref()).is_some_and(is_of_handshake) =>
         {
             format!("TLS with {addr} failed: {io}; check --tls-dir and --addr")
         }
@@ -84,7 +84,7 @@ pub(super) fn no_node_message(addr: &Endpoint, error: &ureq::Error) -> String {
 fn read_answer(mut response: ureq::http::Response<ureq::Body>) -> Result<Answer, ureq::Error> {
     let status = response.status().as_u16();
     let mut body: Value = response.body_mut().with_config().limit(256 << 20).read_json()?;
-    if let Some(Ok(cursor)) = response.headers().get("Event-Cursor").map(|it| it.to_str())
+    if let Some(Ok(cursor)) = response.headers().get("Event-Cursor").map(|header| header.to_str())
         && let Some(body) = body.as_object_mut()
     {
         body.insert("cursor".to_owned(), cursor.into());
@@ -152,10 +152,8 @@ fn answer_to_read(
     })?;
     let problem: Problem =
         if status >= 400 { typed(&body).unwrap_or_default() } else { Problem::default() };
-    match [Code::Unauthenticated, Code::Forbidden]
-        .into_iter()
-        .find(|it| problem.code == it.as_str())
-    {
+    let refusals = [Code::Unauthenticated, Code::Forbidden];
+    match refusals.into_iter().find(|code| problem.code == code.as_str()) {
         Some(code) => Err(Error::new(code, problem.detail)),
         None => Ok((status, body)),
     }

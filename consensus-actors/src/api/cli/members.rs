@@ -63,7 +63,8 @@ fn print(body: &Members, group: Option<&str>) {
     }
     say(table);
     for node in body.waiting.iter() {
-        let (id, address) = (&node.id, node.address.as_str());
+        let id = &node.id;
+        let address = node.address.as_str();
         say(format_args!("n{id} waits to be added: `add {id} {address}`"));
     }
     let removed: Vec<String> = body.removed.iter().map(|id| format!("n{id}")).collect();
@@ -108,8 +109,8 @@ fn heard(member: &Member) -> String {
     if member.answers_here {
         return "answers".to_owned();
     }
-    match member.heard_ms_ago.filter(|_| member.up) {
-        Some(ago) => format!("{:.1} s ago", ago as f64 / 1_000.0),
-        None => "is down".to_owned(),
+    match member.heard_ms_ago {
+        Some(ago) if member.up => format!("{:.1} s ago", ago as f64 / 1_000.0),
+        Some(_) | None => "is down".to_owned(),
     }
 }

@@ -15,7 +15,7 @@ use crate::{
     net::keys::Keys,
     node::backup::{
         recover,
-        recover::{Recovery, Survivor},
+        recover::{GroupCopy, Recovery, Survivor},
         seed::check_empty,
     },
     surroundings::{DiskPath, Surroundings},
@@ -60,7 +60,9 @@ pub(super) fn recover(options: &Recover) -> Result<ExitCode> {
     let cluster = recovery.survivors[0].identity.cluster.clone();
     say(format_args!("cluster {cluster}"));
     print_copies(&recovery);
-    recovery.spans.gaps.iter().for_each(|gap| say(format_args!("no used copy has {gap}")));
+    for gap in &recovery.spans.gaps {
+        say(format_args!("no used copy has {gap}"));
+    }
     say(MAY_BE_LOST);
     let Some(into) = &options.into else {
         say("\nTo found a new cluster from these copies, add --into DIR.");
@@ -71,10 +73,7 @@ pub(super) fn recover(options: &Recover) -> Result<ExitCode> {
     }
     let data = DiskPath::local(into);
     check_empty(&data).map_err(|error| Error::new(Code::Backup, error.to_string()))?;
-    let answer = options.confirm.clone().or_else(|| {
-        warn("\nIf the other nodes are gone for good, type the cluster's name:");
-        io::stdin().lines().next()?.ok()
-    });
+    let answer = options.confirm.clone().or_else(ask_for_cluster_name);
     if answer.as_deref().map(str::trim) != Some(cluster.trim()) {
         return refuse("the cluster's name was not confirmed: type it, or add --confirm NAME");
     }
@@ -83,19 +82,30 @@ pub(super) fn recover(options: &Recover) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+fn ask_for_cluster_name() -> Option<String> {
+    warn("\nIf the other nodes are gone for good, type the cluster's name:");
+    io::stdin().lines().next()?.ok()
+}
+
+/// Prints a row for each copy of each group, and one for each needed group that has no copy.
 fn print_copies(recovery: &Recovery) {
     let Recovery { survivors, spans, .. } = recovery;
     let names = recovery.names();
     let mut rows = Vec::new();
     for (group, best) in recover::choose(survivors) {
         let name = names.get(&group).cloned().unwrap_or_else(|| format!("{group:?}"));
-        let mut copies =
-            Vec::from_iter(survivors.iter().filter_map(|it| Some((it, it.groups.get(&group)?))));
-        copies.retain(|(_, copy)| {
-            !copy.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::NotFound)
-        });
-        // A region that was split off matters only if its range is missing.
-        if copies.is_empty() && !(spans.gaps.is_empty() && spans.splits.deleted.contains(&group)) {
+        let mut copies = Vec::new();
+        for disk in survivors {
+            let Some(copy) = disk.groups.get(&group) else { continue };
+            let is_absent =
+                copy.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+            if !is_absent {
+                copies.push((disk, copy));
+            }
+        }
+        // A region that was split off matters only if its span is missing.
+        let is_dispensable = spans.gaps.is_empty() && spans.splits.deleted.contains(&group);
+        if copies.is_empty() && !is_dispensable {
             rows.push(
                 [&name, "-", "-", "-", "-", "unusable: no disk has a replica"].map(String::from),
             );
@@ -105,19 +115,11 @@ fn print_copies(recovery: &Recovery) {
                 Err(error) => ["-".into(), "-".into(), "-".into(), format!("unusable: {error}")],
                 Ok(copy) => {
                     let is_used = best.is_some_and(|best| std::ptr::eq(best, copy));
-                    let mut note = if is_used { "used" } else { "not used" }.to_owned();
-                    if copy.has_diverged {
-                        note += "; it had diverged";
-                    }
-                    if copy.log.unusable > 0 {
-                        note +=
-                            &format!("; {} later entries are lost after a gap", copy.log.unusable);
-                    }
                     [
                         copy.log.after.to_string(),
                         copy.log.last().to_string(),
-                        age(copy.time().map(|it| it.0), SystemTime::now()),
-                        note,
+                        age(copy.time().map(|time| time.0), SystemTime::now()),
+                        describe_copy(copy, is_used),
                     ]
                 }
             };
@@ -126,4 +128,15 @@ fn print_copies(recovery: &Recovery) {
     }
     rows.sort();
     say(table(&["GROUP", "NODE", "SNAPSHOT", "LAST INDEX", "LAST COMMAND", "COPY"]).add_rows(rows));
+}
+
+fn describe_copy(copy: &GroupCopy, is_used: bool) -> String {
+    let mut note = if is_used { "used" } else { "not used" }.to_owned();
+    if copy.has_diverged {
+        note += "; it had diverged";
+    }
+    if copy.log.unusable > 0 {
+        note += &format!("; {} later entries are lost after a gap", copy.log.unusable);
+    }
+    note
 }

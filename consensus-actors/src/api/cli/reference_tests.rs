@@ -28,14 +28,14 @@ fn page_lists_all_error_codes() {
 #[test]
 fn page_lists_all_routes() {
     let mut table = "| request | role | parameters | |\n| --- | --- | --- | --- |\n".to_owned();
-    for it in ROUTES {
-        let role = it.role.map_or_else(|| "none".to_owned(), |role| role.to_string());
+    for route in ROUTES {
+        let role = route.role.map_or_else(|| "none".to_owned(), |role| role.to_string());
         table += &format!(
             "| `{} {}` | {role} | {} | {} |\n",
-            it.method,
-            it.path,
-            it.parameters.join(", "),
-            it.summary
+            route.method,
+            route.path,
+            route.parameters.join(", "),
+            route.summary
         );
     }
     check_list("http.md", "routes", &table);
@@ -45,7 +45,9 @@ fn page_lists_all_routes() {
 #[test]
 fn page_lists_all_verbs() {
     let mut sections = Vec::new();
-    Options::command().get_subcommands().for_each(|verb| describe(verb, "", &mut sections));
+    for verb in Options::command().get_subcommands() {
+        describe(verb, "", &mut sections);
+    }
     check_list("command-line.md", "verbs", &sections.join("\n"));
 }
 
@@ -54,29 +56,36 @@ fn describe(verb: &Command, parent: &str, sections: &mut Vec<String>) {
     let name = format!("{parent}{}", verb.get_name());
     let about = verb.get_long_about().or_else(|| verb.get_about()).expect("a verb has help");
     // `configuration.md` lists the options of the verbs that take all settings.
-    let takes_settings = verb.get_arguments().any(|it| it.get_long() == Some("set"));
-    let own = verb.get_arguments().filter(|it| {
+    let takes_settings = verb.get_arguments().any(|argument| argument.get_long() == Some("set"));
+    let listed = verb.get_arguments().filter(|argument| {
         let is_setting = |long| crate::config::table::TABLE.iter().any(|key| key.flag() == long);
-        !it.is_hide_set()
-            && it
+        !argument.is_hide_set()
+            && argument
                 .get_long()
                 .is_none_or(|long| !(COMMON.contains(&long) || takes_settings && is_setting(long)))
     });
-    let items: String = own
-        .map(|it| {
-            let name = it
-                .get_long()
-                .map_or_else(|| it.get_id().as_str().to_uppercase(), |long| format!("--{long}"));
-            let default =
-                it.get_default_values().first().map(|it| format!(" (default `{}`)", it.display()));
+    let items: String = listed
+        .map(|argument| {
+            let name = argument.get_long().map_or_else(
+                || argument.get_id().as_str().to_uppercase(),
+                |long| format!("--{long}"),
+            );
+            let default = argument
+                .get_default_values()
+                .first()
+                .map(|default| format!(" (default `{}`)", default.display()));
             format!(
                 "* `{name}`: {}{}\n",
-                it.get_help().expect("an option has help"),
+                argument.get_help().expect("an option has help"),
                 default.unwrap_or_default()
             )
         })
         .collect();
     sections.push(format!("### `{name}`\n\n{}.\n", about.to_string().trim_end_matches('.')));
-    sections.extend(Some(items).filter(|it| !it.is_empty()));
-    verb.get_subcommands().for_each(|it| describe(it, &format!("{name} "), sections));
+    if !items.is_empty() {
+        sections.push(items);
+    }
+    for subcommand in verb.get_subcommands() {
+        describe(subcommand, &format!("{name} "), sections);
+    }
 }

@@ -1,6 +1,9 @@
 //! `regions` and `drain`.
 
-use std::{process::ExitCode, time::Duration};
+use std::{
+    process::ExitCode,
+    time::{Duration, Instant},
+};
 
 use clap::{Args, Subcommand};
 use serde::de::DeserializeOwned;
@@ -15,7 +18,9 @@ use super::{
     snapshot::table,
 };
 use crate::{
-    answers::{Change, Done, FamilyStatus, HandOverState, RegionList, RegionRow},
+    answers::{
+        Change, Done, FamilyStatus, HandOverState, RegionList, RegionMove, RegionNode, RegionRow,
+    },
     base::error::Result,
 };
 
@@ -98,29 +103,29 @@ pub(super) struct Drain {
     waiting: Waiting,
 }
 
-pub(super) fn drain(
-    Drain { id, cancel, waiting: Waiting { wait, target } }: Drain,
-) -> Result<ExitCode> {
+pub(super) fn drain(Drain { id, cancel, waiting }: Drain) -> Result<ExitCode> {
+    let Waiting { wait, target } = waiting;
     let path = format!("/v1/members/{id}/drain");
-    match cancel {
-        true => print(http::delete(&target.address()?, &path, &[], &[])?, &target, |it: Change| {
-            say(it.effect)
-        }),
-        false => post_and_wait(path, Vec::new(), wait, target),
+    if cancel {
+        let answer = http::delete(&target.address()?, &path, &[], &[])?;
+        return print(answer, &target, |change: Change| say(change.effect));
     }
+    post_and_wait(path, Vec::new(), wait, target)
 }
 
 pub(super) fn regions(verb: RegionsVerb) -> Result<ExitCode> {
     let post = |path, target: Target| {
-        print(http::post(&target.address()?, path, &[])?, &target, |it: Done| say(it.done))
+        let answer = http::post(&target.address()?, path, &[])?;
+        print(answer, &target, |Done { done, .. }| say(done))
     };
     match verb {
         RegionsVerb::List { family, all, target } => {
-            let path = family.map_or_else(
-                || "/v1/regions".into(),
-                |it| http::path(&["v1", "groups", &it, "regions"]),
-            );
-            print(http::get(&target.address()?, &path, &[])?, &target, |it| print_list(it, all))
+            let path = match family {
+                Some(family) => http::path(&["v1", "groups", &family, "regions"]),
+                None => "/v1/regions".into(),
+            };
+            let answer = http::get(&target.address()?, &path, &[])?;
+            print(answer, &target, |list| print_list(list, all))
         }
         RegionsVerb::Show { region, key, target } => {
             let answer = http::get(
@@ -128,7 +133,7 @@ pub(super) fn regions(verb: RegionsVerb) -> Result<ExitCode> {
                 &http::path(&["v1", "regions", &region]),
                 &http::parameters(&[("key", key)]),
             )?;
-            print(answer, &target, |it| print_regions(&[it]))
+            print(answer, &target, |row| print_regions(&[row]))
         }
         RegionsVerb::Move { region, from, to, waiting: Waiting { wait, target } } => {
             let nodes =
@@ -142,33 +147,42 @@ pub(super) fn regions(verb: RegionsVerb) -> Result<ExitCode> {
     }
 }
 
+/// Begins a split or a merge, and asks for its state until it has ended or `wait` has passed.
 fn hand_over(
     verb: &str,
     mut region: String,
     at: Option<String>,
     Waiting { wait, target }: Waiting,
 ) -> Result<ExitCode> {
-    let (began, mut parameter) = (std::time::Instant::now(), ("at", at));
+    let began = Instant::now();
+    let mut parameter = ("at", at);
     loop {
         let path = http::path(&["v1", "regions", &region, verb]);
         let (status, body) =
             http::post(&target.address()?, &path, &http::parameters(&[parameter]))?;
-        if status != 202 || began.elapsed() >= wait {
-            let code = print((status, body), &target, |it: HandOverState| say(shown(&it.effect)))?;
-            return Ok(if status == 202 { ExitCode::FAILURE } else { code });
+        let is_under_way = status == 202;
+        if !is_under_way || began.elapsed() >= wait {
+            let code =
+                print((status, body), &target, |state: HandOverState| say(shown(&state.effect)))?;
+            return Ok(if is_under_way { ExitCode::FAILURE } else { code });
         }
         let state: HandOverState = typed(&body)?;
-        (region, parameter) = (state.region, ("id", Some(state.id.to_string())));
+        // A request with an id waits for that hand-over, and begins no new one.
+        region = state.region;
+        parameter = ("id", Some(state.id.to_string()));
     }
 }
 
+/// Prints an answer in the chosen format, or the error that it holds.
 fn print<T: DeserializeOwned>(
     (status, body): http::Answer,
     target: &Target,
     as_table: impl FnOnce(T),
 ) -> Result<ExitCode> {
+    if status >= 300 {
+        return Ok(print_error(&body, target.output));
+    }
     match target.output {
-        _ if status >= 300 => return Ok(print_error(&body, target.output)),
         Output::Json => say(&body),
         Output::Table => as_table(typed(&body)?),
     }
@@ -180,20 +194,7 @@ fn mebibytes(bytes: u64) -> String {
 }
 
 pub(super) fn print_families(families: &[FamilyStatus]) {
-    let rows = families.iter().map(|it| {
-        let counts = [
-            it.regions,
-            it.leaderless,
-            it.under_replicated,
-            it.moving,
-            it.replicas_here,
-            it.leaders_here,
-            it.keys as usize,
-        ];
-        [vec![it.name.clone()], counts.map(|it| it.to_string()).into(), vec![mebibytes(it.bytes)]]
-            .concat()
-    });
-    say(table(&[
+    let columns = [
         "FAMILY",
         "REGIONS",
         "NO LEADER",
@@ -203,12 +204,25 @@ pub(super) fn print_families(families: &[FamilyStatus]) {
         "LED HERE",
         "KEYS",
         "SIZE",
-    ])
-    .add_rows(rows));
-    for it in families.iter().filter(|it| !it.awaited_nodes.is_empty()) {
+    ];
+    let rows = families.iter().map(|family| {
+        [
+            family.name.clone(),
+            family.regions.to_string(),
+            family.leaderless.to_string(),
+            family.under_replicated.to_string(),
+            family.moving.to_string(),
+            family.replicas_here.to_string(),
+            family.leaders_here.to_string(),
+            family.keys.to_string(),
+            mebibytes(family.bytes),
+        ]
+    });
+    say(table(&columns).add_rows(rows));
+    for family in families.iter().filter(|family| !family.awaited_nodes.is_empty()) {
         say(format_args!(
             "{} waits for the nodes {:?} to run with {}",
-            it.name, it.awaited_nodes, it.layout
+            family.name, family.awaited_nodes, family.layout
         ));
     }
 }
@@ -218,33 +232,16 @@ fn print_list(RegionList { paused, families, nodes, mut regions, .. }: RegionLis
         return say("no family is sharded; see docs/sharding.md");
     }
     print_families(&families);
-    let rows = nodes.iter().map(|it| {
-        let state =
-            [if it.up { "up" } else { "down" }, if it.draining { ", draining" } else { "" }]
-                .concat();
-        let capacity = if it.up { mebibytes(it.capacity) } else { "-".into() };
-        [
-            format!("n{}", it.id),
-            shown(it.zone.as_deref().unwrap_or("-")),
-            state,
-            it.replicas.to_string(),
-            it.leaders.to_string(),
-            mebibytes(it.bytes),
-            capacity,
-        ]
-    });
-    say(format_args!(
-        "\n{}\n",
-        table(&["NODE", "ZONE", "STATE", "REPLICAS", "LEADERS", "SIZE", "CAPACITY"]).add_rows(rows)
-    ));
+    print_nodes(&nodes);
     let left_out = if all { 0 } else { regions.len().saturating_sub(ROWS_MAX) };
-    regions.sort_by_key(|it| it.leader.is_some() || !it.serves);
+    // `false` sorts first, so serving regions without a leader come to the top.
+    regions.sort_by_key(|region| region.leader.is_some() || !region.serves);
     if left_out > 0 {
-        regions.sort_by_key(|it| {
-            (
-                it.leader.is_some(),
-                it.moving.is_none() && it.hand_over.is_none() && it.warning.is_none(),
-            )
+        // The end of the list is cut off, so the regions that need no attention go there.
+        regions.sort_by_key(|region| {
+            let is_quiet =
+                region.moving.is_none() && region.hand_over.is_none() && region.warning.is_none();
+            (region.leader.is_some(), is_quiet)
         });
     }
     print_regions(&regions[..regions.len() - left_out]);
@@ -256,30 +253,65 @@ fn print_list(RegionList { paused, families, nodes, mut regions, .. }: RegionLis
     }
 }
 
-fn print_regions(regions: &[RegionRow]) {
-    let node = |id: Option<u64>| id.map_or_else(|| "none".into(), |id| format!("n{id}"));
-    let rows = regions.iter().map(|it| {
-        let moving = it.moving.as_ref().map(|it| {
-            let obstacle =
-                it.obstacle.as_ref().map(|it| format!(": {}", shown(it))).unwrap_or_default();
-            format!("{} to {} ({}){obstacle}", node(it.from), node(it.to), it.reason)
-        });
-        let nodes = Vec::from_iter(it.nodes.iter().map(u64::to_string)).join(",");
-        let note = it
-            .hand_over
-            .as_deref()
-            .or(it.warning.as_deref())
-            .or_else(|| (!it.serves).then_some("merged"))
-            .or_else(|| it.pinned.then_some("split by hand"));
+fn print_nodes(nodes: &[RegionNode]) {
+    let columns = ["NODE", "ZONE", "STATE", "REPLICAS", "LEADERS", "SIZE", "CAPACITY"];
+    let rows = nodes.iter().map(|node| {
+        let state = if node.up { "up" } else { "down" };
+        let draining = if node.draining { ", draining" } else { "" };
+        let capacity = if node.up { mebibytes(node.capacity) } else { "-".into() };
         [
-            it.name.clone(),
-            it.span.as_ref().map_or_else(|| "-".into(), ToString::to_string),
-            node(it.leader),
-            nodes,
-            it.keys.to_string(),
-            mebibytes(it.bytes),
-            moving.unwrap_or_else(|| shown(note.unwrap_or("-"))),
+            format!("n{}", node.id),
+            shown(node.zone.as_deref().unwrap_or("-")),
+            format!("{state}{draining}"),
+            node.replicas.to_string(),
+            node.leaders.to_string(),
+            mebibytes(node.bytes),
+            capacity,
+        ]
+    });
+    say(format_args!("\n{}\n", table(&columns).add_rows(rows)));
+}
+
+fn print_regions(regions: &[RegionRow]) {
+    let rows = regions.iter().map(|region| {
+        [
+            region.name.clone(),
+            region.span.as_ref().map_or_else(|| "-".into(), ToString::to_string),
+            node_name(region.leader),
+            Vec::from_iter(region.nodes.iter().map(u64::to_string)).join(","),
+            region.keys.to_string(),
+            mebibytes(region.bytes),
+            note(region),
         ]
     });
     say(table(&["REGION", "RANGE", "LEADER", "NODES", "KEYS", "SIZE", "NOTE"]).add_rows(rows));
+}
+
+/// Returns the most important thing that there is to say about a region.
+fn note(region: &RegionRow) -> String {
+    if let Some(moving) = &region.moving {
+        describe_move(moving)
+    } else if let Some(hand_over) = &region.hand_over {
+        shown(hand_over)
+    } else if let Some(warning) = &region.warning {
+        shown(warning)
+    } else if !region.serves {
+        "merged".into()
+    } else if region.pinned {
+        "split by hand".into()
+    } else {
+        "-".into()
+    }
+}
+
+fn describe_move(moving: &RegionMove) -> String {
+    let obstacle = match &moving.obstacle {
+        Some(obstacle) => format!(": {}", shown(obstacle)),
+        None => String::new(),
+    };
+    format!("{} to {} ({}){obstacle}", node_name(moving.from), node_name(moving.to), moving.reason)
+}
+
+fn node_name(id: Option<u64>) -> String {
+    id.map_or_else(|| "none".into(), |id| format!("n{id}"))
 }

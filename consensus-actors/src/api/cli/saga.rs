@@ -93,7 +93,8 @@ impl Verb {
 /// Requests information about sagas from a node, or sends an operator's request about one.
 pub(super) fn saga(options: &Options) -> Result<ExitCode> {
     let target = options.verb.target();
-    let (addr, output) = (&target.address()?, target.output);
+    let addr = &target.address()?;
+    let output = target.output;
     let (status, body) = match &options.verb {
         Verb::List { group, stuck, after, .. } => {
             let mut query = vec![("stuck".to_owned(), stuck.to_string())];
@@ -283,14 +284,14 @@ fn print_one(saga: SagaDetails) {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
     table.set_header(["SEQ", "EPOCH", "AFTER MS", "RECORD", "STEP", "DETAIL"]);
-    for it in saga.log {
+    for entry in saga.log {
         table.add_row([
-            text(it.seq),
-            text(it.epoch),
-            text(it.spent_ms),
-            it.record,
-            text(it.step),
-            text(it.detail),
+            text(entry.seq),
+            text(entry.epoch),
+            text(entry.spent_ms),
+            entry.record,
+            text(entry.step),
+            text(entry.detail),
         ]);
     }
     say(table);

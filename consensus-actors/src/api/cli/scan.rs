@@ -47,35 +47,38 @@ pub(super) fn scan(options: Scan) -> Result<ExitCode> {
         Some(query) => http::path(&["v1", "groups", &family, "scan", query]),
         None => http::path(&["v1", "groups", &family, "keys"]),
     };
-    let mut fixed = http::parameters(&[
+    let mut for_all_pages = http::parameters(&[
         ("prefix", prefix),
         ("start", start),
         ("end", end),
         ("limit", limit.clone()),
     ]);
-    fixed.extend(arguments.into_iter().map(|(name, value)| (format!("arg.{name}"), value)));
+    for_all_pages.extend(arguments.into_iter().map(|(name, value)| (format!("arg.{name}"), value)));
     loop {
-        let (status, body) = http::get_or_post(
-            &target.address()?,
-            &path,
-            &[fixed.clone(), http::parameters(&[("after", after)])].concat(),
-        )?;
+        let parameters = [for_all_pages.clone(), http::parameters(&[("after", after)])].concat();
+        let (status, body) = http::get_or_post(&target.address()?, &path, &parameters)?;
         if status != 200 {
             return Ok(print_error(&body, target.output));
         }
         let Keys { keys, replies, next } = typed(&body)?;
         match (target.output, replies) {
             (Output::Json, _) => say(&body),
-            (Output::Table, None) => keys.iter().for_each(|key| say(shown(key))),
-            (Output::Table, Some(replies)) => keys
-                .iter()
-                .zip(replies)
-                .for_each(|(key, reply)| say(format_args!("{}\t{reply}", shown(key)))),
+            (Output::Table, None) => {
+                for key in &keys {
+                    say(shown(key));
+                }
+            }
+            (Output::Table, Some(replies)) => {
+                for (key, reply) in keys.iter().zip(replies) {
+                    say(format_args!("{}\t{reply}", shown(key)));
+                }
+            }
         }
-        if next.is_none() || limit.is_some() {
-            next.inspect(|next| warn(format_args!("for the next page, add --after {next:?}")));
+        let Some(next) = next else { return Ok(ExitCode::SUCCESS) };
+        if limit.is_some() {
+            warn(format_args!("for the next page, add --after {next:?}"));
             return Ok(ExitCode::SUCCESS);
         }
-        after = next;
+        after = Some(next);
     }
 }

@@ -23,7 +23,8 @@ use crate::{
 
 /// Takes a snapshot, or lists the existing ones.
 pub(super) fn snapshot(options: &Snapshot) -> Result<ExitCode> {
-    let (addr, output) = (options.target.address()?, options.target.output);
+    let addr = options.target.address()?;
+    let output = options.target.output;
     let Some(group) = &options.group else { return list_all(&addr, output) };
     let path = path_of(group);
     let (mut status, mut body) = http::get(&addr, &path, &[])?;
@@ -45,7 +46,7 @@ pub(super) fn snapshot(options: &Snapshot) -> Result<ExitCode> {
         (Output::Table, SnapshotAction::List) => {
             let groups = by_group::<Snapshots>(&body, group)?;
             match groups.get(group) {
-                Some(it) => say(table(&COLUMNS).add_rows(it.snapshots.iter().map(row))),
+                Some(listed) => say(table(&COLUMNS).add_rows(listed.snapshots.iter().map(row))),
                 None => print_groups(groups),
             }
         }
@@ -101,7 +102,7 @@ pub(super) fn table(columns: &[&str]) -> Table {
 
 fn row(snapshot: &SnapshotFile) -> [String; 4] {
     let [index, term, bytes] =
-        [snapshot.index, snapshot.term, snapshot.bytes].map(|it| it.to_string());
+        [snapshot.index, snapshot.term, snapshot.bytes].map(|number| number.to_string());
     [index, term, bytes, age(Some(snapshot.time), SystemTime::now())]
 }
 

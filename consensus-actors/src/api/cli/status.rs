@@ -19,21 +19,21 @@ use crate::{
 pub(super) fn status(options: &options::Status) -> Result<ExitCode> {
     let addr = &options.target.address()?;
     let (code, body) = http::get(addr, "/v1/status", &[])?;
-    let node = typed::<NodeStatus>(&body).ok().filter(|it| code == 200 && it.node > 0).ok_or_else(
-        || {
-            Error::new(
-                Code::Unreachable,
-                format!("the server at {addr} is not a node; check --addr"),
-            )
-        },
-    )?;
+    let node = match typed::<NodeStatus>(&body) {
+        Ok(status) if code == 200 && status.node > 0 => status,
+        Ok(_) | Err(_) => {
+            let message = format!("the server at {addr} is not a node; check --addr");
+            return Err(Error::new(Code::Unreachable, message));
+        }
+    };
     match options.target.output {
         Output::Json => say(&body),
         Output::Table => print_table(&node),
     }
-    let led = node.groups.iter().all(|it| it.leader.is_some() || it.eventual.is_some())
-        && node.families.iter().all(|it| it.leaderless == 0);
-    Ok(if led { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let groups_serve =
+        node.groups.iter().all(|group| group.leader.is_some() || group.eventual.is_some());
+    let regions_serve = node.families.iter().all(|family| family.leaderless == 0);
+    Ok(if groups_serve && regions_serve { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 fn print_table(node: &NodeStatus) {
@@ -82,9 +82,11 @@ fn print_table(node: &NodeStatus) {
                 fast * 100 / all
             ));
         }
-        for Evidence { content, file } in group.pbft.iter().flat_map(|it| &it.evidence) {
+        for Evidence { content, file } in group.pbft.iter().flat_map(|pbft| &pbft.evidence) {
             say(format_args!("\nfaulty replica in {name}: {}", content.summary));
-            content.messages.iter().for_each(|message| say(format_args!("  {message}")));
+            for message in &content.messages {
+                say(format_args!("  {message}"));
+            }
             say(format_args!("  evidence: {}", file.as_deref().unwrap_or("-")));
         }
         if let Some(reason) = &group.stopped {
@@ -96,7 +98,8 @@ fn print_table(node: &NodeStatus) {
 /// Prints the state of the data, if the group is an eventual one.
 fn print_eventual(group: &GroupState, node: &NodeStatus) {
     let Some(data) = &group.eventual else { return };
-    let (name, digest) = (&group.name, &data.digest);
+    let name = &group.name;
+    let digest = &data.digest;
     say(format_args!(
         "\n{name} takes writes without a leader: {} keys, digest {digest}",
         data.keys

@@ -66,6 +66,7 @@ pub(super) fn watch(Watch { group, query, arguments, stream }: &Watch) -> Result
     stream.print(group, &["queries", query, "watch"], arguments)
 }
 
+/// Requests a stream. Parameters that do not fit the URL go in a form, if the node takes forms.
 fn open(
     addr: &Endpoint,
     url: &str,
@@ -93,51 +94,66 @@ fn without_end<B>(request: RequestBuilder<B>) -> RequestBuilder<B> {
         .build()
 }
 
+/// Returns whether a stream that has ended with this problem may go on at another node.
+fn may_go_on_elsewhere(problem: &Value) -> bool {
+    let codes = [Code::Stopping, Code::NoLeader, Code::Deadline, Code::Busy];
+    codes.iter().any(|code| problem["code"] == code.as_str())
+}
+
 impl Stream {
+    /// Opens and prints a stream. `rest` is its path after the group and the key.
     fn print(
         &self,
         group: &str,
         rest: &[&str],
         parameters: &[(String, String)],
     ) -> Result<ExitCode> {
-        let (addr, key) = (
-            self.target.address()?,
-            self.key.as_deref().map_or_else(Vec::new, |key| vec!["keys", key]),
-        );
-        let url = addr.url(&http::path(&[&["v1", "groups", group], &*key, rest].concat()));
+        let addr = self.target.address()?;
+        let mut segments = vec!["v1", "groups", group];
+        if let Some(key) = &self.key {
+            segments.extend(["keys", key]);
+        }
+        segments.extend(rest);
+        let url = addr.url(&http::path(&segments));
         let unreachable =
             |error| Error::new(Code::Unreachable, http::no_node_message(&addr, &error));
         let mut response = open(&addr, &url, parameters).map_err(unreachable)?;
         if response.status() != 200 {
-            return Ok(print_error(
-                &response.body_mut().read_json().map_err(unreachable)?,
-                self.target.output,
-            ));
+            let problem = response.body_mut().read_json().map_err(unreachable)?;
+            return Ok(print_error(&problem, self.target.output));
         }
-        let (mut id, mut cursor, mut kind, mut printed) = (None, None, String::new(), 0);
-        for line in BufReader::new(response.body_mut().as_reader()).lines().map_while(Result::ok) {
+        self.print_events(&addr, response.body_mut())
+    }
+
+    /// Prints server-sent events. Each has optional lines `id` and `event`, and then a line `data`.
+    fn print_events(&self, addr: &Endpoint, body: &mut Body) -> Result<ExitCode> {
+        let mut id = None;
+        let mut kind = String::new();
+        // An id becomes the cursor only once its data is whole, so that going on skips no event.
+        let mut cursor = None;
+        let mut printed = 0;
+        for line in BufReader::new(body.as_reader()).lines().map_while(Result::ok) {
             match line.split_once(": ") {
                 Some(("id", text)) => id = Some(text.to_owned()),
                 Some(("event", text)) => kind = text.to_owned(),
                 Some(("data", text)) if kind == "problem" => {
                     let problem: Value = text.parse().unwrap_or_default();
                     let code = print_error(&problem, self.target.output);
-                    let of_this_node = [Code::Stopping, Code::NoLeader, Code::Deadline, Code::Busy];
-                    if of_this_node.iter().all(|it| problem["code"] != it.as_str()) {
+                    if !may_go_on_elsewhere(&problem) {
                         return Ok(code);
                     }
                 }
                 Some(("data", text)) => {
                     let Ok(data @ Value::Object(_)) = text.parse() else { break };
                     cursor = id.take();
-                    if std::mem::take(&mut kind) != "progress" {
-                        printed += 1;
-                        if writeln!(std::io::stdout(), "{}", self.line(data, cursor.as_deref()))
-                            .is_err()
-                            || self.count == Some(printed)
-                        {
-                            return Ok(ExitCode::SUCCESS);
-                        }
+                    if std::mem::take(&mut kind) == "progress" {
+                        continue;
+                    }
+                    let written =
+                        writeln!(std::io::stdout(), "{}", self.line(data, cursor.as_deref()));
+                    printed += 1;
+                    if written.is_err() || self.count == Some(printed) {
+                        return Ok(ExitCode::SUCCESS);
                     }
                 }
                 Some(_) | None => {}
@@ -150,10 +166,13 @@ impl Stream {
         ))
     }
 
+    /// Formats an event, which has a cursor, or the answer of a watch, which has none.
     fn line(&self, mut data: Value, cursor: Option<&str>) -> String {
         match (self.target.output, cursor) {
             (Output::Json, _) => {
-                cursor.inspect(|cursor| data["cursor"] = (*cursor).into());
+                if let Some(cursor) = cursor {
+                    data["cursor"] = cursor.into();
+                }
                 data.to_string()
             }
             (Output::Table, None) => data["reply"].to_string(),

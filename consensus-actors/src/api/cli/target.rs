@@ -32,12 +32,14 @@ impl Target {
         let find = |key: &Key| {
             let mut nodes = [layers.id()].into_iter().chain(layers.nodes().into_iter().map(Some));
             let found = nodes.find_map(|node| layers.find(key, Selector { node, group: None }));
-            found.map(|it| it.value.to_string()).or_else(|| std::env::var(key.variable()).ok())
+            found
+                .map(|setting| setting.value.to_string())
+                .or_else(|| std::env::var(key.variable()).ok())
         };
         let path =
             |flag: &Option<PathBuf>, key| flag.clone().or_else(|| find(key).map(PathBuf::from));
-        let (directory, token_file) =
-            (path(&self.tls_dir, &TLS_DIR.key), path(&self.token_file, &TOKEN_FILE.key));
+        let directory = path(&self.tls_dir, &TLS_DIR.key);
+        let token_file = path(&self.token_file, &TOKEN_FILE.key);
         let written = given.or_else(|| find(&ADDR.key)).or_else(|| find(&HTTP.key));
         let written = written.as_deref().unwrap_or(DEFAULT_ADDRESS).trim_end_matches('/');
 
@@ -76,5 +78,5 @@ impl Target {
 }
 
 fn is_loopback(address: &str) -> bool {
-    address.to_socket_addrs().is_ok_and(|mut all| all.all(|it| it.ip().is_loopback()))
+    address.to_socket_addrs().is_ok_and(|mut all| all.all(|resolved| resolved.ip().is_loopback()))
 }

@@ -118,7 +118,7 @@ fn node(text: &str) -> Result<NodeHosts, String> {
 }
 
 fn caller_name(name: &str) -> Result<String, &'static str> {
-    let is_plain = name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it));
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
     if is_plain && (1..=64).contains(&name.len()) && !name.to_lowercase().starts_with("node-") {
         return Ok(name.to_owned());
     }
@@ -163,8 +163,8 @@ pub(super) fn tls(verb: TlsVerb) -> Result<ExitCode> {
             }
             let mut random = [0; 32];
             getrandom::fill(&mut random).map_err(Error::application)?;
-            let (token, path) =
-                (hex::encode(random), grant.dir.join(format!("{}.token", grant.name)));
+            let token = hex::encode(random);
+            let path = grant.dir.join(format!("{}.token", grant.name));
             write_file(&path, &token, SECRET)?;
             grant.store(Some(&token), &path)?;
         }
@@ -213,5 +213,6 @@ impl Grant {
 fn distribute(dir: &Path, list: &AccessList) -> Result {
     let authority = Authority::open(dir)?;
     let mut directories = authority.node_directories().chain([dir.to_owned()]);
-    directories.try_for_each(|it| write_file(&it.join(ACCESS_FILE), &list.to_toml(), PUBLIC))
+    directories
+        .try_for_each(|directory| write_file(&directory.join(ACCESS_FILE), &list.to_toml(), PUBLIC))
 }

@@ -127,7 +127,9 @@ pub(super) fn tx(options: &Options) -> Result<ExitCode> {
     match (target.output, &options.verb) {
         (Output::Json, _) => say(&body),
         (Output::Table, Verb::Run(_)) => {
-            typed::<Replies>(&body)?.replies.iter().for_each(|reply| say(plain_text(reply)));
+            for reply in &typed::<Replies>(&body)?.replies {
+                say(plain_text(reply));
+            }
         }
         (Output::Table, Verb::List { .. } | Verb::Show { .. }) => print_list(typed(&body)?),
         (Output::Table, Verb::Resolve { .. } | Verb::Forget { .. }) => {
@@ -189,18 +191,24 @@ fn print_list(list: Transactions) {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
     table.set_header(["ID", "GROUP", "STATE", "AGE MS", "WAITS FOR"]);
-    for it in list.transactions {
-        let home = it.home.unwrap_or_default();
-        let waits_for = match &*it.state {
+    for transaction in list.transactions {
+        let home = transaction.home.unwrap_or_default();
+        let waits_for = match &*transaction.state {
             "in_doubt" => format!("the decision of {home}"),
-            "committed" => it.waits_for.unwrap_or_default().join(", "),
+            "committed" => transaction.waits_for.unwrap_or_default().join(", "),
             _ => format!(
                 "`tx forget`: decided {}, and {home} decided {}",
-                it.decision.unwrap_or_default(),
-                it.actual.flatten().as_deref().unwrap_or("has not answered")
+                transaction.decision.unwrap_or_default(),
+                transaction.actual.flatten().as_deref().unwrap_or("has not answered")
             ),
         };
-        table.add_row([it.id, it.group, it.state, it.age_ms.to_string(), waits_for]);
+        table.add_row([
+            transaction.id,
+            transaction.group,
+            transaction.state,
+            transaction.age_ms.to_string(),
+            waits_for,
+        ]);
     }
     say(table);
 }

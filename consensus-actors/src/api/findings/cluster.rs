@@ -41,7 +41,7 @@ fn members(node: &NodeStatus) -> impl Iterator<Item = &Member> + Clone {
 
 fn voters<'a>(node: &'a NodeStatus, group: &str) -> impl Iterator<Item = &'a Member> + Clone {
     members(node).filter(move |member| {
-        member.groups.iter().any(|it| it.group == group && it.role != "learner")
+        member.groups.iter().any(|replica| replica.group == group && replica.role != "learner")
     })
 }
 
@@ -54,12 +54,15 @@ pub(crate) fn probe<'a>(node: &'a NodeStatus, name: &str) -> Option<&'a Probe> {
 }
 
 fn is_pending(node: &NodeStatus, name: &str) -> bool {
-    probe(node, name).is_some_and(|it| it.is_pending)
+    probe(node, name).is_some_and(|probe| probe.is_pending)
 }
 
 fn check_keys(node: &NodeStatus, group: &GroupState, out: &mut Findings) {
-    let (id, name) = (node.node, &group.name);
-    let Some(keys) = probe(node, name).and_then(|it| it.idempotency_keys.as_ref()) else { return };
+    let id = node.node;
+    let name = &group.name;
+    let Some(keys) = probe(node, name).and_then(|probe| probe.idempotency_keys.as_ref()) else {
+        return;
+    };
     let KeyReport { kept, forecast, max, .. } = *keys;
     if group.leader == Some(id) && (kept >= max || forecast > max) {
         let outlook = if kept >= max {
@@ -74,7 +77,7 @@ fn check_keys(node: &NodeStatus, group: &GroupState, out: &mut Findings) {
     }
     if keys.lifetime_ms != keys.setting_ms && group.leader.is_some() {
         let [used, set] = [keys.lifetime_ms, keys.setting_ms]
-            .map(|it| humantime::format_duration(Duration::from_millis(it)));
+            .map(|millis| humantime::format_duration(Duration::from_millis(millis)));
         out.add(
             format!("{name} keeps idempotency keys for {used}, but node {id} is set to {set}"),
             "give all nodes the same release and the same `idempotency_key_lifetime`",
@@ -85,33 +88,31 @@ fn check_keys(node: &NodeStatus, group: &GroupState, out: &mut Findings) {
 fn check_effects(node: &NodeStatus, group: &GroupState, out: &mut Findings) {
     const LATE_MS: u64 = 60_000;
     let name = &group.name;
-    let Some(it) = probe(node, name)
-        .and_then(|it| it.effects.as_ref())
-        .filter(|_| group.leader == Some(node.node))
-    else {
+    let Some(effects) = probe(node, name).and_then(|probe| probe.effects.as_ref()) else { return };
+    if group.leader != Some(node.node) {
         return;
-    };
-    if it.dead_letters > 0 {
+    }
+    if effects.dead_letters > 0 {
         out.add(
-            format!("{name} has refused {} messages", it.dead_letters),
+            format!("{name} has refused {} messages", effects.dead_letters),
             format!("see `dead-letters list {name}`, and retry or drop them"),
         );
     }
-    if it.is_suspended {
+    if effects.is_suspended {
         return out.add(
             format!("{name} was restored, so its timers, sinks and singletons wait"),
             "run `resume` once this cluster has taken the place of the old one",
         );
     }
-    if it.timer_overdue_ms > LATE_MS {
+    if effects.timer_overdue_ms > LATE_MS {
         out.add(
-            format!("a timer of {name} is {} s late", it.timer_overdue_ms / 1_000),
+            format!("a timer of {name} is {} s late", effects.timer_overdue_ms / 1_000),
             format!("see `timers list {name}`, `tx list` and the log of node {}", node.node),
         );
     }
-    if it.message_age_ms > LATE_MS {
+    if effects.message_age_ms > LATE_MS {
         out.add(
-            format!("a message of {name} has waited for {} s", it.message_age_ms / 1_000),
+            format!("a message of {name} has waited for {} s", effects.message_age_ms / 1_000),
             format!(
                 "see `outbox list {name}`, and the log of node {}, which must have the recipient",
                 node.node
@@ -167,7 +168,7 @@ impl<'a> Cluster<'a> {
         // A removed node answers for a few more seconds.
         let peers = answer.nodes[1..]
             .iter()
-            .filter(|it| !diagnosis(called).members.removed.contains(&it.node));
+            .filter(|peer| !diagnosis(called).members.removed.contains(&peer.node));
         Self {
             nodes: [called].into_iter().chain(peers).collect(),
             unfit_to_join: &answer.unfit_to_join,
@@ -207,14 +208,16 @@ impl<'a> Cluster<'a> {
     fn check_regions(&self, out: &mut Findings) {
         const SHOWN_MAX: usize = 5;
         let mut all = Findings(Vec::new());
-        for node in self.nodes.iter().filter(|it| it.standing == "member") {
+        for node in self.nodes.iter().filter(|node| node.standing == "member") {
             for region in &diagnosis(node).regions {
                 self.check_state(&node.node, &region.name, region, &mut all);
                 check_keys(node, region, &mut all);
                 check_effects(node, region, &mut all);
             }
         }
-        all.0.iter().take(SHOWN_MAX).for_each(|it| out.add(&it.problem, &it.fix));
+        for finding in all.0.iter().take(SHOWN_MAX) {
+            out.add(&finding.problem, &finding.fix);
+        }
         if all.0.len() > SHOWN_MAX {
             out.add(
                 format!("there are {} more findings about regions", all.0.len() - SHOWN_MAX),
@@ -246,7 +249,8 @@ impl<'a> Cluster<'a> {
     fn can_change_members(&self) -> bool {
         let called = self.nodes[0];
         let mut names = called.groups.iter().map(|group| &group.name);
-        called.standing != "member" || names.all(|it| self.has_leader(it) || is_pending(called, it))
+        called.standing != "member"
+            || names.all(|name| self.has_leader(name) || is_pending(called, name))
     }
 
     fn stop_joining(&self) -> String {
@@ -269,7 +273,8 @@ impl<'a> Cluster<'a> {
     }
 
     fn check_node(&self, status: &NodeStatus, out: &mut Findings) {
-        let (node, tls) = (&status.node, status.tls.as_ref());
+        let node = &status.node;
+        let tls = status.tls.as_ref();
         match (&*status.standing, diagnosis(status).join_refusal.as_deref()) {
             ("waiting", Some(reason)) => {
                 out.add(
@@ -302,7 +307,7 @@ impl<'a> Cluster<'a> {
                 "free space, but delete nothing in the data directory; check with `df`",
             );
         }
-        if let Some(days) = tls.map(|it| it.days_left).filter(|days| *days < WARN_DAYS) {
+        if let Some(days) = tls.map(|tls| tls.days_left).filter(|days| *days < WARN_DAYS) {
             let when = if days < 0.0 {
                 "has expired".to_owned()
             } else {
@@ -314,16 +319,16 @@ impl<'a> Cluster<'a> {
                  docs/operating.md#replace-the-authority",
             );
         }
-        if let Some(error) = tls.and_then(|it| it.reload_error.as_ref()) {
+        if let Some(error) = tls.and_then(|tls| tls.reload_error.as_ref()) {
             out.add(format!("node {node}: {error}"), "correct the file, then run `doctor`");
         }
-        if tls.is_some_and(|it| it.mode == "optional") {
+        if tls.is_some_and(|tls| tls.mode == "optional") {
             out.add(
                 format!("node {node} still accepts plain TCP"),
                 "once all nodes have TLS: `serve --tls-mode required`",
             );
         }
-        for service in status.participants.iter().filter(|it| it.in_doubt != Some(0)) {
+        for service in status.participants.iter().filter(|service| service.in_doubt != Some(0)) {
             out.add(
                 format!("service {:?} is down or has branches in doubt", service.name),
                 "start it, and run `tx list`",
@@ -358,8 +363,9 @@ impl<'a> Cluster<'a> {
         let is_called = node.node == self.nodes[0].node;
         for member in members(node) {
             let id = &member.id;
-            let reason = member.refusal.as_deref().map(|it| format!(": {it}")).unwrap_or_default();
-            let is_up = |node: &&NodeStatus| members(node).any(|it| it.id == *id && it.up);
+            let reason =
+                member.refusal.as_deref().map(|refusal| format!(": {refusal}")).unwrap_or_default();
+            let is_up = |node: &&NodeStatus| members(node).any(|seen| seen.id == *id && seen.up);
             if !member.up && member.is_misconfigured {
                 out.add(
                     format!("node {} and node {id} refuse each other{reason}", node.node),
@@ -375,7 +381,9 @@ impl<'a> Cluster<'a> {
                     format!("node {id} cannot be reached{reason}"),
                     format!("run `doctor` there; if it is lost, {}", self.replace(id)),
                 );
-            } else if member.up && member.groups.iter().any(|it| it.behind > Some(LAG_MAX)) {
+            } else if member.up
+                && member.groups.iter().any(|replica| replica.behind > Some(LAG_MAX))
+            {
                 out.add(
                     format!("node {id} lacks more than {LAG_MAX} entries"),
                     "check its disk and its network if this lasts",
@@ -386,7 +394,8 @@ impl<'a> Cluster<'a> {
 
     fn check_voters(&self, out: &mut Findings) {
         let node = self.nodes[0];
-        let votes = |member: &&Member| member.groups.iter().any(|it| it.role != "learner");
+        let votes =
+            |member: &&Member| member.groups.iter().any(|replica| replica.role != "learner");
         if node.standing == "member"
             && matches!(members(node).filter(votes).count(), 1 | 2)
             && self.can_change_members()
@@ -429,19 +438,19 @@ impl<'a> Cluster<'a> {
 
     /// Checks that a group serves the calls that a node takes.
     fn check_service(&self, node: &NodeStatus, name: &str, group: &GroupState, out: &mut Findings) {
-        let (id, probe) = (&node.node, probe(node, name));
+        let id = &node.node;
+        let probe = probe(node, name);
         for member in &group.members {
-            let sharded = self.node(member).and_then(|it| {
-                it.families
-                    .iter()
-                    .find(|it| crate::config::sharding::family_of(name) == Some(&it.name))
+            let family_name = crate::config::sharding::family_of(name);
+            let sharded = self.node(member).and_then(|peer| {
+                peer.families.iter().find(|family| family_name == Some(&family.name))
             });
             if let Some(family) = sharded {
                 out.add(
                     format!("node {id} does not shard {}", family.name),
                     format!("start it with {}", family.layout),
                 );
-            } else if self.node(member).is_some_and(|it| find_group(it, name).is_none()) {
+            } else if self.node(member).is_some_and(|peer| find_group(peer, name).is_none()) {
                 out.add(format!("node {member} does not host {name}"), SAME_RELEASE);
             }
         }
@@ -452,14 +461,16 @@ impl<'a> Cluster<'a> {
                 "set the same `protocol` on all nodes; a node that has stored data under the wrong \
                  one must be replaced, or in a new cluster, all data directories emptied",
             );
-        } else if let Some(obstacle) = obstacle.filter(|_| is_pending(node, name)) {
+        } else if let Some(obstacle) = obstacle
+            && is_pending(node, name)
+        {
             out.add(format!("{name} is new, and cannot begin"), obstacle);
         } else if is_pending(node, name) {
             out.add(
                 format!("{name} has no leader, because it is new and has not begun"),
                 format!("{SAME_RELEASE}, and start or replace those that are down"),
             );
-        } else if probe.is_some_and(|it| it.removed.contains(id)) {
+        } else if probe.is_some_and(|probe| probe.removed.contains(id)) {
             out.add(
                 format!("node {id} was removed from {name}, and cannot serve it"),
                 format!("`remove {id}`; then start a new node with --join, and add it"),
@@ -477,7 +488,8 @@ impl<'a> Cluster<'a> {
             out.add(format!("node {id} does not know the leader of {name}"), "check its network");
         } else if let Some(obstacle) = obstacle {
             out.add(obstacle, "mend the other findings");
-        } else if probe.is_some_and(|it| it.answers == Some(false)) && group.stopped.is_none() {
+        } else if probe.is_some_and(|probe| probe.answers == Some(false)) && group.stopped.is_none()
+        {
             out.add(
                 format!("{name} has a leader, but does not answer node {id}"),
                 "read the logs of this node and of the leader",
@@ -497,7 +509,7 @@ impl<'a> Cluster<'a> {
 
     /// Advises a recovery only if no node that is up may see a leader, or may elect one.
     fn leaderless_fix(&self, name: &str, group: &GroupState) -> String {
-        let mut up = self.nodes.iter().flat_map(|it| members(it)).filter(|it| it.up);
+        let mut up = self.nodes.iter().flat_map(|node| members(node)).filter(|member| member.up);
         if up.any(|member| self.node(&member.id).is_none()) {
             return "start the missing nodes, and run `doctor` on the others".to_owned();
         }
@@ -507,7 +519,7 @@ impl<'a> Cluster<'a> {
             return "correct the settings of the nodes that are refused".to_owned();
         }
         let down = voters.clone().filter(|member| !member.up).count() as u64;
-        let tolerated = group.pbft.as_ref().map(|it| it.faulty_max as u64);
+        let tolerated = group.pbft.as_ref().map(|pbft| pbft.faulty_max as u64);
         if down <= tolerated.unwrap_or_else(|| (voters.count() as u64).saturating_sub(1) / 2) {
             return "enough nodes are up: mend the other findings, and read their logs".to_owned();
         }
@@ -516,7 +528,8 @@ impl<'a> Cluster<'a> {
     }
 
     fn check_state(&self, node: &u64, name: &str, group: &GroupState, out: &mut Findings) {
-        match (group.stopped.as_deref(), group.comparison.as_ref().map(|it| &*it.result)) {
+        let compared = group.comparison.as_ref().map(|comparison| &*comparison.result);
+        match (group.stopped.as_deref(), compared) {
             (Some(reason), result) => {
                 let fix = match result {
                     Some("diverged") if self.fixed_by.is_some() => {
@@ -533,7 +546,7 @@ impl<'a> Cluster<'a> {
             (None, Some("disputed")) => out.add(
                 format!(
                     "the replicas of {name} differ in {}",
-                    to_json(&group.comparison.as_ref().map(|it| &it.fields))
+                    to_json(&group.comparison.as_ref().map(|comparison| &comparison.fields))
                 ),
                 "correct the commands; `backup save` from the best node, then `backup restore`",
             ),
@@ -542,7 +555,7 @@ impl<'a> Cluster<'a> {
         for peer in group.stopped_on.iter().filter(|peer| self.node(peer).is_none()) {
             out.add(format!("{name} has stopped on node {peer}"), "run `doctor` there");
         }
-        if group.disk_stalls && self.node(node).is_none_or(|it| !it.disk_full) {
+        if group.disk_stalls && self.node(node).is_none_or(|status| !status.disk_full) {
             out.add(format!("the disk of node {node} stalls"), self.replace(node));
         }
         if group.transactions.oldest_ms > Some(IN_DOUBT_MS_MAX) {
@@ -551,10 +564,10 @@ impl<'a> Cluster<'a> {
                 "`tx list`; if its home is lost, `tx resolve ID abort --reason WHY`",
             );
         }
-        if group.versions.values().flatten().any(|it| *it != group.program_version) {
+        if group.versions.values().flatten().any(|version| *version != group.program_version) {
             out.add(format!("the members of {name} run different versions"), SAME_RELEASE);
         }
-        for evidence in group.pbft.iter().flat_map(|it| &it.evidence) {
+        for evidence in group.pbft.iter().flat_map(|pbft| &pbft.evidence) {
             out.add(
                 &evidence.content.summary,
                 "`evidence verify FILE --keys DIR`, and stop that node",
@@ -564,14 +577,17 @@ impl<'a> Cluster<'a> {
 
     /// Compares each clock with the middle one. Half of the limit leaves time to correct them.
     fn check_clocks(&self, out: &mut Findings) {
-        let (called, diagnosis) = (&self.nodes[0].node, diagnosis(self.nodes[0]));
+        let called = &self.nodes[0].node;
+        let diagnosis = diagnosis(self.nodes[0]);
         let peers = diagnosis.peers.iter();
         let peers = peers.filter_map(|peer| Some((peer.clock_offset_ms?, &peer.id)));
         let mut clocks: Vec<_> = peers.chain([(0, called)]).collect();
         clocks.sort_by_key(|(offset, _)| *offset);
         let (middle, reference) = clocks[clocks.len() / 2];
         let limit = diagnosis.clock_error_max_ms / 2;
-        for (offset, node) in clocks.into_iter().filter(|(it, _)| it.abs_diff(middle) > limit) {
+        for (offset, node) in
+            clocks.into_iter().filter(|(offset, _)| offset.abs_diff(middle) > limit)
+        {
             let seconds = offset.abs_diff(middle) as f64 / 1e3;
             let side = if offset < middle { "behind" } else { "ahead of" };
             out.add(

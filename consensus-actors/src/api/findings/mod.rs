@@ -21,7 +21,7 @@ impl Findings {
     pub(crate) fn add(&mut self, problem: impl Into<String>, fix: impl Into<String>) {
         // Parts of both come from other nodes, and must not control the terminal.
         let [problem, fix] =
-            [problem.into(), fix.into()].map(|it| it.replace(char::is_control, " "));
+            [problem.into(), fix.into()].map(|text| text.replace(char::is_control, " "));
         if self.0.iter().all(|known| known.problem != problem) {
             self.0.push(Finding { problem, fix, saga: None });
         }
@@ -32,6 +32,8 @@ impl Findings {
             format!("saga {id} of {group} is stuck"),
             format!("`saga show {group} {id}`, then `saga retry`, `cancel` or `abandon`"),
         );
-        self.0.last_mut().into_iter().for_each(|it| it.saga = Some([group, id].map(Into::into)));
+        if let Some(finding) = self.0.last_mut() {
+            finding.saga = Some([group, id].map(Into::into));
+        }
     }
 }

@@ -31,10 +31,9 @@ pub(super) async fn transfer(request: Request) -> Result<HttpResponse> {
     let mut names = group_names(&node, &group);
     // A node can lead only the regions of which it has replicas.
     let can_lead = |name: &String| {
-        node.groups
-            .find(name)
-            .zip(to)
-            .is_none_or(|(it, to)| !it.is_placed() || it.log.status.membership().is_voter(to))
+        let Some(group) = node.groups.find(name) else { return true };
+        let Some(to) = to else { return true };
+        !group.is_placed() || group.log.status.membership().is_voter(to)
     };
     if names.iter().any(can_lead) {
         names.retain(can_lead);
@@ -44,10 +43,10 @@ pub(super) async fn transfer(request: Request) -> Result<HttpResponse> {
         group
             .protocol
             .check(Capability::Leader)
-            .map_err(|it| Error::new(Code::OrderRefused, it))?;
+            .map_err(|reason| Error::new(Code::OrderRefused, reason))?;
     }
     // All transfers run at once, so that one deadline holds for the request.
-    let transfers = groups.iter().map(|it| it.admin(Admin::Transfer { to }, deadline));
+    let transfers = groups.iter().map(|group| group.admin(Admin::Transfer { to }, deadline));
     let results = crate::base::runtime::join_all(transfers)
         .await
         .into_iter()
@@ -58,8 +57,8 @@ pub(super) async fn transfer(request: Request) -> Result<HttpResponse> {
 /// Returns the groups of a family. Any other name stands for itself.
 pub(super) fn group_names(node: &Shared, name: &str) -> Vec<String> {
     let mut split_off = node.groups.all();
-    split_off.retain(|group, it| {
-        is_split_off(group) && family_of(group) == Some(name) && it.is_routed()
+    split_off.retain(|group, region| {
+        is_split_off(group) && family_of(group) == Some(name) && region.is_routed()
     });
     root_names(node, name).into_iter().chain(split_off.into_keys()).collect()
 }
@@ -78,7 +77,9 @@ pub(super) fn groups(node: &Shared, name: &str) -> Result<Vec<std::sync::Arc<cra
 /// Returns the same without the regions that were split off. The roots route to these.
 pub(super) fn roots(node: &Shared, name: &str) -> Result<Vec<std::sync::Arc<crate::node::Group>>> {
     node.check_membership()?;
-    if let Some(family) = family_of(name).filter(|it| is_split_off(name) && node.is_family(it)) {
+    if let Some(family) =
+        family_of(name).filter(|family| is_split_off(name) && node.is_family(family))
+    {
         return Err(Error::new(
             Code::InvalidArgument,
             format!("{name:?} is a region; name the family {family:?}"),
@@ -92,7 +93,8 @@ pub(super) fn answer_for_groups(
     name: &str,
     results: Vec<(String, Result<impl serde::Serialize>)>,
 ) -> Result<HttpResponse> {
-    let (all, failed) = (results.len(), results.iter().filter(|(_, it)| it.is_err()).count());
+    let all = results.len();
+    let failed = results.iter().filter(|(_, result)| result.is_err()).count();
     let mut groups = consensus_core::sorted::SortedMap::new();
     for (group, result) in results {
         if group == name {

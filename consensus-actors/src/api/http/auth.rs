@@ -43,7 +43,7 @@ pub(super) fn authenticate(node: &Shared, request: &HttpRequest) -> Result<Princ
     let refusal =
         match (request.headers().get(AUTHORIZATION), request.conn_data::<PeerCertificate>()) {
             (Some(header), _) => {
-                let parts = header.to_str().ok().and_then(|it| it.split_once(' '));
+                let parts = header.to_str().ok().and_then(|text| text.split_once(' '));
                 let bearer = parts.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
                 match bearer.and_then(|(_, token)| {
                     lock(&node.security.access_list).find_token(token.trim())
@@ -76,7 +76,8 @@ pub(super) fn require(
     if needed < Role::Operate || request.method().is_safe() {
         return principal.require(needed).map(|()| None);
     }
-    let (caller, from) = (principal.label().to_owned(), request.peer_addr());
+    let caller = principal.label().to_owned();
+    let from = request.peer_addr();
     let line = format!("{} {}", request.method(), request.uri());
     principal.require(needed).inspect_err(|_| {
         let from = from.map(tracing::field::display);
@@ -87,13 +88,15 @@ pub(super) fn require(
 
 impl Audit {
     pub(super) fn on_request(&self, body: &[u8]) {
-        let (Self { caller, line, .. }, from) = (self, self.from.map(tracing::field::display));
+        let Self { caller, line, .. } = self;
+        let from = self.from.map(tracing::field::display);
         let body = String::from_utf8_lossy(&body[..body.len().min(LOGGED_BYTES_MAX)]);
         tracing::info!(target: "audit", ?caller, from, request = ?line, ?body, "requested");
     }
 
     pub(super) fn on_answer(&self, status: StatusCode) {
-        let (Self { caller, line, .. }, status) = (self, status.as_u16());
+        let Self { caller, line, .. } = self;
+        let status = status.as_u16();
         tracing::info!(target: "audit", ?caller, request = ?line, status, "answered");
     }
 }

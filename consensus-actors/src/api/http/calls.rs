@@ -45,9 +45,11 @@ pub(super) fn group(
 }
 
 pub(super) async fn command(request: Request, is_for_key: bool) -> Result<HttpResponse> {
-    let ((state, name), http) = (target(&request, is_for_key), &request.http);
+    let (state, name) = target(&request, is_for_key);
+    let http = &request.http;
     let group = group(&request, state, name, true)?;
-    let (body, in_url) = (json::without_mark(&request.body), url_arguments(http)?);
+    let body = json::without_mark(&request.body);
+    let in_url = url_arguments(http)?;
     let arguments = match request.body.is_empty() {
         true => Arguments::Text(in_url),
         false => Arguments::Json(json_arguments(&body, &in_url)?),
@@ -56,7 +58,9 @@ pub(super) async fn command(request: Request, is_for_key: bool) -> Result<HttpRe
     let call = NamedCall { state, name, arguments, eventual: levels::of_write(http)? };
     let began = group.is_eventual().then(std::time::Instant::now);
     let replied = group.command(call, key, deadline(http)?)?.await?;
-    began.inspect(|it| request.node.metrics.totals.commits.add(it.elapsed()));
+    if let Some(began) = began {
+        request.node.metrics.totals.commits.add(began.elapsed());
+    }
     Ok(respond(replied))
 }
 
@@ -77,16 +81,19 @@ fn json_arguments<'a>(body: &'a [u8], in_url: &[(String, String)]) -> Result<Jso
 }
 
 pub(super) async fn delete(request: Request, is_for_key: bool) -> Result<HttpResponse> {
-    let ((state, _), http) = (target(&request, is_for_key), &request.http);
+    let (state, _) = target(&request, is_for_key);
+    let http = &request.http;
     let group = group(&request, state, "delete", true)?;
     let key = header(http, "Idempotency-Key", Code::InvalidKey)?;
-    let (arguments, eventual) = (Arguments::Text(Vec::new()), levels::of_write(http)?);
+    let arguments = Arguments::Text(Vec::new());
+    let eventual = levels::of_write(http)?;
     let call = NamedCall { state, name: "delete", arguments, eventual };
     group.delete(call, key, deadline(http)?)?.await.map(respond)
 }
 
 pub(super) async fn query(request: Request, is_for_key: bool) -> Result<HttpResponse> {
-    let ((state, name), http) = (target(&request, is_for_key), &request.http);
+    let (state, name) = target(&request, is_for_key);
+    let http = &request.http;
     let group = group(&request, state, name, false)?;
     let mut arguments = url_arguments(http)?;
     let queries = group.kind.state.interface.queries;

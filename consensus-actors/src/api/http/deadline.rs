@@ -134,7 +134,9 @@ impl TimedStream {
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<T>> {
         if written.is_ready() {
-            self.write_timer.take().inspect(|_| self.deadline.renew());
+            if self.write_timer.take().is_some() {
+                self.deadline.renew();
+            }
             return written;
         }
         let timer = self.write_timer.get_or_insert_with(|| Box::pin(sleep(WRITE_TIME_LIMIT)));
@@ -209,8 +211,8 @@ mod tests {
                     sleep(Duration::from_secs(1)).await;
                 }
             });
-            let (mut stream, began) =
-                (TimedStream::new(Box::pin(server), READ_TIME_LIMIT), Instant::now());
+            let mut stream = TimedStream::new(Box::pin(server), READ_TIME_LIMIT);
+            let began = Instant::now();
             let read = stream.read_to_end(&mut Vec::new()).await;
             assert_eq!((read.is_ok(), began.elapsed().as_secs()), (seconds == 60, seconds));
         }

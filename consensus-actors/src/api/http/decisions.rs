@@ -21,7 +21,8 @@ pub(super) async fn decide(request: Request) -> Result<HttpResponse> {
         let message = format!("the body is not JSON: {error}; send the value: 16 or \"eu\"");
         Error::new(Code::MalformedBody, message)
     })?;
-    let (name, value) = (check_decision_name(&name)?, encode(&value)?);
+    let name = check_decision_name(&name)?;
+    let value = encode(&value)?;
     let chosen = node.decide(name, Some(value), deadline(&http)?).await?;
     let chosen = chosen.expect("a proposer receives the chosen value");
     ok(&Decided { value: to_json(&chosen)? })

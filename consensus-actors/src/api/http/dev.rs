@@ -56,8 +56,11 @@ pub(super) async fn kill(request: Request) -> Result<HttpResponse> {
 
 /// Returns the `--base-port` of `dev`, if that has started this node.
 pub(super) fn base_port(node: &Shared) -> Option<u16> {
-    let port =
-        node.http.filter(|_| node.settings().is_dev() && node.security.tls.is_none())?.port();
+    let port = node.http?.port();
+    let is_plain_dev = node.settings().is_dev() && node.security.tls.is_none();
+    if !is_plain_dev {
+        return None;
+    }
     port.checked_sub(node.id.number().try_into().ok()?)
 }
 
@@ -74,8 +77,9 @@ pub(super) fn ports(node: &Shared) -> impl Iterator<Item = u64> {
 pub(super) fn console_origin(node: &Shared, request: &HttpRequest) -> Option<HeaderValue> {
     let origin = request.headers().get(header::ORIGIN)?;
     let (host, port) = origin.to_str().ok()?.strip_prefix("http://")?.split_once(':')?;
-    (matches!(host, "127.0.0.1" | "localhost") && ports(node).any(|it| port.parse() == Ok(it)))
-        .then(|| origin.clone())
+    let is_local = matches!(host, "127.0.0.1" | "localhost");
+    let is_dev_node = is_local && ports(node).any(|dev_port| port.parse() == Ok(dev_port));
+    is_dev_node.then(|| origin.clone())
 }
 
 /// Answers a browser's question whether the console may send a request.

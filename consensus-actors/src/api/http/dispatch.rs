@@ -90,9 +90,9 @@ impl Exchange {
             false => web::Bytes::new(),
         };
         // A request may take effect without an answer, so it is logged first.
-        self.audit
-            .iter()
-            .for_each(|audit| audit.on_request(if needs.logs_body { &body } else { &[] }));
+        if let Some(audit) = &self.audit {
+            audit.on_request(if needs.logs_body { &body } else { &[] });
+        }
         self.answering = request.conn_data().map(Answering::begin);
         Ok(body)
     }
@@ -111,14 +111,16 @@ impl Exchange {
         if self.closes_connection {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        self.audit.inspect(|audit| audit.on_answer(response.status()));
+        if let Some(audit) = self.audit {
+            audit.on_answer(response.status());
+        }
         // A shutdown does not wait for a subscriber that has stopped reading.
         self.running.take_if(|_| {
             response.body().size() == BodySize::Stream
                 && response
                     .headers()
                     .get("Content-Type")
-                    .is_some_and(|it| it == "text/event-stream")
+                    .is_some_and(|content_type| content_type == "text/event-stream")
         });
         response.map_body(|_, body| {
             BoxBody::new(GuardedBody { body, _guard: (self.running, self.answering) })
@@ -182,7 +184,8 @@ pub(super) async fn dispatch(
 }
 
 fn without_route(node: &Shared, request: &HttpRequest) -> HttpResponse {
-    let (path, methods) = (request.path(), routes::methods(request.match_info().as_str()));
+    let path = request.path();
+    let methods = routes::methods(request.match_info().as_str());
     if methods.is_empty() && node.is_starting() && !routes::is_reserved(path) {
         let message =
             format!("this node has just started and has nothing at {path} yet; call again");
@@ -203,7 +206,8 @@ pub(super) fn wrong_method(
     methods: &[&str],
     get_has_head: bool,
 ) -> HttpResponse {
-    let (path, right) = (request.path(), methods.join(" or "));
+    let path = request.path();
+    let right = methods.join(" or ");
     let allowed = methods.join(", ").replace("GET", if get_has_head { "GET, HEAD" } else { "GET" });
     let message = format!("{path} does not accept {}; use {right}", request.method());
     let mut response = Error::new(Code::WrongMethod, message).error_response();

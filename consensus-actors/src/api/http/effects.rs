@@ -24,11 +24,18 @@ use crate::{
 };
 
 /// A table, and the command that changes one of its items.
-type Change = (Table, fn(u64) -> EffectCommand);
+pub(super) struct Change {
+    table: Table,
+    /// Makes the command from the revision of the item.
+    command: fn(u64) -> EffectCommand,
+}
 
-pub(super) const DROP_MESSAGE: Change = (Table::Outbox, |it| EffectCommand::Acknowledge(vec![it]));
-pub(super) const DROP_LETTER: Change = (Table::DeadLetters, EffectCommand::DropLetter);
-pub(super) const RETRY_LETTER: Change = (Table::DeadLetters, EffectCommand::RetryLetter);
+pub(super) const DROP_MESSAGE: Change =
+    Change { table: Table::Outbox, command: |revision| EffectCommand::Acknowledge(vec![revision]) };
+pub(super) const DROP_LETTER: Change =
+    Change { table: Table::DeadLetters, command: EffectCommand::DropLetter };
+pub(super) const RETRY_LETTER: Change =
+    Change { table: Table::DeadLetters, command: EffectCommand::RetryLetter };
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -42,29 +49,35 @@ fn parameters(request: &Request) -> Result<Parameters> {
     read_parameters(&request.http, "?key=KEY&name=NAME for a timer, or ?group=NAME to resume")
 }
 
+/// Asks a group for the number of items in a table, and for a page of them.
 fn read(group: &Group, table: Table, key: Option<String>, after: u64) -> Call<(u64, Vec<Item>)> {
     Call::of_effect_query(group.sink(), &EffectQuery::List { table, key, after })
 }
 
+/// Answers with one page of the earliest items in a table, over all groups of a family.
 pub(super) async fn list(request: Request, table: Table) -> Result<HttpResponse> {
-    let (key, mut total, mut first) = (parameters(&request)?.key, 0, BTreeMap::new());
+    let key = parameters(&request)?.key;
+    let mut total = 0;
+    let mut by_time = BTreeMap::new();
     for group in groups(&request.node, &request.path[0])? {
-        let ((count, items), id) =
-            (read(&group, table, key.clone(), 0).await?, root_id(&group.name));
+        let (count, items) = read(&group, table, key.clone(), 0).await?;
+        let root = root_id(&group.name);
         total += count;
-        first.extend(
-            items.into_iter().map(|it| ((it.time(), id, it.revision(), it.key().to_vec()), it)),
-        );
+        for item in items {
+            let order = (item.time(), root, item.revision(), item.key().to_vec());
+            by_time.insert(order, item);
+        }
     }
+    let mut page = Vec::new();
     let mut bytes = 0;
-    let first = first.iter().take(PAGE_LIMIT.items).take_while(|(_, item)| {
+    for ((_, root, ..), item) in by_time.iter().take(PAGE_LIMIT.items) {
+        if bytes >= PAGE_LIMIT.bytes {
+            break;
+        }
         bytes += item.size();
-        bytes - item.size() < PAGE_LIMIT.bytes
-    });
-    ok(&Items {
-        total,
-        items: first.map(|((_, group, ..), item)| describe(*group, item)).collect(),
-    })
+        page.push(describe(*root, item));
+    }
+    ok(&Items { total, items: page })
 }
 
 fn describe(group: GroupId, item: &Item) -> ListedItem {
@@ -94,38 +107,46 @@ pub(super) async fn cancel_timer(request: Request) -> Result<HttpResponse> {
             "under pbft, only a command can cancel a timer",
         ));
     }
-    match Call::<u64>::of_effect_command(
-        group.sink(),
-        &EffectCommand::CancelTimer { key: key.unwrap_or_default(), name },
-    )
-    .await?
-    {
+    let cancel = EffectCommand::CancelTimer { key: key.unwrap_or_default(), name };
+    match Call::<u64>::of_effect_command(group.sink(), &cancel).await? {
         0 => Err(Error::new(Code::InvalidArgument, "there is no such timer; see `timers list`")),
         changed => ok(&Affected { changed, unchanged: 0 }),
     }
 }
 
 /// Changes the item with an id, or `all` that the table has now.
-pub(super) async fn change(request: Request, (table, command): Change) -> Result<HttpResponse> {
-    let ([name, id, _], mut affected) = (&request.path, Affected::default());
+pub(super) async fn change(
+    request: Request,
+    Change { table, command }: Change,
+) -> Result<HttpResponse> {
+    let [name, id, _] = &request.path;
+    let wants_all = id == "all";
+    // An id ends with the revision of its item, so reading can begin just before that item.
     let revision = id.split_once('-').and_then(|(_, revision)| revision.parse::<u64>().ok());
+    let after = revision.unwrap_or(0).saturating_sub(1);
+    let mut affected = Affected::default();
     for group in groups(&request.node, name)? {
-        let (mut left, mut items) =
-            read(&group, table, None, revision.unwrap_or(0).saturating_sub(1)).await?;
-        items.retain(|it| id == "all" || item_id(root_id(&group.name), it) == *id);
-        while let Some(last) = items.last().map(Item::revision) {
-            let calls = items.iter().map(|it| {
-                Call::<u64>::of_effect_command(group.sink(), &command(it.revision())).into_future()
+        // The first count bounds the loop, which therefore ends even if new items keep coming.
+        let (mut remaining, mut page) = read(&group, table, None, after).await?;
+        page.retain(|item| wants_all || item_id(root_id(&group.name), item) == *id);
+        while let Some(last_revision) = page.last().map(Item::revision) {
+            let calls = page.iter().map(|item| {
+                Call::<u64>::of_effect_command(group.sink(), &command(item.revision()))
+                    .into_future()
             });
             for changed in join_all(calls).await {
-                *if changed? > 0 { &mut affected.changed } else { &mut affected.unchanged } += 1;
+                if changed? > 0 {
+                    affected.changed += 1;
+                } else {
+                    affected.unchanged += 1;
+                }
             }
-            left = if id == "all" { left - items.len() as u64 } else { 0 };
-            items = read(&group, table, None, last).await?.1;
-            items.truncate(left as usize);
+            remaining = if wants_all { remaining - page.len() as u64 } else { 0 };
+            (_, page) = read(&group, table, None, last_revision).await?;
+            page.truncate(remaining as usize);
         }
     }
-    if id != "all" && affected.changed + affected.unchanged == 0 {
+    if !wants_all && affected.changed + affected.unchanged == 0 {
         return Err(Error::new(
             Code::InvalidArgument,
             format!("{name:?} has no message {id:?}; give an id from `list`, or `all`"),

@@ -26,12 +26,19 @@ pub(super) fn of_read(
     pairs: &mut Vec<(String, String)>,
 ) -> Result<EventualOptions> {
     let parse = |text: &str| text.trim().parse::<Level>().ok();
-    let is_argument = query.is_some_and(|it| it.arguments.iter().any(|it| it.name == "read"));
+    let is_argument =
+        query.is_some_and(|query| query.arguments.iter().any(|argument| argument.name == "read"));
     let place = pairs.iter().position(|(name, _)| name == "read" && !is_argument);
     // If both are given, the reader of the other levels reports it.
     let level = match (header(request, "Consensus-Read", Code::InvalidArgument)?, place) {
         (Some(named), None) => parse(named),
-        (None, Some(place)) => parse(&pairs[place].1).inspect(|_| drop(pairs.remove(place))),
+        (None, Some(place)) => {
+            let level = parse(&pairs[place].1);
+            if level.is_some() {
+                pairs.remove(place);
+            }
+            level
+        }
         (None, None) | (Some(_), Some(_)) => None,
     };
     with_token(request, level)

@@ -71,22 +71,31 @@ pub(super) async fn metrics(request: Request) -> Result<HttpResponse> {
     let gauges = Gauges { recorder: &recorder, labels: Vec::new(), family: None };
     let connections = http.app_data::<web::Data<HttpConnections>>().expect("the server has set it");
     read_node(&node, connections, &gauges);
-    let (mut groups, combined) = (node.groups.all(), Combined::default());
-    groups.retain(|_, it| it.has_replica());
+    let mut groups = node.groups.all();
+    let combined = Combined::default();
+    groups.retain(|_, group| group.has_replica());
     let of = |group: &Group| match &group.family {
         Some(family) => Gauges { family: Some(&combined), ..gauges.with("group", &family.name) },
         None => gauges.with("group", &group.name),
     };
-    groups.values().for_each(|group| read_group(&node, group, &of(group)));
+    for group in groups.values() {
+        read_group(&node, group, &of(group));
+    }
     let reports = Vec::from_iter(
         groups.values().map(|group| (group, group.key_report(), group.effect_report())),
     );
-    for (group, report, effects) in reports {
-        effects.await.inspect(|it| read_effects(it, &of(group)));
-        report.await.inspect(|it| read_keys(it, &of(group)));
+    for (group, keys, effects) in reports {
+        if let Some(effects) = effects.await {
+            read_effects(&effects, &of(group));
+        }
+        if let Some(keys) = keys.await {
+            read_keys(&keys, &of(group));
+        }
     }
     let asked = async {
-        for (name, group) in groups.iter().filter(|(_, it)| it.status().1.leader == Some(node.id)) {
+        for (name, group) in
+            groups.iter().filter(|(_, group)| group.status().1.leader == Some(node.id))
+        {
             read_as_leader(&node, name, group, &of(group)).await;
         }
     };
@@ -112,14 +121,15 @@ fn read_node(node: &Shared, connections: &HttpConnections, gauges: &Gauges<'_>) 
     let are_lost = node.lost_acceptors().is_some();
     gauges.set("acceptors_lost", "Whether decisions wait for `accept-loss`.", are_lost);
     let health = node.identity.reports.health();
-    let (mut peers, suspicion) = (0, node.identity.failure_detector.suspicion());
+    let mut peers = 0;
+    let suspicion = node.identity.failure_detector.suspicion();
     for peer in node.identity.addresses().into_keys().filter(|peer| *peer != node.id) {
         let is_up = node.identity.failure_detector.is_present(peer);
         gauges.with("peer", peer.number()).set("peer_up", "Whether the peer is heard.", is_up);
         if let Some(phi) = suspicion.get(&peer) {
             gauges.with("peer", peer.number()).set("peer_suspicion", "Phi of the peer.", *phi);
         }
-        if let Some(health) = health.get(&peer).filter(|_| is_up) {
+        if is_up && let Some(health) = health.get(&peer) {
             gauges.with("peer", peer.number()).set(
                 "peer_clock_offset_seconds",
                 "How far the peer's clock is ahead.",
@@ -185,7 +195,8 @@ fn read_group(node: &Shared, group: &Group, gauges: &Gauges<'_>) {
         group.log.status.comparison().unwrap_or_else(|| (Default::default(), Verdict::Agrees));
     gauges.set("compared_index", "The index of the last comparison of states.", index.0 as f64);
     let data = group.eventual().map(|data| data.status());
-    let differs = verdict != Verdict::Agrees || data.as_ref().is_some_and(|it| it.mismatches > 0);
+    let differs =
+        verdict != Verdict::Agrees || data.as_ref().is_some_and(|data| data.mismatches > 0);
     gauges.set("divergence", "Whether the state differs from others.", differs);
     if let Some(data) = data {
         let hints: usize = data.hints.values().sum();
@@ -196,59 +207,63 @@ fn read_group(node: &Shared, group: &Group, gauges: &Gauges<'_>) {
 
 fn read_regions(node: &Shared, gauges: &Gauges<'_>) {
     let list = node.describe_regions(None);
-    for it in &list.families {
-        let gauges = gauges.with("group", &it.name);
-        gauges.set("has_leader", "Whether a leader is known.", it.leaderless == 0);
-        gauges.set("regions", "The regions of a family.", it.regions as f64);
-        gauges.set("regions_leaderless", "Those without a leader.", it.leaderless as f64);
+    for family in &list.families {
+        let gauges = gauges.with("group", &family.name);
+        gauges.set("has_leader", "Whether a leader is known.", family.leaderless == 0);
+        gauges.set("regions", "The regions of a family.", family.regions as f64);
+        gauges.set("regions_leaderless", "Those without a leader.", family.leaderless as f64);
         gauges.set(
             "regions_under_replicated",
             "Those with too few replicas that are up.",
-            it.under_replicated as f64,
+            family.under_replicated as f64,
         );
-        gauges.set("regions_moving", "Those whose replicas change.", it.moving as f64);
+        gauges.set("regions_moving", "Those whose replicas change.", family.moving as f64);
         gauges.set(
             "region_replicas",
             "Those with a replica on this node.",
-            it.replicas_here as f64,
+            family.replicas_here as f64,
         );
     }
-    if let Some(own) =
-        list.nodes.iter().find(|it| it.id == node.id.number() && !list.families.is_empty())
+    if !list.families.is_empty()
+        && let Some(this_node) = list.nodes.iter().find(|row| row.id == node.id.number())
     {
-        gauges.set("region_bytes", "The size of this node's replicas.", own.bytes as f64);
-        gauges.set("region_capacity_bytes", "The setting regions.capacity.", own.capacity as f64);
+        gauges.set("region_bytes", "The size of this node's replicas.", this_node.bytes as f64);
+        gauges.set(
+            "region_capacity_bytes",
+            "The setting regions.capacity.",
+            this_node.capacity as f64,
+        );
         gauges.set("placement_paused", "Whether `regions pause` is in force.", list.paused);
     }
 }
 
-fn read_effects(it: &EffectReport, gauges: &Gauges<'_>) {
-    gauges.set("timers", "Timers that wait.", it.timers as f64);
+fn read_effects(report: &EffectReport, gauges: &Gauges<'_>) {
+    gauges.set("timers", "Timers that wait.", report.timers as f64);
     gauges.set(
         "timer_overdue_seconds",
         "How late the next timer is.",
-        it.timer_overdue_ms as f64 / 1e3,
+        report.timer_overdue_ms as f64 / 1e3,
     );
     gauges.set(
         "log_time_ahead_seconds",
         "How far the time in the log is ahead of the clocks.",
-        it.log_time_ahead_ms as f64 / 1e3,
+        report.log_time_ahead_ms as f64 / 1e3,
     );
     gauges.set(
         "log_time_slowdown_ratio",
         "How much slower that time advances while it is ahead.",
-        f64::from(it.slowdown_percent) / 100.0,
+        f64::from(report.slowdown_percent) / 100.0,
     );
-    gauges.set("events_retained", "Events that subscribers can read.", it.events as f64);
-    gauges.set("streams", "Open streams of events or answers.", it.streams as f64);
-    gauges.set("outbox_messages", "Messages that have not arrived.", it.messages as f64);
+    gauges.set("events_retained", "Events that subscribers can read.", report.events as f64);
+    gauges.set("streams", "Open streams of events or answers.", report.streams as f64);
+    gauges.set("outbox_messages", "Messages that have not arrived.", report.messages as f64);
     gauges.set(
         "outbox_age_seconds",
         "The age of the oldest of them.",
-        it.message_age_ms as f64 / 1e3,
+        report.message_age_ms as f64 / 1e3,
     );
-    gauges.set("dead_letters", "Messages that the group has refused.", it.dead_letters as f64);
-    gauges.set("suspended", "Whether the group waits for `resume`.", it.is_suspended);
+    gauges.set("dead_letters", "Messages that the group has refused.", report.dead_letters as f64);
+    gauges.set("suspended", "Whether the group waits for `resume`.", report.is_suspended);
 }
 
 fn read_keys(keys: &KeyReport, gauges: &Gauges<'_>) {

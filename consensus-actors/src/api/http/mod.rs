@@ -118,7 +118,7 @@ fn header<'a>(request: &'a HttpRequest, name: &str, code: Code) -> Result<Option
     let value = request
         .headers()
         .iter()
-        .find(|(it, _)| it.as_str().eq_ignore_ascii_case(name))
+        .find(|(header, _)| header.as_str().eq_ignore_ascii_case(name))
         .map(|(_, value)| value.to_str());
     value.transpose().map_err(|_| {
         Error::new(

@@ -39,15 +39,16 @@ struct Document {
 fn describe_node(node: &Shared) -> Value {
     let mut document = Document { arguments: Schemas::of_arguments(), ..Document::default() };
     // Calls get a path of their own for each group and operation.
-    for route in
-        ROUTES.iter().filter(|it| !it.path.contains("/commands/") && !it.path.contains("/queries/"))
+    for route in ROUTES
+        .iter()
+        .filter(|route| !route.path.contains("/commands/") && !route.path.contains("/queries/"))
     {
         document.add(route.method, route.path, route.name.to_owned(), describe_route(route));
     }
     let groups = node.groups.all();
     let by_name =
         groups.iter().filter(|(_, group)| !group.kind.keeps_sagas).map(|(name, group)| {
-            (family_of(name).filter(|it| node.is_family(it)).unwrap_or(name), group)
+            (family_of(name).filter(|family| node.is_family(family)).unwrap_or(name), group)
         });
     for (name, group) in by_name.collect::<SortedMap<_, _>>() {
         document.add_group(name, node.is_family(name), group);
@@ -83,7 +84,8 @@ impl Document {
             "description": "An error. `outcome` says whether a command was applied.",
             "content": content("application/problem+json", json!({ "$ref": PROBLEM })),
         });
-        let in_path = path.split('/').filter_map(|it| it.strip_prefix('{')?.strip_suffix('}'));
+        let in_path =
+            path.split('/').filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
         let parameters =
             operation["parameters"].as_array_mut().expect("each operation has the list");
         parameters.extend(in_path.map(|name| parameter(name, "path")));
@@ -92,13 +94,14 @@ impl Document {
 
     fn add_group(&mut self, name: &str, is_family: bool, group: &Group) {
         (group.kind.add_schemas)(&mut self.arguments, &mut self.replies);
-        let (interface, key) =
-            (group.kind.state.interface, if is_family { "/keys/{key}" } else { "" });
+        let interface = group.kind.state.interface;
+        let key = if is_family { "/keys/{key}" } else { "" };
         for (method, kind, operations) in
             [("POST", "commands", interface.commands), ("GET", "queries", interface.queries)]
         {
-            for operation in
-                operations.iter().filter(|it| !group.kind.state.effects.internal.contains(&it.name))
+            for operation in operations
+                .iter()
+                .filter(|operation| !group.kind.state.effects.internal.contains(&operation.name))
             {
                 let path = format!(
                     "/v1/groups/{name}{key}/{kind}/{}",
@@ -204,7 +207,7 @@ impl Document {
                 let mut argument = parameter(name, "query");
                 argument["required"] = arguments["required"]
                     .as_array()
-                    .is_some_and(|all| all.iter().any(|it| it == name))
+                    .is_some_and(|all| all.iter().any(|required| required == name))
                     .into();
                 argument["schema"] = in_url(schema);
                 parameters.push(argument);
@@ -269,7 +272,7 @@ fn describe_route(route: &RouteInfo) -> Value {
         "decide" => Some(json!({})),
         "run_transaction" => {
             parameters.extend(
-                ["Idempotency-Key", "Consensus-Deadline"].map(|it| parameter(it, "header")),
+                ["Idempotency-Key", "Consensus-Deadline"].map(|name| parameter(name, "header")),
             );
             let mut call = object(json!({ "group": text(), "call": text() }));
             call["properties"]["key"] = text();
@@ -336,7 +339,8 @@ fn text() -> Value {
 
 /// Returns the schema of an object that has all of these properties.
 fn object(properties: Value) -> Value {
-    let required: Vec<_> = properties.as_object().into_iter().flat_map(|it| it.keys()).collect();
+    let required: Vec<_> =
+        properties.as_object().into_iter().flat_map(|fields| fields.keys()).collect();
     json!({ "type": "object", "properties": properties, "required": required })
 }
 

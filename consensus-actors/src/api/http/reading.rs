@@ -35,7 +35,8 @@ pub(super) fn take_read_level(
         let place = pairs.iter().position(|(key, _)| key == name && !is_argument(name))?;
         Some(pairs.remove(place).1)
     };
-    let (read, max_lag) = (take_parameter("read"), take_parameter("max_lag"));
+    let read = take_parameter("read");
+    let max_lag = take_parameter("max_lag");
     let token = take_parameter("token");
     let named = header(request, HEADER, Code::InvalidArgument)?;
     match (named, read) {

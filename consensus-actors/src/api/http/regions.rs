@@ -16,14 +16,15 @@ use crate::{
 };
 
 pub(super) async fn list(request: Request) -> Result<HttpResponse> {
-    let only = Some(&*request.path[0]).filter(|it| !it.is_empty());
-    if let Some(name) = only
-        && request.node.group_or_family(name)?.family.as_ref().is_none_or(|it| it.name != name)
-    {
-        return Err(Error::new(
-            Code::InvalidArgument,
-            format!("{name:?} is not a sharded family; see docs/sharding.md"),
-        ));
+    // The route for all families has no name in its path.
+    let only = Some(&*request.path[0]).filter(|name| !name.is_empty());
+    if let Some(name) = only {
+        let group = request.node.group_or_family(name)?;
+        let is_sharded_family = group.family.as_ref().is_some_and(|family| family.name == name);
+        if !is_sharded_family {
+            let message = format!("{name:?} is not a sharded family; see docs/sharding.md");
+            return Err(Error::new(Code::InvalidArgument, message));
+        }
     }
     Ok(HttpResponse::Ok().json(request.node.describe_regions(only)))
 }
@@ -34,14 +35,16 @@ struct ShowParameters {
     key: Option<String>,
 }
 
+/// Describes the region in the path. With a key, the path names a family, and the key its region.
 pub(super) async fn show(request: Request) -> Result<HttpResponse> {
     let ShowParameters { key } = read_parameters(&request.http, "?key=KEY, or no parameters")?;
     let name = match key {
         Some(key) => request.node.region_of(&request.path[0], &key).await?,
         None => request.path[0].clone(),
     };
-    let (name, all) = (&name, request.node.describe_regions(None).regions);
-    ok(all.iter().find(|it| it.name == *name).ok_or_else(|| unknown_region(name))?)
+    let regions = request.node.describe_regions(None).regions;
+    let region = regions.iter().find(|region| region.name == name);
+    ok(region.ok_or_else(|| unknown_region(&name))?)
 }
 
 #[derive(Deserialize)]
@@ -68,7 +71,8 @@ struct DrainParameters {
 pub(super) async fn drain(request: Request) -> Result<HttpResponse> {
     let DrainParameters { preview } =
         read_parameters(&request.http, "?preview=true, or no parameters")?;
-    Ok(progress(&request.node.drain(parse_member_id(&request.path[0])?, false, preview).await?))
+    let member = parse_member_id(&request.path[0])?;
+    Ok(progress(&request.node.drain(member, false, preview).await?))
 }
 
 #[derive(Deserialize)]
@@ -78,8 +82,10 @@ struct HandOverParameters {
     id: Option<u64>,
 }
 
+/// Begins a split or a merge, or waits for the one with an id. Answers 202 while it is under way.
 pub(super) async fn hand_over(request: Request, is_split: bool) -> Result<HttpResponse> {
-    let (node, name) = (&request.node, &request.path[0]);
+    let node = &request.node;
+    let name = &request.path[0];
     let state = match read_parameters(&request.http, "?at=KEY to split, or ?id=ID to wait")? {
         HandOverParameters { id: Some(id), .. } => node.await_hand_over(name, id).await?,
         HandOverParameters { at, .. } if is_split => node.split_region(name, at.as_deref()).await?,

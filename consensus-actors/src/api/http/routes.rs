@@ -215,14 +215,18 @@ routes! {
 impl RouteInfo {
     /// Returns the encoded values of the placeholders, if the path is this route's.
     fn capture<'a>(&self, mut path: &'a str) -> Option<[&'a str; 3]> {
-        let (mut values, mut pattern) = ([""; 3], self.path);
+        let mut values = [""; 3];
+        let mut pattern = self.path;
         for value in &mut values {
             let Some((literal, rest)) = pattern.split_once('{') else { break };
             path = path.strip_prefix(literal)?;
             (*value, path) = path.split_at(path.find('/').unwrap_or(path.len()));
+            let (name, after_placeholder) = rest.split_once('}')?;
             // Only the key of a state may be empty.
-            (_, pattern) =
-                rest.split_once('}').filter(|(name, _)| !value.is_empty() || *name == "key")?;
+            if value.is_empty() && name != "key" {
+                return None;
+            }
+            pattern = after_placeholder;
         }
         (path == pattern).then_some(values)
     }
@@ -234,14 +238,16 @@ pub(super) fn find(method: &Method, path: &str) -> Option<(&'static RouteInfo, [
     let method = if method == Method::HEAD { "GET" } else { method.as_str() };
     let (route, values) = ROUTES
         .iter()
-        .filter(|it| it.method == method)
-        .find_map(|it| Some((it, it.capture(path)?)))?;
-    Some((route, values.map(|it| percent_decode_str(it).decode_utf8_lossy().into_owned())))
+        .filter(|route| route.method == method)
+        .find_map(|route| Some((route, route.capture(path)?)))?;
+    let decoded =
+        values.map(|encoded| percent_decode_str(encoded).decode_utf8_lossy().into_owned());
+    Some((route, decoded))
 }
 
 /// Returns the methods that a path accepts.
 pub(super) fn methods(path: &str) -> Vec<&'static str> {
-    ROUTES.iter().filter(|it| it.capture(path).is_some()).map(|it| it.method).collect()
+    ROUTES.iter().filter(|route| route.capture(path).is_some()).map(|route| route.method).collect()
 }
 
 /// The first segments of the framework's paths, in this release and in later ones.
@@ -251,7 +257,7 @@ pub(super) const RESERVED: [&str; 6] =
 pub(super) fn is_reserved(path: &str) -> bool {
     RESERVED
         .iter()
-        .filter_map(|it| path.strip_prefix(it))
+        .filter_map(|prefix| path.strip_prefix(prefix))
         .any(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
@@ -279,7 +285,7 @@ mod tests {
                 let segments = route
                     .path
                     .split('/')
-                    .map(|it| *words.get(random.below(30) as usize).unwrap_or(&it));
+                    .map(|segment| *words.get(random.below(30) as usize).unwrap_or(&segment));
                 let text = Vec::from_iter(segments).join("/");
                 let mut path = Path::new(&*text);
                 let expected = oracle.capture_match_info(&mut path).then(|| {

@@ -92,7 +92,8 @@ pub(super) async fn show(request: Request) -> Result<HttpResponse> {
 pub(super) async fn order(request: Request) -> Result<HttpResponse> {
     let caller = request.caller().clone();
     let Request { node, http, path: [group, id, order], .. } = request;
-    let (sagas, id) = (node.sagas(&group)?, json::read_id(&id)?);
+    let sagas = node.sagas(&group)?;
+    let id = json::read_id(&id)?;
     let wanted = "?reason=WHY, and &step=NAME to skip one";
     let OrderArguments { reason, step } = read_parameters(&http, wanted)?;
     let reason = match caller.name {

@@ -19,10 +19,10 @@ use crate::{
 /// The bytes before an operation for the empty key.
 const EMPTY_KEY_BYTES: usize = 2;
 
-/// Other parameters than those of the range are arguments of the query. `arg.limit` is the argument
-/// `limit`.
+/// Answers with a page of keys. If the path names a query, each key comes with its reply.
 pub(super) async fn scan(request: Request) -> Result<HttpResponse> {
-    let Request { node, path: [family, name, _], .. } = &request;
+    let Request { node, path: [family, query, _], .. } = &request;
+    let has_query = !query.is_empty();
     node.authorize(request.caller(), family, "scan", false)?;
     let groups = roots(node, family)?;
     if !groups[0].kind.has_keys {
@@ -31,31 +31,14 @@ pub(super) async fn scan(request: Request) -> Result<HttpResponse> {
             format!("{family:?} has a single state, and no keys; name a family"),
         ));
     }
-    let (mut plan, mut arguments) =
-        (ScanPlan::new(groups.iter().map(|it| it.sink()).collect()), Vec::new());
-    for (parameter, value) in request.parameters()? {
-        match &*parameter {
-            "prefix" => plan.range.prefix = value,
-            "start" => plan.begin_at(Bound::Included(&value)),
-            "after" => plan.begin_at(Bound::Excluded(&value)),
-            "end" => plan.range.end = Some(value),
-            "limit" => plan.range.limit = value.parse().unwrap_or(0),
-            _ if name.is_empty() => {
-                let message = format!(
-                    "{parameter:?} is not a parameter; use prefix, start, after, end and limit"
-                );
-                return Err(Error::new(Code::InvalidArgument, message));
-            }
-            other => {
-                arguments.push((other.strip_prefix("arg.").unwrap_or(other).to_owned(), value))
-            }
-        }
-    }
-    if !name.is_empty() {
-        node.authorize(request.caller(), family, name, false)?;
+    let mut plan = ScanPlan::new(groups.iter().map(|group| group.sink()).collect());
+    let arguments = apply_parameters(&request, has_query, &mut plan)?;
+    if has_query {
+        node.authorize(request.caller(), family, query, false)?;
+        // The query is encoded as a call to the empty key, and then that key is cut off.
         let call = NamedCall {
             state: Some(""),
-            name,
+            name: query,
             arguments: Arguments::Text(arguments),
             eventual: Default::default(),
         };
@@ -63,12 +46,46 @@ pub(super) async fn scan(request: Request) -> Result<HttpResponse> {
         plan.range.query = operation(&ask?).get(EMPTY_KEY_BYTES..).map(Bytes::copy_from_slice);
     }
     let page = plan.run().await?;
-    let replies = (!name.is_empty())
-        .then(|| page.items.iter().map(|(_, it)| to_json(it)).collect())
-        .transpose()?;
+    let replies = if has_query {
+        Some(page.items.iter().map(|(_, reply)| to_json(reply)).collect::<Result<_>>()?)
+    } else {
+        None
+    };
     ok(&Keys {
         keys: page.items.into_iter().map(|(key, _)| key).collect(),
         replies,
         next: page.next,
     })
+}
+
+/// Sets the range of a scan from the parameters, and returns the rest as arguments of the query.
+///
+/// The prefix `arg.` marks an argument whose name the range uses too, as in `arg.limit`.
+fn apply_parameters(
+    request: &Request,
+    has_query: bool,
+    plan: &mut ScanPlan,
+) -> Result<Vec<(String, String)>> {
+    let mut arguments = Vec::new();
+    for (parameter, value) in request.parameters()? {
+        match &*parameter {
+            "prefix" => plan.range.prefix = value,
+            "start" => plan.begin_at(Bound::Included(&value)),
+            "after" => plan.begin_at(Bound::Excluded(&value)),
+            "end" => plan.range.end = Some(value),
+            // The scan refuses a limit of 0, with a message that names the valid ones.
+            "limit" => plan.range.limit = value.parse().unwrap_or(0),
+            _ if !has_query => {
+                let message = format!(
+                    "{parameter:?} is not a parameter; use prefix, start, after, end and limit"
+                );
+                return Err(Error::new(Code::InvalidArgument, message));
+            }
+            _ => {
+                let name = parameter.strip_prefix("arg.").unwrap_or(&parameter);
+                arguments.push((name.to_owned(), value));
+            }
+        }
+    }
+    Ok(arguments)
 }

@@ -45,15 +45,20 @@ pub(crate) fn serve(
     connections: usize,
     node: Arc<Shared>,
 ) -> io::Result<Server> {
-    let tls = node.security.tls.clone().filter(|_| node.settings().serves_https()).map(|tls| {
-        let mut config = tls.server_config(false);
-        config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        (tls, TlsAcceptor::from(Arc::new(config)))
-    });
+    let tls = match node.security.tls.clone() {
+        Some(tls) if node.settings().serves_https() => {
+            let mut config = tls.server_config(false);
+            config.alpn_protocols = vec![b"http/1.1".to_vec()];
+            Some((tls, TlsAcceptor::from(Arc::new(config))))
+        }
+        Some(_) | None => None,
+    };
     let hosts = Arc::new(origin::Hosts(node.http_hosts()));
     let permits = web::Data::new(HttpConnections::new(connections));
-    let workers =
-        node.settings().find(&HTTP_WORKERS).map_or_else(default_workers, |it| it as usize);
+    let workers = node
+        .settings()
+        .find(&HTTP_WORKERS)
+        .map_or_else(default_workers, |workers| workers as usize);
     let data = AppData { node, hosts, permits: permits.clone() };
     let acceptor = Arc::new(Acceptor { tls, permits });
     let service = move || {
@@ -67,7 +72,8 @@ pub(crate) fn serve(
             .finish(fn_factory(move || Router::new(data.clone())));
         let acceptor = Arc::clone(&acceptor);
         let accept = fn_service(move |stream: TcpStream| {
-            let (acceptor, peer) = (Arc::clone(&acceptor), stream.peer_addr().ok());
+            let acceptor = Arc::clone(&acceptor);
+            let peer = stream.peer_addr().ok();
             async move { Ok((acceptor.accept(stream).await?, Protocol::Http1, peer)) }
         });
         accept.and_then(http)

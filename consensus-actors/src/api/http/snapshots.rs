@@ -27,10 +27,10 @@ pub(super) async fn take(request: Request) -> Result<HttpResponse> {
             group.take_snapshot().await
         }
         .await;
-        let taken = taken.map(|it| SnapshotTaken {
+        let taken = taken.map(|snapshot| SnapshotTaken {
             group: name.clone(),
-            index: it.id.index.0,
-            term: it.id.term,
+            index: snapshot.id.index.0,
+            term: snapshot.id.term,
         });
         results.push((name, taken));
     }
@@ -41,8 +41,14 @@ pub(super) async fn take(request: Request) -> Result<HttpResponse> {
 pub(super) async fn list(request: Request) -> Result<HttpResponse> {
     let Request { node, path: [group, ..], .. } = request;
     let results = local_names(&node, &group)?.into_iter().map(|name| {
-        let snapshots = node.group(&name).map(|it| {
-            it.log.status.snapshots().iter().map(crate::node::status::describe_snapshot).collect()
+        let snapshots = node.group(&name).map(|group| {
+            group
+                .log
+                .status
+                .snapshots()
+                .iter()
+                .map(crate::node::status::describe_snapshot)
+                .collect()
         });
         (name, snapshots.map(|all| Snapshots { snapshots: all }))
     });
@@ -52,7 +58,7 @@ pub(super) async fn list(request: Request) -> Result<HttpResponse> {
 /// Returns the groups of which this node has replicas.
 fn local_names(node: &Shared, name: &str) -> Result<Vec<String>> {
     let mut names = group_names(node, name);
-    names.retain(|it| node.groups.find(it).is_none_or(|it| it.has_replica()));
+    names.retain(|name| node.groups.find(name).is_none_or(|group| group.has_replica()));
     if names.is_empty() {
         return Err(Error::new(
             Code::SnapshotFailed,

@@ -40,15 +40,16 @@ pub(super) async fn status(request: Request) -> Result<HttpResponse> {
 }
 
 pub(super) async fn findings(request: Request) -> Result<HttpResponse> {
-    let (answer, mut found) = (diagnosis::with_placement(&request.node).await, Findings::default());
+    let answer = diagnosis::with_placement(&request.node).await;
+    let mut found = Findings::default();
     Cluster::new(&answer).check(&mut found);
-    for group in answer.nodes[0].groups.iter().filter(|it| it.sagas && it.leader.is_some()) {
+    for group in answer.nodes[0].groups.iter().filter(|group| group.sagas && group.leader.is_some())
+    {
         // If the group does not answer, another finding says so.
         let stuck = async { request.node.sagas(&group.name)?.stuck(None).await }.await;
-        stuck
-            .iter()
-            .flatten()
-            .for_each(|it| found.add_stuck_saga(&group.name, &format!("{:032x}", it.id.0)));
+        for saga in stuck.iter().flatten() {
+            found.add_stuck_saga(&group.name, &format!("{:032x}", saga.id.0));
+        }
     }
     ok(&serde_json::json!({ "findings": found }))
 }
@@ -102,7 +103,10 @@ pub(super) async fn group(request: Request) -> Result<HttpResponse> {
             let arguments = operation
                 .arguments
                 .iter()
-                .map(|it| Argument { name: it.name.into(), r#type: it.kind.into() })
+                .map(|argument| Argument {
+                    name: argument.name.into(),
+                    r#type: argument.kind.into(),
+                })
                 .collect();
             let read = are_queries.then(|| match group.is_eventual() {
                 true => "one".into(),
@@ -116,7 +120,7 @@ pub(super) async fn group(request: Request) -> Result<HttpResponse> {
         name: name.clone(),
         commands: describe(interface.commands, false)
             .into_iter()
-            .filter(|it| !group.kind.state.effects.internal.contains(&&*it.name))
+            .filter(|command| !group.kind.state.effects.internal.contains(&&*command.name))
             .collect(),
         queries: describe(interface.queries, true),
         keyed: node.is_family(&name),

@@ -41,6 +41,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(5);
 /// Tells a browser to connect again a second after a stream has ended.
 const RETRY: &str = "retry: 1000\n";
 
+/// Fails if the caller may no longer read a stream.
 type Check = Box<dyn Fn() -> Result>;
 
 /// Answers a request to one of the program's routes with a stream for a browser's `EventSource`:
@@ -63,8 +64,9 @@ pub async fn server_sent_events<T>(
 }
 
 pub(super) async fn events(request: Request, is_for_key: bool) -> Result<HttpResponse> {
-    let (name, (key, _)) = (&request.path[0], calls::target(&request, is_for_key));
-    let check = check(&request, "events")?;
+    let name = &request.path[0];
+    let (key, _) = calls::target(&request, is_for_key);
+    let check = authorize_reader(&request, "events")?;
     let groups = if is_for_key {
         vec![calls::group(&request, key, "events", false)?]
     } else {
@@ -78,14 +80,14 @@ pub(super) async fn events(request: Request, is_for_key: bool) -> Result<HttpRes
         return Err(Error::new(Code::UnknownOperation, message));
     }
     let parameters = request.parameters()?;
-    if let Some((other, _)) = parameters.iter().find(|(name, _)| name != "after") {
+    if let Some((unknown, _)) = parameters.iter().find(|(name, _)| name != "after") {
         return Err(Error::new(
             Code::InvalidArgument,
-            format!("{other:?} is not a parameter; write ?after=CURSOR"),
+            format!("{unknown:?} is not a parameter; write ?after=CURSOR"),
         ));
     }
     let mut plan = Plan::new(
-        groups.iter().map(|it| it.sink()).collect(),
+        groups.iter().map(|group| group.sink()).collect(),
         Topic::Events(key.map(str::to_owned)),
     );
     begin_after(&mut plan, &request.http, parameters.last().map(|(_, cursor)| &**cursor))?;
@@ -100,17 +102,21 @@ pub(super) async fn watch(request: Request, is_for_key: bool) -> Result<HttpResp
         arguments: Arguments::Text(url_arguments(&request.http)?),
         eventual: Default::default(),
     };
-    let plan = watch_plan(calls::group(&request, state, name, false)?.query_call(call)?)?;
-    respond(&request.http, plan, check(&request, name)?).await
+    let query = calls::group(&request, state, name, false)?.query_call(call)?;
+    let plan = watch_plan(query)?;
+    respond(&request.http, plan, authorize_reader(&request, name)?).await
 }
 
 /// Checks that the caller may read. Returns the function that does so again.
-fn check(request: &Request, operation: &str) -> Result<Check> {
-    let (node, http, group, operation) =
-        (request.node.clone(), request.http.clone(), request.path[0].clone(), operation.to_owned());
+fn authorize_reader(request: &Request, operation: &str) -> Result<Check> {
+    let node = request.node.clone();
+    let http = request.http.clone();
+    let group = request.path[0].clone();
+    let operation = operation.to_owned();
     let check =
         move || node.authorize(&auth::authenticate(&node, &http)?, &group, &operation, false);
-    check().map(|()| Box::new(check) as _)
+    check()?;
+    Ok(Box::new(check))
 }
 
 #[derive(Deserialize)]
@@ -121,7 +127,10 @@ struct After {
 /// Lets events begin after the cursor in the header `Last-Event-ID`, or else after `parameter`.
 fn begin_after(plan: &mut Plan, request: &HttpRequest, parameter: Option<&str>) -> Result {
     match last_event_id(request)?.or(parameter) {
-        Some("oldest") => (plan.cursor, plan.start) = (None, Start::Oldest),
+        Some("oldest") => {
+            plan.cursor = None;
+            plan.start = Start::Oldest;
+        }
         Some(cursor) => plan.cursor = Some(cursor.parse()?),
         None => {}
     }
@@ -184,11 +193,12 @@ pub(super) fn keep_event_source_trying(request: &HttpRequest, error: HttpRespons
 }
 
 struct EventBody {
-    /// `None` after an error.
+    /// `None` after an error, and in the answer to `HEAD`.
     stream: Option<Subscription>,
     is_watch: bool,
     check: Check,
     checked_at: Instant,
+    /// The text that has not been sent yet.
     chunk: String,
 }
 
@@ -201,20 +211,33 @@ impl EventBody {
         }
         let (kind, data) = match item {
             None => ("event: progress\n", json!({})),
-            Some(it) if self.is_watch => ("", json!({ "reply": to_json(it.value())? })),
-            Some(it) if it.kind() == Kind::Deletion => {
-                ("event: deleted\n", json!({ "key": it.key_text(), "time": it.time() }))
+            Some(answer) if self.is_watch => ("", json!({ "reply": to_json(answer.value())? })),
+            Some(event) if event.kind() == Kind::Deletion => {
+                ("event: deleted\n", json!({ "key": event.key_text(), "time": event.time() }))
             }
-            Some(it) => (
-                "",
-                json!({ "key": it.key_text(), "time": it.time(), "value": to_json(it.value())? }),
-            ),
+            Some(event) => {
+                let value = to_json(event.value())?;
+                ("", json!({ "key": event.key_text(), "time": event.time(), "value": value }))
+            }
         };
-        if let Some(stream) = self.stream.as_ref().filter(|_| !self.is_watch) {
+        if !self.is_watch
+            && let Some(stream) = &self.stream
+        {
             self.chunk += &format!("id: {}\n", stream.cursor());
         }
         self.chunk += &format!("{kind}data: {data}\n\n");
         Ok(())
+    }
+
+    /// Adds a `problem` as the last event.
+    fn end_with(&mut self, error: &Error) {
+        let problem = json!({
+            "code": error.code().as_str(),
+            "detail": error.message(),
+            "outcome": error.outcome(),
+        });
+        self.chunk += &format!("event: problem\ndata: {problem}\n\n");
+        self.stream = None;
     }
 }
 
@@ -231,22 +254,20 @@ impl MessageBody for EventBody {
     ) -> Poll<Option<Result<Bytes, Infallible>>> {
         let this = self.get_mut();
         while this.chunk.len() < CHUNK_BYTES
-            && let Some(Poll::Ready(Some(next))) = this.stream.as_mut().map(|it| it.poll(cx))
+            && let Some(Poll::Ready(Some(next))) =
+                this.stream.as_mut().map(|stream| stream.poll(cx))
         {
             if let Err(error) = next.and_then(|item| this.add(item)) {
-                let problem = json!({
-                    "code": error.code().as_str(),
-                    "detail": error.message(),
-                    "outcome": error.outcome(),
-                });
-                this.chunk += &format!("event: problem\ndata: {problem}\n\n");
-                this.stream = None;
+                this.end_with(&error);
             }
         }
-        match std::mem::take(&mut this.chunk) {
-            chunk if !chunk.is_empty() => Poll::Ready(Some(Ok(chunk.into()))),
-            _ if this.stream.is_some() => Poll::Pending,
-            _ => Poll::Ready(None),
+        let chunk = std::mem::take(&mut this.chunk);
+        if !chunk.is_empty() {
+            Poll::Ready(Some(Ok(chunk.into())))
+        } else if this.stream.is_some() {
+            Poll::Pending
+        } else {
+            Poll::Ready(None)
         }
     }
 }

@@ -67,23 +67,25 @@ pub(super) async fn run(request: Request) -> Result<HttpResponse> {
         return Err(Error::new(Code::InvalidArgument, message));
     }
     let mut planned = Vec::with_capacity(calls.len());
-    for (position, it) in calls.into_iter().enumerate() {
-        let state = it.key.as_deref();
-        let names = it.arguments.keys().chain(it.texts.keys()).map(String::as_str);
+    for (position, requested) in calls.into_iter().enumerate() {
+        let state = requested.key.as_deref();
+        let names = requested.arguments.keys().chain(requested.texts.keys()).map(String::as_str);
         arguments::check_names(names.collect()).map_err(|reason| {
             Error::new(Code::InvalidArgument, format!("call {}: {reason}", position + 1))
         })?;
-        let arguments = match it.texts.is_empty() {
-            true => Arguments::Json(
-                it.arguments.iter().map(|(name, it)| (name.clone(), &**it)).collect(),
-            ),
-            false => Arguments::Text(it.texts.into_iter().collect()),
+        let arguments = if requested.texts.is_empty() {
+            Arguments::Json(
+                requested.arguments.iter().map(|(name, json)| (name.clone(), &**json)).collect(),
+            )
+        } else {
+            Arguments::Text(requested.texts.into_iter().collect())
         };
-        let named = NamedCall { state, name: &it.call, arguments, eventual: Default::default() };
-        let call = node.group_of(&it.group, state).and_then(|group| {
+        let named =
+            NamedCall { state, name: &requested.call, arguments, eventual: Default::default() };
+        let call = node.group_of(&requested.group, state).and_then(|group| {
             let is_command =
-                group.kind.state.interface.queries.iter().all(|query| query.name != it.call);
-            node.authorize(&caller, &it.group, &it.call, is_command)?;
+                group.kind.state.interface.queries.iter().all(|query| query.name != requested.call);
+            node.authorize(&caller, &requested.group, &requested.call, is_command)?;
             group
                 .transaction_call(named)
                 .map(|ask| transactions::PlannedCall::Group { sink: group.sink(), ask })
@@ -118,7 +120,7 @@ pub(super) async fn list(request: Request) -> Result<HttpResponse> {
     let Request { node, http, .. } = &request;
     let ListArguments { all } = read_parameters(http, "?all=true, or no parameters")?;
     let mut found = node.open_transactions(None).await;
-    found.retain(|it| all || Duration::from_millis(it.age_ms) >= USUAL_AGE);
+    found.retain(|transaction| all || Duration::from_millis(transaction.age_ms) >= USUAL_AGE);
     answer_with(&request, found)
 }
 
@@ -131,7 +133,7 @@ fn answer_with(request: &Request, mut transactions: Vec<OpenTransaction>) -> Res
         }
     }
     let unlisted_regions =
-        request.node.describe_regions(None).families.iter().map(|it| it.leaderless).sum();
+        request.node.describe_regions(None).families.iter().map(|family| family.leaderless).sum();
     ok(&Transactions { transactions, unlisted_regions })
 }
 
@@ -199,7 +201,7 @@ pub(super) async fn order(request: Request) -> Result<HttpResponse> {
             return Err(Error::new(Code::UnknownPath, message));
         }
     };
-    let concerned: Vec<_> = found.iter().filter(|it| it.state == state).collect();
+    let concerned: Vec<_> = found.iter().filter(|transaction| transaction.state == state).collect();
     if concerned.is_empty() {
         let message = format!(
             "{order:?} is not possible for the transaction {id}: {}",

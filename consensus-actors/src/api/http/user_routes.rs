@@ -86,7 +86,8 @@ impl Routes {
     }
 
     fn add(&mut self, path: &str, role: Option<Role>, route: Route) {
-        let (methods, route) = (methods_of(&route), guarded(path, role, route));
+        let methods = methods_of(&route);
+        let route = guarded(path, role, route);
         match self.paths.iter_mut().find(|known| known.path == path) {
             Some(known) => {
                 known.routes.push(route);
@@ -123,8 +124,8 @@ impl Routes {
 fn methods_of(route: &Route) -> Vec<Method> {
     let started = route.new_service(()).as_mut().poll(&mut Context::from_waker(Waker::noop()));
     let Poll::Ready(Ok(service)) = started else { return Vec::new() };
-    let accepts = |it: &Method| {
-        service.check(&mut TestRequest::default().method(it.clone()).to_srv_request())
+    let accepts = |method: &Method| {
+        service.check(&mut TestRequest::default().method(method.clone()).to_srv_request())
     };
     [
         Method::GET,
@@ -142,7 +143,7 @@ fn methods_of(route: &Route) -> Vec<Method> {
 
 impl std::fmt::Debug for Routes {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_list().entries(self.paths.iter().map(|it| &it.path)).finish()
+        f.debug_list().entries(self.paths.iter().map(|resource| &resource.path)).finish()
     }
 }
 
@@ -175,7 +176,7 @@ impl Node {
 }
 
 fn added(node: &Shared) -> Vec<AddRoutes> {
-    lock(&node.routes).iter().filter_map(|it| it.downcast_ref().cloned()).collect()
+    lock(&node.routes).iter().filter_map(|routes| routes.downcast_ref().cloned()).collect()
 }
 
 /// Checks that requests can reach the routes of a path. Returns its pattern.
@@ -183,27 +184,25 @@ fn check_path(
     PathRoutes { path, methods, .. }: &PathRoutes,
     earlier: &[ResourceDef],
 ) -> Result<ResourceDef, String> {
-    let pattern = catch_unwind(AssertUnwindSafe(|| ResourceDef::new(path)))
-        .ok()
-        .filter(|_| path.starts_with('/'))
-        .ok_or("is invalid; write it as in /bookings/{id}")?;
-    if is_reserved(path) || ROUTES.iter().any(|it| pattern.is_match(it.path)) {
+    let pattern = match catch_unwind(AssertUnwindSafe(|| ResourceDef::new(path))) {
+        Ok(pattern) if path.starts_with('/') => pattern,
+        Ok(_) | Err(_) => return Err("is invalid; write it as in /bookings/{id}".to_owned()),
+    };
+    if is_reserved(path) || ROUTES.iter().any(|route| pattern.is_match(route.path)) {
         return Err(format!(
             "collides with the framework's {}; use a prefix such as /api",
             RESERVED.join(", ")
         ));
     }
-    if let Some(other) = earlier
-        .iter()
-        .find(|it| **it == pattern || it.is_match(path))
-        .and_then(ResourceDef::pattern)
-    {
+    let colliding = earlier.iter().find(|added| **added == pattern || added.is_match(path));
+    if let Some(other) = colliding.and_then(ResourceDef::pattern) {
         return Err(format!(
             "collides with {other:?}; add the more specific path first, and all methods of a path \
              in one call"
         ));
     }
-    match methods.iter().find(|method| methods.iter().filter(|it| it == method).count() > 1) {
+    let count = |method: &Method| methods.iter().filter(|listed| *listed == method).count();
+    match methods.iter().find(|method| count(method) > 1) {
         Some(method) => Err(format!("has two routes for {method}; remove one")),
         None => Ok(pattern),
     }
@@ -230,7 +229,7 @@ impl FromRequest for Caller {
         if let Ok(principal) = &principal {
             request.extensions_mut().insert(AdmittedAs(principal.role));
         }
-        ready(principal.map(|it| Self { name: it.name, role: it.role }))
+        ready(principal.map(|principal| Self { name: principal.name, role: principal.role }))
     }
 }
 
@@ -260,7 +259,8 @@ async fn check_and_call(
     request: ServiceRequest,
     next: Next<BoxBody>,
 ) -> actix_web::Result<ServiceResponse> {
-    let ((http, mut payload), mut exchange) = (request.into_parts(), Exchange::default());
+    let (http, mut payload) = request.into_parts();
+    let mut exchange = Exchange::default();
     let needs = Needs { role, is_call: true, reads_body: true, logs_body: false };
     let response = match exchange.begin(node_of(&http)?, &http, &mut payload, needs).await {
         Ok(body) => {
@@ -370,7 +370,8 @@ impl Service<actix_http::Request> for Router {
         if lock(&self.data.node.routes).len() <= *built {
             return application.call(request);
         }
-        let (data, program) = (self.data.clone(), Rc::clone(&self.program));
+        let data = self.data.clone();
+        let program = Rc::clone(&self.program);
         Box::pin(async move {
             let all = added(&data.node);
             let application = data.build(&all).await.map_err(|()| {

@@ -74,6 +74,7 @@ pub(super) enum BackupVerb {
     },
 }
 
+/// Returns a function that turns an I/O error into one that names the path.
 pub(super) fn failure(path: &Path) -> impl Fn(io::Error) -> Error {
     move |error| Error::new(Code::Backup, format!("{}: {error}", path.display()))
 }
@@ -98,6 +99,7 @@ pub(super) fn backup(verb: BackupVerb) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Downloads a backup into a file or a stream, and prints what it contains.
 fn save(file: &Path, pause_max: Option<String>, target: &Target) -> Result<ExitCode> {
     let stream = open_output(file).map_err(failure(file))?;
     let uses_stdout = is_standard_output(file);
@@ -108,7 +110,7 @@ fn save(file: &Path, pause_max: Option<String>, target: &Target) -> Result<ExitC
     let watching = exit_if_node_freezes(target.address()?);
     let request = node.agent(TIME_LIMIT).post(node.url("/v1/backup"));
     let mut response = request
-        .query_pairs(pause_max.map(|it| ("pause_max", it)))
+        .query_pairs(pause_max.map(|time| ("pause_max", time)))
         .send_empty()
         .map_err(unreachable)?;
     if response.status() != 200 {
@@ -119,17 +121,18 @@ fn save(file: &Path, pause_max: Option<String>, target: &Target) -> Result<ExitC
     let mut download = Download { body: response.body_mut().as_reader(), ended: None };
     let write = |out: &mut FileWriter<'_>| {
         let copied = copy(&mut download, out);
+        // The download is over, so a node that freezes now must not end the process.
         drop(watching);
         copied.map_err(|error| match download.ended {
             Some(reason) => io::Error::other(stopped_message(&node, reason)),
             None => error,
         })
     };
-    let (saved, prefix) = match stream {
-        Some(stream) => (write_stream(stream, write), "no whole backup was written to "),
-        None => {
-            (clean_up_on_signal().and_then(|()| write_file(file, write)), "nothing was saved to ")
-        }
+    let prefix =
+        if stream.is_some() { "no whole backup was written to " } else { "nothing was saved to " };
+    let saved = match stream {
+        Some(stream) => write_stream(stream, write),
+        None => clean_up_on_signal().and_then(|()| write_file(file, write)),
     };
     let contents = saved.map_err(|error| failure(file)(error).with_prefix(prefix))?;
     print_contents(&contents, target.output, if uses_stdout { warn } else { say });
@@ -180,12 +183,13 @@ fn stopped_message(node: impl Display, reason: impl Display) -> String {
 
 /// Checks and copies all parts, and shows the progress.
 fn copy(download: &mut Download<'_>, out: &mut FileWriter<'_>) -> io::Result<Contents> {
-    let mut shown = Instant::now();
+    let mut shown_at = Instant::now();
     check(Reader::new(download)?, |part, Contents { header, states, bytes, .. }| {
+        let begins_group = matches!(part, Part::Group { .. });
         if let Some(state) = states.last()
-            && (matches!(part, Part::Group { .. }) || shown.elapsed().as_secs() > 0)
+            && (begins_group || shown_at.elapsed() >= Duration::from_secs(1))
         {
-            shown = Instant::now();
+            shown_at = Instant::now();
             warn(format_args!(
                 "group {} of {}: {}, {} MiB so far",
                 states.len(),
@@ -225,13 +229,17 @@ fn clean_up_on_signal() -> io::Result<()> {
 
 fn print_contents(contents: &Contents, output: Output, print: fn(String)) {
     let Contents { header, states, decisions, .. } = contents;
-    header.warnings.iter().for_each(|warning| warn(format_args!("warning: {warning}")));
+    for warning in &header.warnings {
+        warn(format_args!("warning: {warning}"));
+    }
     if output == Output::Json {
         return print(json!(contents).to_string());
     }
     let mut table = table(&["GROUP", "INDEX", "BYTES"]);
     table.add_rows(
-        states.iter().map(|it| [it.group.clone(), it.index.to_string(), it.bytes.to_string()]),
+        states
+            .iter()
+            .map(|state| [state.group.clone(), state.index.to_string(), state.bytes.to_string()]),
     );
     let taken = age(Some(header.time), SystemTime::now());
     print(format!(

@@ -22,19 +22,17 @@ pub(super) fn open_input(path: &Path) -> io::Result<Reader<BufReader<File>>> {
 
 /// Opens a pipe, a device or a descriptor. Returns `None` for a file that may be replaced.
 pub(super) fn open_output(path: &Path) -> io::Result<Option<File>> {
-    let is_stream = |it: &Metadata| it.file_type().is_fifo() || it.file_type().is_char_device();
-    let file = match path.metadata() {
-        _ if is_standard_output(path) => duplicate(io::stdout())?,
-        Ok(found) if is_stream(&found) || is_descriptor(path) => {
-            File::options().append(true).open(path)?
+    let file = if is_standard_output(path) {
+        duplicate(io::stdout())?
+    } else {
+        let Ok(found) = path.metadata() else { return Ok(None) };
+        let kind = found.file_type();
+        let is_stream = kind.is_fifo() || kind.is_char_device() || is_descriptor(path);
+        if !is_stream {
+            check_replaceable(path, &found)?;
+            return Ok(None);
         }
-        Ok(found)
-            if !found.is_file()
-                || found.len() > 0 && File::open(path).and_then(Reader::new).is_err() =>
-        {
-            return Err(io::Error::other("it exists and is no backup; name another file"));
-        }
-        Ok(_) | Err(_) => return Ok(None),
+        File::options().append(true).open(path)?
     };
     let found = file.metadata()?;
     if !found.file_type().is_char_device() && is_same(&found, io::stderr()) {
@@ -45,19 +43,30 @@ pub(super) fn open_output(path: &Path) -> io::Result<Option<File>> {
     refuse_terminal(file).map(Some)
 }
 
+/// Refuses to replace anything but an empty file or an earlier backup.
+fn check_replaceable(path: &Path, found: &Metadata) -> io::Result<()> {
+    let is_backup = || File::open(path).and_then(Reader::new).is_ok();
+    if found.is_file() && (found.len() == 0 || is_backup()) {
+        return Ok(());
+    }
+    Err(io::Error::other("it exists and is no backup; name another file"))
+}
+
 pub(super) fn is_standard_output(path: &Path) -> bool {
-    path == STANDARD || path.metadata().is_ok_and(|it| is_same(&it, io::stdout()))
+    path == STANDARD || path.metadata().is_ok_and(|file| is_same(&file, io::stdout()))
 }
 
 /// Returns whether a path leads to an open file of this process, as `/dev/fd/3` does.
 fn is_descriptor(path: &Path) -> bool {
     let Ok(descriptors) = Path::new("/dev/fd").canonicalize() else { return false };
-    follow_links(path).filter_map(|it| it.parent()?.canonicalize().ok()).any(|it| it == descriptors)
+    follow_links(path)
+        .filter_map(|link| link.parent()?.canonicalize().ok())
+        .any(|directory| directory == descriptors)
 }
 
 fn is_same(file: &Metadata, stream: impl AsFd) -> bool {
-    let other = duplicate(stream).and_then(|it| it.metadata());
-    other.is_ok_and(|it| (it.dev(), it.ino()) == (file.dev(), file.ino()))
+    let Ok(stream) = duplicate(stream).and_then(|opened| opened.metadata()) else { return false };
+    stream.dev() == file.dev() && stream.ino() == file.ino()
 }
 
 fn duplicate(stream: impl AsFd) -> io::Result<File> {

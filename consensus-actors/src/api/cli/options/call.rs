@@ -81,7 +81,7 @@ impl Call {
     pub(in crate::api::cli) fn headers(&self) -> Result<Vec<(&'static str, String)>, String> {
         let token = self.token.as_ref().and_then(|token| token.parse::<SessionToken>().ok());
         let session = token.filter(|token| token.commit_token().is_none());
-        let commit_token = self.token.as_ref().filter(|_| session.is_none());
+        let commit_token = if session.is_none() { self.token.as_ref() } else { None };
         let read = match (self.read, &self.max_lag, commit_token) {
             (None | Some(Read::After), None, None) => None,
             (Some(Read::Linearizable), None, None) => Some("linearizable".to_owned()),
