@@ -83,7 +83,8 @@ impl AcceptorSets {
         {
             return Route::Decided(value.clone());
         }
-        let open = sets.roles.get(sets.first_open as usize).and_then(|it| it.decisions.clone());
+        let open =
+            sets.roles.get(sets.first_open as usize).and_then(|roles| roles.decisions.clone());
         open.map_or(Route::Elsewhere, Route::Here)
     }
 
@@ -106,7 +107,9 @@ impl AcceptorSets {
     /// Stops the roles for decisions.
     pub(super) fn close(&self) {
         let roles = std::mem::take(&mut lock(&self.sets).roles);
-        roles.into_iter().filter_map(|roles| roles.decisions).for_each(|it| it.close());
+        for decisions in roles.into_iter().filter_map(|roles| roles.decisions) {
+            decisions.close();
+        }
     }
 }
 
@@ -114,7 +117,8 @@ impl NodeActor {
     /// Starts a founder's roles in the first set, unless it is sealed. Other sets wait for the
     /// directory.
     pub(super) fn start_first_acceptors(&mut self) -> Result {
-        let first_open = self.directory.as_ref().map_or(0, |it| it.store.read().first_open_set);
+        let first_open =
+            self.directory.as_ref().map_or(0, |directory| directory.store.read().first_open_set);
         lock(&self.acceptors.sets).first_open = first_open;
         self.check_decision_protocol(first_open)?;
         self.check_decision_protocol(first_open.saturating_sub(1))?;
@@ -144,17 +148,19 @@ impl NodeActor {
 
     /// Brings the roles into line with the directory. The seals must be durable already.
     fn update_acceptors(&mut self, state: Arc<Directory>) -> Result {
-        let (wanted, shared) = (state.acceptors(), Arc::clone(&self.acceptors));
+        let wanted = state.acceptors();
+        let shared = Arc::clone(&self.acceptors);
         let mut sets = lock(&shared.sets);
         let before = sets.state.replace(Arc::clone(&state));
-        let ended_before = before.map_or(0, |it| it.acceptors().number());
+        let ended_before = before.map_or(0, |directory| directory.acceptors().number());
         shared.add_names(wanted.values().keys().map(|name| name.as_str().into()));
         let first_open = sets.first_open.max(wanted.first_open());
         let to_seal = sets.roles.iter().take(first_open as usize).skip(sets.first_open as usize);
         to_seal.for_each(Roles::seal);
         sets.first_open = first_open;
 
-        let (unknown, present) = (Members::default(), wanted.number());
+        let unknown = Members::default();
+        let present = wanted.number();
         for set in sets.roles.len() as u64..=present {
             let members = if set == present { wanted.members() } else { &unknown };
             if set < first_open || !members.is_empty() {
@@ -164,9 +170,13 @@ impl NodeActor {
         }
         for (set, roles) in (0..present).zip(&mut sets.roles).skip(ended_before as usize) {
             let state = Arc::clone(&state);
-            drop(roles.commits.visit(move |it| it.conclude(state.acceptors().committed())));
+            drop(
+                roles.commits.visit(move |commits| commits.conclude(state.acceptors().committed())),
+            );
             roles.commits.send([Input::Tick]);
-            roles.decisions.take().inspect(|decisions| decisions.close());
+            if let Some(decisions) = roles.decisions.take() {
+                decisions.close();
+            }
             for id in DecisionProtocol::ALL.map(|protocol| id_in_set(protocol.group(), set)) {
                 self.recovered.records.remove(&id);
                 self.records.compact(id, Token(u64::MAX));
@@ -213,8 +223,9 @@ impl Shared {
         // The directory's records replace those of the ended sets, so they are written first.
         self.records.flush().await;
         let first_open = state.acceptors().first_open();
-        let stored =
-            directory.store.change(|it| it.first_open_set = it.first_open_set.max(first_open));
+        let stored = directory
+            .store
+            .change(|file| file.first_open_set = file.first_open_set.max(first_open));
         stored.map_err(|error| Error::new(Code::Disk, format!("cannot store a seal: {error}")))?;
         let state = Arc::clone(state);
         self.on_actor(move |actor| actor.update_acceptors(state)).await
@@ -229,7 +240,8 @@ impl Shared {
         };
         let mut decisions = decisions.seal().await.map_err(|_| stopping())?;
         // Only the founders have the seed.
-        let restored = self.seed.iter().filter(|_| set == 0).flat_map(|it| it.decisions.clone());
+        let seed = if set == 0 { self.seed.as_ref() } else { None };
+        let restored = seed.into_iter().flat_map(|seed| seed.decisions.clone());
         decisions.extend(restored.map(|(name, value)| DecisionVote {
             name,
             rank: Rank::CHOSEN,

@@ -75,7 +75,8 @@ pub(crate) fn assemble(
     let platform = Arc::clone(&surroundings.platform);
     let tick = surroundings.limits.tick_period(settings.get(&HEARTBEAT));
     let network = Dialer::new(Arc::clone(&surroundings.network), deps.security.tls.as_ref());
-    let (id, cluster) = (settings.id, Arc::clone(&identity.cluster));
+    let id = settings.id;
+    let cluster = Arc::clone(&identity.cluster);
     let dispatch = identity.failure_detector.dispatch();
     let mut tasks = connect_to_peers(&links, &network, &identity, join);
     let clock = Clock::launch(time.clone(), tick);
@@ -88,7 +89,8 @@ pub(crate) fn assemble(
     ));
     clock.do_send(clock::Register(Arc::clone(&groups) as _));
     let transactions = Arc::new(TransactionServices::new(&groups, Arc::clone(&platform)));
-    let (write_pause, metrics) = (Arc::default(), Metrics::new(http.is_some()));
+    let write_pause = Arc::default();
+    let metrics = Metrics::new(http.is_some());
     records.record_syncs_in(metrics.fsync());
     Coordinator::launch(&transactions, Arc::clone(&write_pause));
     let mut actor = NodeActor {

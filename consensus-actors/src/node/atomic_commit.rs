@@ -37,8 +37,8 @@ impl NodeActor {
         home: GroupId,
         acceptors: &Members,
     ) -> Result<Arc<RoleSlot<Transactions<R>>>> {
-        let (retry, timeout) =
-            (self.settings.get(&HEARTBEAT) * 2, self.settings.get(&ELECTION_TIMEOUT) * 2);
+        let retry = self.settings.get(&HEARTBEAT) * 2;
+        let timeout = self.settings.get(&ELECTION_TIMEOUT) * 2;
         let config = R::configure(self.settings.id, acceptors, retry, timeout);
         let (process, durable) = self.recover::<Transactions<R>>(config, "transactions", home)?;
         let slot = Arc::new(RoleSlot::empty());

@@ -67,7 +67,7 @@ impl Shared {
     ) -> Result {
         principal.require(match is_command {
             // These commands can give up a saga.
-            true if self.group(group).is_ok_and(|it| it.kind.keeps_sagas) => Role::Operate,
+            true if self.group(group).is_ok_and(|hosted| hosted.kind.keeps_sagas) => Role::Operate,
             true => Role::Write,
             false => Role::Read,
         })?;
@@ -113,9 +113,9 @@ impl Shared {
             ),
         };
         match operations {
-            Some(operations) => operations
-                .into_iter()
-                .try_for_each(|(it, is_command)| self.authorize(principal, name, it, is_command)),
+            Some(operations) => operations.into_iter().try_for_each(|(operation, is_command)| {
+                self.authorize(principal, name, operation, is_command)
+            }),
             None => principal.require(Role::Operate),
         }
     }

@@ -40,7 +40,7 @@ impl ClientAcceptor for Shared {
         greeting: &Greeting,
         certificate: Option<&PeerCertificate>,
     ) -> Result<Arc<dyn ClientEndpoint>, Refusal> {
-        if let Some(Err(error)) = certificate.map(|it| self.authenticate(it)) {
+        if let Some(Err(error)) = certificate.map(|certificate| self.authenticate(certificate)) {
             return Err(Refusal { ground: Ground::Forbidden, reason: error.message().to_owned() });
         }
         if let Standing::OldDisk(reason) = self.identity.peer_table.standing() {
@@ -61,7 +61,7 @@ impl ClientAcceptor for Shared {
         if family_size == 0
             && let Some(reason) = find_key_mismatch(
                 greeting,
-                group.log.status.byzantine().as_ref().map(|it| it.verifier.keyring()),
+                group.log.status.byzantine().as_ref().map(|byzantine| byzantine.verifier.keyring()),
             )
         {
             return Err(Refusal { ground: Ground::OtherType, reason: reason.to_owned() });
@@ -100,8 +100,10 @@ struct AuthorizedEndpoint {
 
 impl ClientEndpoint for AuthorizedEndpoint {
     fn handle_requests(&self, client: ExternalClient, mut requests: Vec<Attempted>) {
-        let principal =
-            self.certificate.as_ref().map_or(Ok(Principal::LOCAL), |it| self.node.authenticate(it));
+        let principal = self
+            .certificate
+            .as_ref()
+            .map_or(Ok(Principal::LOCAL), |certificate| self.node.authenticate(certificate));
         requests.retain(|Attempted { attempt, request }| {
             if let Request::Query { query, .. } = request
                 && NodeRequest::is_in(query)
@@ -117,9 +119,9 @@ impl ClientEndpoint for AuthorizedEndpoint {
                 return false;
             }
             let is_allowed = self.family_size == 0
-                && principal
-                    .as_ref()
-                    .is_ok_and(|it| self.node.authorize_request(it, &self.name, request).is_ok());
+                && principal.as_ref().is_ok_and(|principal| {
+                    self.node.authorize_request(principal, &self.name, request).is_ok()
+                });
             if !is_allowed && self.is_eventual() {
                 client.answer(inbox::response(*attempt, Err(eventual::Failure::Forbidden)));
             } else if !is_allowed {
@@ -165,7 +167,7 @@ fn find_key_mismatch(greeting: &Greeting, keyring: Option<&Keyring>) -> Option<&
         ),
         (Some(named), Some(keyring)) => {
             let client =
-                PublicKey::from_bytes(&named.client).and_then(|it| keyring.client(it.id()));
+                PublicKey::from_bytes(&named.client).and_then(|key| keyring.client(key.id()));
             (client.is_none() || named.keyring != *keyring.digest().as_bytes()).then_some(
                 "the node has another public.json than the client; give all the same one, and \
                  restart the nodes",
@@ -208,7 +210,8 @@ fn describe_machine(machine: &str, interface: Interface) -> String {
         let all: Vec<String> = of.iter().map(ToString::to_string).collect();
         listed(all.iter().map(String::as_str))
     };
-    let (commands, queries) = (names(interface.commands), names(interface.queries));
+    let commands = names(interface.commands);
+    let queries = names(interface.queries);
     format!("{machine:?} with the commands {commands} and the queries {queries}")
 }
 

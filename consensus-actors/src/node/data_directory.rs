@@ -99,7 +99,9 @@ impl DataDirectory {
                 refuse_orphaned_journal(path)?;
                 let mut identity_file =
                     IdentityFile::new(&settings.cluster, settings.id, incarnation);
-                seed.inspect(|seed| identity_file.set_seed(seed.id));
+                if let Some(seed) = seed {
+                    identity_file.set_seed(seed.id);
+                }
                 if settings.join.is_empty() {
                     identity_file.founders = settings.founders();
                 }
@@ -206,7 +208,7 @@ impl Store for DataDirectory {
 
 /// Checks that a founder has the seed with which it first started, and no other node has one.
 fn check_seed(seed: Option<&Seed>, found: Option<&IdentityFile>, settings: &Settings) -> Result {
-    let expected = found.map(|file| file.seed.filter(|_| !file.founders.is_empty()));
+    let expected = found.map(|file| if file.founders.is_empty() { None } else { file.seed });
     let reason = match seed {
         None if expected.flatten().is_some() => {
             "its directory `seed` is missing; copy it again".to_owned()
@@ -231,7 +233,9 @@ pub(super) fn check_settings(
     identity_file: &IdentityFile,
     settings: &Settings,
 ) -> Result {
-    let (cluster, node, path) = (&settings.cluster, settings.id, path.display());
+    let cluster = &settings.cluster;
+    let node = settings.id;
+    let path = path.display();
     if identity_file.cluster != *cluster {
         let message = format!(
             "the data directory {path} belongs to cluster {:?}, but this node is configured for \

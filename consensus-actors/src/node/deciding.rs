@@ -320,7 +320,7 @@ impl NodeActor {
         acceptors: &Members,
     ) -> Result<Arc<DecisionWaiters>> {
         let [group, other] =
-            [R::PROTOCOL, R::PROTOCOL.other()].map(|it| id_in_set(it.group(), set));
+            [R::PROTOCOL, R::PROTOCOL.other()].map(|protocol| id_in_set(protocol.group(), set));
         let retry = self.settings.get(&HEARTBEAT) * 2;
         let pause_max = self.settings.get(&ELECTION_TIMEOUT) * 4;
         let config = R::configure(self.settings.id, acceptors.clone(), retry, pause_max);

@@ -200,7 +200,8 @@ impl DecisionWaiters {
         let mismatched_peers = lock(&self.mismatched_peers);
         let peers = mismatched_peers.iter().map(|peer| format!("node {}", peer.number()));
         let peers: Vec<_> = peers.collect();
-        let (own, other) = (self.protocol.name(), self.protocol.other().name());
+        let own = self.protocol.name();
+        let other = self.protocol.other().name();
         (!peers.is_empty()).then(|| {
             format!(
                 "this node makes decisions with {own}, but {} with {other}; set the same \

@@ -30,31 +30,35 @@ pub(crate) async fn of_cluster(node: &Arc<Shared>) -> Vec<NodeStatus> {
     let peers = peers.into_iter().filter_map(|(peer, text)| {
         NodeStatus::deserialize(&text.parse::<Value>().ok()?)
             .ok()
-            .filter(|it| it.node == peer.number())
+            .filter(|status| status.node == peer.number())
     });
     [own].into_iter().chain(peers).collect()
 }
 
 /// Returns the status of a node, with its view of the members and of what can commit.
 pub(super) async fn of_node(node: &Shared) -> NodeStatus {
-    let (mut groups, health) = (node.groups.unsharded(), node.identity.reports.health());
+    let mut groups = node.groups.unsharded();
+    let health = node.identity.reports.health();
     let mut regions = Vec::new();
-    for (name, group) in
-        node.groups.all().into_iter().filter(|(_, it)| it.family.is_some() && it.is_routed())
-    {
-        let it = super::status::describe_status(node.id, &name, &group);
-        let has_fault = it.stopped.is_some() || it.disk_stalls;
-        if regions.len() < REGIONS_MAX && (has_fault || it.leader == Some(node.id.number())) {
-            regions.push(it);
+    for (name, group) in node.groups.all() {
+        let is_routed_region = group.family.is_some() && group.is_routed();
+        if !is_routed_region {
+            continue;
+        }
+        let status = super::status::describe_status(node.id, &name, &group);
+        let has_fault = status.stopped.is_some() || status.disk_stalls;
+        if regions.len() < REGIONS_MAX && (has_fault || status.leader == Some(node.id.number())) {
+            regions.push(status);
             groups.insert(name, group);
         }
     }
     let probes = groups.iter().map(|(name, group)| probe(node, name, group, &health));
     let probes = runtime::join_all(probes).await.into_iter().collect();
-    let (detector, features) = (&node.identity.failure_detector, &node.identity.features);
+    let detector = &node.identity.failure_detector;
+    let features = &node.identity.features;
     let peers = features.peers().filter(|peer| detector.is_present(*peer)).map(|peer| Peer {
         id: peer.number(),
-        clock_offset_ms: health.get(&peer).map(|it| it.clock_offset_ms),
+        clock_offset_ms: health.get(&peer).map(|health| health.clock_offset_ms),
         is_older: features.has(peer, Feature::Directory) == Some(false),
         relay: detector.relay_to(peer).map(NodeId::number),
     });
@@ -70,7 +74,7 @@ pub(super) async fn of_node(node: &Shared) -> NodeStatus {
         join_refusal: node.identity.peer_table.join_refusal(),
         has_keys: node.identity.auth.is_some(),
         clock_error_max_ms: node.settings().get(&CLOCK_ERROR_MAX).as_millis() as u64,
-        program_release: PROGRAM_RELEASE.get().map(|it| (*it).into()),
+        program_release: PROGRAM_RELEASE.get().map(|release| (*release).into()),
     });
     status
 }
@@ -86,7 +90,8 @@ fn probe(
     health: &SortedMap<NodeId, PeerHealth>,
 ) -> impl Future<Output = (String, Probe)> + use<> {
     let status = group.status().1;
-    let (name, is_pending) = (name.to_owned(), node.is_pending(name, group));
+    let name = name.to_owned();
+    let is_pending = node.is_pending(&name, group);
     let is_served = status.leader.is_some() && status.membership.is_member(node.id);
     let unfit = node.why_group_cannot_begin(&name);
     let obstacle = unfit.or_else(|| node.obstacle(&name, group, health));
@@ -96,7 +101,8 @@ fn probe(
         && obstacle.is_none()
         && group.log.status.versions().framework >= TRANSACTIONS_FROM;
     let read = can_read.then(|| timeout(PROBE_TIMEOUT, group.read_index()));
-    let (removed, keys) = (numbers(status.membership.retired()), group.key_report());
+    let removed = numbers(status.membership.retired());
+    let keys = group.key_report();
     let effects = group.effect_report();
     async move {
         let answers = match read {

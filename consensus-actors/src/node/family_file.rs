@@ -70,12 +70,9 @@ impl Shared {
         };
         let stored = if is_volatile { None } else { read(&data, name).map_err(disk_error)? };
         // A sharded family begins only when all nodes agree. Until then, a wrong number can be corrected.
-        let stored = stored.filter(|it| {
-            *it == 0
-                || *it == configured
-                || is_default
-                || !is_sharded
-                || self.has_begun(name, *it as usize)
+        let stored = stored.filter(|&count| {
+            let is_correction = is_sharded && !is_default && count != 0 && count != configured;
+            !is_correction || self.has_begun(name, count as usize)
         });
         // A member does not host all groups of a sharded family. `add` checks their number.
         if is_sharded {
@@ -106,17 +103,18 @@ impl Shared {
     }
 
     pub(super) fn has_begun(&self, family: &str, groups: usize) -> bool {
-        let mut ids = (0..groups).map(|it| GroupId::named(&group_name(family, it, groups)));
-        self.directory.as_ref().is_none_or(|it| {
-            it.regions.file().families.contains_key(family)
-                || ids.any(|id| it.known_first_members(id).is_some())
+        let mut ids = (0..groups).map(|index| GroupId::named(&group_name(family, index, groups)));
+        self.directory.as_ref().is_none_or(|directory| {
+            directory.regions.file().families.contains_key(family)
+                || ids.any(|id| directory.known_first_members(id).is_some())
         })
     }
 
     /// Returns a peer that hosts a family, and the number of its groups there. A node that has no
     /// peers yet asks at the addresses of `join`.
     async fn find_family(self: &Arc<Self>, name: &str, join: Vec<String>) -> Option<(NodeId, u64)> {
-        let (shared, name) = (Arc::clone(self), name.to_owned());
+        let shared = Arc::clone(self);
+        let name = name.to_owned();
         let (answer, answered) = oneshot::channel();
         // The caller's thread may have no timers.
         self.thread.spawn(async move {
@@ -137,7 +135,7 @@ impl Shared {
                             *count as usize,
                         )))
                     };
-                    found = (1..=GROUPS_MAX).find(is_hosted).map(|it| (info.node, it));
+                    found = (1..=GROUPS_MAX).find(is_hosted).map(|count| (info.node, count));
                 }
             }
             answer.send(found).ok();

@@ -69,7 +69,8 @@ pub(crate) struct HostingPlan {
 
 impl<S: Replicated> Hosting<S> {
     pub(super) fn new(shared: super::SharedHandle, name: String) -> Self {
-        let (kind, layers) = (HostedType::of::<S>(), Ok(Layers::default()));
+        let kind = HostedType::of::<S>();
+        let layers = Ok(Layers::default());
         Self {
             plan: HostingPlan { shared, name, kind, layers, thread: None, family: None },
             state: PhantomData,
@@ -150,7 +151,8 @@ impl<S: Replicated> IntoFuture for Hosting<S> {
 impl HostingPlan {
     /// Returns the settings that the code and the state's attribute set.
     fn all_layers(&self) -> Result<Layers> {
-        let (mut layers, name) = (self.layers.clone()?, &self.name);
+        let mut layers = self.layers.clone()?;
+        let name = &self.name;
         layers.set_from_attribute(name, self.kind.settings)?;
         if self.kind.protocol != Protocol::Raft {
             layers.set_from_attribute(name, &[(PROTOCOL.key.name, self.kind.protocol.name())])?;
@@ -316,7 +318,8 @@ impl Handler<Host> for NodeActor {
 
     fn handle(&mut self, Host { new, layers }: Host, _: &mut Self::Context) -> Self::Result {
         let _guard = AbortOnPanic("node");
-        let (name, group) = (new.name.clone(), GroupId::named(&new.name));
+        let name = new.name.clone();
+        let group = GroupId::named(&new.name);
         self.groups.check_free(&name)?;
         self.settings.add(&name, layers)?;
         if new.family.is_some() {
@@ -349,7 +352,9 @@ impl Handler<Shutdown> for NodeActor {
         let _guard = AbortOnPanic("node");
         self.groups.stop_all();
         self.acceptors.close();
-        self.commit_roles.iter().for_each(|roles| roles.close());
+        for roles in &self.commit_roles {
+            roles.close();
+        }
     }
 }
 
@@ -357,7 +362,8 @@ impl NodeActor {
     /// Starts a replica and the roles of its protocol.
     pub(super) fn start_log(&mut self, mut config: LogConfig, new: NewGroup) -> Result<Log> {
         let settings = self.settings.group(&new.name);
-        let (placement, protocol) = (settings.get(&PLACEMENT), settings.get(&PROTOCOL));
+        let placement = settings.get(&PLACEMENT);
+        let protocol = settings.get(&PROTOCOL);
         with_protocol!(protocol, P => self.begin_at_seed::<P>(&mut config, &new)).map_err(
             |reason| Error::new(Code::Config, format!("group {:?}: {reason}", new.name)),
         )?;

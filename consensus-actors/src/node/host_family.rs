@@ -114,7 +114,9 @@ impl<S: KeyedState> IntoFuture for HostingFamily<S> {
         };
         let hosted = host_family(node, name, groups, sharding, Box::new(plan));
         Box::pin(async {
-            Ok(Family::of_groups(hosted.await?.iter().map(|it| Client::of_group(it)).collect()))
+            Ok(Family::of_groups(
+                hosted.await?.iter().map(|group| Client::of_group(group)).collect(),
+            ))
         })
     }
 }

@@ -83,7 +83,9 @@ async fn recover(node: Weak<Shared>, name: String, service: Arc<dyn Participant>
             failure = resolved.err().map(|error| (branch.id, error)).or(failure);
         }
         failures = if failure.is_some() { failures.saturating_add(1) } else { 0 };
-        if let Some((transaction, error)) = failure.filter(|_| failures.is_power_of_two()) {
+        if let Some((transaction, error)) = failure
+            && failures.is_power_of_two()
+        {
             tracing::warn!(
                 participant = %name, %transaction, %error,
                 "a branch in doubt cannot be ended, and keeps its locks; this node tries again"

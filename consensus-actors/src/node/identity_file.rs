@@ -125,7 +125,8 @@ impl IdentityFile {
     }
 
     pub(super) fn set_seed(&mut self, id: u64) {
-        (self.format, self.seed) = (self.format.max(SEEDED), Some(id));
+        self.format = self.format.max(SEEDED);
+        self.seed = Some(id);
     }
 
     pub(super) fn add_first_members(&mut self, group: GroupId, members: Membership) {
@@ -222,7 +223,8 @@ impl SavedPeer {
     /// configured before is ignored: the peer may have moved since.
     pub(super) fn configure(&mut self, address: &str) {
         if self.configured != address {
-            (self.configured, self.address) = (address.to_owned(), address.to_owned());
+            self.configured = address.to_owned();
+            self.address = address.to_owned();
         }
     }
 

@@ -416,7 +416,8 @@ fn build_identity(
     keys: Option<Keys>,
     was_member: bool,
 ) -> Identity {
-    let (identity_file, time_limit) = (directory.identity_file(), settings.get(&ELECTION_TIMEOUT));
+    let identity_file = directory.identity_file();
+    let time_limit = settings.get(&ELECTION_TIMEOUT);
     let store = directory.identity_store();
     let peer_table = PeerTable::new(
         identity_file.node,

@@ -107,7 +107,8 @@ fn own_removal(node: &Shared, change_request: &MembershipRequest) -> Option<Chan
 
 /// Returns the member whose replicas of regions must move away before the change.
 fn member_to_drain(node: &Shared, change_request: &MembershipRequest) -> Option<NodeId> {
-    change_request.removed_member().filter(|_| node.has_placed_family())
+    let removed = change_request.removed_member()?;
+    node.has_placed_family().then_some(removed)
 }
 
 /// Checks that this node can change the members. Returns the groups that the change concerns.
@@ -135,11 +136,13 @@ async fn change_groups(
     timeout: Duration,
 ) -> Result<Change> {
     let until = Instant::now() + crate::base::duration::bounded(timeout);
-    let begin = |it: AffectedGroup| {
-        Some((it.name.clone(), runtime::spawn(it.change(change_request, timeout)?)))
+    let begin = |affected: AffectedGroup| {
+        Some((affected.name.clone(), runtime::spawn(affected.change(change_request, timeout)?)))
     };
     let begun: Vec<_> = affected.into_iter().filter_map(begin).collect();
-    let (mut parts, mut refused, mut all_done) = (Vec::new(), None, true);
+    let mut parts = Vec::new();
+    let mut refused = None;
+    let mut all_done = true;
     for (name, answer) in begun {
         let done = match answer.await.map_err(Error::application)? {
             Ok(_) => true,
@@ -161,7 +164,7 @@ async fn change_groups(
         all_done = node.change_directory(&change_request.change(), until).await;
         // A group may have begun meanwhile, with the former members. The next request changes it.
         let groups = affected_groups(node, change_request, None)?;
-        all_done &= groups.iter().all(|(name, _)| parts.iter().any(|it| it.group == **name));
+        all_done &= groups.iter().all(|(name, _)| parts.iter().any(|part| part.group == **name));
     }
     Ok(Change { done: all_done, effect: String::new(), groups: Some(parts) })
 }
@@ -173,8 +176,10 @@ impl AffectedGroup {
         change_request: &MembershipRequest,
         timeout: Duration,
     ) -> Option<impl Future<Output = Result<Value>> + use<>> {
-        let (group, effect) = (self.group?, self.effect);
-        let (leader, outgoing_member) = (group.status().1.leader, change_request.outgoing_member());
+        let group = self.group?;
+        let effect = self.effect;
+        let leader = group.status().1.leader;
+        let outgoing_member = change_request.outgoing_member();
         let hands_over = effect.is_some() && leader.is_some() && leader == outgoing_member;
         let change = Admin::Change(change_request.change());
         Some(async move {
@@ -226,13 +231,13 @@ async fn check_change(
     }
     if groups.is_empty() {
         let state = node.directory.as_ref().and_then(|directory| directory.state());
-        let state = state.filter(|it| !it.members().is_empty() && !node.is_starting());
+        let state = state.filter(|state| !state.members().is_empty() && !node.is_starting());
         let message = "this node runs no group yet, so there are no members to change; call again";
         let unfounded = "the cluster begins when all nodes in --peers have run once; start them, \
                          or found it anew with other --peers and empty data directories";
         let is_unfounded = !node.is_starting()
             && !node.sharded_families().is_empty()
-            && node.directory.as_ref().is_some_and(|it| !it.is_founded());
+            && node.directory.as_ref().is_some_and(|directory| !directory.is_founded());
         let message = if is_unfounded { unfounded } else { message };
         let state = state.ok_or_else(|| Error::new(Code::Starting, message))?;
         groups.push((DIRECTORY.to_owned(), state.members().clone(), None));
@@ -244,11 +249,12 @@ async fn check_change(
     }
     let is_up = |id: NodeId| node.identity.is_up(id);
     let affect = |(name, members, group): (String, _, Option<Arc<Group>>)| {
-        let (effect, place) =
-            (change_request.effect(&members, is_up), format!("{change_request}: "));
+        let effect = change_request.effect(&members, is_up);
+        let place = format!("{change_request}: ");
         let effect = effect.map_err(|error| Error::of_change(&error, &name).with_prefix(&place))?;
         if let Some(data) = group.as_ref().and_then(|group| group.eventual())
-            && let Some(removed) = change_request.removed_member().filter(|_| effect.is_some())
+            && let Some(removed) = change_request.removed_member()
+            && effect.is_some()
             && data.status().voters == [removed]
         {
             let message = format!(
@@ -279,7 +285,7 @@ fn affected_groups(
         // A node that was added to some groups only can still be removed.
         let knows = |group: &Arc<Group>| {
             has_removed(group)
-                || removed.is_some_and(|it| group.status().1.membership.is_retired(it))
+                || removed.is_some_and(|member| group.status().1.membership.is_retired(member))
         };
         if change_request.new_node().is_none() && all.iter().any(|(_, group)| knows(group)) {
             all.retain(|(_, group)| knows(group));
@@ -336,9 +342,11 @@ fn describe(change_request: &MembershipRequest, affected: &[AffectedGroup]) -> S
 /// Says which data a member that leaves may take with it.
 fn warn_of_loss(change_request: &MembershipRequest, affected: &[AffectedGroup]) -> String {
     let Some(node) = change_request.removed_member() else { return String::new() };
-    let is_eventual = |it: &AffectedGroup| it.group.as_ref().is_some_and(|it| it.is_eventual());
-    let eventual = affected.iter().filter(|it| it.effect.is_some() && is_eventual(it));
-    match &eventual.map(|it| it.name.as_str()).collect::<Vec<_>>()[..] {
+    let is_eventual =
+        |affected: &AffectedGroup| affected.group.as_ref().is_some_and(|group| group.is_eventual());
+    let eventual =
+        affected.iter().filter(|affected| affected.effect.is_some() && is_eventual(affected));
+    match &eventual.map(|affected| affected.name.as_str()).collect::<Vec<_>>()[..] {
         [] => String::new(),
         names => format!(
             "; changes to {} that only {node} has stored are lost, because a removed node never \
@@ -432,11 +440,15 @@ fn has_directory(node: &Shared) -> bool {
 }
 
 fn check_sharding(node: &Shared, info: &NodeInfo) -> Result {
-    let mut placed = node.sharded_families().into_iter().filter(|it| it.is_placed());
+    let mut placed = node.sharded_families().into_iter().filter(|family| family.is_placed());
     let lacks = |name: &str, layout: &str| {
-        info.protocols.get(&sharding_id(name)).map_or(!info.awaits_decision, |it| it != layout)
+        info.protocols
+            .get(&sharding_id(name))
+            .map_or(!info.awaits_decision, |reported| reported != layout)
     };
-    let Some(family) = placed.find(|it| lacks(&it.name, &it.report.layout)) else { return Ok(()) };
+    let Some(family) = placed.find(|family| lacks(&family.name, &family.report.layout)) else {
+        return Ok(());
+    };
     let message = format!(
         "{} does not host {:?} as the members do; start the same program there with an empty data \
          directory and {}",

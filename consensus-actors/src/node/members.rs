@@ -46,7 +46,8 @@ struct GroupView {
 
 fn describe(node: &Shared, groups: &[GroupView]) -> Members {
     let peer_table = &node.identity.peer_table;
-    let (peers, refusals) = (peer_table.peers(), peer_table.refusals());
+    let peers = peer_table.peers();
+    let refusals = peer_table.refusals();
     let failure_detector = &node.identity.failure_detector;
     let memberships = || groups.iter().map(|group| &group.status.membership);
     let members: BTreeSet<NodeId> = memberships().flat_map(Membership::members).collect();

@@ -70,7 +70,7 @@ impl MembershipRequest {
 
     /// Returns the member that leaves the cluster.
     pub(crate) fn removed_member(&self) -> Option<NodeId> {
-        self.outgoing_member().filter(|_| !matches!(self, Self::Demote { .. }))
+        if matches!(self, Self::Demote { .. }) { None } else { self.outgoing_member() }
     }
 
     /// Returns the member that can no longer lead after the change.

@@ -268,7 +268,9 @@ impl Node {
         self.shared.identity.peer_table.close();
         // Routes and plans may own a handle of this node.
         lock(&self.shared.routes).clear();
-        self.shared.directory.iter().for_each(|it| it.regions.drop_plans());
+        if let Some(directory) = &self.shared.directory {
+            directory.regions.drop_plans();
+        }
     }
 }
 
@@ -396,11 +398,11 @@ impl Shared {
     pub(crate) fn group(&self, name: &str) -> Result<Arc<Group>> {
         self.groups.find(name).ok_or_else(|| {
             let groups = self.groups.all();
-            let names = groups
-                .iter()
-                .map(|(name, it)| it.family.as_ref().map_or(name, |it| &it.name).as_str());
+            let names = groups.iter().map(|(name, group)| {
+                group.family.as_ref().map_or(name, |family| &family.name).as_str()
+            });
             let names = std::collections::BTreeSet::from_iter(names);
-            let names = names.iter().copied().filter(|it| *it != name);
+            let names = names.iter().copied().filter(|hosted| *hosted != name);
             let known = crate::base::suggest::listed(names.clone());
             let meant = crate::base::suggest::did_you_mean(name, names);
             let node = self.id.number();

@@ -35,7 +35,8 @@ pub(super) fn start(
     client: ExternalClient,
     attempt: Attempt,
 ) {
-    let (group, request) = (node.group(name), NodeRequest::read(query).ok_or_else(unknown));
+    let group = node.group(name);
+    let request = NodeRequest::read(query).ok_or_else(unknown);
     runtime::spawn(async move {
         let running = node.request_gate.enter().ok_or_else(|| Error::stopping(Outcome::NotApplied));
         let result = async {
@@ -71,7 +72,7 @@ fn authorize(
     let interface = group.kind.state.interface;
     let known = if is_command { interface.commands } else { interface.queries };
     let name = operation
-        .map_or(Some("events"), |it| request_roles::find(known, it))
+        .map_or(Some("events"), |operation| request_roles::find(known, operation))
         .ok_or_else(unknown)?;
     node.authorize(caller, &group.name, name, is_command)
 }
@@ -128,8 +129,8 @@ async fn answer(
                 Ok(PlannedCall::Group { sink: group.sink(), ask })
             };
             let key = key
-                .map(|it| {
-                    crate::group::calls::encoding::idempotency_key(&String::from_utf8_lossy(&it))
+                .map(|bytes| {
+                    crate::group::calls::encoding::idempotency_key(&String::from_utf8_lossy(&bytes))
                 })
                 .transpose()?;
             let replies = run(

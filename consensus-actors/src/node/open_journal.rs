@@ -20,7 +20,8 @@ pub(super) fn open_journal(
     directory: &DataDirectory,
     settings: &Settings,
 ) -> Result<(Journal<NodeDisk>, Recovered)> {
-    let (identity_file, identity_store) = (directory.identity_file(), directory.identity_store());
+    let identity_file = directory.identity_file();
+    let identity_store = directory.identity_store();
     let config = journal_config(settings);
     let mut files = FileDisk::new(directory.journal()).with_spare(config.segment_bytes() as u64);
     let has_begun = identity_file.journal == Some(JournalState::Begun);

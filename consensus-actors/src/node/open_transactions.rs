@@ -40,7 +40,7 @@ impl Shared {
 
     pub(super) async fn transactions_for_peer(&self, only: Option<&str>) -> Vec<OpenTransaction> {
         let mut found = self.transactions_here(only, false).await;
-        found.sort_unstable_by_key(|it| std::cmp::Reverse(it.age_ms));
+        found.sort_unstable_by_key(|transaction| std::cmp::Reverse(transaction.age_ms));
         found.truncate(SENT_MAX);
         found
     }
@@ -58,13 +58,14 @@ impl Shared {
                 with_unsharded
             };
             if is_listed && let Ok(report) = group.transactions().await {
-                let rows = report.unfinished.iter().zip(&report.locks).map(|(it, locks)| {
-                    OpenTransaction {
-                        locks: locks.as_ref().map(describe_locks),
-                        ..describe(self, &name, it, report.now.since(it.since))
-                    }
-                });
-                found.extend(rows.filter(|it| only.is_none_or(|id| it.id == id)));
+                let rows =
+                    report.unfinished.iter().zip(&report.locks).map(|(unfinished, locks)| {
+                        OpenTransaction {
+                            locks: locks.as_ref().map(describe_locks),
+                            ..describe(self, &name, unfinished, report.now.since(unfinished.since))
+                        }
+                    });
+                found.extend(rows.filter(|row| only.is_none_or(|id| row.id == id)));
             }
         }
         found
@@ -82,7 +83,7 @@ fn describe_locks(parts: &Parts) -> Locks {
     };
     Locks {
         count: Some(keys.len()),
-        keys: keys.iter().take(KEYS_MAX).map(|it| clip(it.as_str())).collect(),
+        keys: keys.iter().take(KEYS_MAX).map(|key| clip(key.as_str())).collect(),
     }
 }
 

@@ -35,7 +35,7 @@ impl Shared {
             nodes.extend(answers.into_iter().filter_map(|(peer, text)| {
                 serde_json::from_value::<NodeOverview>(text.parse().ok()?)
                     .ok()
-                    .filter(|it| it.id == peer.number())
+                    .filter(|overview| overview.id == peer.number())
             }));
         }
         let members =
@@ -51,10 +51,11 @@ impl Shared {
     }
 
     fn actors(&self) -> Vec<ActorRow> {
-        let (groups, mut rows) = (self.groups.all(), SortedMap::new());
-        for (name, group) in groups.iter().filter(|(_, it)| it.is_routed()) {
-            let (kind, name) =
-                (group.kind, family_of(name).filter(|_| group.kind.has_keys).unwrap_or(name));
+        let groups = self.groups.all();
+        let mut rows = SortedMap::new();
+        for (name, group) in groups.iter().filter(|(_, group)| group.is_routed()) {
+            let kind = group.kind;
+            let name = if kind.has_keys { family_of(name).unwrap_or(name) } else { name };
             let row = rows.entry(name).or_insert_with(|| ActorRow {
                 name: name.to_owned(),
                 state: kind.name,
@@ -77,14 +78,17 @@ impl Shared {
     }
 
     pub(super) fn own_overview(&self, wanted: &str) -> NodeOverview {
-        let (groups, detector, totals) =
-            (self.groups.all(), &self.identity.failure_detector, &self.metrics.totals);
+        let groups = self.groups.all();
+        let detector = &self.identity.failure_detector;
+        let totals = &self.metrics.totals;
         let peers = self.identity.peer_table.peer_ids().into_iter();
-        let replicas = groups.iter().filter(|(name, it)| {
-            *name == wanted
-                || it.family.is_none() && (wanted.is_empty() || family_of(name) == Some(wanted))
+        let replicas = groups.iter().filter(|(name, group)| {
+            let is_in_scope = wanted.is_empty() || family_of(name) == Some(wanted);
+            let is_region = group.family.is_some();
+            *name == wanted || (is_in_scope && !is_region)
         });
-        let ([commits, commit_us], [syncs, sync_us]) = (totals.commits.read(), totals.syncs.read());
+        let [commits, commit_us] = totals.commits.read();
+        let [syncs, sync_us] = totals.syncs.read();
         let memory = self.surroundings.platform.memory().used_and_free();
         let disk = self.surroundings.path(&self.settings().data).used_and_free();
         let usage = |(used_bytes, free_bytes)| Usage { used_bytes, free_bytes };
@@ -99,9 +103,9 @@ impl Shared {
                 (_, own) => own.to_owned(),
             },
             unready: self.unready_reason(None),
-            hears: numbers(peers.clone().filter(|it| detector.is_present(*it))),
-            cut_from: numbers(peers.filter(|it| detector.is_cut_by_dev(*it))),
-            leads: groups.values().filter(|it| it.status().1.leader == Some(self.id)).count(),
+            hears: numbers(peers.clone().filter(|peer| detector.is_present(*peer))),
+            cut_from: numbers(peers.filter(|peer| detector.is_cut_by_dev(*peer))),
+            leads: groups.values().filter(|group| group.status().1.leader == Some(self.id)).count(),
             activity: Activity {
                 uptime_ms: self.started.elapsed().as_millis() as u64,
                 calls: totals.calls.load(Relaxed),
@@ -112,13 +116,13 @@ impl Shared {
                 sync_us,
             },
             groups: replicas
-                .filter(|(_, it)| it.has_replica())
+                .filter(|(_, group)| group.has_replica())
                 .take(REPLICAS_MAX)
-                .map(|(name, it)| describe_status(self.id, name, it))
+                .map(|(name, group)| describe_status(self.id, name, group))
                 .collect(),
             snapshots: groups
                 .get(wanted)
-                .map(|it| it.log.status.snapshots().iter().map(describe_snapshot).collect())
+                .map(|group| group.log.status.snapshots().iter().map(describe_snapshot).collect())
                 .unwrap_or_default(),
         }
     }

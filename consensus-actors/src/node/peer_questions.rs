@@ -48,7 +48,8 @@ pub(super) fn address() -> GroupId {
 impl Shared {
     /// Returns the peers that are up, and whose release knows these questions.
     pub(crate) fn answering_peers(&self) -> Vec<NodeId> {
-        let (features, detector) = (&self.identity.features, &self.identity.failure_detector);
+        let features = &self.identity.features;
+        let detector = &self.identity.failure_detector;
         let answers = |peer: &NodeId| {
             detector.is_present(*peer) && features.has(*peer, Feature::Directory) == Some(true)
         };
@@ -62,7 +63,8 @@ impl Shared {
         limit: Duration,
     ) -> Vec<(NodeId, A)> {
         let ask = |peer| {
-            let (node, question) = (Arc::clone(self), question.clone());
+            let node = Arc::clone(self);
+            let question = question.clone();
             async move { Some((peer, timeout(limit, node.questions.ask(peer, &question)).await.ok()??)) }
         };
         let knows = |peer: &NodeId| {

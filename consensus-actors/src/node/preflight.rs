@@ -111,7 +111,9 @@ fn check_journal(data: &DiskPath, identity_file: &IdentityFile, settings: &Setti
     for (group, name) in group_files::read_names(data) {
         let configured = settings.group(&name);
         let first = recovered.records.get(&group).and_then(|records| records.first());
-        if let Some((_, record)) = first.filter(|_| !configured.is_default(&PROTOCOL)) {
+        if let Some((_, record)) = first
+            && !configured.is_default(&PROTOCOL)
+        {
             let fits = with_protocol!(configured.get(&PROTOCOL), P => P::has_written(record));
             verdicts.push((name.clone(), fits));
         }

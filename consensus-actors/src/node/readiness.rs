@@ -1,6 +1,6 @@
 //! Whether a node can serve its groups, judged without a request to any peer.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use consensus_core::{GroupId, NodeId, sorted::SortedMap};
 
@@ -22,14 +22,16 @@ impl Shared {
             return Some("the node is stopping".to_owned());
         }
         let mut groups = self.groups.all();
-        groups.retain(|name, _| only.is_none_or(|it| name == it || family_of(name) == Some(it)));
+        groups.retain(|name, _| {
+            only.is_none_or(|wanted| name == wanted || family_of(name) == Some(wanted))
+        });
         if groups.is_empty() && (only.is_some() || self.is_starting()) {
             let which = if only.is_some() { "no such group" } else { "no group" };
             return Some(format!("{which} is hosted yet"));
         }
         let mut logs = groups.iter().filter(|(_, group)| !group.is_eventual());
         if let Some((name, reason)) =
-            logs.find_map(|(name, it)| Some((name, it.log.status.release().stopped?)))
+            logs.find_map(|(name, group)| Some((name, group.log.status.release().stopped?)))
         {
             return Some(format!("this node has stopped applying commands to {name}: {reason}"));
         }
@@ -37,47 +39,66 @@ impl Shared {
             Standing::Member => {}
             Standing::Waiting => return Some(self.identity.waiting_message()),
             Standing::Removed => return Some(REMOVED.to_owned()),
-            Standing::Refused(it) | Standing::Copy(it) | Standing::OldDisk(it) => return Some(it),
+            Standing::Refused(reason) | Standing::Copy(reason) | Standing::OldDisk(reason) => {
+                return Some(reason);
+            }
         }
         if let Some(reason) = self.unready_region(only) {
             return Some(reason);
         }
-        groups.retain(|_, it| !it.is_placed() && it.has_replica());
+        groups.retain(|_, group| !group.is_placed() && group.has_replica());
         // A new group begins when enough nodes are updated, so it must not hold up the update.
         groups.retain(|name, group| only.is_some() || !self.is_pending(name, group));
         // A witness never gets the data of an eventual group.
         let is_witness = |group: &Group| group.status().1.membership.is_witness(self.id);
-        groups.retain(|_, it| only.is_some() || !(it.is_eventual() && is_witness(it)));
+        groups.retain(|_, group| only.is_some() || !(group.is_eventual() && is_witness(group)));
         if groups.is_empty() && !self.has_placed_family() && !self.hears_majority() {
             return Some("fewer than a majority of the nodes can be reached".to_owned());
         }
+        self.why_groups_do_not_serve(&groups)
+    }
+
+    /// Returns the first reason why one of these groups cannot take calls at this node.
+    fn why_groups_do_not_serve(&self, groups: &SortedMap<String, Arc<Group>>) -> Option<String> {
         let names = |test: &dyn Fn(&Group) -> bool| {
             let found = groups.iter().filter(|(_, group)| test(group));
             let found: Vec<&str> = found.map(|(name, _)| name.as_str()).collect();
             (!found.is_empty()).then(|| found.join(", "))
         };
         let peers = self.identity.reports.health();
-        let clocks = groups.iter().find_map(|(name, it)| self.clock_obstacle(name, it, &peers));
+        let clocks =
+            groups.iter().find_map(|(name, group)| self.clock_obstacle(name, group, &peers));
         // An eventual group needs no leader.
-        let leaderless = names(&|it| !it.is_eventual() && it.status().1.leader.is_none());
-        let full = "the disk is full: free space; until then, other nodes lead its groups";
-        clocks
-            .or_else(|| groups.keys().find_map(|name| self.why_group_cannot_begin(name)))
-            .or_else(|| Some(format!("no leader known for {}", leaderless?)))
-            .or_else(|| self.records.is_disk_full().then(|| full.to_owned()))
-            .or_else(|| groups.iter().find_map(|(name, it)| self.obstacle(name, it, &peers)))
-            .or_else(|| {
-                Some(format!("this node has not copied {}", names(&|it| self.lacks_data(it))?))
-            })
-            .or_else(|| {
-                let behind = groups
-                    .iter()
-                    .filter(|(_, it)| !it.is_eventual() && !it.log.status.has_caught_up());
-                let behind = behind.map(|(name, it)| format!("{name} (at {})", it.status().2));
-                let behind = behind.collect::<Vec<_>>().join(", ");
-                (!behind.is_empty())
-                    .then(|| format!("the state is behind that of the leader: {behind}"))
-            })
+        let leaderless = names(&|group| !group.is_eventual() && group.status().1.leader.is_none());
+        if clocks.is_some() {
+            return clocks;
+        }
+        if let Some(reason) = groups.keys().find_map(|name| self.why_group_cannot_begin(name)) {
+            return Some(reason);
+        }
+        if let Some(leaderless) = leaderless {
+            return Some(format!("no leader known for {leaderless}"));
+        }
+        if self.records.is_disk_full() {
+            let reason = "the disk is full: free space; until then, other nodes lead its groups";
+            return Some(reason.to_owned());
+        }
+        let obstacle = groups.iter().find_map(|(name, group)| self.obstacle(name, group, &peers));
+        if obstacle.is_some() {
+            return obstacle;
+        }
+        if let Some(not_copied) = names(&|group| self.lacks_data(group)) {
+            return Some(format!("this node has not copied {not_copied}"));
+        }
+        let behind: Vec<_> = groups
+            .iter()
+            .filter(|(_, group)| !group.is_eventual() && !group.log.status.has_caught_up())
+            .map(|(name, group)| format!("{name} (at {})", group.status().2))
+            .collect();
+        if behind.is_empty() {
+            return None;
+        }
+        Some(format!("the state is behind that of the leader: {}", behind.join(", ")))
     }
 
     /// Returns why the settings of a new group do not fit the cluster's members, if they do not.
@@ -96,12 +117,12 @@ impl Shared {
 
     /// Returns whether a group waits for its first members.
     pub(crate) fn is_waiting(&self, name: &str) -> bool {
-        self.directory.as_ref().is_some_and(|it| it.is_waiting(GroupId::named(name)))
+        self.directory.as_ref().is_some_and(|directory| directory.is_waiting(GroupId::named(name)))
     }
 
     pub(super) fn hears_majority(&self) -> bool {
         let members = self.known_members();
-        let is_up = |it: &NodeId| self.identity.is_up(*it);
+        let is_up = |node: &NodeId| self.identity.is_up(*node);
         members.voters().voters().filter(is_up).count() >= members.voters().majority()
     }
 
@@ -119,13 +140,14 @@ impl Shared {
         group: &Group,
         peers: &SortedMap<NodeId, PeerHealth>,
     ) -> Option<String> {
-        let (status, byzantine) = (group.status().1, group.log.status.byzantine());
+        let status = group.status().1;
+        let byzantine = group.log.status.byzantine();
         let voters = status.membership.voters();
         if group.is_eventual() || voters.is_empty() {
             return None;
         }
-        let phase2 = || lock(&self.settings).group(name).find(&PHASE2).map(|it| it as usize);
-        let quorum = byzantine.as_ref().map(|it| it.verifier.keyring().quorum());
+        let phase2 = || lock(&self.settings).group(name).find(&PHASE2).map(|size| size as usize);
+        let quorum = byzantine.as_ref().map(|byzantine| byzantine.verifier.keyring().quorum());
         let quorum = quorum.or_else(phase2).unwrap_or_else(|| voters.majority());
         let is_full = |node: &NodeId| match peers.get(node) {
             Some(peer) => peer.is_disk_full,
@@ -134,9 +156,9 @@ impl Shared {
         // The leader may hear a node that a follower does not hear.
         let counts_silence = byzantine.is_some()
             || status.leader == Some(self.id)
-            || voters.voters().any(|it| is_full(&it));
+            || voters.voters().any(|voter| is_full(&voter));
         let is_silent =
-            |it: &NodeId| counts_silence && self.identity.failure_detector.is_silent(*it);
+            |node: &NodeId| counts_silence && self.identity.failure_detector.is_silent(*node);
         let able_voters = || voters.voters().filter(|node| !is_full(node) && !is_silent(node));
         let able = able_voters().count();
         if able >= quorum {
@@ -168,7 +190,8 @@ impl Shared {
         let up = peers.iter().filter(|(peer, _)| self.identity.failure_detector.is_present(**peer));
         let offsets: Vec<i64> = up.map(|(_, peer)| peer.clock_offset_ms).chain([0]).collect();
         let can_lead = |primary: &i64| {
-            let is_close = |it: &&i64| Duration::from_millis(it.abs_diff(*primary)) <= limit;
+            let is_close =
+                |offset: &&i64| Duration::from_millis(offset.abs_diff(*primary)) <= limit;
             offsets.iter().filter(is_close).count() >= quorum
         };
         (offsets.len() >= quorum && !offsets.iter().any(can_lead)).then(|| {

@@ -89,7 +89,7 @@ fn query_names(interface: Interface, query: &[u8]) -> Option<Vec<(&'static str, 
 
 pub(super) fn find(known: &[Operation], encoded: &[u8]) -> Option<&'static str> {
     let name = operation_name(encoded)?;
-    known.iter().map(|it| it.name).find(|known| *known == name)
+    known.iter().map(|operation| operation.name).find(|known| *known == name)
 }
 
 #[cfg(test)]

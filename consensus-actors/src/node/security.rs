@@ -82,7 +82,8 @@ impl Security {
                 warned = Some(Instant::now());
             }
             tokio::time::sleep(RELOAD_EVERY).await;
-            let (this, tls) = (Arc::clone(&self), tls.clone());
+            let this = Arc::clone(&self);
+            let tls = tls.clone();
             let reload =
                 move || [tls.reload(), this.reload_access_list()].into_iter().find_map(Result::err);
             #[expect(clippy::disallowed_methods, reason = "TLS is not simulated")]

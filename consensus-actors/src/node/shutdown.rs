@@ -75,7 +75,9 @@ pub(super) async fn prepare(shared: &Shared, records: &Records, grace: Duration)
     let until = Instant::now() + crate::base::duration::bounded(grace);
     shared.request_gate.close();
     let groups: Vec<Arc<Group>> = shared.groups.all().values().cloned().collect();
-    groups.iter().for_each(|group| group.log.status.feed.close());
+    for group in &groups {
+        group.log.status.feed.close();
+    }
     let handed_over: Vec<_> = groups
         .iter()
         .map(|group| crate::base::runtime::spawn(hand_over(Arc::clone(group))))

@@ -74,11 +74,13 @@ impl Node {
     where
         C: TypedClient<S> + Clone + Send + 'static,
     {
-        let (sink, client) = (C::untyped(client).sink(), client.clone());
+        let sink = C::untyped(client).sink();
+        let client = client.clone();
         let erase = || -> Task {
             let task = Rc::new(task);
             Box::new(move |token| {
-                let (task, client) = (Rc::clone(&task), client.clone());
+                let task = Rc::clone(&task);
+                let client = client.clone();
                 Box::pin(async move { task(client, token).await })
             })
         };
@@ -91,7 +93,7 @@ impl Node {
         name: &str,
         task: Box<dyn FnOnce() -> Task + Send>,
     ) -> Result {
-        let Some(group) = sink.group().filter(|it| !it.has_keys).cloned() else {
+        let Some(group) = sink.group().filter(|group| !group.has_keys).cloned() else {
             let message =
                 "a singleton needs the client that `node.host` returns for a group with a log";
             return Err(Error::new(Code::Config, message));

@@ -56,7 +56,8 @@ impl Node {
             Box::new(move |id, item| {
                 let handler = Rc::clone(&handler);
                 Box::pin(async move {
-                    let (key, value) = (item.key_text().into_owned(), decode(item.value())?);
+                    let key = item.key_text().into_owned();
+                    let value = decode(item.value())?;
                     handler(Message { id, key, time: item.time(), value }).await
                 })
             })

@@ -51,7 +51,8 @@ impl NodeActor {
         group: GroupId,
         protocol: Protocol,
     ) -> Result {
-        let has_records = |id| self.recovered.records.get(&id).is_some_and(|it| !it.is_empty());
+        let has_records =
+            |id| self.recovered.records.get(&id).is_some_and(|records| !records.is_empty());
         let is_other = match protocol {
             Protocol::Eventual => has_records(group) && !has_records(data_id(group)),
             _ => has_records(data_id(group)),
@@ -111,7 +112,8 @@ impl NodeActor {
         thread: Option<Thread>,
     ) -> (Arc<Inbox>, Arc<OnceLock<Arc<dyn CallSink>>>) {
         let log = Arc::default();
-        let (settings, data) = (self.settings.group(name), data_id(id));
+        let settings = self.settings.group(name);
+        let data = data_id(id);
         let deadline = settings.get(&DEADLINE);
         let group = Addressee { id, name: name.into(), has_keys, deadline };
         let services = Services {
@@ -130,7 +132,8 @@ impl NodeActor {
             None => actor.start(),
         };
 
-        let (clock, fragments) = (self.time.clone(), Default::default());
+        let clock = self.time.clone();
+        let fragments = Default::default();
         let inbox = Arc::new(Inbox { group, actor: actor.clone(), shared, clock, fragments });
         self.records.register(data, Arc::clone(&inbox) as _);
         // The first record of the data precedes that of the log: see `check_eventual_data`.
@@ -187,7 +190,8 @@ impl NodeActor {
         let records = records.collect::<Result<_, consensus_core::codec::DecodeError>>();
         let records = records.map_err(|error| damaged_journal_error(name, error))?;
         self.recovered.records.remove(&data);
-        let (clocks, mut effects) = ((self.time.now(), self.time.wall()), Vec::new());
+        let clocks = (self.time.now(), self.time.wall());
+        let mut effects = Vec::new();
         Ok((Replica::recover(config, clocks, records, &mut effects), effects))
     }
 }
@@ -196,7 +200,8 @@ impl NodeActor {
 /// `has_seed` once it has passed the state at `seed_index`, or the log cannot be read.
 async fn follow_log(log: Log, inbox: Arc<Inbox>, seed_index: Index, has_seed: oneshot::Sender<()>) {
     let status = &log.status;
-    let (mut applied, mut members) = (status.follow_applied(), status.follow());
+    let mut applied = status.follow_applied();
+    let mut members = status.follow();
     let mut has_seed = Some(has_seed);
     loop {
         let is_seeded = status.read().1 >= seed_index || status.release().stopped.is_some();

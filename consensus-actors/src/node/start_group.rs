@@ -75,7 +75,7 @@ pub(super) fn version_max(set: Option<u64>) -> u32 {
 /// Returns whether a state takes part in comparisons. Otherwise it is not copied for them.
 fn has_digest(kind: &HostedType) -> bool {
     std::panic::catch_unwind(|| (kind.digest)(kind.state.replica(GroupId(0)).machine()))
-        .is_ok_and(|it| it.is_some())
+        .is_ok_and(|digest| digest.is_some())
 }
 
 /// Returns the error for a group whose records in the journal are damaged.
@@ -177,7 +177,8 @@ impl NodeActor {
         log_config: LogConfig,
         new: NewGroup,
     ) -> Result<Log> {
-        let (name, group) = (new.name.clone(), new.storage());
+        let name = new.name.clone();
+        let group = new.storage();
         let config = configure::<P>(&log_config, &name)?;
         self.check_protocol::<P>(&name, group)?;
         let signer = P::signer(&config);
@@ -186,7 +187,8 @@ impl NodeActor {
         let (process, durable) = self.recover::<P>(config, &name, group)?;
         let slot = Arc::new(RoleSlot::<P>::empty());
         let cut = process.snapshot();
-        let (records, clock) = (self.records.clone(), self.time.clone());
+        let records = self.records.clone();
+        let clock = self.time.clone();
         self.connect(
             Arc::clone(&slot),
             new,
@@ -213,7 +215,8 @@ impl NodeActor {
         parts: &'static [Part],
         new: NewGroup,
     ) -> Result<Log> {
-        let (name, group) = (new.name.clone(), new.storage());
+        let name = new.name.clone();
+        let group = new.storage();
         let config = configure::<MultiPaxos>(&log_config, &name)?;
         self.check_protocol::<MultiPaxos>(&name, group)?;
         let records = self.read_records::<MultiPaxos>(&name, group)?;
@@ -222,7 +225,8 @@ impl NodeActor {
         self.recovered.records.remove(&group);
         let slots = Arc::new(SplitRoles::new(log_config.id, parts, &self.threads)?);
         let cut = rebuilt.processes().find_map(LogProtocol::snapshot);
-        let (records, clock) = (self.records.clone(), self.time.clone());
+        let records = self.records.clone();
+        let clock = self.time.clone();
         self.connect(
             Arc::clone(&slots),
             new,
@@ -230,8 +234,9 @@ impl NodeActor {
             None,
             move |first, channels, publisher, labels| {
                 let late = configure_late::<MultiPaxos>(log_config, first, &labels.group);
-                let late = late
-                    .and_then(|it| RecoveredParts::recover(&it, parts, &clock, Vec::new()).ok());
+                let late = late.and_then(|config| {
+                    RecoveredParts::recover(&config, parts, &clock, Vec::new()).ok()
+                });
                 let rebuilt = late.unwrap_or(rebuilt);
                 slots.start(rebuilt, channels, records, publisher, &clock, &labels);
             },
@@ -294,7 +299,7 @@ impl NodeActor {
         {
             config.node_bug = crate::base::known_bugs::KnownBug::of_core();
         }
-        config.root = new.family.as_ref().map(|it| (root_id(&new.name), it.layout));
+        config.root = new.family.as_ref().map(|family| (root_id(&new.name), family.layout));
         config.deadline = settings.get(&DEADLINE);
         config.heartbeat = settings.get(&HEARTBEAT);
         config.clock_slew = settings.get(&CLOCK_SLEW) as u8;
@@ -328,14 +333,17 @@ impl NodeActor {
         config.is_restoring = cut.is_some();
         let state =
             self.prepare_files(&new, cut)?.unwrap_or_else(|| new.kind.state.replica(config.group));
-        let (name, kind, group, deadline) =
-            (Arc::<str>::from(new.name), new.kind, config.group, config.deadline);
+        let name = Arc::<str>::from(new.name);
+        let kind = new.kind;
+        let group = config.group;
+        let deadline = config.deadline;
 
         let thread = self.place(&name, group)?;
         let mut status = GroupStatus::new(self.time.clone());
         status.is_region = new.family.is_some();
         status.interferes_by_key = config.interferes_by_key;
-        let (settings, status) = (self.settings.group(&name), Arc::new(status));
+        let settings = self.settings.group(&name);
+        let status = Arc::new(status);
         let ends_thread = new.thread.is_none() && is_split_off(&name);
         let own = match new.thread {
             Some(thread) => Some(thread),
@@ -368,11 +376,13 @@ impl NodeActor {
                 }
             }),
             is_apart: own.is_some(),
-            thread_to_end: own.clone().filter(|_| ends_thread),
+            thread_to_end: if ends_thread { own.clone() } else { None },
             data: self.data.clone(),
             surroundings: self.surroundings.clone(),
             write_pause: Arc::clone(&self.write_pause),
-            metrics: self.metrics.of_group(new.family.as_ref().map_or(&name, |it| &it.name)),
+            metrics: self
+                .metrics
+                .of_group(new.family.as_ref().map_or(&name, |family| &family.name)),
             family: new.family,
             storage: group,
             byzantine: signer.map(|signer| self.byzantine_context(signer, &status)),
@@ -411,7 +421,8 @@ impl NodeActor {
         receiver: Arc<dyn GroupReceiver>,
         start: StartRoles,
     ) {
-        let (group, status) = (GroupId::named(name), Arc::clone(status));
+        let group = GroupId::named(name);
+        let status = Arc::clone(status);
         let first =
             if status.is_region { Some(Membership::default()) } else { self.first_members(group) };
         if first.is_none()
@@ -420,10 +431,13 @@ impl NodeActor {
             status.set_added_later();
         }
 
-        let Some(directory) = self.directory.as_ref().filter(|_| first.is_none()) else {
-            status.set_first_members(first.unwrap_or_default());
-            start(None);
-            return self.groups.connect(group, receiver);
+        let directory = match &self.directory {
+            Some(directory) if first.is_none() => directory,
+            Some(_) | None => {
+                status.set_first_members(first.unwrap_or_default());
+                start(None);
+                return self.groups.connect(group, receiver);
+            }
         };
         self.peer_table.update_membership(group, &Membership::default());
         let first = directory.wait(name, &self.settings);
@@ -451,8 +465,9 @@ impl NodeActor {
         signer: Option<Signer>,
         start: impl FnOnce(Option<Membership>, Channels, StatusPublisher, Labels) + Send + 'static,
     ) -> Result<Log> {
-        let (name, group, state) =
-            (Arc::<str>::from(&*new.name), GroupId::named(&new.name), new.kind.state);
+        let name = Arc::<str>::from(&*new.name);
+        let group = GroupId::named(&new.name);
+        let state = new.kind.state;
         let storage = new.storage();
         let ((log, thread), region) = match &new.region {
             Some((hosted, id)) => {
@@ -465,7 +480,7 @@ impl NodeActor {
         };
         let replica = region
             .as_ref()
-            .map_or_else(|| log.replica().clone(), |it| log.replica().of_replica(it));
+            .map_or_else(|| log.replica().clone(), |region| log.replica().of_replica(region));
         let status = || Arc::clone(&log.status);
         let channels = Channels {
             group,
@@ -511,7 +526,7 @@ impl NodeActor {
         region: Option<Arc<RegionReplica>>,
     ) -> (Arc<dyn GroupReceiver>, Running) {
         let group = GroupId::named(name);
-        let storage = region.as_ref().map_or(group, |it| it.id.storage(group));
+        let storage = region.as_ref().map_or(group, |region| region.id.storage(group));
         let input = Arc::new(GroupInput {
             slot: Arc::clone(&slot),
             region,

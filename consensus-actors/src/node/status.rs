@@ -37,7 +37,9 @@ pub(crate) fn describe_node(node: &Shared) -> NodeStatus {
         tls: node.security.tls.as_ref().map(|tls| TlsStatus {
             mode: tls.mode.name().into(),
             days_left: tls.days_left(),
-            reload_error: lock(&node.security.reload_error).as_ref().map(|it| it.message().into()),
+            reload_error: lock(&node.security.reload_error)
+                .as_ref()
+                .map(|error| error.message().into()),
         }),
         groups,
         families: node.describe_regions(None).families,
@@ -100,7 +102,7 @@ pub(super) fn describe_status(node: NodeId, name: &str, group: &Group) -> GroupS
         stopped_on: numbers(release.stopped_on),
         comparison: group.log.status.comparison().map(describe_comparison),
         sagas: group.kind.keeps_sagas,
-        version: eventual.as_ref().map_or(release.versions.program, |it| it.version),
+        version: eventual.as_ref().map_or(release.versions.program, |eventual| eventual.version),
         program_version: release.program,
         versions,
         members: status.membership.members().map(NodeId::number).collect(),
@@ -125,7 +127,8 @@ fn describe_byzantine(ByzantineStatus { verifier, evidence }: &ByzantineStatus) 
         content: evidence.clone(),
         file: path.as_ref().map(|path| path.display().to_string()),
     });
-    let (keyring, counters) = (verifier.keyring(), verifier.counters());
+    let keyring = verifier.keyring();
+    let counters = verifier.counters();
     PbftStatus {
         epoch: keyring.epoch(),
         faulty_max: keyring.faulty_max(),
