@@ -124,7 +124,7 @@ struct DecisionResult {
 impl DecisionResult {
     /// Creates the answer for a caller.
     fn answer(&self, ticket: Ticket, at: Index) -> Decided {
-        let command = self.chosen.clone().filter(|_| at > Index::ZERO);
+        let command = if at > Index::ZERO { self.chosen.clone() } else { None };
         Decided { index: at, command, ticket: Some(ticket) }
     }
 
@@ -277,7 +277,10 @@ impl<R: Decides> Decisions<R> {
         }
         let results = &self.results;
         self.active.retain(|name, until| match results.get(name) {
-            Some(it) => it.has_waiting_callers() || it.chosen.is_none() && now < *until,
+            Some(result) => {
+                let is_still_open = result.chosen.is_none() && now < *until;
+                result.has_waiting_callers() || is_still_open
+            }
             None => now < *until,
         });
     }

@@ -102,7 +102,7 @@ pub trait LogProtocol: Process<Message: Encode + Decode, Record: Encode + Decode
 
     /// Creates the input for reads of a family, each with the hash of its key if it has one.
     fn read_keys(reads: Vec<(Read, Option<u64>)>) -> Input<Self> {
-        Self::read(reads.into_iter().map(|(it, _)| it).collect())
+        Self::read(reads.into_iter().map(|(read, _)| read).collect())
     }
 
     /// Creates the input for a request of an operator.
@@ -204,7 +204,10 @@ impl Capability {
     /// # Errors
     /// The message for the user.
     pub fn check(self, lacks: &[(Self, &'static str)]) -> Result<(), &'static str> {
-        lacks.iter().find(|(it, _)| *it == self).map_or(Ok(()), |(_, message)| Err(message))
+        match lacks.iter().find(|(lacking, _)| *lacking == self) {
+            Some((_, message)) => Err(message),
+            None => Ok(()),
+        }
     }
 }
 
@@ -237,15 +240,16 @@ impl StoredLog {
     pub fn combine(logs: &mut [&mut Self]) {
         #[cfg(feature = "epaxos")]
         super::epaxos::EPaxos::combine(logs);
-        let mut votes = Vec::from_iter(logs.iter().flat_map(|it| it.votes.clone()));
+        let mut votes = Vec::from_iter(logs.iter().flat_map(|log| log.votes.clone()));
         votes.sort_unstable_by_key(|(index, (ballot, _))| (*index, *ballot));
         if votes.is_empty() {
             return;
         }
         for log in logs {
+            // The votes are sorted, so the one with the highest ballot replaces the others.
             log.votes.extend(votes.iter().cloned());
-            log.entries =
-                (log.after.0 + 1..).map_while(|it| Some(log.votes.get(&it)?.1.clone())).collect();
+            let votes_before_gap = (log.after.0 + 1..).map_while(|index| log.votes.get(&index));
+            log.entries = votes_before_gap.map(|(_, entry)| entry.clone()).collect();
             log.unusable = log.votes.range(log.last().next().0..).count();
         }
     }
@@ -408,8 +412,12 @@ impl LogConfig {
         &self,
         lacks: &[(Capability, &'static str)],
     ) -> Result<(), &'static str> {
-        let has_witness = self.membership.members().any(|it| self.membership.is_witness(it));
-        let needed = [(Capability::Leases, self.lease), (Capability::Witnesses, has_witness)];
-        needed.iter().filter(|(_, is_needed)| *is_needed).try_for_each(|(it, _)| it.check(lacks))
+        if self.lease {
+            Capability::Leases.check(lacks)?;
+        }
+        if self.membership.members().any(|node| self.membership.is_witness(node)) {
+            Capability::Witnesses.check(lacks)?;
+        }
+        Ok(())
     }
 }

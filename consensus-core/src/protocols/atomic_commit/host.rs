@@ -36,6 +36,8 @@ impl Callers {
 
     /// Answers all callers.
     pub(super) fn answer<P: Process>(&mut self, decision: Decision, out: &mut Effects<P>) {
-        self.0.drain(..).for_each(|ticket| report(decision, Some(ticket), out));
+        for ticket in self.0.drain(..) {
+            report(decision, Some(ticket), out);
+        }
     }
 }

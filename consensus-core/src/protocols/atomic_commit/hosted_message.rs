@@ -113,7 +113,8 @@ impl<R: Decode> Decode for Record<R> {
         let id = TransactionId::decode(input)?;
         match tag {
             1 => {
-                let (transaction, note) = (Transaction::decode(input)?, take_bytes(input)?);
+                let transaction = Transaction::decode(input)?;
+                let note = take_bytes(input)?;
                 Ok(Self::Role { id, transaction, note, entry: Entry::decode(input)? })
             }
             2 => Ok(Self::Removed { id }),

@@ -178,14 +178,16 @@ impl Transactions<paxos_commit::Role> {
         }
         let mut votes = Vec::new();
         for (&id, (transaction, _)) in &self.transactions {
-            let role = self.instances.roles(&id).and_then(|it| it.role(paxos_commit::ACCEPTOR));
+            let role =
+                self.instances.roles(&id).and_then(|roles| roles.role(paxos_commit::ACCEPTOR));
             let Some(paxos_commit::Role::Acceptor(acceptor)) = role else { continue };
             let decision = self.decision(id).or_else(|| acceptor.decision());
             for participant in transaction.participants().voters() {
-                let chosen = decision.map(|it| (Rank::CHOSEN, it == Decision::Commit));
-                let accepted = acceptor.accepted().and_then(|it| {
-                    let rank = it.ballot.map(Rank::from).unwrap_or_default();
-                    Some((rank, *it.votes.get(&participant)? == Vote::Prepared))
+                let chosen = decision.map(|decision| (Rank::CHOSEN, decision == Decision::Commit));
+                let accepted = acceptor.accepted().and_then(|accepted| {
+                    let rank = accepted.ballot.map(Rank::from).unwrap_or_default();
+                    let vote = *accepted.votes.get(&participant)?;
+                    Some((rank, vote == Vote::Prepared))
                 });
                 votes.push(CommitVote { id, participant, accepted: chosen.or(accepted) });
             }
@@ -327,7 +329,7 @@ impl<R: CommitRole> Transactions<R> {
             }
             Effect::Apply(reports) => {
                 for Decided { index, command, ticket } in reports {
-                    let decision = command.and_then(|it| Decision::decode_all(it).ok());
+                    let decision = command.and_then(|bytes| Decision::decode_all(bytes).ok());
                     let report = match (ticket, decision) {
                         (Some(ticket), decision) => {
                             self.callers.remove(&ticket);
@@ -374,9 +376,13 @@ impl<R: CommitRole> Transactions<R> {
             if nodes.is_empty() {
                 deletable.push(*id);
             }
-            nodes.iter().for_each(|node| questions.entry(*node).or_default().push(*id));
+            for node in nodes {
+                questions.entry(*node).or_default().push(*id);
+            }
         }
-        deletable.into_iter().for_each(|id| self.delete(id, out));
+        for id in deletable {
+            self.delete(id, out);
+        }
         for (node, ids) in questions {
             for ids in ids.chunks(IDS_MAX) {
                 send(node, Message::HaveEnded(ids.to_vec()), out);
@@ -408,12 +414,12 @@ impl<R: CommitRole> Transactions<R> {
                 Standing::InDoubt => true,
                 Standing::Decided(_) => !self.ended.contains_key(&id),
             };
-            match self.decision(id).zip(self.transactions.get(&id)).filter(|_| is_needed) {
-                Some((decision, (_, note))) => {
+            match self.decision(id).zip(self.transactions.get(&id)) {
+                Some((decision, (_, note))) if is_needed => {
                     out.push(Report::Decided(id, decision, note.clone()).into_effect());
                     self.reported.insert(id);
                 }
-                None => self.delete(id, out),
+                Some(_) | None => self.delete(id, out),
             }
         }
     }
@@ -498,9 +504,12 @@ impl<R: CommitRole> Process for Transactions<R> {
             }
         });
         let instances = Instances::recover(common, now, records)?;
-        let (open, question_at) = (transactions.keys().copied().collect(), now + QUESTION_PAUSE);
-        let (reported, ended) = (BTreeSet::new(), BTreeMap::new());
-        let (callers, stage) = (BTreeMap::new(), Stage::Open);
+        let open = transactions.keys().copied().collect();
+        let question_at = now + QUESTION_PAUSE;
+        let reported = BTreeSet::new();
+        let ended = BTreeMap::new();
+        let callers = BTreeMap::new();
+        let stage = Stage::Open;
         Ok(Self {
             node,
             instances,

@@ -39,7 +39,9 @@ impl Encode for Transaction {
     fn encode(&self, out: &mut Vec<u8>) {
         put_u64(out, self.coordinator.number());
         put_u32(out, self.participants.voters().len() as u32);
-        self.participants.voters().for_each(|node| put_u64(out, node.number()));
+        for node in self.participants.voters() {
+            put_u64(out, node.number());
+        }
     }
 }
 

@@ -50,7 +50,8 @@ impl Replica {
             let id = match pull.request {
                 Some(id) => id,
                 None => {
-                    (pull.began, pull.branches) = (self.now, vec![Branch::default()]);
+                    pull.began = self.now;
+                    pull.branches = vec![Branch::default()];
                     self.next_id()
                 }
             };
@@ -65,10 +66,12 @@ impl Replica {
 
     fn send_pull(&mut self, peer: NodeId, id: RequestId, out: &mut Vec<Effect>) {
         let Some(mut pull) = self.pulls.remove(&peer) else { return };
-        (pull.request, pull.due) = (Some(id), self.now + self.config.retry_after);
+        pull.request = Some(id);
+        pull.due = self.now + self.config.retry_after;
         let body = if pull.keys.is_empty() {
             let branches = pull.branches.iter().rev().take(BRANCHES_MAX);
-            Body::Compare { id, hashes: branches.map(|it| (*it, self.store.hash(*it))).collect() }
+            let hashes = branches.map(|branch| (*branch, self.store.hash(*branch))).collect();
+            Body::Compare { id, hashes }
         } else {
             let keys = pull.keys.iter().rev().take(KEYS_MAX);
             Body::Read { id, first: 0, keys: keys.map(|key| self.wanted(key, None)).collect() }
@@ -99,7 +102,7 @@ impl Replica {
         differing: Vec<(Branch, Subtree)>,
         out: &mut Vec<Effect>,
     ) {
-        let Some(pull) = self.pulls.get_mut(&from).filter(|it| it.request == Some(id)) else {
+        let Some(pull) = self.pulls.get_mut(&from).filter(|pull| pull.request == Some(id)) else {
             return;
         };
         pull.source.get_or_insert(Pulled { began: pull.began, view, round, is_counted });
@@ -107,16 +110,22 @@ impl Replica {
         for (branch, subtree) in differing {
             match subtree {
                 Subtree::Children(hashes) => {
-                    let differs = |(child, hash): &(Branch, u64)| self.store.hash(*child) != *hash;
-                    pull.branches
-                        .extend(branch.children().zip(hashes).filter(differs).map(|it| it.0));
+                    for (child, hash) in branch.children().zip(hashes) {
+                        if self.store.hash(child) != hash {
+                            pull.branches.push(child);
+                        }
+                    }
                 }
                 Subtree::Keys(theirs) => {
                     // The peer may have dropped the mark of a key that only this replica has.
-                    let own = self.store.keys_of(branch).map(|(key, digest)| (key.clone(), digest));
-                    let (own, theirs): (BTreeSet<_>, _) =
-                        (own.collect(), BTreeSet::from_iter(theirs));
-                    pull.keys.extend(own.symmetric_difference(&theirs).map(|(key, _)| key.clone()));
+                    let ours: BTreeSet<_> = self
+                        .store
+                        .keys_of(branch)
+                        .map(|(key, digest)| (key.clone(), digest))
+                        .collect();
+                    let theirs = BTreeSet::from_iter(theirs);
+                    let unequal = ours.symmetric_difference(&theirs);
+                    pull.keys.extend(unequal.map(|(key, _)| key.clone()));
                     pull.keys.dedup();
                 }
             }
@@ -132,7 +141,7 @@ impl Replica {
         count: usize,
         out: &mut Vec<Effect>,
     ) -> bool {
-        let Some(pull) = self.pulls.get_mut(&from).filter(|it| it.request == Some(id)) else {
+        let Some(pull) = self.pulls.get_mut(&from).filter(|pull| pull.request == Some(id)) else {
             return false;
         };
         pull.keys.truncate(pull.keys.len().saturating_sub(count));

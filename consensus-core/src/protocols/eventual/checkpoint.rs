@@ -57,14 +57,17 @@ impl Replica {
 
     fn begin_checkpoint(&mut self, out: &mut Vec<Effect>) {
         let first = self.persist_progress(out);
-        (self.journal.new_bytes, self.checkpoint.requests) = (0, 0);
+        self.journal.new_bytes = 0;
+        self.checkpoint.requests = 0;
         let waiting = self.hints.iter().map(|(peer, keys)| (*peer, keys));
         let mut facts = Vec::new();
         for (peer, keys) in waiting.chain(self.hints_in_flight()) {
             let keys: Vec<Bytes> = keys.iter().cloned().collect();
             facts.extend(keys.chunks(KEYS_PER_RECORD).map(|keys| Fact::Hints(peer, keys.to_vec())));
         }
-        facts.into_iter().for_each(|fact| _ = self.journal.persist(fact, out));
+        for fact in facts {
+            self.journal.persist(fact, out);
+        }
         if self.config.bugs.has(Mutant::CompactedBeforeRewritten) {
             out.push(Effect::Compact(first));
         }

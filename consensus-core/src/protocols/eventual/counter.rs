@@ -44,7 +44,9 @@ impl Counter {
     /// Removes the additions that this replica has. Concurrent ones still count.
     pub fn reset(&mut self, cx: &mut Cx) {
         cx.note_removal();
-        (self.value, self.changes.added, self.changes.is_reset) = (0, 0, true);
+        self.value = 0;
+        self.changes.added = 0;
+        self.changes.is_reset = true;
     }
 }
 

@@ -63,14 +63,15 @@ impl Repeat {
             matches!(item, CountItem::Run { start, .. }
                 if (dot.writer, *start) == (self.writer, self.start))
         };
-        let is_reset = resets.runs.get(&self.writer).is_some_and(|it| it.number >= self.last);
+        let is_reset = resets.runs.get(&self.writer).is_some_and(|point| point.number >= self.last);
         !is_reset && items.iter().any(is_run)
     }
 }
 
 /// Returns the repeats among a counter's items that count. None of them includes another.
 fn repeats(items: &[(Dot, &CountItem)], resets: &Reset) -> Vec<(Dot, Repeat)> {
-    let (mut all, mut runs) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut runs = Vec::new();
     for (dot, item) in items {
         match item {
             CountItem::Repeat(repeat) => all.push((*dot, *repeat)),
@@ -79,7 +80,9 @@ fn repeats(items: &[(Dot, &CountItem)], resets: &Reset) -> Vec<(Dot, Repeat)> {
         }
     }
     all.retain(|(_, repeat)| repeat.is_needed(&runs, resets));
-    all.sort_unstable_by_key(|(dot, it)| (it.writer, it.first, Reverse(it.last), *dot));
+    all.sort_unstable_by_key(|(dot, repeat)| {
+        (repeat.writer, repeat.first, Reverse(repeat.last), *dot)
+    });
     all.dedup_by(|(_, later), (_, earlier)| earlier.includes(later));
     all
 }
@@ -91,10 +94,11 @@ pub(super) fn has(record: &Record, path: &Path, addition: &Repeat) -> bool {
 
 /// Cancels additions that this record has seen, unless that is done or a reset has removed them.
 pub(super) fn cancel(record: &mut Record, path: &Path, mut new: Vec<Repeat>, last: &mut Dot) {
-    let (all, resets) = (Vec::from_iter(items(record, path)), resets(record, path));
+    let all = Vec::from_iter(items(record, path));
+    let resets = resets(record, path);
     let known = repeats(&all, &resets);
-    new.retain(|it| !known.iter().any(|(_, known)| known.includes(it)));
-    new.retain(|it| it.is_needed(&all, &resets));
+    new.retain(|repeat| !known.iter().any(|(_, known)| known.includes(repeat)));
+    new.retain(|repeat| repeat.is_needed(&all, &resets));
     for repeat in new {
         record.insert(path.clone(), last.advance(), Item::Count(CountItem::Repeat(repeat)));
     }
@@ -141,7 +145,9 @@ fn resets(record: &Record, path: &[u8]) -> Reset {
     for (_, item) in items(record, path) {
         if let CountItem::Reset(reset) = item {
             all.removed.merge(&reset.removed);
-            reset.runs.iter().for_each(|(writer, point)| all.add_run(*writer, *point));
+            for (writer, point) in &reset.runs {
+                all.add_run(*writer, *point);
+            }
         }
     }
     all
@@ -160,7 +166,8 @@ fn total(items: &[(Dot, &CountItem)], resets: &Reset) -> i64 {
         CountItem::Sum { total, .. } => *total,
         CountItem::Reset(_) | CountItem::Repeat(_) => 0,
     });
-    let cancelled = repeats(items, resets).into_iter().map(|(_, it)| it.amount.wrapping_neg());
+    let cancelled =
+        repeats(items, resets).into_iter().map(|(_, repeat)| repeat.amount.wrapping_neg());
     amounts.chain(cancelled).fold(0, i64::wrapping_add)
 }
 
@@ -170,7 +177,8 @@ pub(super) fn value(record: &Record, path: &[u8]) -> i64 {
 
 /// Returns whether a counter has an item for the idempotency key with this hash.
 pub(super) fn has_keyed(record: &Record, path: &[u8], tag: u128) -> bool {
-    items(record, path).any(|(_, it)| matches!(it, CountItem::Keyed { tag: it, .. } if *it == tag))
+    items(record, path)
+        .any(|(_, item)| matches!(item, CountItem::Keyed { tag: stored, .. } if *stored == tag))
 }
 
 /// Adds to a counter by an item of its own. `last` is the writer's last dot.
@@ -202,7 +210,8 @@ pub(super) fn reset(record: &mut Record, path: &Path, last: &mut Dot) {
     if !record.at(path).any(|(_, item)| item.is_live()) {
         return;
     }
-    let (mut mark, mut dots) = (resets(record, path), Vec::new());
+    let mut mark = resets(record, path);
+    let mut dots = Vec::new();
     for (dot, item) in items(record, path) {
         dots.push(dot);
         if !matches!(item, CountItem::Reset(_)) {
@@ -217,7 +226,9 @@ pub(super) fn reset(record: &mut Record, path: &Path, last: &mut Dot) {
 }
 
 fn remove(record: &mut Record, path: &Path, dots: Vec<Dot>) {
-    dots.into_iter().for_each(|dot| drop(record.items.remove(&(path.clone(), dot))));
+    for dot in dots {
+        record.items.remove(&(path.clone(), dot));
+    }
 }
 
 /// What a replica knows to be stable.
@@ -243,17 +254,25 @@ impl Stability<'_> {
 /// Drops sums that a reset has removed, and marks that are no longer needed. Returns whether later
 /// rounds can make the counter smaller.
 pub(super) fn tidy(record: &mut Record, path: &Path, stability: Stability<'_>) -> bool {
-    let (all, bugs) = (resets(record, path), stability.bugs);
+    let all = resets(record, path);
+    let bugs = stability.bugs;
     let needed = repeats(&Vec::from_iter(items(record, path)), &all);
-    let mut is_pending =
-        needed.windows(2).any(|it| matches!(it, [(_, a), (_, b)] if a.writer == b.writer));
-    let (mut dropped, mut needed) = (Vec::new(), Vec::from_iter(needed.iter().map(|it| it.0)));
+    // The repeats are sorted by writer. Two of one writer may still be joined into one.
+    let mut is_pending = needed
+        .windows(2)
+        .any(|pair| matches!(pair, [(_, first), (_, second)] if first.writer == second.writer));
+    let mut dropped = Vec::new();
+    let mut needed = Vec::from_iter(needed.iter().map(|(dot, _)| *dot));
     needed.sort_unstable();
     for (dot, item) in items(record, path) {
         match item {
             CountItem::Run { .. } => is_pending |= stability.is_closed(dot.writer),
             CountItem::Keyed { .. } => is_pending = true,
-            CountItem::Repeat(_) => dropped.extend(needed.binary_search(&dot).err().map(|_| dot)),
+            CountItem::Repeat(_) => {
+                if needed.binary_search(&dot).is_err() {
+                    dropped.push(dot);
+                }
+            }
             CountItem::Sum { parts, .. } => {
                 if all.removed.includes(parts) && !bugs.has(Mutant::SumSurvivesReset) {
                     dropped.push(dot);
@@ -296,8 +315,11 @@ pub(super) fn fold(record: &mut Record, path: &Path, stability: Stability<'_>, l
     };
     let is_sum = |(_, item): &(Dot, &CountItem)| matches!(item, CountItem::Sum { .. });
     let parts: Vec<_> = items(record, path).filter(is_final).collect();
+    if parts.iter().all(is_sum) {
+        return;
+    }
     // Waiting for the last sum to become stable keeps the counter at one sum.
-    if parts.iter().all(is_sum) || items(record, path).any(|it| is_sum(&it) && !is_final(&it)) {
+    if items(record, path).any(|part| is_sum(&part) && !is_final(&part)) {
         return;
     }
     // The repeats of the folded runs count in the sum. Then `tidy` drops them.
@@ -305,7 +327,9 @@ pub(super) fn fold(record: &mut Record, path: &Path, stability: Stability<'_>, l
     let total = total(&Vec::from_iter(parts.iter().copied().chain(repeats)), &resets(record, path));
     let dots: Vec<Dot> = parts.into_iter().map(|(dot, _)| dot).collect();
     let mut parts = VersionVector::default();
-    dots.iter().for_each(|dot| parts.raise(dot.writer, dot.number));
+    for dot in &dots {
+        parts.raise(dot.writer, dot.number);
+    }
     remove(record, path, dots);
     record.insert(path.clone(), last.advance(), Item::Count(CountItem::Sum { parts, total }));
 }
@@ -317,7 +341,7 @@ fn join_repeats(record: &mut Record, path: &Path, stability: Stability<'_>, last
     for run in all.chunk_by(|(_, a), (_, b)| (a.writer, a.start) == (b.writer, b.start)) {
         let [(_, first), .., (_, end)] = run else { continue };
         if run.iter().all(|(dot, _)| stability.has(*dot)) {
-            let amount = run.iter().map(|(_, it)| it.amount).fold(0, i64::wrapping_add);
+            let amount = run.iter().map(|(_, repeat)| repeat.amount).fold(0, i64::wrapping_add);
             let joined = CountItem::Repeat(Repeat { last: end.last, amount, ..*first });
             remove(record, path, run.iter().map(|(dot, _)| *dot).collect());
             record.insert(path.clone(), last.advance(), Item::Count(joined));

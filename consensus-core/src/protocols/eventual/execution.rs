@@ -63,8 +63,8 @@ impl Replica {
     pub(super) fn on_calls(&mut self, calls: Vec<(Ticket, Request)>, out: &mut Vec<Effect>) {
         for (ticket, request) in calls {
             self.calls += 1;
-            let (key, deadline) =
-                (key_of(STATE, request.key.as_bytes()), self.now + request.timeout);
+            let key = key_of(STATE, request.key.as_bytes());
+            let deadline = self.now + request.timeout;
             let has_read = request.level == Level::One;
             let call = Call { ticket, request, key, deadline, ask_at: self.now, has_read };
             match self.admit(&call.request) {
@@ -98,7 +98,8 @@ impl Replica {
 
     fn is_behind(&self, call: &Call) -> bool {
         let Some(after) = &call.request.after else { return false };
-        let (mut context, known) = (self.store.record(&call.key).context, self.stability());
+        let mut context = self.store.record(&call.key).context;
+        let known = self.stability();
         context.add_stable(after, known.stable, known.closed);
         !context.includes(after, known.closed) && !self.has_bug_in_outage(Mutant::TokenIgnored)
     }
@@ -115,7 +116,9 @@ impl Replica {
     }
 
     pub(super) fn tick_behind(&mut self, out: &mut Vec<Effect>) {
-        std::mem::take(&mut self.behind).into_iter().for_each(|it| self.wait_for_token(it, out));
+        for call in std::mem::take(&mut self.behind) {
+            self.wait_for_token(call, out);
+        }
     }
 
     /// Starts the calls whose session tokens this replica has reached.
@@ -163,14 +166,18 @@ impl Replica {
         let keys = self.store.states.range(key_of(STATE, range.first().as_bytes())..);
         let answer = |key: &str| {
             let record = self.store.record(&key_of(STATE, key.as_bytes()));
-            record.items.values().any(Item::is_live).then(|| match &range.query {
+            if !record.items.values().any(Item::is_live) {
+                return None;
+            }
+            Some(match &range.query {
                 Some(query) => self.config.machine.answer(&record, query),
                 None => Ok(Bytes::new()),
             })
         };
-        Ok(to_compact(
-            &range.page(&mut keys.filter_map(|key| str::from_utf8(key.get(1..)?).ok()), &answer)?,
-        ))
+        // The first byte of a stored key is its kind.
+        let mut names = keys.filter_map(|key| str::from_utf8(key.get(1..)?).ok());
+        let page = range.page(&mut names, &answer)?;
+        Ok(to_compact(&page))
     }
 
     /// Runs a command, or a delete, unless this replica has the change of an earlier attempt.
@@ -197,7 +204,8 @@ impl Replica {
         let Some(Ran { answered, dot, in_runs }) = self.run(call, command, Some(tag), out)? else {
             return Ok(None);
         };
-        let reply = Some(answered.reply.clone()).filter(|it| it.len() <= KEPT_REPLY_BYTES_MAX);
+        let keeps_reply = answered.reply.len() <= KEPT_REPLY_BYTES_MAX;
+        let reply = keeps_reply.then(|| answered.reply.clone());
         let in_runs = (!in_runs.is_empty()).then(|| (call.key.clone(), in_runs));
         // A clock that is behind must not make the key expire early.
         let wall = self.agreed_time().map_or(self.wall, |agreed| agreed.max(self.wall));
@@ -225,12 +233,14 @@ impl Replica {
         record: &Record,
         tag: u128,
     ) -> Result<Option<Answered>, Failure> {
-        let (same, others): (Vec<_>, Vec<_>) = attempts(record).partition(|it| it.tag == tag);
+        let (same, others): (Vec<_>, Vec<_>) =
+            attempts(record).partition(|attempt| attempt.tag == tag);
         if same.is_empty() {
             return if others.is_empty() { Ok(None) } else { Err(Failure::KeyReused) };
         }
         let record = self.store.record(&call.key);
-        let has_arrived = |it: &Attempt| it.dot.is_none_or(|dot| self.has_seen(&record, dot));
+        let has_arrived =
+            |attempt: &Attempt| attempt.dot.is_none_or(|dot| self.has_seen(&record, dot));
         let Some(attempt) = same.into_iter().find(has_arrived) else { return Ok(None) };
         Ok(Some(self.answered(call, attempt.reply.ok_or(Failure::ReplyDropped)?, record)))
     }
@@ -255,10 +265,11 @@ impl Replica {
         let is_crowded = tag.is_some()
             && self.progress.framework >= SCOPED_KEYS_FROM
             && before.keyed_additions() >= KEYED_ADDITIONS_MAX;
-        let (time, last) = (self.clock.tick(self.wall), self.last.advance());
+        let time = self.clock.tick(self.wall);
+        let last = self.last.advance();
         let in_runs = is_crowded.then(Vec::new);
-        let (mut edit, mut cx) =
-            (Edit { record: before.clone(), last, time, tag, in_runs }, self.cx());
+        let mut edit = Edit { record: before.clone(), last, time, tag, in_runs };
+        let mut cx = self.cx();
         let reply = match command {
             Some(command) => self.config.machine.apply(&mut edit, &mut cx, command)?,
             None => {
@@ -290,7 +301,9 @@ impl Replica {
 
     /// Returns the answer to a call, with all changes that it is based on.
     fn answered(&self, call: &Call, reply: Bytes, Record { mut context, .. }: Record) -> Answered {
-        call.request.after.iter().for_each(|after| context.merge(after));
+        if let Some(after) = &call.request.after {
+            context.merge(after);
+        }
         // A stable delete has left no dots. Each member has finished the previous round, and so has
         // that delete. An old disk image, or a removed node, has not.
         if !self.config.bugs.has(Mutant::TokenWithoutRound) {

@@ -230,7 +230,8 @@ impl FieldWriter<'_> {
 
     /// Replaces the items at this path. It keeps those of its children, and those of a counter.
     pub(super) fn replace(&mut self, item: Item) {
-        let (path, Edit { record, last, .. }) = (Bytes::from(self.path.clone()), &mut *self.edit);
+        let path = Bytes::from(self.path.clone());
+        let Edit { record, last, .. } = &mut *self.edit;
         let is_alike =
             |other: &Item| std::mem::discriminant(other) == std::mem::discriminant(&item);
         let old = record.at(&path).filter(|(_, other)| is_alike(other)).map(|(dot, _)| dot);
@@ -241,8 +242,8 @@ impl FieldWriter<'_> {
     }
 
     pub(super) fn add(&mut self, by: i64) {
-        let (path, Edit { record, last, tag, in_runs, .. }) =
-            (Bytes::from(self.path.clone()), &mut *self.edit);
+        let path = Bytes::from(self.path.clone());
+        let Edit { record, last, tag, in_runs, .. } = &mut *self.edit;
         match (*tag, in_runs) {
             (Some(tag), _) if counting::has_keyed(record, &path, tag) => {}
             (Some(tag), None) => counting::add_keyed(record, path, by, tag, last),
@@ -288,7 +289,8 @@ impl<T: Merge + Clone + Default + Serialize + DeserializeOwned> Mergeable for T 
     }
 
     fn store(&self, field: &mut FieldWriter<'_>) -> Result<(), FieldError> {
-        let (new, old) = (encode(self)?, merged::<T>(&field.reader())?);
+        let new = encode(self)?;
+        let old = merged::<T>(&field.reader())?;
         if new == old.as_ref().map_or_else(|| encode(&T::default()), encode)? {
             return Ok(());
         }

@@ -49,8 +49,10 @@ impl Replica {
     pub(super) fn hint_counts(&self) -> BTreeMap<NodeId, usize> {
         let mut counts = BTreeMap::new();
         let waiting = self.hints.iter().map(|(peer, keys)| (*peer, keys));
-        for (peer, keys) in waiting.chain(self.hints_in_flight()).filter(|(_, it)| !it.is_empty()) {
-            *counts.entry(peer).or_default() += keys.len();
+        for (peer, keys) in waiting.chain(self.hints_in_flight()) {
+            if !keys.is_empty() {
+                *counts.entry(peer).or_default() += keys.len();
+            }
         }
         counts
     }
@@ -65,15 +67,17 @@ impl Replica {
         let ready: Vec<NodeId> =
             self.hints.iter().filter(is_ready).map(|(peer, _)| *peer).collect();
         for peer in ready {
-            let (hints, mut keys, mut bytes) =
-                (self.hints.entry(peer).or_default(), BTreeSet::new(), 0);
+            let hints = self.hints.entry(peer).or_default();
+            let mut keys = BTreeSet::new();
+            let mut bytes = 0;
             while bytes < MESSAGE_BYTES
                 && let Some(key) = hints.pop_first()
             {
                 bytes += key.len() + self.store.get(&key).map_or(0, |stored| stored.bytes.len());
                 keys.insert(key);
             }
-            let (id, mut batch) = (self.next_id(), Batch::of_hints(keys, peer));
+            let id = self.next_id();
+            let mut batch = Batch::of_hints(keys, peer);
             self.send_batch(id, &mut batch, out);
             self.writes.sent.insert(id, batch);
         }

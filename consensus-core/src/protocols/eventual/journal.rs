@@ -137,7 +137,9 @@ impl Fact {
     /// Returns about how many bytes the fact takes in the journal.
     pub(super) fn size(&self) -> usize {
         match self {
-            Self::Records(records) => records.iter().map(|(key, it)| key.len() + it.len()).sum(),
+            Self::Records(records) => {
+                records.iter().map(|(key, record)| key.len() + record.len()).sum()
+            }
             Self::Progress(progress) => 512 + 16 * progress.rounds.closed.len(),
             Self::Hints(_, keys) | Self::Delivered(_, keys) => {
                 64 + keys.iter().map(Bytes::len).sum::<usize>()

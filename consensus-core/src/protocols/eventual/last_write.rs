@@ -29,12 +29,14 @@ impl<T> LastWrite<T> {
 
     /// Sets the value.
     pub fn set(&mut self, cx: &mut Cx, value: T) {
-        (self.value, self.is_written) = (Some(value), cx.is_eventual());
+        self.value = Some(value);
+        self.is_written = cx.is_eventual();
     }
 
     /// Removes the values that this replica has seen. A concurrent write survives.
     pub fn clear(&mut self, cx: &mut Cx) {
-        (self.value, self.is_written) = (None, cx.is_eventual());
+        self.value = None;
+        self.is_written = cx.is_eventual();
     }
 }
 

@@ -35,7 +35,8 @@ struct Changes<K> {
 
 impl<K> Default for Changes<K> {
     fn default() -> Self {
-        let (changed, created) = (BTreeSet::new(), BTreeSet::new());
+        let changed = BTreeSet::new();
+        let created = BTreeSet::new();
         Self { origin: Origin::default(), changed, created, has_removed: false }
     }
 }

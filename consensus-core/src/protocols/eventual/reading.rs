@@ -73,13 +73,16 @@ impl Replica {
 
     pub(super) fn wanted(&self, key: &Bytes, after: Option<&Context>) -> WantedKey {
         let mut context = self.store.record(key).context;
-        after.into_iter().for_each(|after| context.merge(after));
+        if let Some(after) = after {
+            context.merge(after);
+        }
         WantedKey { key: key.clone(), digest: self.store.digest(key), context }
     }
 
     /// Asks all peers for the changes that a call's session token names.
     pub(super) fn fetch(&mut self, call: &Call, out: &mut Vec<Effect>) {
-        let (id, wanted) = (self.next_id(), self.wanted(&call.key, call.request.after.as_ref()));
+        let id = self.next_id();
+        let wanted = self.wanted(&call.key, call.request.after.as_ref());
         for peer in self.others() {
             self.send(peer, Body::Read { id, first: 0, keys: vec![wanted.clone()] }, out);
         }
@@ -136,14 +139,17 @@ impl Replica {
         keys: Vec<WantedKey>,
         out: &mut Vec<Effect>,
     ) {
-        let (mut records, mut bytes, mut upto) = (Vec::new(), 0, first);
+        let mut records = Vec::new();
+        let mut bytes = 0;
+        let mut upto = first;
         for WantedKey { key, digest: theirs, context } in keys.into_iter().take(KEYS_MAX) {
             if bytes >= MESSAGE_BYTES {
                 break;
             }
             upto = upto.saturating_add(1);
             // The reader may have an item whose mark this replica has dropped.
-            let (mut record, known) = (self.store.record(&key), self.stability());
+            let mut record = self.store.record(&key);
+            let known = self.stability();
             record.context.add_stable(&context, known.stable, known.closed);
             let record = record.encode();
             if digest(&key, &record) != theirs {
@@ -173,7 +179,8 @@ impl Replica {
         let Some(mut read) = self.reads.sent.remove(&id) else { return };
         let (known, has_counted) = read.progress.entry(from).or_insert((0, true));
         if upto > *known {
-            (*known, *has_counted) = (upto, *has_counted && is_counted);
+            *known = upto;
+            *has_counted = *has_counted && is_counted;
             if upto < read.keys.len() {
                 self.ask(id, &read, vec![from], out);
             }
@@ -184,7 +191,7 @@ impl Replica {
     /// Sends a peer the records that are newer here than in its reply.
     fn repair(&mut self, peer: NodeId, theirs: Vec<(Bytes, Bytes)>, out: &mut Vec<Effect>) {
         let is_older = |(key, record): &(Bytes, Bytes)| {
-            self.store.get(key).is_some_and(|it| it.bytes != record)
+            self.store.get(key).is_some_and(|stored| stored.bytes != record)
         };
         let keys: Vec<Bytes> = theirs.into_iter().filter(is_older).map(|(key, _)| key).collect();
         if !keys.is_empty() {
@@ -201,9 +208,10 @@ impl Replica {
         out: &mut Vec<Effect>,
     ) {
         let token = self.store.get(&call.key).map(|stored| stored.token).unwrap_or_default();
-        match token <= self.journal.durable || self.journal.is_full {
-            true => self.answer(call.ticket, Ok(answered), out),
-            false => self.reads.unsynced.push((token, call.deadline, call.ticket, answered)),
+        if token <= self.journal.durable || self.journal.is_full {
+            self.answer(call.ticket, Ok(answered), out);
+        } else {
+            self.reads.unsynced.push((token, call.deadline, call.ticket, answered));
         }
     }
 

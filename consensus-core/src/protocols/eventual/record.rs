@@ -74,9 +74,10 @@ impl Record {
     pub(super) fn remove_under(&mut self, path: &[u8], last: &mut Dot) {
         let found = self.under(path).map(|(path, dot, item)| (path.clone(), dot, item.is_count()));
         for (path, dot, is_count) in found.collect::<Vec<_>>() {
-            match is_count {
-                true => counting::reset(self, &path, last),
-                false => drop(self.items.remove(&(path, dot))),
+            if is_count {
+                counting::reset(self, &path, last);
+            } else {
+                self.items.remove(&(path, dot));
             }
         }
     }
@@ -115,7 +116,8 @@ impl Record {
 
     /// Returns the number of additions that are items of their own.
     pub(super) fn keyed_additions(&self) -> usize {
-        self.items.values().filter(|it| matches!(it, Item::Count(CountItem::Keyed { .. }))).count()
+        let is_keyed = |item: &&Item| matches!(item, Item::Count(CountItem::Keyed { .. }));
+        self.items.values().filter(is_keyed).count()
     }
 
     /// Returns about how many bytes the data of one writer, or of all, takes without marks.
@@ -132,7 +134,7 @@ impl Record {
 
     /// Returns the times of all values that have one.
     pub(super) fn times(&self) -> impl Iterator<Item = HybridTime> {
-        self.items.values().filter_map(|item| Some(item.timed()?.0))
+        self.items.values().filter_map(Item::timed).map(|(time, _)| time)
     }
 }
 

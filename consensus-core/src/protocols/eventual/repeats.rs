@@ -53,9 +53,9 @@ impl Attempt {
     fn counts(&self, record: &Record, path: &Path) -> bool {
         match &self.in_runs {
             None => counting::has_keyed(record, path, self.tag),
-            Some((_, all)) => {
-                all.iter().any(|(of, it)| of == path && counting::has(record, path, it))
-            }
+            Some((_, additions)) => additions.iter().any(|(counter, addition)| {
+                counter == path && counting::has(record, path, addition)
+            }),
         }
     }
 }
@@ -98,22 +98,23 @@ impl Replica {
         let mut states = BTreeMap::<Bytes, (Record, BTreeMap<Path, Vec<Repeat>>)>::new();
         for key in std::mem::take(&mut self.repeated) {
             let mut all = Vec::from_iter(attempts(&self.store.record(&key)));
-            all.extend(attempts(
-                &whole_key(&key).map(|it| self.store.record(&it)).unwrap_or_default(),
-            ));
+            if let Some(whole) = whole_key(&key) {
+                all.extend(attempts(&self.store.record(&whole)));
+            }
             for attempt in &all {
                 let Some((state, additions)) = &attempt.in_runs else { continue };
-                let earlier =
-                    all.iter().filter(|it| it.tag == attempt.tag && it.rank() < attempt.rank());
+                let earlier = all
+                    .iter()
+                    .filter(|rival| rival.tag == attempt.tag && rival.rank() < attempt.rank());
                 let new = || (self.store.record(state), BTreeMap::new());
                 let (record, repeats) = states.entry(state.clone()).or_insert_with(new);
-                let mut dots = earlier.clone().chain([attempt]).filter_map(|it| it.dot);
+                let mut dots = earlier.clone().chain([attempt]).filter_map(|attempt| attempt.dot);
                 if !dots.all(|dot| self.has_seen(record, dot)) {
                     self.repeated.insert(key.clone());
                     continue;
                 }
                 for (path, repeat) in additions {
-                    if earlier.clone().any(|it| it.counts(record, path)) {
+                    if earlier.clone().any(|rival| rival.counts(record, path)) {
                         repeats.entry(path.clone()).or_default().push(*repeat);
                     }
                 }

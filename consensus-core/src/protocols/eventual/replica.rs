@@ -137,13 +137,17 @@ impl Replica {
         for (token, JournalRecord(fact)) in records {
             match fact {
                 Fact::Records(all) => {
-                    latest.extend(all.into_iter().map(|(k, it)| (k, (it, token))))
+                    for (key, record) in all {
+                        latest.insert(key, (record, token));
+                    }
                 }
                 Fact::Progress(progress) => self.progress = *progress,
                 Fact::Hints(peer, keys) => self.hints.entry(peer).or_default().extend(keys),
                 Fact::Delivered(peer, keys) => {
                     let hints = self.hints.entry(peer).or_default();
-                    keys.iter().for_each(|key| _ = hints.remove(key));
+                    for key in &keys {
+                        hints.remove(key);
+                    }
                 }
             }
         }
@@ -158,7 +162,8 @@ impl Replica {
 
     /// Consumes one input, and appends its effects to `out` in the order in which they must happen.
     pub fn step(&mut self, (now, wall): (Time, WallTime), input: Input, out: &mut Vec<Effect>) {
-        (self.now, self.wall) = (now, wall);
+        self.now = now;
+        self.wall = wall;
         match input {
             Input::Tick => self.on_tick(out),
             Input::Calls(calls) => self.on_calls(calls, out),
@@ -252,7 +257,8 @@ impl Replica {
         body: Body,
         out: &mut Vec<Effect>,
     ) {
-        let (view, round) = (self.progress.view.clone(), self.progress.rounds.number);
+        let view = self.progress.view.clone();
+        let round = self.progress.rounds.number;
         let message = Message { view, round, is_counted: self.is_counted(), body };
         if after <= self.journal.durable {
             out.push(Effect::Send(to, message));
@@ -310,12 +316,12 @@ impl Replica {
         out: &mut Vec<Effect>,
     ) -> bool {
         // A record with a later round names closed writers that this replica does not know yet.
-        let is_known = |it: &Record| it.context.folded <= self.progress.rounds.number;
+        let is_known = |record: &Record| record.context.folded <= self.progress.rounds.number;
         let Some(theirs) = Record::decode(bytes).ok().filter(is_known) else { return false };
         self.observe(&theirs);
         self.note_attempts_of_peer(key, &theirs);
-        let (mut record, Stability { stable, closed, bugs }) =
-            (self.store.record(key), self.stability());
+        let mut record = self.store.record(key);
+        let Stability { stable, closed, bugs } = self.stability();
         if !bugs.has(Mutant::StableDotsForgotten) {
             record.context.add_stable(&theirs.context, stable, closed);
         }
@@ -332,8 +338,12 @@ impl Replica {
     fn observe(&mut self, record: &Record) {
         let stability = self.stability();
         let open: Vec<Dot> = record.context.dots().filter(|dot| !stability.has(*dot)).collect();
-        open.into_iter().for_each(|dot| self.seen.raise(dot.writer, dot.number));
-        record.times().for_each(|time| _ = self.clock.receive(self.wall, time));
+        for dot in open {
+            self.seen.raise(dot.writer, dot.number);
+        }
+        for time in record.times() {
+            _ = self.clock.receive(self.wall, time);
+        }
     }
 
     /// Drops from a record what is stable. Returns whether later rounds can drop more.
@@ -370,7 +380,7 @@ impl Replica {
         is_pending: bool,
     ) {
         self.note_attempts(key, record);
-        let stored = Some(stored).filter(|_| !self.is_obsolete(record));
+        let stored = if self.is_obsolete(record) { None } else { Some(stored) };
         self.store.set(key, stored, is_pending);
     }
 

@@ -53,6 +53,24 @@ pub(super) struct Round {
     propose_at: Time,
 }
 
+/// How far this replica has come with its pulls from the other voters of the present view.
+struct PulledVoters {
+    /// The number of other voters.
+    others: usize,
+    /// How many of them this replica has pulled from.
+    pulled: usize,
+    /// How many of those counted when it pulled.
+    counted: usize,
+}
+
+/// A report that a replica has made in the present view.
+struct Reported<'a> {
+    node: NodeId,
+    /// The round in which the replica made the report.
+    round: u64,
+    report: &'a Report,
+}
+
 impl Replica {
     pub(super) fn on_metadata(
         &mut self,
@@ -62,12 +80,15 @@ impl Replica {
     ) {
         let Metadata { view, rounds, seed } = metadata;
         self.round.target = target;
-        // An earlier release may have stored the founders for a group that never began with them.
-        let own = &mut self.progress.view;
-        if own.number == 0 && view.as_ref().is_some_and(|it| it != own && !it.voters.is_empty()) {
-            own.voters.clear();
+        if let Some(view) = view {
+            // An earlier release may have stored the founders for a group that never began with
+            // them.
+            let stored = &mut self.progress.view;
+            if stored.number == 0 && view != *stored && !view.voters.is_empty() {
+                stored.voters.clear();
+            }
+            self.adopt_view(view, out);
         }
-        view.into_iter().for_each(|view| self.adopt_view(view, out));
         if rounds.number <= self.progress.rounds.number {
             return;
         }
@@ -82,36 +103,43 @@ impl Replica {
     }
 
     pub(super) fn adopt_view(&mut self, view: View, out: &mut Vec<Effect>) {
-        let own = &self.progress.view;
-        if view.number <= own.number && !own.voters.is_empty() || view.voters.is_empty() {
+        let current = &self.progress.view;
+        if view.number <= current.number && !current.voters.is_empty() || view.voters.is_empty() {
             return;
         }
         self.hints.retain(|peer, _| view.has(*peer));
         self.peers.retain(|peer, _| view.has(*peer));
         self.progress.view = view;
         self.view_token = self.persist_progress(out);
-        (self.round.finished, self.round.last_finished) = (0, None);
+        self.round.finished = 0;
+        self.round.last_finished = None;
         self.hasten_pulls();
     }
 
     /// Returns the last pull from a peer, if it began in the present view.
     fn pulled_from(&self, peer: NodeId) -> Option<Pulled> {
-        self.peers.get(&peer)?.pulled.filter(|it| it.view == self.progress.view.number)
+        self.peers.get(&peer)?.pulled.filter(|pull| pull.view == self.progress.view.number)
     }
 
-    /// Returns how many other voters there are, how many of them this replica has pulled from, and
-    /// how many of these counted.
-    fn pulled_voters(&self) -> (usize, usize, usize) {
+    fn pulled_voters(&self) -> PulledVoters {
         let voters = self.progress.view.voters.keys().filter(|node| **node != self.config.node);
-        let pulled: Vec<Pulled> = voters.clone().filter_map(|it| self.pulled_from(*it)).collect();
-        (voters.count(), pulled.len(), pulled.iter().filter(|it| it.is_counted).count())
+        let pulls: Vec<Pulled> =
+            voters.clone().filter_map(|node| self.pulled_from(*node)).collect();
+        PulledVoters {
+            others: voters.count(),
+            pulled: pulls.len(),
+            counted: pulls.iter().filter(|pull| pull.is_counted).count(),
+        }
     }
 
     /// Returns a time since which this replica has pulled from enough peers to make a quorum.
     pub(super) fn complete_until(&self) -> Option<Time> {
-        let began = |node: &NodeId| match *node == self.config.node {
-            true => self.is_counted().then_some(self.now),
-            false => self.pulled_from(*node).filter(|it| it.is_counted).map(|it| it.began),
+        let began = |node: &NodeId| {
+            if *node == self.config.node {
+                return self.is_counted().then_some(self.now);
+            }
+            let pull = self.pulled_from(*node)?;
+            pull.is_counted.then_some(pull.began)
         };
         let mut times: Vec<Time> = self.progress.view.voters.keys().filter_map(began).collect();
         times.sort_unstable();
@@ -140,32 +168,49 @@ impl Replica {
 
     /// Lets this replica count, and finishes the round, if it has pulled from enough peers.
     fn review_pulls(&mut self, out: &mut Vec<Effect>) {
-        let (others, pulled, counted) = self.pulled_voters();
+        self.start_counting_if_copied(out);
+        self.finish_round_if_pulled(out);
+    }
+
+    /// Lets this voter count once it has pulled from all other voters, or from a majority of them
+    /// that counted.
+    fn start_counting_if_copied(&mut self, out: &mut Vec<Effect>) {
+        let PulledVoters { others, pulled, counted } = self.pulled_voters();
         let is_hasty = self.config.bugs.has(Mutant::CopiedFromOne) && pulled > 0;
         let is_voter = self.progress.view.voters.contains_key(&self.config.node);
-        if is_voter && !self.is_counted() && (2 * counted > others || pulled == others || is_hasty)
-        {
+        let has_copied = 2 * counted > others || pulled == others || is_hasty;
+        if is_voter && !self.is_counted() && has_copied {
             self.progress.copied_in = self.progress.view.number;
             self.view_token = self.persist_progress(out);
         }
-        let (round, others) = (self.progress.rounds.number, self.others());
+    }
+
+    /// Finishes the round once this replica has pulled from every other replica in it.
+    fn finish_round_if_pulled(&mut self, out: &mut Vec<Effect>) {
+        let round = self.progress.rounds.number;
+        let others = self.others();
         let any_round = self.config.bugs.has(Mutant::EarlierPullCounts);
         let is_done = |peer: &&NodeId| {
-            self.pulled_from(**peer).is_some_and(|it| it.round == round || any_round)
+            self.pulled_from(**peer).is_some_and(|pull| pull.round == round || any_round)
         };
         if self.round.last_finished == Some(round)
             || !self.are_enough(others.iter().filter(is_done).count() + 1)
         {
             return;
         }
-        (self.round.finished, self.round.last_finished) = (self.round.finished + 1, Some(round));
+        self.round.finished += 1;
+        self.round.last_finished = Some(round);
         let before = std::mem::replace(&mut self.progress.stable, self.progress.rounds.stable());
         let Progress { stable, rounds, .. } = &self.progress;
-        self.seen.retain(|writer| rounds.closed.get(writer).is_none_or(|it| *it > stable.folded));
+        self.seen.retain(|writer| {
+            let closed_in = rounds.closed.get(writer);
+            closed_in.is_none_or(|round| *round > stable.folded)
+        });
         let is_new = |closed: &u64| (before.folded + 1..=stable.folded).contains(closed);
         self.sweep.begin(rounds.closed.values().any(is_new));
         self.persist_progress(out);
-        (self.round.report_at, self.reads.has_merged) = (self.now, true);
+        self.round.report_at = self.now;
+        self.reads.has_merged = true;
     }
 
     /// Returns whether so many replicas are enough for a round.
@@ -175,7 +220,7 @@ impl Replica {
     }
 
     fn report(&self) -> Report {
-        let (others, _, counted) = self.pulled_voters();
+        let PulledVoters { others, counted, .. } = self.pulled_voters();
         let stability = self.stability();
         let seen = Context { vector: self.seen.clone(), folded: 0 };
         Report {
@@ -185,7 +230,7 @@ impl Replica {
             pulled: self
                 .others()
                 .into_iter()
-                .filter(|it| self.pulled_from(*it).is_some())
+                .filter(|peer| self.pulled_from(*peer).is_some())
                 .collect(),
             is_synced: self.is_counted() && 2 * (counted + 1) > others + 1,
             has_finished: self.round.last_finished == Some(self.progress.rounds.number),
@@ -207,7 +252,8 @@ impl Replica {
         if self.now >= self.round.report_at {
             self.review_pulls(out);
             self.round.report_at = self.now + self.config.sync_every;
-            let (report, after) = (self.report(), self.journal.latest());
+            let report = self.report();
+            let after = self.journal.latest();
             for peer in self.others() {
                 self.send_after(after, peer, Body::Report(report.clone()), out);
             }
@@ -229,59 +275,74 @@ impl Replica {
     /// Proposes the next view or the end of the round, if the reports allow it.
     fn propose(&mut self, out: &mut Vec<Effect>) {
         let Progress { view, rounds, .. } = &self.progress;
-        let own = self.report();
+        let own_report = self.report();
         let peers = self.peers.iter().filter_map(|(node, peer)| {
             let (report, (sent_in, round), _) = peer.report.as_ref()?;
-            (*sent_in == view.number).then_some((*node, report, *round))
+            (*sent_in == view.number).then_some(Reported { node: *node, round: *round, report })
         });
-        let reports: Vec<_> = peers.chain([(self.config.node, &own, rounds.number)]).collect();
+        let local = Reported { node: self.config.node, round: rounds.number, report: &own_report };
+        let reports: Vec<_> = peers.chain([local]).collect();
         let command = self.next_view(&reports).or_else(|| self.end_of_round(&reports));
         // This replica's own progress must be durable, as that in the reports of its peers is.
-        if let Some(command) = command.filter(|_| self.progress_token <= self.journal.durable) {
+        if let Some(command) = command
+            && self.progress_token <= self.journal.durable
+        {
             self.round.propose_at = self.now + self.config.sync_every;
             out.push(Effect::Propose(command));
         }
     }
 
-    fn next_view(&self, reports: &[(NodeId, &Report, u64)]) -> Option<MetadataCommand> {
-        let (view, target) = (&self.progress.view, &self.round.target);
-        let lowest = reports.iter().map(|(_, report, _)| report.version).min();
-        let common = lowest.filter(|_| reports.len() == view.replicas().count());
-        let version = common.map_or(view.version, |common| common.max(view.version));
-        let next = view.toward(target, version).filter(|_| !target.voters.is_empty())?;
-        let synced = reports.iter().filter(|(_, report, _)| report.is_synced).count();
+    /// Returns the next step toward the target members, once the present view has settled.
+    fn next_view(&self, reports: &[Reported<'_>]) -> Option<MetadataCommand> {
+        let view = &self.progress.view;
+        let target = &self.round.target;
+        if target.voters.is_empty() {
+            return None;
+        }
+        let have_all_reported = reports.len() == view.replicas().count();
+        let version = match reports.iter().map(|reported| reported.report.version).min() {
+            Some(lowest) if have_all_reported => lowest.max(view.version),
+            Some(_) | None => view.version,
+        };
+        let next = view.toward(target, version)?;
+        let synced = reports.iter().filter(|reported| reported.report.is_synced).count();
         // If a majority is removed, the voters that stay can only get what they have themselves.
         let staying = || view.voters.keys().filter(|node| target.voters.contains(node));
         let has_pulled = |node: &NodeId| {
-            let report = reports.iter().find(|(from, ..)| from == node);
-            report
-                .is_some_and(|(_, it, _)| staying().all(|of| of == node || it.pulled.contains(of)))
+            let Some(reported) = reports.iter().find(|reported| reported.node == *node) else {
+                return false;
+            };
+            staying().all(|peer| peer == node || reported.report.pulled.contains(peer))
         };
         let is_settled = 2 * synced > view.voters.len() || staying().all(has_pulled);
         is_settled.then_some(MetadataCommand::SetView(next))
     }
 
-    fn end_of_round(&self, reports: &[(NodeId, &Report, u64)]) -> Option<MetadataCommand> {
-        let (view, round) = (self.progress.view.number, self.progress.rounds.number);
-        let finished = reports.iter().filter(|(_, it, of)| it.has_finished && *of == round);
-        let (mut seen, mut writers, mut count) =
-            (VersionVector::default(), BTreeSet::<Writer>::new(), 0);
+    /// Returns the command that ends the round, if all have finished it and another is wanted.
+    fn end_of_round(&self, reports: &[Reported<'_>]) -> Option<MetadataCommand> {
+        let view = self.progress.view.number;
+        let round = self.progress.rounds.number;
+        let finished = reports
+            .iter()
+            .filter(|reported| reported.report.has_finished && reported.round == round);
+        let mut seen = VersionVector::default();
+        let mut writers = BTreeSet::<Writer>::new();
+        let mut count = 0;
         let mut is_wanted = false;
-        for (_, report, _) in finished {
+        for Reported { report, .. } in finished {
             seen.merge(&report.seen);
             writers.insert(report.writer);
-            (count, is_wanted) = (count + 1, is_wanted || report.wants_round);
+            count += 1;
+            is_wanted |= report.wants_round;
         }
         // A writer that has ended is still to be closed.
         let stable = self.progress.rounds.stable().vector;
         is_wanted |= stable.iter().any(|(writer, _)| !writers.contains(writer));
         let seen = Context { vector: seen, folded: 0 };
-        (is_wanted && self.are_enough(count)).then_some(MetadataCommand::EndRound {
-            view,
-            round,
-            seen,
-            writers,
-        })
+        if !is_wanted || !self.are_enough(count) {
+            return None;
+        }
+        Some(MetadataCommand::EndRound { view, round, seen, writers })
     }
 
     /// Returns the wall time of each replica, as far as this one knows it.
@@ -302,7 +363,8 @@ impl Replica {
 
     pub(super) fn clocks_ahead(&self) -> Vec<NodeId> {
         let agreed = self.agreed_time().unwrap_or(self.wall);
-        let ahead = self.clocks().filter(|(_, it)| it.since(agreed) > self.config.clock_error_max);
+        let ahead =
+            self.clocks().filter(|(_, wall)| wall.since(agreed) > self.config.clock_error_max);
         ahead.map(|(node, _)| node).collect()
     }
 }

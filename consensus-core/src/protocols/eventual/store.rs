@@ -101,6 +101,25 @@ pub(super) struct Store {
     pub(super) attempts: usize,
 }
 
+/// What one key adds to the store's hashes and totals.
+#[derive(Default)]
+struct Footprint {
+    digest: u64,
+    bytes: usize,
+    attempts: usize,
+}
+
+impl Footprint {
+    fn of(key: &[u8], stored: Option<&Stored>) -> Self {
+        let Some(stored) = stored else { return Self::default() };
+        Self {
+            digest: stored.digest,
+            bytes: key.len() + stored.bytes.len(),
+            attempts: usize::from(key.first() == Some(&ATTEMPT)),
+        }
+    }
+}
+
 impl Store {
     pub(super) fn len(&self) -> usize {
         self.records.len()
@@ -124,32 +143,29 @@ impl Store {
         // A key from a message must not keep that message in memory.
         let position = position(&Bytes::copy_from_slice(key));
         let hash = position.0;
-        match is_pending && new.is_some() {
-            true => self.pending.insert(position.clone()),
-            false => self.pending.remove(&position),
-        };
+        if is_pending && new.is_some() {
+            self.pending.insert(position.clone());
+        } else {
+            self.pending.remove(&position);
+        }
         let new = new.map(|(bytes, token)| Stored { digest: digest(key, &bytes), bytes, token });
-        let measure = |stored: Option<&Stored>| {
-            let is_attempt = usize::from(key.first() == Some(&ATTEMPT));
-            stored.map_or((0, 0, 0), |it| (it.digest, key.len() + it.bytes.len(), is_attempt))
-        };
-        let added = measure(new.as_ref());
+        let added = Footprint::of(key, new.as_ref());
         let name = position.1.clone();
         let old = match new {
             Some(new) => self.records.insert(position, new),
             None => self.records.remove(&position),
         };
-        let removed = measure(old.as_ref());
-        if added.1 == 0 {
+        let removed = Footprint::of(key, old.as_ref());
+        if added.bytes == 0 {
             self.states.remove(&name);
         } else if old.is_none() && name.first() == Some(&STATE) {
             self.states.insert(name);
         }
-        self.bytes = self.bytes + added.1 - removed.1;
-        self.attempts = self.attempts + added.2 - removed.2;
+        self.bytes = self.bytes + added.bytes - removed.bytes;
+        self.attempts = self.attempts + added.attempts - removed.attempts;
         for number in (0..=KEPT_DEPTH).map(|depth| Branch::of(hash, depth).number()) {
             let before = self.hashes.get(number).copied().unwrap_or_default();
-            self.hashes.insert(number, before ^ added.0 ^ removed.0);
+            self.hashes.insert(number, before ^ added.digest ^ removed.digest);
         }
     }
 

@@ -82,7 +82,8 @@ impl Replica {
 
     fn sweep_key(&mut self, key: &Bytes, out: &mut Vec<Effect>) {
         let Some(token) = self.store.get(key).map(|stored| stored.token) else { return };
-        let (mut record, mut last) = (self.store.record(key), self.last);
+        let mut record = self.store.record(key);
+        let mut last = self.last;
         let is_pending = self.tidy(&mut record);
         if self.may_fold() {
             for path in record.counters() {
@@ -91,7 +92,8 @@ impl Replica {
         }
         if key.first() == Some(&ATTEMPT)
             && let Some(written) = record.times().max()
-            && let Some(now) = self.agreed_time().filter(|_| self.is_first_trusted())
+            && let Some(now) = self.agreed_time()
+            && self.is_first_trusted()
             && now.since(written.wall) > self.config.key_lifetime
         {
             record.items.clear();

@@ -87,9 +87,12 @@ impl FromStr for SessionToken {
     fn from_str(text: &str) -> Result<Self, InvalidSessionToken> {
         let merged = || {
             let mut parts = text.strip_prefix('s')?.split('-');
-            let (scope, folded) = (parse_hex(parts.next()?)?, parse_hex(parts.next()?)?);
+            let scope = parse_hex(parts.next()?)?;
+            let folded = parse_hex(parts.next()?)?;
             let mut context = Context { folded, ..Context::default() };
-            parts.try_for_each(|part| parse_dot(part).map(|dot| context.add(dot)))?;
+            for part in parts {
+                context.add(parse_dot(part)?);
+            }
             Some(Position::Merged { scope, context })
         };
         let logged = || text.parse().ok().map(Position::Logged);

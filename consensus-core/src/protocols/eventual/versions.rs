@@ -101,7 +101,8 @@ impl<T: Serialize + DeserializeOwned> Mergeable for Versions<T> {
 
     fn store(&self, field: &mut FieldWriter<'_>) -> Result<(), FieldError> {
         field.check(self.origin, "`put(cx, value, &context)` and `remove(cx, &context)`")?;
-        let (path, record) = (Bytes::from(field.path.clone()), &mut field.edit.record);
+        let path = Bytes::from(field.path.clone());
+        let record = &mut field.edit.record;
         let stored = record.at(&path).filter(|(_, item)| item.value().is_some());
         let stored: BTreeSet<Dot> = stored.map(|(dot, _)| dot).collect();
         if self.values.len() > SIBLINGS_MAX.max(stored.len()) {
@@ -140,7 +141,11 @@ pub(super) fn parse_dot(text: &str) -> Option<Dot> {
 }
 
 pub(super) fn parse_hex(text: &str) -> Option<u64> {
-    u64::from_str_radix(text, 16).ok().filter(|_| !text.starts_with('+'))
+    // `from_str_radix` would accept this sign.
+    if text.starts_with('+') {
+        return None;
+    }
+    u64::from_str_radix(text, 16).ok()
 }
 
 impl FromStr for VersionContext {

@@ -68,6 +68,9 @@ impl View {
         next.voters.extend(joining.map(|node| (*node, self.number + 1)));
         let others = target.voters.union(&target.learners).copied();
         next.learners = others.filter(|node| !next.voters.contains_key(node)).collect();
-        (next != *self && !next.voters.is_empty()).then(|| Self { number: self.number + 1, ..next })
+        if next == *self || next.voters.is_empty() {
+            return None;
+        }
+        Some(Self { number: self.number + 1, ..next })
     }
 }

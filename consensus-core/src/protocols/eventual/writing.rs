@@ -71,7 +71,7 @@ impl Replica {
     pub(super) fn share(&mut self, key: &Bytes) {
         if self.writes.open.keys.insert(key.clone()) {
             self.writes.open_bytes +=
-                key.len() + self.store.get(key).map_or(0, |it| it.bytes.len());
+                key.len() + self.store.get(key).map_or(0, |stored| stored.bytes.len());
         }
     }
 
@@ -95,7 +95,8 @@ impl Replica {
             return;
         }
         let mut batch = std::mem::take(&mut self.writes.open);
-        (self.writes.open_bytes, batch.token) = (0, self.journal.latest());
+        self.writes.open_bytes = 0;
+        batch.token = self.journal.latest();
         // The detector may be wrong, so a caller that needs peers does not rely on it.
         let needs_peers = batch.waiters.iter().any(|waiter| waiter.level > Level::One);
         for peer in self.others() {
@@ -190,10 +191,10 @@ impl Replica {
     fn review_batch(&mut self, id: RequestId, mut batch: Batch, out: &mut Vec<Effect>) {
         let bugs = self.config.bugs;
         let is_durable = batch.token <= self.journal.durable || bugs.has(Mutant::OwnDiskAssumed);
-        let own = is_durable.then(|| (self.config.node, self.is_counted()));
+        let local_copy = is_durable.then(|| (self.config.node, self.is_counted()));
         for waiter in std::mem::take(&mut batch.waiters) {
             let peers = batch.stored.iter().map(|(peer, is_counted)| (*peer, *is_counted));
-            let stored = self.count(waiter.level, peers.chain(own));
+            let stored = self.count(waiter.level, peers.chain(local_copy));
             let needed = self.progress.view.needed(waiter.level);
             if stored >= needed {
                 self.answer(waiter.ticket, Ok(waiter.answered), out);
@@ -227,7 +228,8 @@ impl Replica {
     /// Sends a batch again while it has callers. Otherwise its keys become hints.
     fn retry_batch(&mut self, id: RequestId, batch: &mut Batch, out: &mut Vec<Effect>) {
         batch.missing.retain(|peer| self.progress.view.has(*peer));
-        let size = |key: &Bytes| key.len() + self.store.get(key).map_or(0, |it| it.bytes.len());
+        let size =
+            |key: &Bytes| key.len() + self.store.get(key).map_or(0, |stored| stored.bytes.len());
         let fits = batch.keys.iter().map(size).sum::<usize>() <= BATCH_BYTES_MAX;
         if fits && !batch.waiters.is_empty() {
             // The view may have new replicas, and a replica may count by now.

@@ -66,7 +66,8 @@ impl Encode for Ballot {
 
 impl Decode for Ballot {
     fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
-        let (era, round) = (Index(take_u64(input)?), Round(take_u64(input)?));
+        let era = Index(take_u64(input)?);
+        let round = Round(take_u64(input)?);
         let node = NodeId::new(take_u64(input)?).ok_or(DecodeError::Invalid("node of a ballot"))?;
         Ok(Self { era, round, node })
     }

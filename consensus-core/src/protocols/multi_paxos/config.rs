@@ -231,7 +231,8 @@ impl Config {
 
     /// Returns how many slots or bytes of commands make a snapshot due.
     pub(super) fn snapshot_thresholds(&self) -> SnapshotThresholds {
-        let (entries, bytes) = (self.snapshot_entries, self.snapshot_bytes);
+        let entries = self.snapshot_entries;
+        let bytes = self.snapshot_bytes;
         SnapshotThresholds { entries, bytes, node: self.id }
     }
 
@@ -304,7 +305,8 @@ impl Builder {
     /// the current voters.
     #[must_use]
     pub fn quorum_sizes(mut self, prepare: Option<usize>, accept: Option<usize>) -> Self {
-        (self.config.prepare, self.config.accept) = (prepare, accept);
+        self.config.prepare = prepare;
+        self.config.accept = accept;
         self
     }
 

@@ -95,7 +95,7 @@ impl Observer {
         mirror.waiting.clear();
         mirror.leads = None;
         mirror.applied = match process.role(LEARNER) {
-            Some(Role::Learner(learner)) => learner.snapshot().map_or(Index::ZERO, |it| it.index),
+            Some(Role::Learner(learner)) => learner.snapshot().map_or(Index::ZERO, |cut| cut.index),
             Some(_) | None => Index::ZERO,
         };
         self.check_nothing_forgotten(process)
@@ -145,7 +145,8 @@ impl Observer {
                 Effect::Apply(decided) => self.applied(node, decided)?,
                 Effect::Snapshot(Order::Restore(snapshot)) => {
                     let mirror = self.mirrors.entry(node).or_default();
-                    let (slot, after) = (snapshot.index, mirror.applied);
+                    let slot = snapshot.index;
+                    let after = mirror.applied;
                     // A node that has lost its state may install the same snapshot again.
                     if slot < after {
                         return Err(Violation::Order { node, slot, after });
@@ -170,10 +171,13 @@ impl Observer {
         if leads.is_some() && leads < before {
             return Err(Violation::Promise { node, what: "leads an earlier ballot than before" });
         }
-        match leads.filter(|_| leads > before) {
-            Some(ballot) if !self.is_promised(ballot) => Err(Violation::Unpromised { ballot }),
-            Some(_) | None => Ok(()),
+        if let Some(ballot) = leads
+            && leads > before
+            && !self.is_promised(ballot)
+        {
+            return Err(Violation::Unpromised { ballot });
         }
+        Ok(())
     }
 
     /// Returns whether a quorum of the configuration under which a ballot proposes has durably
@@ -235,7 +239,8 @@ impl Observer {
     fn applied(&mut self, node: NodeId, decided: &[Decided]) -> Result<(), Violation> {
         let mirror = self.mirrors.entry(node).or_default();
         for Decided { index, command, .. } in decided {
-            let (slot, after) = (*index, mirror.applied);
+            let slot = *index;
+            let after = mirror.applied;
             if slot != after.next() {
                 return Err(Violation::Order { node, slot, after });
             }
@@ -296,7 +301,8 @@ impl Observer {
                 return Err(Violation::OneValue { ballot, slot });
             }
             decree.holders.insert(node);
-            let (holders, membership) = (decree.holders.clone(), decree.membership.clone());
+            let holders = decree.holders.clone();
+            let membership = decree.membership.clone();
             if !self.is_chosen(ballot, &holders) {
                 continue;
             }
@@ -305,7 +311,9 @@ impl Observer {
                     return Err(Violation::Agreement { slot, ballot });
                 }
                 Some((first, _)) if *first <= ballot => continue,
-                Some(_) | None => drop(self.chosen.insert(slot, (ballot, value))),
+                Some(_) | None => {
+                    self.chosen.insert(slot, (ballot, value));
+                }
             }
             self.configured(slot, ballot, membership)?;
             // Check the values that later ballots have already proposed.
@@ -408,7 +416,9 @@ impl Observer {
             if later.is_some_and(|later| self.has_durable_quorum(later)) {
                 break;
             }
-            needed.extend(later.map(|_| membership.clone()));
+            if later.is_some() {
+                needed.push(membership.clone());
+            }
             later = Some(*era);
         }
         proposed.chain(needed).collect()
@@ -416,7 +426,7 @@ impl Observer {
 
     /// Returns whether a quorum of a configuration has all slots up to it in durable snapshots.
     fn has_durable_quorum(&self, era: Index) -> bool {
-        let keeps = |node: &NodeId| self.mirrors.get(node).is_some_and(|it| it.base >= era);
+        let keeps = |node: &NodeId| self.mirrors.get(node).is_some_and(|mirror| mirror.base >= era);
         self.configurations.get(&era).is_some_and(|membership| {
             let kept = membership.voters().voters().filter(keeps).count();
             kept >= self.quorums(membership).accept()

@@ -171,7 +171,8 @@ impl LogProtocol for ColocatedRoles<Role> {
                 format!("accepted {ballot} from {first}: {}, chosen {chosen}", described(values))
             }
             Record::Forgotten { upto, promised, .. } => {
-                let promised = promised.map_or_else(|| "nothing".to_owned(), |it| it.to_string());
+                let promised =
+                    promised.map_or_else(|| "nothing".to_owned(), |ballot| ballot.to_string());
                 format!("forgotten up to {upto}, promised {promised}")
             }
             Record::Snapshot(cut) => format!("snapshot up to {}", cut.index),
@@ -216,7 +217,7 @@ fn describe(message: &Message) -> String {
         }
         Message::HeartbeatReply { ballot, round, promise, .. } => {
             let promise =
-                promise.map_or_else(String::new, |it| format!(", refuses others for {it:?}"));
+                promise.map_or_else(String::new, |time| format!(", refuses others for {time:?}"));
             format!("HeartbeatReply {ballot} round {round}{promise}")
         }
         Message::Heard { ballot } => format!("Heard {ballot}"),

@@ -364,7 +364,9 @@ impl Message {
     /// Returns whether `from` could have sent this to `to` under the protocol. The content may
     /// still be wrong.
     pub(super) fn is_plausible(&self, from: NodeId, to: NodeId) -> bool {
-        let sound = |value: &Value| value.membership().is_none_or(|it| !it.voters().is_empty());
+        let sound = |value: &Value| {
+            value.membership().is_none_or(|membership| !membership.voters().is_empty())
+        };
         let fits = |first: &Index, values: &Values| {
             let inside = first.0.saturating_add(values.len() as u64) <= SLOT_MAX.0;
             *first > Index::ZERO && inside && values.iter().all(sound)

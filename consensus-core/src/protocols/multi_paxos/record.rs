@@ -82,7 +82,9 @@ impl Encode for Record {
                 out.push(4);
                 put_u64(out, upto.0);
                 out.push(u8::from(promised.is_some()));
-                promised.iter().for_each(|ballot| ballot.encode(out));
+                if let Some(ballot) = promised {
+                    ballot.encode(out);
+                }
                 put_u32(out, chosen.len() as u32);
                 for (ballot, slot) in chosen {
                     ballot.encode(out);
@@ -109,7 +111,8 @@ impl Decode for Record {
                 values: take_values(input)?,
             }),
             4 => {
-                let (upto, has_promised) = (Index(take_u64(input)?), take_bool(input)?);
+                let upto = Index(take_u64(input)?);
+                let has_promised = take_bool(input)?;
                 let promised = if has_promised { Some(Ballot::decode(input)?) } else { None };
                 let mut chosen = Vec::new();
                 for _ in 0..take_u32(input)? {

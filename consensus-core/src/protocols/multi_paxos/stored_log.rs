@@ -18,7 +18,10 @@ pub(super) fn read(records: impl Iterator<Item = Record>) -> StoredLog {
     let mut log = StoredLog::default();
     for record in records {
         match record {
-            Record::Snapshot(cut) => (log.after, log.snapshot_term) = (cut.index, cut.term),
+            Record::Snapshot(cut) => {
+                log.after = cut.index;
+                log.snapshot_term = cut.term;
+            }
             Record::Accepted { ballot, first, values, .. } => {
                 for (slot, value) in (first.0..).zip(values.iter()) {
                     let command = match value {

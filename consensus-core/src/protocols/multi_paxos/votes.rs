@@ -213,7 +213,8 @@ impl Votes {
         first: Index,
         bytes_max: usize,
     ) -> (Vec<Vote>, Index) {
-        let (mut votes, mut bytes) = (Vec::new(), 0);
+        let mut votes = Vec::new();
+        let mut bytes = 0;
         for run in self.from(first) {
             for (slot, value) in (run.first.0..).map(Index).zip(run.values()) {
                 if bytes >= bytes_max {
@@ -262,9 +263,11 @@ mod tests {
         for seed in 0..200 {
             let mut random = ChaCha8Rng::seed_from_u64(seed);
             let mut below = |limit: u64| random.next_u64() % limit;
-            let (mut votes, mut map) = (Votes::default(), BTreeMap::new());
+            let mut votes = Votes::default();
+            let mut map = BTreeMap::new();
             for round in 1..40 {
-                let (first, values) = (Index(1 + below(40)), batch(round, below(9)));
+                let first = Index(1 + below(40));
+                let values = batch(round, below(9));
                 for (slot, value) in (first.0..).zip(values.iter()) {
                     if Index(slot) > votes.base() {
                         map.insert(Index(slot), (ballot(round), value.clone()));
@@ -278,10 +281,10 @@ mod tests {
                 }
                 let start = Index(1 + below(30));
                 let (page, upto) = votes.page(start, 33 * 5);
-                let read = page.iter().map(|it| (it.slot, (it.ballot, it.value.clone())));
+                let read = page.iter().map(|vote| (vote.slot, (vote.ballot, vote.value.clone())));
                 let known = map.range(start..=upto.max(start.previous().max(start)));
                 let known = known.filter(|(slot, _)| **slot <= upto);
-                let known: Vec<_> = known.map(|(slot, it)| (*slot, it.clone())).collect();
+                let known: Vec<_> = known.map(|(slot, vote)| (*slot, vote.clone())).collect();
                 assert_eq!(read.collect::<Vec<_>>(), known, "seed {seed}");
                 assert!(page.len() <= 6 && (upto < votes.last() || page.len() <= 6));
             }

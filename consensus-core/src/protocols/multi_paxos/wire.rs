@@ -51,7 +51,9 @@ pub(super) fn values_bytes(values: &[Value]) -> usize {
 /// Appends the number of values, then the values.
 pub(super) fn put_values(out: &mut Vec<u8>, values: &[Value]) {
     put_u32(out, values.len() as u32);
-    values.iter().for_each(|value| value.encode(out));
+    for value in values {
+        value.encode(out);
+    }
 }
 
 /// Reads what [`put_values`] wrote.
@@ -97,7 +99,9 @@ fn take_index(input: &mut Bytes) -> Result<Index, DecodeError> {
 }
 
 fn put_slots(out: &mut Vec<u8>, slots: &[Index]) {
-    slots.iter().for_each(|slot| put_u64(out, slot.0));
+    for slot in slots {
+        put_u64(out, slot.0);
+    }
 }
 
 impl Encode for Message {
@@ -126,7 +130,9 @@ impl Encode for Message {
                 ballot.encode(out);
                 put_slots(out, &[*first]);
                 out.push(u8::from(transfer.is_some()));
-                transfer.iter().for_each(|told| told.encode(out));
+                if let Some(told) = transfer {
+                    told.encode(out);
+                }
             }
             Self::Accept { ballot, first, values, chosen } => {
                 out.push(3);
@@ -156,7 +162,9 @@ impl Encode for Message {
                 ballot.encode(out);
                 put_slots(out, &[*first, *upto, *last, *base]);
                 put_u32(out, votes.len() as u32);
-                votes.iter().for_each(|vote| vote.encode(out));
+                for vote in votes {
+                    vote.encode(out);
+                }
             }
             Self::Nack { ballot, promised } => {
                 out.push(9);
@@ -173,7 +181,9 @@ impl Encode for Message {
                 ballot.encode(out);
                 put_u64(out, *round);
                 out.push(u8::from(promise.is_some()));
-                promise.iter().for_each(|promise| put_duration(out, *promise));
+                if let Some(promise) = promise {
+                    put_duration(out, *promise);
+                }
                 put_slots(out, &[*known, *base]);
             }
             Self::Heard { ballot } => {
@@ -250,7 +260,9 @@ impl Encode for Message {
                 snapshot.encode(out);
                 put_u32(out, *part);
                 out.push(u8::from(bytes.is_some()));
-                bytes.iter().for_each(|bytes| put_bytes(out, bytes));
+                if let Some(bytes) = bytes {
+                    put_bytes(out, bytes);
+                }
             }
         }
     }
@@ -271,13 +283,15 @@ impl Decode for Message {
         Ok(match tag {
             1 => Self::Canvass { ballot: Ballot::decode(input)? },
             2 => {
-                let (ballot, first) = (Ballot::decode(input)?, take_index(input)?);
+                let ballot = Ballot::decode(input)?;
+                let first = take_index(input)?;
                 let transfer = if take_bool(input)? { Some(Ballot::decode(input)?) } else { None };
                 Self::Prepare { ballot, first, transfer }
             }
             3 | 17 => {
                 let ballot = Ballot::decode(input)?;
-                let (first, chosen) = (take_index(input)?, take_index(input)?);
+                let first = take_index(input)?;
+                let chosen = take_index(input)?;
                 let values = take_values(input)?;
                 if tag == 3 {
                     Self::Accept { ballot, first, values, chosen }
@@ -294,9 +308,11 @@ impl Decode for Message {
             6 => Self::Forget { upto: take_index(input)? },
             7 => Self::Support { ballot: Ballot::decode(input)?, chosen: take_index(input)? },
             8 => {
-                let (ballot, first) = (Ballot::decode(input)?, take_index(input)?);
-                let (upto, last, base) =
-                    (take_index(input)?, take_index(input)?, take_index(input)?);
+                let ballot = Ballot::decode(input)?;
+                let first = take_index(input)?;
+                let upto = take_index(input)?;
+                let last = take_index(input)?;
+                let base = take_index(input)?;
                 let count = take_count(input, VOTE_BYTES_MIN)?;
                 let mut votes = Vec::with_capacity(count);
                 for _ in 0..count {
@@ -311,9 +327,11 @@ impl Decode for Message {
                 last: take_index(input)?,
             },
             11 => {
-                let (ballot, round) = (Ballot::decode(input)?, take_u64(input)?);
+                let ballot = Ballot::decode(input)?;
+                let round = take_u64(input)?;
                 let promise = if take_bool(input)? { Some(take_duration(input)?) } else { None };
-                let (known, base) = (take_index(input)?, take_index(input)?);
+                let known = take_index(input)?;
+                let base = take_index(input)?;
                 Self::HeartbeatReply { ballot, round, promise, known, base }
             }
             12 => Self::Heard { ballot: Ballot::decode(input)? },
@@ -328,7 +346,8 @@ impl Decode for Message {
             16 => Self::TakeOver { ballot: Ballot::decode(input)? },
             18 => Self::Chosen { ballot: Ballot::decode(input)?, upto: take_index(input)? },
             19 => {
-                let (ballot, upto) = (Ballot::decode(input)?, take_index(input)?);
+                let ballot = Ballot::decode(input)?;
+                let upto = take_index(input)?;
                 let count = take_count(input, TICKET_BYTES)?;
                 let mut tickets = Vec::with_capacity(count);
                 for _ in 0..count {
@@ -338,13 +357,15 @@ impl Decode for Message {
             }
             20 => Self::Learn { first: take_index(input)?, state: take_bool(input)? },
             21 => {
-                let (first, chosen) = (take_index(input)?, take_index(input)?);
+                let first = take_index(input)?;
+                let chosen = take_index(input)?;
                 Self::Learned { first, values: take_values(input)?, chosen }
             }
             22 => Self::Offer { snapshot: SnapshotId::decode(input)? },
             23 => Self::Fetch { snapshot: SnapshotId::decode(input)?, part: take_u32(input)? },
             24 => {
-                let (snapshot, part) = (SnapshotId::decode(input)?, take_u32(input)?);
+                let snapshot = SnapshotId::decode(input)?;
+                let part = take_u32(input)?;
                 let bytes = if take_bool(input)? { Some(take_bytes(input)?) } else { None };
                 Self::Part { snapshot, part, bytes }
             }

@@ -29,7 +29,8 @@ impl State {
     }
 
     fn is_valid_request(&self, request: &Request) -> bool {
-        let (config, body) = (&self.config, &request.body);
+        let config = &self.config;
+        let body = &request.body;
         let is_replica = config.keyring().is_replica(body.client.key);
         let has_valid_commands = || {
             body.commands.iter().all(|entry| self.is_allowed(entry, is_replica))
@@ -57,10 +58,13 @@ impl State {
             self.on_wrong_time();
             return false;
         }
-        let ids: BTreeSet<_> = requests.iter().map(|it| (it.body.client, it.body.number)).collect();
-        (1..=REQUEST_BYTES_MAX).contains(&batch.size())
-            && ids.len() == requests.len()
-            && requests.iter().all(|it| self.pool.contains(it) || self.is_valid_request(it))
+        let ids: BTreeSet<_> =
+            requests.iter().map(|request| (request.body.client, request.body.number)).collect();
+        let fits = (1..=REQUEST_BYTES_MAX).contains(&batch.size());
+        let are_distinct = ids.len() == requests.len();
+        // The requests in the pool are verified already.
+        let is_valid = |request| self.pool.contains(request) || self.is_valid_request(request);
+        fits && are_distinct && requests.iter().all(is_valid)
     }
 
     /// Returns whether a client may put this entry into the log. No single replica may move the
@@ -94,8 +98,8 @@ impl State {
                     | EffectCommand::RetryLetter(_)
                     | EffectCommand::DropLetter(_) => false,
                 },
-                Some(GroupCommand::KeyLifetime(it)) => {
-                    is_replica && it == self.config.byzantine.key_lifetime
+                Some(GroupCommand::KeyLifetime(lifetime)) => {
+                    is_replica && lifetime == self.config.byzantine.key_lifetime
                 }
                 Some(
                     GroupCommand::Advance { .. }

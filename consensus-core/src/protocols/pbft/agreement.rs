@@ -35,10 +35,10 @@ impl State {
                 return;
             }
         }
-        let Some(batch) = batch.filter(|it| it.digest() == digest && self.is_valid_batch(it))
-        else {
+        let Some(batch) = batch else { return };
+        if batch.digest() != digest || !self.is_valid_batch(&batch) {
             return;
-        };
+        }
         self.store_batch(sequence, digest, batch, out);
         self.persist(Record::Accepted(proposed.clone()), out);
         self.accept(&proposed, out);
@@ -55,7 +55,8 @@ impl State {
         let vote = (!self.is_primary()).then(|| self.config.sign(Prepare(proposed.body)));
         let now = self.now;
         let Some(slot) = self.slot(proposed.body.sequence) else { return };
-        (slot.accepted, slot.accepted_at) = (Some(proposed.clone()), now);
+        slot.accepted = Some(proposed.clone());
+        slot.accepted_at = now;
         if let Some(vote) = vote {
             slot.add_prepare(vote.clone());
             self.send_all(&Message::Prepare(vote), out);
@@ -69,8 +70,9 @@ impl State {
         // A vote that adds nothing is not worth the verification of its signature.
         let is_redundant = self.slots.get(&sequence).is_some_and(|slot| {
             let is_prepared =
-                slot.prepared.as_ref().is_some_and(|it| it.pre_prepare.body == vote.body.0);
-            slot.votes_of(vote.signer).0.map_or(is_prepared, |known| known.body == vote.body)
+                slot.prepared.as_ref().is_some_and(|proof| proof.pre_prepare.body == vote.body.0);
+            let (known_prepare, _) = slot.votes_of(vote.signer);
+            known_prepare.map_or(is_prepared, |known| known.body == vote.body)
         });
         // The proposal is the vote of the primary (PBFT-P02).
         let is_backup = vote.signer != self.config.primary(view);
@@ -132,7 +134,10 @@ impl State {
         let needed = self.config.quorum();
         let needed = needed - usize::from(self.config.has_bug(Mutant::CommitQuorumOffByOne));
         let is_open = sequence > self.executed && !self.decisions.contains_key(&sequence);
-        let Some(slot) = self.slots.get(&sequence).filter(|_| is_open) else { return };
+        if !is_open {
+            return;
+        }
+        let Some(slot) = self.slots.get(&sequence) else { return };
         let Some(proof) = slot.prove_decided(needed) else { return };
         self.adapt_timeout(self.now.since(slot.accepted_at));
         self.store_decision(sequence, proof, out);

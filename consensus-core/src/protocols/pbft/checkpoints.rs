@@ -46,8 +46,10 @@ pub(super) struct Checkpoints {
     /// The snapshots on this replica's disk.
     pub(super) snapshots: SortedMap<SnapshotId, PartDigests>,
     pub(super) host_state: HostState,
-    /// The commands and bytes since the last checkpoint.
-    growth: (u64, usize),
+    /// The number of commands since the last checkpoint.
+    new_commands: u64,
+    /// The number of bytes since the last checkpoint.
+    new_bytes: usize,
     /// Whether the host has requested a checkpoint.
     pub(super) is_wanted: bool,
     next_request: Time,
@@ -70,8 +72,10 @@ impl Checkpoints {
     }
 
     pub(super) fn count_batch(&mut self, batch: &Batch) {
-        self.growth.0 += batch.requests.iter().map(|it| it.body.commands.len() as u64).sum::<u64>();
-        self.growth.1 += batch.size() + DECISION_BYTES;
+        for request in &batch.requests {
+            self.new_commands += request.body.commands.len() as u64;
+        }
+        self.new_bytes += batch.size() + DECISION_BYTES;
     }
 
     pub(super) fn votes_of(&self, replica: NodeId) -> impl Iterator<Item = &Signed<Checkpoint>> {
@@ -90,8 +94,14 @@ impl Checkpoints {
 impl State {
     /// Returns whether this replica's next request asks for a checkpoint.
     pub(super) fn request_checkpoint_if_due(&mut self) -> bool {
-        let Checkpoints { growth: (commands, bytes), is_wanted, next_request, saving, .. } =
-            &self.checkpoints;
+        let Checkpoints {
+            new_commands: commands,
+            new_bytes: bytes,
+            is_wanted,
+            next_request,
+            saving,
+            ..
+        } = &self.checkpoints;
         let limits = &self.config.log;
         let is_due =
             (*is_wanted || *commands >= limits.snapshot_entries || *bytes >= limits.snapshot_bytes)
@@ -107,7 +117,8 @@ impl State {
     /// Takes a snapshot after the last executed batch.
     pub(super) fn take_checkpoint(&mut self, out: &mut Effects<Pbft>) {
         let checkpoints = &mut self.checkpoints;
-        checkpoints.growth = (0, 0);
+        checkpoints.new_commands = 0;
+        checkpoints.new_bytes = 0;
         if checkpoints.saving.len() >= SAVING_MAX || self.executed < checkpoints.latest.sequence() {
             return;
         }
@@ -131,12 +142,13 @@ impl State {
 
     /// Handles that the digest of a snapshot is known. The replica signs it if it has taken it.
     pub(super) fn on_snapshot_hashed(&mut self, snapshot: SnapshotId, out: &mut Effects<Pbft>) {
-        let (sequence, checkpoints) = (Sequence(snapshot.term), &mut self.checkpoints);
+        let sequence = Sequence(snapshot.term);
+        let checkpoints = &mut self.checkpoints;
         let is_own = checkpoints.saving.contains(&sequence);
         checkpoints.saving.retain(|saving| *saving != sequence);
         // After a restart with another release, the digest may differ from the one that was signed.
         let is_new =
-            checkpoints.votes_of(self.config.id()).all(|own| own.body.sequence() < sequence);
+            checkpoints.votes_of(self.config.id()).all(|vote| vote.body.sequence() < sequence);
         if is_own
             && is_new
             && let Some(state) = checkpoints.snapshots.get(&snapshot).and_then(PartDigests::root)
@@ -154,7 +166,7 @@ impl State {
     pub(super) fn on_checkpoint(&mut self, vote: Signed<Checkpoint>, out: &mut Effects<Pbft>) {
         let sequence = vote.body.sequence();
         let known =
-            self.checkpoints.votes_of(vote.signer).find(|it| it.body.sequence() == sequence);
+            self.checkpoints.votes_of(vote.signer).find(|known| known.body.sequence() == sequence);
         match known.cloned() {
             Some(known) if known.body == vote.body => {}
             Some(known) => self.on_evidence(Evidence::Checkpoints(known, vote), out),
@@ -173,11 +185,11 @@ impl State {
             if self.config.has_bug(Mutant::CheckpointOfOne) { 1 } else { self.config.quorum() };
         let Checkpoints { votes, tables, latest, .. } = &mut self.checkpoints;
         let votes = || votes.values().filter_map(|votes| votes.get(&sequence));
-        let equal = |body: Checkpoint| votes().filter(move |it| it.body == body).take(needed);
+        let equal = |body: Checkpoint| votes().filter(move |vote| vote.body == body).take(needed);
         if sequence > latest.sequence()
             && let Some(vote) = votes().find(|vote| equal(vote.body).count() == needed)
             && let Some(clients) =
-                tables.get(&sequence).filter(|it| it.digest() == vote.body.clients)
+                tables.get(&sequence).filter(|table| table.digest() == vote.body.clients)
         {
             *latest = StableCheckpoint {
                 checkpoints: equal(vote.body).cloned().collect(),
@@ -201,7 +213,8 @@ impl State {
     pub(super) fn adopt_latest(&mut self, out: &mut Effects<Pbft>) {
         let checkpoints = &self.checkpoints;
         let Some(proven) = checkpoints.latest.checkpoint().copied() else { return };
-        let (sequence, is_lost) = (proven.sequence(), checkpoints.host_state == HostState::Lost);
+        let sequence = proven.sequence();
+        let is_lost = checkpoints.host_state == HostState::Lost;
         let digest = checkpoints.snapshots.get(&proven.snapshot).and_then(PartDigests::root);
         if digest != Some(proven.state) || sequence == checkpoints.stable.sequence() && !is_lost {
             return;
@@ -235,15 +248,18 @@ impl State {
         self.decisions = self.decisions.split_off(&kept);
         self.batches = self.batches.split_off(&kept);
         self.checkpoints.tables.retain(|sequence, _| *sequence > proof.sequence());
-        (self.checkpoints.latest, self.checkpoints.stable) = (proof.clone(), proof);
+        self.checkpoints.latest = proof.clone();
+        self.checkpoints.stable = proof;
     }
 
     /// Continues the execution from the stable checkpoint.
     pub(super) fn reset_to_stable(&mut self) {
         let stable = &self.checkpoints.stable;
-        self.index =
-            stable.checkpoint().map_or(self.config.log.restored_index, |it| it.snapshot.index);
-        (self.executed, self.clients) = (stable.sequence(), stable.clients.clone());
+        self.index = stable
+            .checkpoint()
+            .map_or(self.config.log.restored_index, |checkpoint| checkpoint.snapshot.index);
+        self.executed = stable.sequence();
+        self.clients = stable.clients.clone();
     }
 
     /// Removes old snapshots, unless the durable records may still begin at one of them.
@@ -255,8 +271,9 @@ impl State {
         let unstable =
             snapshots.keys().rev().filter(|id| id.term > latest.sequence().0).take(UNSTABLE_MAX);
         let unhashed = snapshots.keys().filter(|id| saving.contains(&Sequence(id.term)));
-        let proven =
-            [&*stable, &*latest].into_iter().filter_map(|it| Some(&it.checkpoint()?.snapshot));
+        let proven = [&*stable, &*latest]
+            .into_iter()
+            .filter_map(|proof| Some(&proof.checkpoint()?.snapshot));
         let used: Vec<SnapshotId> = proven.chain(unstable).chain(unhashed).copied().collect();
         snapshots.retain(|id, _| used.contains(id));
         out.push(Effect::Snapshot(Order::Prune { used }));

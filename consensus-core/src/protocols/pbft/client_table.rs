@@ -75,25 +75,28 @@ impl ClientTable {
         let KeyEntry { evicted, instances } = self.keys.entry(request.client.key).or_default();
         if instances.len() >= INSTANCES_MAX
             && !instances.contains_key(&request.client.instance)
-            && let Some((time, oldest)) = instances.iter().map(|(id, it)| (it.time, *id)).min()
+            && let Some((time, oldest)) =
+                instances.iter().map(|(id, instance)| (instance.time, *id)).min()
         {
             instances.remove(&oldest);
             *evicted = time.max(*evicted);
         }
         let instance = instances.entry(request.client.instance).or_default();
-        (instance.number, instance.time) = (request.number, request.time.max(instance.time));
+        instance.number = request.number;
+        instance.time = request.time.max(instance.time);
     }
 
     pub(super) fn add_session(&mut self, client: ClientId, session: u64) {
         let entry = self.keys.get_mut(&client.key);
-        if let Some(instance) = entry.and_then(|it| it.instances.get_mut(&client.instance)) {
+        if let Some(instance) = entry.and_then(|entry| entry.instances.get_mut(&client.instance)) {
             instance.sessions.insert(0, session);
             instance.sessions.truncate(SESSIONS_MAX);
         }
     }
 
     pub(super) fn has_session(&self, client: ClientId, session: u64) -> bool {
-        let instance = self.keys.get(&client.key).and_then(|it| it.instances.get(&client.instance));
+        let Some(entry) = self.keys.get(&client.key) else { return false };
+        let instance = entry.instances.get(&client.instance);
         instance.is_some_and(|instance| instance.sessions.contains(&session))
     }
 

@@ -105,9 +105,10 @@ impl Config {
 
     /// Returns how many replicas are a quorum.
     pub fn quorum(&self) -> usize {
-        match self.has_bug(Mutant::QuorumOfThreeFPlusOne) {
-            true => 2 * self.keyring().faulty_max() + 1,
-            false => self.keyring().quorum(),
+        if self.has_bug(Mutant::QuorumOfThreeFPlusOne) {
+            2 * self.keyring().faulty_max() + 1
+        } else {
+            self.keyring().quorum()
         }
     }
 

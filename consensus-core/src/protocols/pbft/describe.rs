@@ -26,7 +26,9 @@ pub(super) fn message(message: &Message) -> String {
             format!("Checkpoint {} {:?}", vote.body.snapshot, vote.body.state)
         }
         Message::Stable(proof) => format!("Stable {}", proof.sequence().0),
-        Message::Suspect(it) => format!("Suspect: {} wants view {}", it.signer, it.body.0.0),
+        Message::Suspect(suspect) => {
+            format!("Suspect: {} wants view {}", suspect.signer, suspect.body.0.0)
+        }
         Message::ViewChange(change) => format!("ViewChange {}", view_change(&change.body)),
         Message::NewView(begun) => format!("NewView {}", new_view(&begun.body)),
         Message::Progress(Progress { view, has_begun, executed, watermark, stable }) => format!(
@@ -39,7 +41,7 @@ pub(super) fn message(message: &Message) -> String {
         ),
         Message::FetchDecisions(after) => format!("FetchDecisions after {}", after.0),
         Message::Decisions(all) => {
-            let first = all.first().map(|it| decided(&it.proof)).unwrap_or_default();
+            let first = all.first().map(|decision| decided(&decision.proof)).unwrap_or_default();
             format!("Decisions: {} from {first}", all.len())
         }
         Message::FetchBatch(sequence, digest) => format!("FetchBatch {digest:?} at {}", sequence.0),
@@ -86,7 +88,9 @@ impl Evidence {
     /// Describes the two messages, in a line each.
     pub fn messages(&self) -> [String; 2] {
         let messages = match self.clone() {
-            Self::PrePrepares(one, two) => [one, two].map(|it| Message::PrePrepare(it, None)),
+            Self::PrePrepares(one, two) => {
+                [one, two].map(|proposed| Message::PrePrepare(proposed, None))
+            }
             Self::Prepares(one, two) => [one, two].map(Message::Prepare),
             Self::Commits(one, two) => [one, two].map(Message::Commit),
             Self::Checkpoints(one, two) => [one, two].map(Message::Checkpoint),

@@ -70,10 +70,12 @@ impl State {
     }
 
     fn execute_request(&mut self, request: &Request, out: &mut Effects<Pbft>) {
-        let own = self.calls.in_flight.take_if(|own| own.request == *request);
-        let signed_at = own.as_ref().map(|own| own.signed_at);
-        let (commands, reads) =
-            own.map_or_else(|| self.remote_tickets(request), |own| (own.commands, own.reads));
+        let own_request = self.calls.in_flight.take_if(|sent| sent.request == *request);
+        let signed_at = own_request.as_ref().map(|sent| sent.signed_at);
+        let (commands, reads) = match own_request {
+            Some(sent) => (sent.commands, sent.reads),
+            None => self.remote_tickets(request),
+        };
         let mut tickets = commands.into_iter();
         let mut entries = Vec::with_capacity(request.body.commands.len());
         for command in &request.body.commands {
@@ -90,8 +92,12 @@ impl State {
         if !entries.is_empty() {
             out.push(Effect::Apply(entries));
         }
-        reads.into_iter().for_each(|ticket| out.push(Effect::ReadReady { ticket, at: self.index }));
-        self.calls.confirmed = signed_at.map(|at| (at, self.index)).or(self.calls.confirmed);
+        for ticket in reads {
+            out.push(Effect::ReadReady { ticket, at: self.index });
+        }
+        if let Some(signed_at) = signed_at {
+            self.calls.confirmed = Some((signed_at, self.index));
+        }
     }
 
     /// Returns tickets for the commands and the queries of a remote client. Another replica needs

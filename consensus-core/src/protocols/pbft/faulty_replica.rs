@@ -96,19 +96,21 @@ impl Liar {
 
     /// Returns the message for a victim: the twin of a batch, or a vote for it.
     fn equivocate(&self, message: &Message) -> Option<Message> {
-        let other =
-            |it: PrePrepare| Some(PrePrepare { digest: *self.twins.get(&it.digest)?, ..it });
+        let for_twin = |proposal: PrePrepare| {
+            let digest = *self.twins.get(&proposal.digest)?;
+            Some(PrePrepare { digest, ..proposal })
+        };
         if let Message::PrePrepare(proposed, Some(batch)) = message {
             return Some(Message::PrePrepare(
-                self.config.sign(other(proposed.body)?),
+                self.config.sign(for_twin(proposed.body)?),
                 Some(twin(batch)),
             ));
         }
         if let Message::Prepare(vote) = message {
-            return Some(Message::Prepare(self.config.sign(Prepare(other(vote.body.0)?))));
+            return Some(Message::Prepare(self.config.sign(Prepare(for_twin(vote.body.0)?))));
         }
         let Message::Commit(vote) = message else { return None };
-        Some(Message::Commit(self.config.sign(Commit(other(vote.body.0)?))))
+        Some(Message::Commit(self.config.sign(Commit(for_twin(vote.body.0)?))))
     }
 
     /// Returns the messages that replace a correct one; `None` if the lie does not apply to it.
@@ -118,8 +120,9 @@ impl Liar {
             Forger { config: &self.config, random: &mut self.random, requests: &self.requests };
         match lie {
             Incident::Silence | Incident::Omission => Some(Vec::new()),
-            Incident::TargetedOmission => is_victim.then(Vec::new),
-            Incident::Equivocation => Some(vec![is_victim.then(|| self.equivocate(message))??]),
+            Incident::TargetedOmission | Incident::Equivocation if !is_victim => None,
+            Incident::TargetedOmission => Some(Vec::new()),
+            Incident::Equivocation => Some(vec![self.equivocate(message)?]),
             Incident::Forgery => forger.forge(message),
             Incident::Mutation => Some(vec![forger.mutate(message)?]),
             Incident::BadViewChange => Some(vec![forger.change_view_message(message)?]),
@@ -164,9 +167,11 @@ impl FaultyReplica<Message> for Liar {
             out.extend(self.delayed.pop_front());
         }
         let lie = self.draw_rare_lie(&message).or_else(|| self.draw_lie());
-        let told = lie.and_then(|lie| self.tell(lie, to, &message));
-        let lie = lie.filter(|_| told.is_some());
-        out.extend(told.unwrap_or_else(|| vec![message]).into_iter().map(|message| (to, message)));
+        let Some(told) = lie.and_then(|lie| self.tell(lie, to, &message)) else {
+            out.push((to, message));
+            return None;
+        };
+        out.extend(told.into_iter().map(|message| (to, message)));
         lie
     }
 }

@@ -112,8 +112,8 @@ impl Forger<'_> {
             Message::Executed(vote) => {
                 Message::Executed(config.sign(Executed(Sequence(self.near(vote.body.0.0)))))
             }
-            Message::Suspect(it) => {
-                Message::Suspect(config.sign(Suspect(View(self.near(it.body.0.0)))))
+            Message::Suspect(suspect) => {
+                Message::Suspect(config.sign(Suspect(View(self.near(suspect.body.0.0)))))
             }
             Message::Progress(own) if self.random.happens(300_000) => {
                 Message::Suspect(config.sign(Suspect(own.view.next())))
@@ -154,8 +154,8 @@ impl Forger<'_> {
                 2 => change.view = View(self.near(change.view.0)),
                 _ => {
                     let proposal = &mut change.prepared.first_mut()?.pre_prepare.body;
-                    (proposal.view, proposal.digest) =
-                        (View(change.view.0.checked_sub(1)?), Batch::null());
+                    proposal.view = View(change.view.0.checked_sub(1)?);
+                    proposal.digest = Batch::null();
                 }
             }
             return Some(Message::ViewChange(self.config.sign(change)));
@@ -198,7 +198,10 @@ impl Forger<'_> {
             batch.requests.push(self.requests.first()?.clone());
             return Some(vec![self.propose(proposed.body, batch)]);
         }
-        let request = matches!(message, Message::Progress(_)).then(|| self.bad_request())??;
+        if !matches!(message, Message::Progress(_)) {
+            return None;
+        }
+        let request = self.bad_request()?;
         Some(vec![Message::Request(request), message.clone()])
     }
 

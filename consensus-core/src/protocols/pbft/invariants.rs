@@ -59,10 +59,11 @@ impl Observer {
         let node = state.config.id();
         match record {
             Record::Accepted(proposed) => return Ok(vec![Fact::Accepted(proposed.body)]),
-            Record::ViewChange(own) => return Ok(vec![Fact::View(own.body.view)]),
+            Record::ViewChange(change) => return Ok(vec![Fact::View(change.body.view)]),
             Record::Stable(proof) => return Ok(vec![Fact::Decided(proof.sequence())]),
             Record::NewView(begun) => {
-                let accepted = begun.body.pre_prepares.iter().map(|it| Fact::Accepted(it.body));
+                let accepted =
+                    begun.body.pre_prepares.iter().map(|proposed| Fact::Accepted(proposed.body));
                 return Ok([Fact::View(begun.body.view)].into_iter().chain(accepted).collect());
             }
             Record::Prepared(proof) => return Ok(vec![Fact::Prepared(proof.pre_prepare.body)]),
@@ -72,8 +73,9 @@ impl Observer {
                 return Ok(vec![Fact::Decided(proposal.sequence)]);
             }
             Record::Batch(_, batch) => {
+                let verifier = state.config.verifier();
                 let is_signed =
-                    batch.requests.iter().all(|it| state.config.verifier().is_signed_request(it));
+                    batch.requests.iter().all(|request| verifier.is_signed_request(request));
                 require(is_signed, || {
                     format!("{node} accepts a request that no client has signed")
                 })?;
@@ -112,12 +114,12 @@ impl Observer {
             return Ok(());
         }
         let contradiction = |vote: &Signed<Commit>| {
-            let first = earlier
-                .iter()
-                .find(|it| it.signer == vote.signer && it.body.0.view == proposal.view)?;
+            let mut of_signer = earlier.iter().filter(|commit| commit.signer == vote.signer);
+            let first = of_signer.find(|commit| commit.body.0.view == proposal.view)?;
             Some(Evidence::Commits(first.clone(), vote.clone()).to_string())
         };
-        let (new, known) = (describe::proposal(&proposal), describe::proposal(known));
+        let new = describe::proposal(&proposal);
+        let known = describe::proposal(known);
         let what = format!("{node} decides {new}, but another replica has decided {known}");
         Err(Broken { what, evidence: commits.iter().filter_map(contradiction).collect() })
     }
@@ -203,7 +205,8 @@ impl Judge<Pbft> for Observer {
                 && let Some(old) = self.decided.get(&new.sequence)
             {
                 require(new.view <= old.view || new.digest == old.digest, || {
-                    let (new, old) = (describe::proposal(&new), describe::proposal(old));
+                    let new = describe::proposal(&new);
+                    let old = describe::proposal(old);
                     format!("{node} accepts {new}, although {old} was decided")
                 })?;
             }

@@ -53,7 +53,7 @@ impl Keyring {
             return Err(KeyringError::Clients);
         }
         let all: BTreeMap<_, _> =
-            replicas.values().chain(clients).map(|it| (it.id(), *it)).collect();
+            replicas.values().chain(clients).map(|key| (key.id(), *key)).collect();
         if all.len() < replicas.len() + clients.len() {
             return Err(KeyringError::SharedKey);
         }

@@ -163,7 +163,8 @@ mod tests {
         assert_eq!(PublicKey::from_bytes(&identity), None);
         // The same point as the identity, with its coordinate plus the prime.
         let mut unreduced = [0xff; 32];
-        (unreduced[0], unreduced[31]) = (0xee, 0x7f);
+        unreduced[0] = 0xee;
+        unreduced[31] = 0x7f;
         assert!(!is_reduced(&unreduced));
         assert_eq!(PublicKey::from_bytes(&unreduced), None);
     }

@@ -60,7 +60,8 @@ impl State {
     }
 
     fn refusal_of(&self, command: &[u8]) -> Option<SubmitError> {
-        let (waiting, limits) = (self.calls.commands.len(), &self.config.log);
+        let waiting = self.calls.commands.len();
+        let limits = &self.config.log;
         if count_fitting([command.len()], REQUEST_BYTES_MAX) == 0 || !self.is_allowed(command, true)
         {
             return Some(SubmitError::Unsupported);
@@ -107,19 +108,20 @@ impl State {
 
     /// Sends the waiting calls to the primary, unless a request is in flight.
     pub(super) fn send_own_request(&mut self, out: &mut Effects<Pbft>) {
-        let Some(time) = self.wall_time().filter(|_| self.calls.in_flight.is_none()) else {
+        let Some(time) = self.wall_time() else { return };
+        if self.calls.in_flight.is_some() {
             return;
-        };
+        }
         let wants_checkpoint = self.request_checkpoint_if_due();
         let calls = &mut self.calls;
         if calls.commands.is_empty() && calls.reads.is_empty() && !wants_checkpoint {
             return;
         }
-        let lengths = calls.commands.iter().map(|it| it.command.len());
+        let lengths = calls.commands.iter().map(|call| call.command.len());
         let count =
             count_fitting(lengths, self.config.batch_bytes()).max(1).min(calls.commands.len());
         let (tickets, commands): (Vec<_>, Vec<_>) =
-            calls.commands.drain(..count).map(|it| (it.ticket, it.command)).unzip();
+            calls.commands.drain(..count).map(|call| (call.ticket, call.command)).unzip();
         calls.bytes -= commands.iter().map(|command| command.len()).sum::<usize>();
         calls.number += 1;
         // With a slow clock, the request would seem to have expired.
@@ -127,14 +129,16 @@ impl State {
             RequestBody::new(self.config.client(), calls.number, time.max(self.clients.time));
         let request =
             self.config.signer().sign_request(RequestBody { commands, wants_checkpoint, ..body });
-        let (signed_at, reads) = (self.now, mem::take(&mut calls.reads));
+        let signed_at = self.now;
+        let reads = mem::take(&mut calls.reads);
         calls.in_flight =
             Some(OwnRequest { request: request.clone(), signed_at, commands: tickets, reads });
         self.pool.add(request.clone(), self.now);
-        match self.has_begun() {
-            true => self.send_to_primary(&request, out),
+        if self.has_begun() {
+            self.send_to_primary(&request, out);
+        } else {
             // This replica may have left its view alone. The others then keep their primary.
-            false => self.send_all(&Message::Request(request), out),
+            self.send_all(&Message::Request(request), out);
         }
     }
 
@@ -148,7 +152,7 @@ impl State {
     /// or may be part of a snapshot that it has restored: the host sends those commands again.
     pub(super) fn remove_stale_requests(&mut self, out: &mut Effects<Pbft>) {
         self.pool.remove_stale(&self.clients, self.now);
-        let stale = self.calls.in_flight.take_if(|own| !self.clients.is_fresh(&own.request.body));
+        let stale = self.calls.in_flight.take_if(|sent| !self.clients.is_fresh(&sent.request.body));
         let Some(OwnRequest { commands, reads, .. }) = stale else { return };
         for ticket in commands {
             out.push(Effect::Answer { ticket, error: SubmitError::LeadershipLost });

@@ -45,7 +45,7 @@ impl LogProtocol for Pbft {
             Fault::MembershipChange,
         ];
         let faults: Faults =
-            Profile::All.faults().iter().filter(|it| !lacks.contains(it)).collect();
+            Profile::All.faults().iter().filter(|fault| !lacks.contains(fault)).collect();
         // PBFT joins requests itself, so the server sends no batches.
         [Incident::KeyLimit, Incident::WritePause, Incident::Digest, Incident::LentState]
             .into_iter()

@@ -195,7 +195,8 @@ impl Seated for Pbft {
     }
 
     fn status(state: &State, role: &'static str) -> Status {
-        let snapshot = state.stable().checkpoint().map(|it| it.snapshot.index).unwrap_or_default();
+        let checkpoint = state.stable().checkpoint();
+        let snapshot = checkpoint.map(|stable| stable.snapshot.index).unwrap_or_default();
         Status {
             role,
             leader: (state.has_begun() && state.reaches_quorum()).then(|| state.primary()),
@@ -240,7 +241,11 @@ impl State {
                 self.clock = Some((self.now, wall));
                 self.on_tick(out);
             }
-            Control::Read(reads) => reads.into_iter().for_each(|read| self.on_read(read, out)),
+            Control::Read(reads) => {
+                for read in reads {
+                    self.on_read(read, out);
+                }
+            }
             Control::Request(request) => self.on_request(request),
             Control::Admin(ticket) => {
                 out.push(Effect::Answer { ticket, error: SubmitError::Unsupported })

@@ -28,15 +28,17 @@ impl Beginning {
     /// watermark (PBFT-P06).
     pub(super) fn of(config: &Config, view: View, view_changes: &[Signed<ViewChange>]) -> Self {
         let changes = || view_changes.iter().map(|signed| &signed.body);
-        let watermark = changes().map(|it| &it.watermark).max_by_key(|it| it.sequence());
+        let watermark =
+            changes().map(|change| &change.watermark).max_by_key(|proof| proof.sequence());
         let watermark = watermark.cloned().unwrap_or_default();
         let mut latest: SortedMap<Sequence, PrePrepare> = SortedMap::new();
         for proof in changes().flat_map(|change| &change.prepared) {
             let proposal = proof.pre_prepare.body;
             let known = latest.entry(proposal.sequence).or_insert(proposal);
-            let replaces = match config.has_bug(Mutant::EarliestViewWins) {
-                true => proposal.view < known.view,
-                false => proposal.view > known.view,
+            let replaces = if config.has_bug(Mutant::EarliestViewWins) {
+                proposal.view < known.view
+            } else {
+                proposal.view > known.view
             };
             if replaces {
                 *known = proposal;
@@ -45,8 +47,8 @@ impl Beginning {
         let last = latest.keys().next_back().copied().unwrap_or_default();
         let open = watermark.sequence().next().0..=last.0;
         let proposals = open.map(Sequence).map(|sequence| {
-            let known =
-                latest.get(&sequence).filter(|_| !config.has_bug(Mutant::PreparedForgotten));
+            let forgets = config.has_bug(Mutant::PreparedForgotten);
+            let known = if forgets { None } else { latest.get(&sequence) };
             // Nothing can have been decided where nothing was prepared.
             let digest = known.map_or_else(Batch::null, |proposal| proposal.digest);
             PrePrepare { view, sequence, digest }
@@ -64,14 +66,17 @@ impl Config {
             && signers.len() == view_changes.len()
             && signers.len() == self.quorum()
             && self.is_signed(signed)
-            && view_changes.iter().all(|it| it.body.view == *view && self.is_valid_view_change(it));
+            && view_changes
+                .iter()
+                .all(|change| change.body.view == *view && self.is_valid_view_change(change));
         if !is_valid {
             return None;
         }
         let beginning = Beginning::of(self, *view, view_changes);
-        let is_signed = |it: &Signed<PrePrepare>| it.signer == signed.signer && self.is_signed(it);
-        let is_equal = pre_prepares.len() == beginning.proposals.len()
-            && pre_prepares.iter().zip(&beginning.proposals).all(|(it, own)| it.body == *own);
+        let is_signed = |proposed: &Signed<PrePrepare>| {
+            proposed.signer == signed.signer && self.is_signed(proposed)
+        };
+        let is_equal = pre_prepares.iter().map(|proposed| &proposed.body).eq(&beginning.proposals);
         let is_equal = is_equal || self.has_bug(Mutant::NewViewNotRecomputed);
         (is_equal && pre_prepares.iter().all(is_signed)).then_some(beginning)
     }

@@ -38,7 +38,10 @@ impl Primary {
 
     /// Proposes the requests that wait, as long as there is room.
     fn propose(&mut self, state: &mut State, out: &mut Effects<Pbft>) {
-        let Some(time) = state.wall_time().filter(|_| !state.is_paused()) else { return };
+        let Some(time) = state.wall_time() else { return };
+        if state.is_paused() {
+            return;
+        }
         let low = state.watermark.sequence();
         self.last = self.last.max(low);
         let end =
@@ -49,7 +52,8 @@ impl Primary {
                 return;
             }
             self.last = self.last.next();
-            let (sequence, digest) = (self.last, batch.digest());
+            let sequence = self.last;
+            let digest = batch.digest();
             let proposed = state.config.sign(PrePrepare { view: state.view, sequence, digest });
             state.store_batch(sequence, digest, batch.clone(), out);
             state.persist(Record::Accepted(proposed.clone()), out);
@@ -60,7 +64,8 @@ impl Primary {
 
     /// Returns the requests of the next batch.
     fn next_requests(&mut self, state: &State) -> Vec<Request> {
-        let (mut requests, mut bytes) = (Vec::new(), 0);
+        let mut requests = Vec::new();
+        let mut bytes = 0;
         for waiting in state.pool.after(self.proposed) {
             bytes += waiting.size;
             if bytes > state.config.batch_bytes() && !requests.is_empty() {

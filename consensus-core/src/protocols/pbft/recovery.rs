@@ -34,7 +34,9 @@ impl State {
         // Signatures are deterministic, so these are the votes that the replica has sent.
         let config = &state.config;
         for slot in state.slots.values_mut() {
-            if let Some(proposed) = slot.accepted.as_ref().filter(|it| it.signer != config.id()) {
+            if let Some(proposed) = &slot.accepted
+                && proposed.signer != config.id()
+            {
                 slot.add_prepare(config.sign(Prepare(proposed.body)));
             }
             if let Some(proof) = &slot.prepared {
@@ -70,7 +72,9 @@ impl State {
             }
             Record::NewView(new_view) if self.awaits(new_view.body.view) => {
                 self.set_new_view(&new_view);
-                new_view.body.pre_prepares.into_iter().for_each(|it| self.restore_accepted(it));
+                for proposed in new_view.body.pre_prepares {
+                    self.restore_accepted(proposed);
+                }
             }
             Record::NewView(_) => {}
             Record::Watermark(proof) => self.set_watermark(proof),
@@ -103,23 +107,29 @@ impl State {
 
     /// Writes again what is needed from old records, so that the host can remove them.
     pub(super) fn write_retained(&mut self, out: &mut Effects<Pbft>) {
-        let (id, after) = (self.config.id(), self.stable().sequence().next());
+        let id = self.config.id();
+        let after = self.stable().sequence().next();
         let mut records =
             vec![Record::Stable(self.stable().clone()), Record::Watermark(self.watermark.clone())];
-        records.extend(match self.has_begun() {
-            true => self.new_view.clone().map(Record::NewView),
-            false => self.view_changes.get(&id).cloned().map(Record::ViewChange),
-        });
+        if self.has_begun() {
+            records.extend(self.new_view.clone().map(Record::NewView));
+        } else {
+            records.extend(self.view_changes.get(&id).cloned().map(Record::ViewChange));
+        }
         records.extend(self.checkpoints.votes_of(id).last().cloned().map(Record::Checkpoint));
         records.extend(self.evidence().cloned().map(Record::Evidence));
         for (sequence, batches) in self.batches.range(after..) {
             records.extend(batches.values().map(|batch| Record::Batch(*sequence, batch.clone())));
         }
-        for slot in self.slots.values().filter(|_| !self.config.has_bug(Mutant::VotesNotRetained)) {
-            records.extend(slot.accepted.clone().map(Record::Accepted));
-            records.extend(slot.prepared.clone().map(Record::Prepared));
+        if !self.config.has_bug(Mutant::VotesNotRetained) {
+            for slot in self.slots.values() {
+                records.extend(slot.accepted.clone().map(Record::Accepted));
+                records.extend(slot.prepared.clone().map(Record::Prepared));
+            }
         }
-        records.extend(self.decisions.range(after..).map(|(_, it)| Record::Decided(it.clone())));
+        for (_, proof) in self.decisions.range(after..) {
+            records.push(Record::Decided(proof.clone()));
+        }
         let first = self.persist(Record::Keyring(self.config.keyring().digest()), out);
         for record in records {
             self.persist(record, out);

@@ -89,25 +89,29 @@ impl RemoteClient {
     /// Returns the request to send to all replicas now, if there is one. Adds the attempts that
     /// have failed to `out`.
     pub fn poll(&mut self, now: Time, wall: WallTime, out: &mut Vec<Response>) -> Option<&Request> {
-        if let Some(lost) = self.in_flight.take_if(|it| now >= it.due && it.sent >= self.sends) {
+        let is_lost =
+            |pending: &mut PendingRequest| now >= pending.due && pending.sent >= self.sends;
+        if let Some(lost) = self.in_flight.take_if(is_lost) {
             self.sends = SENDS_MAX.min(self.sends * 2);
-            out.extend(
-                lost.attempts.into_iter().map(|it| refused(it, SubmitError::LeadershipLost)),
-            );
+            for attempt in lost.attempts {
+                out.push(refused(attempt, SubmitError::LeadershipLost));
+            }
         }
         if self.in_flight.is_none() {
             self.in_flight = self.next_request(wall, out);
         }
         let pending = self.in_flight.as_mut().filter(|pending| now >= pending.due)?;
-        (pending.sent, pending.due) = (pending.sent + 1, now + REPEAT_AFTER);
+        pending.sent += 1;
+        pending.due = now + REPEAT_AFTER;
         Some(&pending.request)
     }
 
     fn next_request(&mut self, wall: WallTime, out: &mut Vec<Response>) -> Option<PendingRequest> {
-        let count =
-            count_fitting(self.waiting.iter().map(|it| it.request.size()), REQUEST_BYTES_MAX);
+        let sizes = self.waiting.iter().map(|waiting| waiting.request.size());
+        let count = count_fitting(sizes, REQUEST_BYTES_MAX);
         let mut body = RequestBody::new(self.id, self.number + 1, wall);
-        let (mut attempts, mut reads) = (Vec::new(), Vec::new());
+        let mut attempts = Vec::new();
+        let mut reads = Vec::new();
         for Attempted { attempt, request } in
             self.waiting.drain(..count.max(1).min(self.waiting.len()))
         {
@@ -128,7 +132,8 @@ impl RemoteClient {
             return None;
         }
         self.number += 1;
-        let (digest, request) = (body.digest(), self.signer.sign_request(body));
+        let digest = body.digest();
+        let request = self.signer.sign_request(body);
         Some(PendingRequest {
             request,
             digest,
@@ -157,7 +162,8 @@ impl RemoteClient {
                 Err(_) => refused(*attempt, SubmitError::LeadershipLost),
             }
         }));
-        (self.in_flight, self.sends) = (None, SENDS_MIN);
+        self.in_flight = None;
+        self.sends = SENDS_MIN;
     }
 }
 

@@ -70,9 +70,12 @@ impl Replies {
 
     /// Returns the query with this ticket.
     pub fn query(&self, ticket: Ticket) -> Option<&Bytes> {
-        let (body, at) =
-            self.pending.iter().find_map(|it| Some((&it.request.body, it.position(ticket)?)))?;
-        body.queries.get(at.checked_sub(body.commands.len())?)
+        let (body, position) = self.pending.iter().find_map(|pending| {
+            let position = pending.position(ticket)?;
+            Some((&pending.request.body, position))
+        })?;
+        // The tickets of a request's queries follow those of its commands.
+        body.queries.get(position.checked_sub(body.commands.len())?)
     }
 
     /// Adds an answer. Returns the reply if it is complete now.
@@ -80,11 +83,11 @@ impl Replies {
     /// Answers come in the order of their tickets. A request with a missing answer, or one that
     /// this replica has refused, gets no reply from it.
     pub fn answer(&mut self, ticket: Ticket, result: Result<Answered, Failure>) -> Option<&Reply> {
-        while self
-            .pending
-            .pop_front_if(|it| it.first < ticket && it.position(ticket).is_none())
-            .is_some()
-        {}
+        let is_passed_over =
+            |pending: &PendingReply| pending.first < ticket && pending.position(ticket).is_none();
+        while self.pending.front().is_some_and(is_passed_over) {
+            self.pending.pop_front();
+        }
         let pending = self.pending.front_mut()?;
         if pending.position(ticket)? != pending.responses.len()
             || matches!(result, Err(Failure::Refused(_)))
@@ -93,14 +96,15 @@ impl Replies {
         }
         pending.bytes += result.as_ref().map_or(0, |answered| answered.reply.len());
         // The reply must fit into a frame. The client sends the remaining operations again.
-        let result = match pending.bytes <= REPLY_BYTES_MAX {
-            true => result,
-            false => Err(Failure::Refused(SubmitError::LeadershipLost)),
+        let result = if pending.bytes <= REPLY_BYTES_MAX {
+            result
+        } else {
+            Err(Failure::Refused(SubmitError::LeadershipLost))
         };
         let attempt = Attempt(pending.responses.len() as u64);
         pending.responses.push(Response { attempt, result }.encoded().into());
         let PendingReply { request, responses, .. } =
-            self.pending.pop_front_if(|it| it.responses.len() == it.operations())?;
+            self.pending.pop_front_if(|pending| pending.responses.len() == pending.operations())?;
         self.keep(request.body.client, Reply { request: request.body.digest(), responses });
         self.kept.back().map(|(_, reply, _)| reply)
     }

@@ -63,7 +63,8 @@ impl RequestBody {
     /// Returns the size for limits. The encoding is shorter.
     pub(super) fn size(&self) -> usize {
         let operations = self.commands.iter().chain(&self.queries);
-        REQUEST_OVERHEAD + operations.map(|it| it.len() + OPERATION_OVERHEAD).sum::<usize>()
+        let sizes = operations.map(|operation| operation.len() + OPERATION_OVERHEAD);
+        REQUEST_OVERHEAD + sizes.sum::<usize>()
     }
 }
 

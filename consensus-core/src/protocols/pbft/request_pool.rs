@@ -37,12 +37,14 @@ impl RequestPool {
     /// Returns whether a request is its client's newest, and its key is within the limits.
     pub(super) fn has_room_for(&self, request: &Request) -> bool {
         let new = &request.body;
-        let of_key =
-            || self.waiting.iter().filter(|it| it.request.body.client.key == new.client.key);
-        let mut bodies = of_key().map(|it| &it.request.body);
-        bodies.all(|known| known.client != new.client || known.number < new.number)
+        let of_key = || {
+            self.waiting.iter().filter(|waiting| waiting.request.body.client.key == new.client.key)
+        };
+        let mut bodies = of_key().map(|waiting| &waiting.request.body);
+        let is_newest = bodies.all(|known| known.client != new.client || known.number < new.number);
+        is_newest
             && of_key().count() < INSTANCES_MAX
-            && of_key().map(|it| it.size).sum::<usize>() < KEY_BYTES_MAX
+            && of_key().map(|waiting| waiting.size).sum::<usize>() < KEY_BYTES_MAX
     }
 
     /// Adds a request that was verified.
@@ -70,15 +72,17 @@ impl RequestPool {
     /// Removes the requests that were executed, or never will be.
     pub(super) fn remove_stale(&mut self, clients: &ClientTable, now: Time) {
         let watched = self.keys.front().copied();
-        self.waiting.retain(|it| clients.is_fresh(&it.request.body));
-        self.keys.retain(|key| self.waiting.iter().any(|it| it.request.body.client.key == *key));
+        self.waiting.retain(|waiting| clients.is_fresh(&waiting.request.body));
+        self.keys.retain(|key| {
+            self.waiting.iter().any(|waiting| waiting.request.body.client.key == *key)
+        });
         if self.keys.front().copied() != watched {
             self.since = now;
         }
     }
 
     pub(super) fn contains(&self, request: &Request) -> bool {
-        self.waiting.iter().any(|it| it.request == *request)
+        self.waiting.iter().any(|waiting| waiting.request == *request)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -87,7 +91,7 @@ impl RequestPool {
 
     /// Returns the requests that came after the arrival with this number.
     pub(super) fn after(&self, arrival: u64) -> impl Iterator<Item = &Waiting> {
-        self.waiting.iter().skip_while(move |it| it.arrival <= arrival)
+        self.waiting.iter().skip_while(move |waiting| waiting.arrival <= arrival)
     }
 
     /// Gives the primary the full time again.
@@ -97,7 +101,11 @@ impl RequestPool {
 
     /// Returns the oldest request of the watched key, if the timer has run this long.
     pub(super) fn overdue(&self, now: Time, timeout: Duration) -> Option<&Request> {
-        let key = self.keys.front().filter(|_| now.since(self.since) >= timeout)?;
-        self.waiting.iter().map(|it| &it.request).find(|it| it.body.client.key == *key)
+        let key = self.keys.front()?;
+        if now.since(self.since) < timeout {
+            return None;
+        }
+        let mut requests = self.waiting.iter().map(|waiting| &waiting.request);
+        requests.find(|request| request.body.client.key == *key)
     }
 }

@@ -51,8 +51,8 @@ impl State {
         }
         let is_stalled = mem::replace(&mut self.retry.executed, self.executed) == self.executed;
         let next = self.executed.next();
-        let waits =
-            !self.pool.is_empty() || self.slots.range(next..).any(|(_, it)| it.accepted.is_some());
+        let waits = !self.pool.is_empty()
+            || self.slots.range(next..).any(|(_, slot)| slot.accepted.is_some());
         let lags = !self.has_begun() || self.executed < self.watermark.sequence();
         if !self.awaits_slow_answers() {
             self.retry.asked_at = self.now;
@@ -87,11 +87,14 @@ impl State {
     }
 
     pub(super) fn fetch_missing_batch(&self, sequence: Sequence, out: &mut Effects<Pbft>) {
-        if let Some(digest) =
-            self.decided(sequence).filter(|it| self.batch(sequence, *it).is_none())
-        {
+        if let Some(digest) = self.missing_batch(sequence) {
             self.send_all(&Message::FetchBatch(sequence, digest), out);
         }
+    }
+
+    /// Returns the digest of the batch that is decided at a position, if this replica lacks it.
+    fn missing_batch(&self, sequence: Sequence) -> Option<Digest> {
+        self.decided(sequence).filter(|digest| self.batch(sequence, *digest).is_none())
     }
 
     fn progress(&self) -> Progress {
@@ -111,17 +114,18 @@ impl State {
         if self.now < self.retry.requests_due {
             return;
         }
-        let own =
-            self.calls.in_flight.as_ref().filter(|own| self.now.since(own.signed_at) >= pause);
-        let own = own.map(|own| &own.request);
-        let other = self.pool.overdue(self.now, pause).filter(|request| Some(*request) != own);
-        if let Some(own) = own {
-            self.send_all(&Message::Request(own.clone()), out);
+        let late =
+            self.calls.in_flight.as_ref().filter(|sent| self.now.since(sent.signed_at) >= pause);
+        let local_request = late.map(|sent| &sent.request);
+        let remote_request =
+            self.pool.overdue(self.now, pause).filter(|request| Some(*request) != local_request);
+        if let Some(request) = local_request {
+            self.send_all(&Message::Request(request.clone()), out);
         }
-        if let Some(other) = other {
-            self.send_to_primary(other, out);
+        if let Some(request) = remote_request {
+            self.send_to_primary(request, out);
         }
-        if own.or(other).is_some() {
+        if local_request.is_some() || remote_request.is_some() {
             self.retry.requests_due = self.now + pause;
         }
     }
@@ -132,17 +136,21 @@ impl State {
         if theirs.watermark < self.watermark.sequence() {
             self.send(to, Message::Watermark(self.watermark.clone()), out);
         }
-        if let Some(own) = self.executed_votes.get(&id).filter(|it| it.body.0 > theirs.watermark) {
-            self.send(to, Message::Executed(own.clone()), out);
+        if let Some(vote) = self.executed_votes.get(&id)
+            && vote.body.0 > theirs.watermark
+        {
+            self.send(to, Message::Executed(vote.clone()), out);
         }
-        if theirs.view < self.view || theirs.view == self.view && !theirs.has_begun {
+        let lacks_view = theirs.view < self.view || theirs.view == self.view && !theirs.has_begun;
+        if lacks_view {
             self.send_view(to, theirs, out);
         }
         if theirs.stable < self.stable().sequence() {
             self.send(to, Message::Stable(self.stable().clone()), out);
         }
-        for own in self.checkpoints.votes_of(id).filter(|it| it.body.sequence() > theirs.stable) {
-            self.send(to, Message::Checkpoint(own.clone()), out);
+        let checkpoint_votes = self.checkpoints.votes_of(id);
+        for vote in checkpoint_votes.filter(|vote| vote.body.sequence() > theirs.stable) {
+            self.send(to, Message::Checkpoint(vote.clone()), out);
         }
         self.on_fetch_decisions(to, theirs.executed, out);
         if theirs.has_begun && theirs.view == self.view {
@@ -153,7 +161,9 @@ impl State {
     /// Sends how the present view begins: the message of its primary, or else this replica's view
     /// change and its reasons. A faulty replica may have sent its statement to no other replica.
     fn send_view(&self, to: NodeId, theirs: Progress, out: &mut Effects<Pbft>) {
-        if let Some(new_view) = self.new_view.as_ref().filter(|_| self.has_begun()) {
+        if let Some(new_view) = &self.new_view
+            && self.has_begun()
+        {
             return self.send(to, Message::NewView(new_view.clone()), out);
         }
         for suspect in self.suspicion.wanting(theirs.view.next()) {
@@ -176,9 +186,12 @@ impl State {
                 self.send(to, Message::PrePrepare(proposed.clone(), batch), out);
             }
             let (prepare, commit) = slot.votes_of(self.config.id());
-            let votes =
-                [prepare.cloned().map(Message::Prepare), commit.cloned().map(Message::Commit)];
-            votes.into_iter().flatten().for_each(|vote| self.send(to, vote, out));
+            if let Some(prepare) = prepare {
+                self.send(to, Message::Prepare(prepare.clone()), out);
+            }
+            if let Some(commit) = commit {
+                self.send(to, Message::Commit(commit.clone()), out);
+            }
         }
     }
 
@@ -188,13 +201,14 @@ impl State {
         mut after: Sequence,
         out: &mut Effects<Pbft>,
     ) {
-        let (mut decisions, mut bytes) = (Vec::new(), 0);
+        let mut decisions = Vec::new();
+        let mut bytes = 0;
         while decisions.len() < DECISIONS_MAX
             && bytes < REQUEST_BYTES_MAX.min(self.config.log.append_bytes_max)
             && let Some(proof) = self.decisions.get(&after.next())
         {
             after = after.next();
-            let batch = proof.proposal().and_then(|it| self.batch(after, it.digest));
+            let batch = proof.proposal().and_then(|proposal| self.batch(after, proposal.digest));
             bytes += batch.map_or(0, Batch::size);
             decisions.push(Decision { proof: proof.clone(), batch: batch.cloned() });
         }
@@ -224,7 +238,9 @@ impl State {
                 }
                 self.store_decision(sequence, proof, out);
             }
-            batch.into_iter().for_each(|batch| self.on_batch(sequence, batch, out));
+            if let Some(batch) = batch {
+                self.on_batch(sequence, batch, out);
+            }
         }
         self.execute(out);
         if self.executed > before && self.executed < self.watermark.sequence() {
@@ -246,11 +262,8 @@ impl State {
 
     /// Stores a batch if it is the decided one.
     pub(super) fn on_batch(&mut self, sequence: Sequence, batch: Batch, out: &mut Effects<Pbft>) {
-        let missing = self.decided(sequence).filter(|it| self.batch(sequence, *it).is_none());
-        let is_right = |digest: &Digest| {
-            *digest == batch.digest() || self.config.has_bug(Mutant::BatchUnchecked)
-        };
-        if let Some(digest) = missing.filter(is_right) {
+        let Some(digest) = self.missing_batch(sequence) else { return };
+        if digest == batch.digest() || self.config.has_bug(Mutant::BatchUnchecked) {
             self.store_batch(sequence, digest, batch, out);
             self.execute(out);
         }

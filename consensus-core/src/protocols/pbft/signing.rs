@@ -51,7 +51,8 @@ pub struct Verifier {
 impl Verifier {
     /// Creates the verifier for a group of a cluster.
     pub fn new(keyring: Arc<Keyring>, cluster: &str, group: GroupId) -> Self {
-        let (group, members) = (group.0.to_le_bytes(), keyring.digest());
+        let group = group.0.to_le_bytes();
+        let members = keyring.digest();
         let domain =
             Digest::of("consensus pbft 1", &[cluster.as_bytes(), &group, members.as_bytes()]);
         Self { keyring, domain, counters: Arc::default(), cache: Arc::default() }

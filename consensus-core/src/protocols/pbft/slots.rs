@@ -61,7 +61,8 @@ fn keep<T: Vote>(votes: &mut SortedMap<NodeId, Signed<T>>, vote: Signed<T>) -> O
         votes.insert(vote.signer, vote);
         return None;
     };
-    let (old, new) = (known.body.proposal(), vote.body.proposal());
+    let old = known.body.proposal();
+    let new = vote.body.proposal();
     if new.view == old.view && new != old {
         return Some(T::contradiction(known.clone(), vote));
     }

@@ -175,7 +175,7 @@ impl State {
 
     /// Returns whether the replica's view has begun.
     pub(super) fn has_begun(&self) -> bool {
-        self.view == self.new_view.as_ref().map(|it| it.body.view).unwrap_or_default()
+        self.view == self.new_view.as_ref().map(|begun| begun.body.view).unwrap_or_default()
     }
 
     /// Returns whether the replica takes no part, because its host cannot keep up.
@@ -196,7 +196,10 @@ impl State {
 
     /// Returns the position's slot; `None` if it is not between the watermarks.
     pub(super) fn slot(&mut self, sequence: Sequence) -> Option<&mut Slot> {
-        self.is_in_window(sequence).then(|| self.slots.entry(sequence).or_default())
+        if !self.is_in_window(sequence) {
+            return None;
+        }
+        Some(self.slots.entry(sequence).or_default())
     }
 
     pub(super) fn batch(&self, sequence: Sequence, digest: Digest) -> Option<&Batch> {
@@ -230,8 +233,8 @@ impl State {
     /// Sends a message. If it may have a vote of this replica, it waits for all records.
     pub(super) fn send(&self, to: NodeId, message: Message, out: &mut Effects<Pbft>) {
         let waits = self.records.last > self.records.durable && self.waits_for_disk(&message);
-        let (to, after) =
-            (Address { node: to, seat: RoleId::ONLY }, waits.then_some(self.records.last));
+        let to = Address { node: to, seat: RoleId::ONLY };
+        let after = waits.then_some(self.records.last);
         self.config.verifier().counters().messages.fetch_add(1, Relaxed);
         out.push(Effect::Send { to, message, after });
     }
@@ -262,7 +265,9 @@ impl State {
 
     /// Sends a message to all other replicas.
     pub(super) fn send_all(&self, message: &Message, out: &mut Effects<Pbft>) {
-        self.config.peers().for_each(|peer| self.send(peer, message.clone(), out));
+        for peer in self.config.peers() {
+            self.send(peer, message.clone(), out);
+        }
     }
 
     pub(super) fn on_persisted(&mut self, upto: Token, out: &mut Effects<Pbft>) {
@@ -298,7 +303,9 @@ impl State {
     /// Changes the view. What was accepted is removed, and the proofs of what was prepared remain.
     pub(super) fn set_view(&mut self, view: View) {
         self.view = view;
-        self.slots.values_mut().for_each(|slot| slot.accepted = None);
+        for slot in self.slots.values_mut() {
+            slot.accepted = None;
+        }
         self.pool.restart_timer(self.now);
     }
 }

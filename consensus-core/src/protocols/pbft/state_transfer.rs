@@ -65,7 +65,10 @@ impl State {
     /// Returns the snapshot that is being fetched, and the number of its next part.
     fn next_part(&self) -> Option<(SnapshotId, u32)> {
         let digests = &self.transfer.digests;
-        let target = self.missing_checkpoint().filter(|it| digests.first() == Some(&it.state))?;
+        let target = self.missing_checkpoint()?;
+        if digests.first() != Some(&target.state) {
+            return None;
+        }
         Some((target.snapshot, digests.len() as u32 - 1))
     }
 
@@ -82,7 +85,8 @@ impl State {
         part: u32,
         out: &mut Effects<Pbft>,
     ) {
-        if self.checkpoints.snapshots.get(&snapshot).is_some_and(|it| it.after(part).is_some()) {
+        let Some(digests) = self.checkpoints.snapshots.get(&snapshot) else { return };
+        if digests.after(part).is_some() {
             out.push(Effect::Snapshot(Order::Fetch { to, snapshot, part }));
         }
     }
@@ -133,7 +137,8 @@ impl State {
     /// Begins to compute the digest of a snapshot that is on the disk.
     fn on_saved(&mut self, saved: &Saved, out: &mut Effects<Pbft>) {
         let checkpoints = &mut self.checkpoints;
-        match checkpoints.stable.checkpoint().filter(|it| it.snapshot.term == saved.id.term) {
+        match checkpoints.stable.checkpoint().filter(|stable| stable.snapshot.term == saved.id.term)
+        {
             // There are two snapshots of this position, and the host may have loaded the wrong one.
             Some(stable) if stable.snapshot != saved.id => checkpoints.host_state = HostState::Lost,
             Some(_) if checkpoints.host_state == HostState::Loading => {

@@ -53,7 +53,8 @@ pub(super) struct Suspicion {
 impl Suspicion {
     /// Returns the statements that want this view or a later one.
     pub(super) fn wanting(&self, view: View) -> impl Iterator<Item = &Signed<Suspect>> {
-        self.suspects.values().map(|(suspect, _)| suspect).filter(move |it| it.body.0 >= view)
+        let suspects = self.suspects.values().map(|(suspect, _)| suspect);
+        suspects.filter(move |suspect| suspect.body.0 >= view)
     }
 }
 
@@ -69,7 +70,9 @@ impl State {
     /// turn, the views fail because of clocks. A longer timeout would then only delay the first view
     /// after the clocks are corrected.
     pub(super) fn on_wrong_time(&mut self) {
-        let (primary, view, keyring) = (self.primary(), self.view, self.config.keyring());
+        let primary = self.primary();
+        let view = self.view;
+        let keyring = self.config.keyring();
         let Suspicion { wrong_times, failed_views, .. } = &mut self.suspicion;
         wrong_times.insert(primary, view);
         wrong_times.retain(|_, at| view.0.saturating_sub(at.0) < keyring.replicas().len() as u64);
@@ -138,7 +141,9 @@ impl State {
 
     /// Suspects the primary if it is late, unreachable, or proven to be faulty.
     pub(super) fn watch_primary(&mut self, is_late: bool, out: &mut Effects<Pbft>) {
-        let (primary, id, wanted) = (self.primary(), self.config.id(), Suspect(self.view.next()));
+        let primary = self.primary();
+        let id = self.config.id();
+        let wanted = Suspect(self.view.next());
         let absent_for = self.suspicion.absent.get(&primary).map(|since| self.now.since(*since));
         let is_absent = absent_for.is_some_and(|time| time >= self.config.request_timeout() / 2);
         // With evidence against more than `f` replicas, the views might change without end.
@@ -163,7 +168,10 @@ impl State {
         {
             // A statement for an earlier view renews the known one. Otherwise an expired statement
             // of a faulty replica would hide the one that has made another replica leave.
-            let latest = known.filter(|it| it.body.0 > suspect.body.0).cloned().unwrap_or(suspect);
+            let latest = match known {
+                Some(known) if known.body.0 > suspect.body.0 => known.clone(),
+                Some(_) | None => suspect,
+            };
             self.suspicion.suspects.insert(latest.signer, (latest, self.now));
         }
     }
@@ -175,14 +183,16 @@ impl State {
             let suspect = self.suspicion.suspects.get(&replica);
             let suspect = suspect.filter(|(_, at)| self.now.since(*at) < self.view_timeout());
             let changed = self.view_changes.get(&replica).map(|change| change.body.view);
-            changed.max(suspect.map(|(it, _)| it.body.0)).filter(|view| *view > self.view)
+            let asked_for = suspect.map(|(suspect, _)| suspect.body.0);
+            changed.max(asked_for).filter(|view| *view > self.view)
         };
         let mut wanted: Vec<View> =
             self.config.keyring().replicas().filter_map(wanted_by).collect();
         wanted.sort_unstable();
-        let faulty = match self.config.has_bug(Mutant::OneViewChangeJoined) {
-            true => 0,
-            false => self.config.keyring().faulty_max(),
+        let faulty = if self.config.has_bug(Mutant::OneViewChangeJoined) {
+            0
+        } else {
+            self.config.keyring().faulty_max()
         };
         wanted.into_iter().nth_back(faulty)
     }

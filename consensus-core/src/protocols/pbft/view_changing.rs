@@ -32,9 +32,10 @@ impl ViewChanging {
     pub(super) fn start(state: &mut State, view: View, out: &mut Effects<Pbft>) -> Next<Pbft> {
         state.set_view(view);
         state.suspicion.failed_views += 1;
-        let prepared = match state.config.has_bug(Mutant::PreparedNotTold) {
-            true => Vec::new(),
-            false => state.slots.values().filter_map(|slot| slot.prepared.clone()).collect(),
+        let prepared = if state.config.has_bug(Mutant::PreparedNotTold) {
+            Vec::new()
+        } else {
+            state.slots.values().filter_map(|slot| slot.prepared.clone()).collect()
         };
         let change =
             state.config.sign(ViewChange { view, watermark: state.watermark.clone(), prepared });
@@ -46,7 +47,8 @@ impl ViewChanging {
 
     /// Waits for the primary of this view, but only once it can begin (PBFT-P09).
     fn is_late(&mut self, state: &State) -> bool {
-        let changed = state.view_changes.values().filter(|it| it.body.view >= state.view).count();
+        let changed =
+            state.view_changes.values().filter(|change| change.body.view >= state.view).count();
         changed >= state.config.quorum()
             && state.now.since(*self.since.get_or_insert(state.now)) >= state.view_timeout()
     }
@@ -93,8 +95,11 @@ impl State {
             }
             return ViewChanging::start(self, view, out);
         }
-        let resigned = self.view_changes.get(&self.primary()).filter(|it| it.body.view > self.view);
-        let Some(resigned) = resigned else { return Next::Stay };
+        // A primary that has moved on to a later view has given up this one.
+        let of_primary = self.view_changes.get(&self.primary());
+        let Some(resigned) = of_primary.filter(|change| change.body.view > self.view) else {
+            return Next::Stay;
+        };
         self.send_all(&Message::ViewChange(resigned.clone()), out);
         ViewChanging::start(self, self.view.next(), out)
     }
@@ -116,14 +121,16 @@ impl State {
 
     /// Begins the view if this replica is its primary, and a quorum waits for it.
     fn begin_view(&mut self, out: &mut Effects<Pbft>) -> Option<Next<Pbft>> {
-        let (view, quorum) = (self.view, self.config.quorum());
+        let view = self.view;
+        let quorum = self.config.quorum();
         let changes = self.view_changes.values().filter(|change| change.body.view == view);
         if !self.is_primary() || changes.clone().count() < quorum {
             return None;
         }
         let view_changes: Vec<_> = changes.take(quorum).cloned().collect();
         let beginning = Beginning::of(&self.config, view, &view_changes);
-        let pre_prepares = beginning.proposals.iter().map(|it| self.config.sign(*it)).collect();
+        let pre_prepares =
+            beginning.proposals.iter().map(|proposal| self.config.sign(*proposal)).collect();
         let new_view = self.config.sign(NewView { view, view_changes, pre_prepares });
         Some(self.enter(&new_view, beginning, out))
     }
@@ -157,8 +164,12 @@ impl State {
         if self.is_primary() {
             self.send_all(&Message::NewView(new_view.clone()), out);
         }
-        new_view.body.pre_prepares.iter().for_each(|proposed| self.accept(proposed, out));
-        self.pool.after(0).for_each(|waiting| self.send_to_primary(&waiting.request, out));
+        for proposed in &new_view.body.pre_prepares {
+            self.accept(proposed, out);
+        }
+        for waiting in self.pool.after(0) {
+            self.send_to_primary(&waiting.request, out);
+        }
         Next::Redeliver(self.role(), Input::Tick)
     }
 

@@ -16,8 +16,9 @@ impl State {
     pub(super) fn report_executed(&mut self, out: &mut Effects<Pbft>) {
         let reached =
             Sequence(self.executed.0 - self.executed.0 % self.config.byzantine.watermark_every);
-        let own = self.executed_votes.get(&self.config.id());
-        if reached > self.watermark.sequence() && own.is_none_or(|own| reached > own.body.0) {
+        let last_vote = self.executed_votes.get(&self.config.id());
+        let is_unreported = last_vote.is_none_or(|vote| reached > vote.body.0);
+        if reached > self.watermark.sequence() && is_unreported {
             let vote = self.config.sign(Executed(reached));
             self.send_all(&Message::Executed(vote.clone()), out);
             self.count_executed(vote, out);

@@ -51,7 +51,7 @@ impl Candidate {
                     last_term: state.log.last_term(),
                     transfer,
                 },
-                after: Some(own_vote).filter(|_| !state.has_bug(Mutant::CampaignNotDurable)),
+                after: (!state.has_bug(Mutant::CampaignNotDurable)).then_some(own_vote),
             });
         }
         candidate

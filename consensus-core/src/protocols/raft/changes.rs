@@ -171,7 +171,8 @@ impl Leader {
         }
         for node in target.voters().voters().filter(|node| !present.is_voter(*node)) {
             if !self.has_caught_up(state, now, node) {
-                let (matched, last) = (self.matched(node).0, state.log.last_index().0);
+                let matched = self.matched(node).0;
+                let last = state.log.last_index().0;
                 return Err(ChangeError::CatchingUp { node, matched, last });
             }
         }
@@ -192,7 +193,7 @@ impl Leader {
         let copy = if state.has_bug(Mutant::LearnersCount) {
             membership.learners().map(|learner| self.matched(learner)).max()
         } else if state.has_bug(Mutant::RemovedLeaderCounts) {
-            Some(own).filter(|_| !membership.is_voter(state.id()))
+            if membership.is_voter(state.id()) { None } else { Some(own) }
         } else {
             None
         };
@@ -204,9 +205,10 @@ impl Leader {
 
     /// Returns the next configuration on the way to `target`.
     fn toward(state: &State, target: &Membership) -> Membership {
-        match state.has_bug(Mutant::JointSkipped) {
-            true => target.clone(),
-            false => state.membership().next_toward(target),
+        if state.has_bug(Mutant::JointSkipped) {
+            target.clone()
+        } else {
+            state.membership().next_toward(target)
         }
     }
 

@@ -208,7 +208,8 @@ impl Config {
 
     /// Returns the number of entries and bytes after which a snapshot is taken.
     pub(super) fn snapshot_thresholds(&self) -> SnapshotThresholds {
-        let (entries, bytes) = (self.snapshot_entries, self.snapshot_bytes);
+        let entries = self.snapshot_entries;
+        let bytes = self.snapshot_bytes;
         SnapshotThresholds { entries, bytes, node: self.id }
     }
 

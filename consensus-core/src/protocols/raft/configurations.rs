@@ -105,7 +105,7 @@ impl State {
     /// applies entries nor leads.
     pub fn is_witness(&self) -> bool {
         let mut decided = self.configurations.upto(self.committed());
-        self.lacks_commands || decided.any(|it| it.is_witness(self.id()))
+        self.lacks_commands || decided.any(|membership| membership.is_witness(self.id()))
     }
 
     /// Tells whether this replica may campaign: it is a voter, as far as it knows, and has the data
@@ -115,7 +115,8 @@ impl State {
     /// the entry that removes it, and the replicas without the entry cannot be elected without its
     /// vote (dissertation 4.2.2, figure 4.6).
     pub(crate) fn may_campaign(&self) -> bool {
-        let (membership, id) = (self.membership(), self.id());
+        let membership = self.membership();
+        let id = self.id();
         let is_witness = membership.is_witness(id) || self.is_witness();
         let is_open = self.membership_index() > self.committed();
         let is_needed = is_open && self.configurations.previous().is_voter(id);
@@ -150,7 +151,9 @@ impl State {
         if self.has_election_timed_out(now) && !self.may_campaign() {
             self.follow(None, out);
             self.reset_election_timer(now);
-            self.peers().for_each(|peer| self.ask_for_snapshot_if_lost(peer, out));
+            for peer in self.peers() {
+                self.ask_for_snapshot_if_lost(peer, out);
+            }
         }
     }
 }

@@ -79,7 +79,7 @@ impl State {
     /// it is unfit. A replica with a full disk takes no commands, so it does not take over. It
     /// still campaigns if there is no leader, since reads need one, too.
     pub(crate) fn offered_priority(&self) -> Option<u8> {
-        self.effective_priority().filter(|_| !self.storage_full())
+        if self.storage_full() { None } else { self.effective_priority() }
     }
 
     /// Returns the priority with which this replica would lead, or `None` while it is unfit.

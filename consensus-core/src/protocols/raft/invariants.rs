@@ -162,7 +162,8 @@ impl Observer {
     }
 
     pub(crate) fn recovered_state(&mut self, state: &State) -> Result<(), Violation> {
-        let (node, first) = (state.config().id(), state.config().membership());
+        let node = state.config().id();
+        let first = state.config().membership();
         if self.membership.1.is_empty() {
             self.membership.1 = first.clone();
             self.committed.first = first.clone();
@@ -216,7 +217,8 @@ impl Observer {
         };
         let mut lines = vec![format!("committed at {at}: {}", entry(self.committed.chain.at(at)))];
         for (node, mirror) in &self.mirrors {
-            let (log, disk) = (mirror.log.at(at), mirror.durable.log.at(at));
+            let log = mirror.log.at(at);
+            let disk = mirror.durable.log.at(at);
             let on_disk = if disk == log {
                 "the same on its disk".to_owned()
             } else {
@@ -283,8 +285,8 @@ impl Observer {
     }
 
     fn one_change(&self, node: NodeId) -> Result<(), Violation> {
-        let second =
-            self.mirrors.get(&node).and_then(|it| it.configured_after(self.membership.0).nth(1));
+        let Some(mirror) = self.mirrors.get(&node) else { return Ok(()) };
+        let second = mirror.configured_after(self.membership.0).nth(1);
         let what = "the log has two configurations that are not committed";
         if second.is_some() { Err(Violation::Promise { node, what }) } else { Ok(()) }
     }
@@ -305,7 +307,8 @@ impl Observer {
     pub fn durable(&mut self, node: NodeId, upto: Token) -> Result<(), Violation> {
         let Some(mirror) = self.mirrors.get_mut(&node) else { return Ok(()) };
         mirror.persist(upto);
-        let (term, voted_for) = (mirror.durable.term, mirror.durable.voted_for);
+        let term = mirror.durable.term;
+        let voted_for = mirror.durable.voted_for;
         voted_for.map_or(Ok(()), |candidate| self.one_vote(node, term, candidate))
     }
 
@@ -318,7 +321,8 @@ impl Observer {
         if message.is_tentative() {
             return Ok(());
         }
-        let (durable, term) = (&mirror.durable, message.term());
+        let durable = &mirror.durable;
+        let term = message.term();
         let fail = |what| Err(Violation::Promise { node, what });
         if durable.term < term {
             return fail("sends a message of a term that is not durable");
@@ -497,7 +501,7 @@ fn order(
     if state.membership() != mirror.membership() {
         return fail("the configuration is not the latest one in the log");
     }
-    if state.membership().is_joint() && leader.is_some_and(|it| it.changes.is_at_rest()) {
+    if state.membership().is_joint() && leader.is_some_and(|leader| leader.changes.is_at_rest()) {
         return fail("the leader does not complete the change of a joint configuration");
     }
     if state.term() < mirror.term {
@@ -547,7 +551,8 @@ impl Leases {
                 continue;
             }
             if let Some((leader, later)) = leaders.clone().find(|(_, later)| later > term) {
-                let (holder, term) = (*holder, *term);
+                let holder = *holder;
+                let term = *term;
                 return Err(Violation::LeaseOverlap { holder, term, leader, later });
             }
         }

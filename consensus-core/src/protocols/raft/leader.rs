@@ -84,7 +84,9 @@ impl Leader {
             changes: Changes::begin(now, state.config.election_timeout()),
         };
         if state.has_bug(Mutant::FollowersAssumedEqual) {
-            leader.progress.values_mut().for_each(|progress| progress.assume_matched(last));
+            for progress in leader.progress.values_mut() {
+                progress.assume_matched(last);
+            }
         }
         state.clear_lease_block();
         state.lease = Lease::begin(leader.noop);
@@ -127,9 +129,11 @@ impl Leader {
         payloads: Vec<Payload>,
         out: &mut Effects<Raft>,
     ) {
-        let (term, bytes_max) = (state.term(), state.config.append_bytes_max());
+        let term = state.term();
+        let bytes_max = state.config.append_bytes_max();
         let mut persist = Effects::default();
-        let (mut entries, mut bytes) = (Vec::with_capacity(payloads.len()), 0);
+        let mut entries = Vec::with_capacity(payloads.len());
+        let mut bytes = 0;
         for payload in payloads {
             bytes += payload.size();
             entries.push(Entry { term, payload });
@@ -143,7 +147,9 @@ impl Leader {
             state.append(state.log.last_index(), entries, &mut persist);
         }
         self.replicate_all(state, out);
-        persist.drain().for_each(|effect| out.push(effect));
+        for effect in persist.drain() {
+            out.push(effect);
+        }
     }
 
     fn on_tick(&mut self, state: &mut State, now: Time, out: &mut Effects<Raft>) -> Next<Raft> {
@@ -153,7 +159,8 @@ impl Leader {
         // The leader resets its own election timer. If it steps down, it then waits as long as any
         // follower.
         state.reset_election_timer(now);
-        let (period, group) = (state.config.election_timeout(), (state.id(), state.membership()));
+        let period = state.config.election_timeout();
+        let group = (state.id(), state.membership());
         if state.config.check_quorum() && !self.check_quorum.has_majority(now, period, group) {
             // Another leader may have been elected, and requests to this one would wait for
             // nothing.
@@ -162,7 +169,9 @@ impl Leader {
         }
         if now >= self.interval_due {
             self.interval_due = now + state.config.heartbeat();
-            self.progress.values_mut().for_each(Progress::on_interval);
+            for progress in self.progress.values_mut() {
+                progress.on_interval();
+            }
         }
         self.manage_transfers(state, now, out);
         if self.changes.must_step_down(now) {
@@ -308,9 +317,10 @@ impl Leader {
             }
             AppendResult::Conflict { hint, hint_term, .. } => {
                 // Entries of a later term than the follower's entry cannot agree with it (5.3).
-                let agree = match state.has_bug(Mutant::PurgedLeaderProbesOn) {
-                    true => state.log.last_not_after(hint_term, hint).0,
-                    false => state.log.may_agree(hint, hint_term),
+                let agree = if state.has_bug(Mutant::PurgedLeaderProbesOn) {
+                    state.log.last_not_after(hint_term, hint).0
+                } else {
+                    state.log.may_agree(hint, hint_term)
                 };
                 if state.has_bug(Mutant::FollowersAssumedEqual) {
                     *progress = Progress::new(agree);
@@ -446,8 +456,9 @@ impl Step<Raft> for Leader {
         }
         if state.has_bug(Mutant::DeposedLeaderAnswersReads) {
             let at = state.committed();
-            let reads = self.reads.drain().into_iter();
-            reads.for_each(|ticket| out.push(Effect::ReadReady { ticket, at }));
+            for ticket in self.reads.drain() {
+                out.push(Effect::ReadReady { ticket, at });
+            }
         }
         for ticket in self.changes.drain() {
             out.push(Effect::Answer { ticket, error: SubmitError::LeadershipLost });

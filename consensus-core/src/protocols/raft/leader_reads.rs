@@ -97,10 +97,8 @@ impl Leader {
         // The request does not count as an answer of the follower. Otherwise a steady stream of
         // reads could keep a leader in place that no follower acknowledges (L5).
         let is_first = state.committed() < self.noop;
-        let (early, unconfirmed) = (
-            is_first && state.has_bug(Mutant::ReadIndexBeforeFirstCommit),
-            !is_first && state.has_bug(Mutant::ReadIndexUnconfirmed),
-        );
+        let early = is_first && state.has_bug(Mutant::ReadIndexBeforeFirstCommit);
+        let unconfirmed = !is_first && state.has_bug(Mutant::ReadIndexUnconfirmed);
         // Reads that must not depend on clocks are sent in requests with `lease` unset.
         let level = if lease { ReadLevel::Lease } else { ReadLevel::Linearizable };
         let from_lease = state.allows_lease(level) && self.can_answer_from_lease(state, now);

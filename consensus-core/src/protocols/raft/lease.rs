@@ -129,7 +129,7 @@ impl Leader {
         promise: Option<Duration>,
     ) {
         let blind = state.has_bug(Mutant::LeaseCountsUnpromised);
-        let promise = promise.or_else(|| state.promise().filter(|_| blind));
+        let promise = if blind && promise.is_none() { state.promise() } else { promise };
         // The shorter of the two declared lengths applies.
         let (Some(own), Some(theirs)) = (state.promise(), promise) else { return };
         let Some(sent) = state.lease.rounds.began(round) else { return };

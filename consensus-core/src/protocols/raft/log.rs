@@ -143,13 +143,15 @@ impl Log {
         let mut kept = Vec::with_capacity(self.entries.len());
         kept.extend(self.entries.drain((index.0 - self.base.0) as usize..));
         self.replace(kept);
-        (self.base, self.base_term) = (index, term);
+        self.base = index;
+        self.base_term = term;
     }
 
     /// Removes all entries. The next entry follows `index` of `term`.
     pub(super) fn reset(&mut self, index: Index, term: Term) {
         self.replace(Vec::new());
-        (self.base, self.base_term) = (index, term);
+        self.base = index;
+        self.base_term = term;
     }
 
     /// Replaces the entries, and frees the old ones step by step.
@@ -176,7 +178,8 @@ impl Log {
     /// Returns the lowest index such that the entries after it, up to `index`, are at most
     /// `entries_max` and about `bytes_max` bytes.
     pub(super) fn tail(&self, index: Index, entries_max: u64, bytes_max: usize) -> Index {
-        let (mut at, mut bytes) = (index, 0);
+        let mut at = index;
+        let mut bytes = 0;
         while at > self.base && index.0 - at.0 < entries_max && bytes < bytes_max {
             bytes += self.get(at).map_or(0, |entry| entry.payload.size());
             at = at.previous();

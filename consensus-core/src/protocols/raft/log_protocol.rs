@@ -107,7 +107,7 @@ impl LogProtocol for Raft {
     }
 
     fn snapshot(&self) -> Option<Cut> {
-        self.state.snapshot().filter(|_| !self.state.is_witness()).cloned()
+        if self.state.is_witness() { None } else { self.state.snapshot().cloned() }
     }
 
     fn behind(behind: bool) -> Input<Self> {
@@ -184,8 +184,8 @@ impl LogProtocol for Raft {
             }
             Message::HeartbeatReply { round, priority, promise, .. } => {
                 let unfit = if priority.is_none() { ", unfit to lead" } else { "" };
-                let promise =
-                    promise.map_or_else(String::new, |it| format!(", refuses others for {it:?}"));
+                let promise = promise
+                    .map_or_else(String::new, |time| format!(", refuses others for {time:?}"));
                 format!("HeartbeatReply@{term} round {round}{unfit}{promise}")
             }
             Message::ReadIndex { id, lease, .. } => {

@@ -385,7 +385,9 @@ pub(super) fn entries_bytes(entries: &[Entry]) -> usize {
 /// Appends the number of entries, then each entry.
 pub(super) fn put_entries(out: &mut Vec<u8>, entries: &[Entry]) {
     put_u32(out, entries.len() as u32);
-    entries.iter().for_each(|entry| entry.encode(out));
+    for entry in entries {
+        entry.encode(out);
+    }
 }
 
 /// Reads what [`put_entries`] wrote.

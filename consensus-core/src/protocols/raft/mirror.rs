@@ -161,7 +161,9 @@ impl Durable {
     fn apply(&mut self, token: Token, summary: &RecordSummary) {
         match summary {
             RecordSummary::Vote(term, voted_for) => {
-                (self.term, self.voted_for, self.vote_token) = (*term, *voted_for, token);
+                self.term = *term;
+                self.voted_for = *voted_for;
+                self.vote_token = token;
             }
             RecordSummary::Entries(after, links) => {
                 self.log.splice(*after, links);
@@ -178,7 +180,8 @@ impl Durable {
     }
 
     fn matches(&self, other: &Self) -> bool {
-        let (log, theirs) = (&self.log, &other.log);
+        let log = &self.log;
+        let theirs = &other.log;
         (self.term, self.voted_for) == (other.term, other.voted_for)
             && log.last() == theirs.last()
             && log.at(log.last()) == theirs.at(theirs.last())
@@ -205,14 +208,16 @@ impl Mirror {
     /// Makes the mirror of a replica that was rebuilt from its disk, so everything that it has is
     /// durable. The entries that its snapshot covers are taken from `committed`.
     pub(super) fn of(state: &State, committed: &Committed) -> Self {
-        let (base, first) = (state.log().base(), state.config().membership());
+        let base = state.log().base();
+        let first = state.config().membership();
         let mut start = committed.upto(base);
         if base == Index::ZERO {
             // A joining replica does not know the group's first configuration.
             start.configurations = vec![(base, first.clone())];
         }
         let log = Chain::of(start.chain, state.log().from(base.next()));
-        let (term, voted_for) = (state.term(), state.voted_for());
+        let term = state.term();
+        let voted_for = state.voted_for();
         // The replica was just rebuilt, so it knows which records it needs.
         let (vote_token, retained) = state.needed_records();
         let retained = retained.clone();
@@ -311,7 +316,8 @@ impl Mirror {
                     }
                     let replacement = replaces.then(|| start.chain.clone());
                     if *replaces {
-                        (self.log, self.configurations) = (start.chain, start.configurations);
+                        self.log = start.chain;
+                        self.configurations = start.configurations;
                         lowest = Some(Index::ZERO);
                     }
                     RecordSummary::Snapshot(cut.index, replacement)

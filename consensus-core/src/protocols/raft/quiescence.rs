@@ -140,7 +140,8 @@ impl Leader {
             self.quiescence.idle += 1;
             return false;
         }
-        let (term, commit) = (state.term(), state.committed());
+        let term = state.term();
+        let commit = state.committed();
         for (peer, progress) in &self.progress {
             // An unreachable follower that lacks entries may commit only those that it is known to
             // have.

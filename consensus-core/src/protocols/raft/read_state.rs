@@ -53,9 +53,10 @@ impl ReadState for State {
     }
 
     fn read_at(&self, index: Index) -> Index {
-        match self.has_bug(Mutant::FollowerReadsAtLogEnd) {
-            true => index.min(self.log.last_index()),
-            false => index,
+        if self.has_bug(Mutant::FollowerReadsAtLogEnd) {
+            index.min(self.log.last_index())
+        } else {
+            index
         }
     }
 

@@ -63,7 +63,8 @@ impl Replay {
                     return contradiction(token, "the term decreases");
                 }
                 let forgets = state.has_bug(Mutant::VoteForgottenOnRestart);
-                (state.term, state.voted_for) = (term, voted_for.filter(|_| !forgets));
+                state.term = term;
+                state.voted_for = if forgets { None } else { voted_for };
                 state.vote_token = token;
             }
             Record::Append { after, entries } => {
@@ -77,7 +78,8 @@ impl Replay {
             }
             Record::Snapshot { cut, replaces } => self.cover(token, cut, replaces)?,
         }
-        (self.state.persisting, self.state.durable) = (token, token);
+        self.state.persisting = token;
+        self.state.durable = token;
         Ok(())
     }
 
@@ -109,8 +111,11 @@ impl Replay {
 
     /// Removes the entries that a snapshot covers.
     fn cover(&mut self, token: Token, cut: Cut, replaces: bool) -> Result<(), RecoverError> {
-        let (state, index, term) = (&mut self.state, cut.index, Term(cut.term));
-        let (base, last) = (state.log.base(), state.log.last_index());
+        let state = &mut self.state;
+        let index = cut.index;
+        let term = Term(cut.term);
+        let base = state.log.base();
+        let last = state.log.last_index();
         if replaces || index > last {
             // The missing entries before it were deleted.
             state.start_log(&cut, term);

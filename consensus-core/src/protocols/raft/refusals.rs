@@ -60,7 +60,8 @@ impl State {
                 self.reply(to, Message::VoteReply { term, granted: false }, out);
             }
             Message::Append { prev_index, .. } => {
-                let (hint, hint_term) = (Index::ZERO, Term::default());
+                let hint = Index::ZERO;
+                let hint_term = Term::default();
                 let result = AppendResult::Conflict { refused: *prev_index, hint, hint_term };
                 self.reply(to, Message::AppendReply { term, result }, out);
             }
@@ -71,7 +72,8 @@ impl State {
                 self.reply(to, message, out);
             }
             Message::Heartbeat { round, .. } => {
-                let (round, priority) = (*round, self.offered_priority());
+                let round = *round;
+                let priority = self.offered_priority();
                 let message = Message::HeartbeatReply { term, round, priority, promise: None };
                 self.reply(to, message, out);
             }

@@ -129,7 +129,8 @@ pub(super) fn replicate(
         return;
     }
     let last = state.last_sendable_index(peer);
-    let (strips, membership) = (state.strips_commands_for(peer), state.membership());
+    let strips = state.strips_commands_for(peer);
+    let membership = state.membership();
     // This learner is to become a witness, but that is not committed yet. It gets no commands,
     // since it would not keep them.
     if membership.is_learner(peer) && membership.is_witness(peer) && !strips {
@@ -155,10 +156,8 @@ pub(super) fn replicate(
         };
         let batch = state.log.batch(progress.next(), state.config.append_bytes_max());
         let batch = batch.get(..last.0.saturating_sub(prev_index.0) as usize).unwrap_or(batch);
-        let entries: Vec<Entry> = match strips {
-            true => batch.iter().map(Entry::stripped).collect(),
-            false => batch.to_vec(),
-        };
+        let entries: Vec<Entry> =
+            if strips { batch.iter().map(Entry::stripped).collect() } else { batch.to_vec() };
         let sent = Index(prev_index.0 + entries.len() as u64);
         progress.on_sent(sent, entries.iter().map(|entry| entry.payload.size()).sum());
         if state.has_bug(Mutant::SentCountsAsMatched) {

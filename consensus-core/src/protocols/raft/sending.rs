@@ -9,7 +9,7 @@ use crate::contract::{
 impl State {
     /// Sends `message` once everything that it promises is durable.
     pub(super) fn reply(&self, to: NodeId, message: Message, out: &mut Effects<Raft>) {
-        let after = self.barrier().filter(|_| !self.skips_durability(&message));
+        let after = if self.skips_durability(&message) { None } else { self.barrier() };
         out.push(Effect::Send { to: self.config.peer(to), message, after });
     }
 
@@ -20,7 +20,8 @@ impl State {
     /// disk. It may delay answers for hours, and must not delay reads.
     pub(super) fn reply_heartbeat(&self, to: NodeId, round: u64, out: &mut Effects<Raft>) {
         let after = if self.storage_full() { self.term_barrier() } else { self.barrier() };
-        let (term, priority) = (self.term(), self.offered_priority());
+        let term = self.term();
+        let priority = self.offered_priority();
         let promise = self.promise();
         let message = Message::HeartbeatReply { term, round, priority, promise };
         out.push(Effect::Send { to: self.config.peer(to), message, after });

@@ -39,7 +39,9 @@ impl Leader {
             // The snapshot that is being sent covers the requested index, so the transfer
             // continues.
             SnapshotResult::Wanted { index }
-                if progress.snapshot_in_transfer().is_some_and(|it| it.index >= index) => {}
+                if progress
+                    .snapshot_in_transfer()
+                    .is_some_and(|snapshot| snapshot.index >= index) => {}
             SnapshotResult::Wanted { .. } if state.strips_commands_for(from) => {
                 state.begin_bodyless_snapshot(progress);
             }
@@ -123,7 +125,8 @@ const LOST_AFTER: u8 = 5;
 
 impl SnapshotProgress {
     pub(super) fn begin(saved: &Saved, wanted: bool) -> Self {
-        let (id, parts) = (saved.id, saved.parts);
+        let id = saved.id;
+        let parts = saved.parts;
         Self { id, parts, stored: 0, sent: 0, age: 0, wanted, bodyless_manifest: None }
     }
 
@@ -155,10 +158,12 @@ impl SnapshotProgress {
     /// Returns the next part to send, if `window` allows another part in flight.
     pub(super) fn next_part(&mut self, window: u32) -> Option<(SnapshotId, u32)> {
         let part = self.sent;
-        (part < self.parts && part < self.stored.saturating_add(window)).then(|| {
-            self.sent += 1;
-            (self.id, part)
-        })
+        let is_in_window = part < self.stored.saturating_add(window);
+        if part >= self.parts || !is_in_window {
+            return None;
+        }
+        self.sent += 1;
+        Some((self.id, part))
     }
 
     /// Notes that the follower has the parts before `next`. These may be fewer than before, if it

@@ -222,7 +222,8 @@ impl State {
     /// A snapshot covers committed entries only, so this is valid in any term and role.
     pub(super) fn adopt(&mut self, saved: &Saved, used: &[SnapshotId], out: &mut Effects<Raft>) {
         let Cut { index, term, .. } = saved.cut;
-        let (covered, committed) = (self.snapshots.covered(), self.committed);
+        let covered = self.snapshots.covered();
+        let committed = self.committed;
         if self.snapshots.taking.is_some_and(|taking| taking <= index) {
             self.snapshots.taking = None;
         }
@@ -303,7 +304,9 @@ impl State {
             // index.
             let agreed = self.committed;
             self.stable = self.stable.min(agreed);
-            self.unsynced.iter_mut().for_each(|(_, last)| *last = (*last).min(agreed));
+            for (_, last) in &mut self.unsynced {
+                *last = (*last).min(agreed);
+            }
             self.unsynced.push_back((token, index));
             self.retained.clear();
         }
@@ -315,7 +318,8 @@ impl State {
     /// that are slightly behind or are receiving an older snapshot.
     fn compact_covered(&mut self, used: &[SnapshotId]) {
         let covered = self.snapshots.covered();
-        let (entries, bytes) = (self.config.tail_entries(), self.config.tail_bytes());
+        let entries = self.config.tail_entries();
+        let bytes = self.config.tail_bytes();
         let tail = self.log.tail(covered, entries, bytes);
         let oldest_used = used.iter().map(|id| id.index).min().filter(|oldest| *oldest < tail);
         let longer_tail = oldest_used.map(|oldest| {
@@ -438,7 +442,8 @@ impl State {
     /// Tells whether this replica cannot serve reads: it is a witness, or is about to become one. A
     /// node that does not know yet that it is a member may also be one.
     pub(super) fn has_no_state(&self) -> bool {
-        let (membership, id) = (self.membership(), self.id());
+        let membership = self.membership();
+        let id = self.id();
         self.is_witness() || membership.is_witness(id) || !membership.is_member(id)
     }
 
@@ -483,7 +488,7 @@ impl State {
         }
         let manifest = Manifest::decode_all(bytes.clone()).ok();
         let group = self.config.group();
-        let is_named = |it: &Manifest| it.group == group && it.id() == snapshot;
+        let is_named = |manifest: &Manifest| manifest.group == group && manifest.id() == snapshot;
         let Some(manifest) = manifest.filter(is_named) else { return false };
         let is_marked = manifest.cut.membership.is_witness(self.id());
         let accepts_anyway = !manifest.has_body() && self.has_bug(Mutant::BodyWithheld);
@@ -491,13 +496,15 @@ impl State {
             // A replica that stores commands cannot continue without a state.
             return !manifest.has_body();
         }
-        let (index, term) = (manifest.cut.index, Term(manifest.cut.term));
+        let index = manifest.cut.index;
+        let term = Term(manifest.cut.term);
         if index > self.snapshots.covered() {
             let holds = self.log.term_at(index) == TermAt::Known(term);
             self.persist_log_start(manifest.cut.clone(), !holds, out);
-            match holds {
-                true => self.compact_log(index),
-                false => self.start_log(&manifest.cut, term),
+            if holds {
+                self.compact_log(index);
+            } else {
+                self.start_log(&manifest.cut, term);
             }
         }
         self.snapshots.clear_lost();

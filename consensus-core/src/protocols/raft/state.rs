@@ -171,13 +171,16 @@ impl State {
         let old = [*vote_token, log_token.unwrap_or_default(), *compacted];
         let rank = |token: Token| match token.0.checked_sub(durable.0) {
             Some(ahead @ 1..) => (ahead, 0),
-            Some(0) | None => (0, old.iter().filter(|it| token < **it && *it <= durable).count()),
+            Some(0) | None => {
+                (0, old.iter().filter(|kept| token < **kept && *kept <= durable).count())
+            }
         };
         let unsynced: Vec<_> = unsynced.iter().map(|(token, last)| (rank(*token), last)).collect();
         (log, term, voted_for.map(name), committed, leader.map(name)).hash(out);
         (storage_full, behind).hash(out);
         (rank(*persisting), rank(*vote_token), log_token.map(rank), rank(*compacted)).hash(out);
-        (unsynced, stable, snapshots, read_id, confirmed.map(|it| it.index)).hash(out);
+        (unsynced, stable, snapshots, read_id, confirmed.map(|confirmed| confirmed.index))
+            .hash(out);
     }
 
     pub(super) fn storage_full(&self) -> bool {
@@ -305,7 +308,9 @@ impl State {
             self.stable = self.stable.min(after);
         }
         if !self.has_bug(Mutant::UnsyncedNotClamped) {
-            self.unsynced.iter_mut().for_each(|(_, last)| *last = (*last).min(after));
+            for (_, last) in &mut self.unsynced {
+                *last = (*last).min(after);
+            }
         }
         self.retained.append(token, after);
         self.extend(entries);
@@ -316,7 +321,9 @@ impl State {
         for (index, entry) in (self.log.last_index().0 + 1..).zip(&entries) {
             match &entry.payload {
                 // It takes effect at once, committed or not (dissertation 4.1).
-                Payload::Membership(it) => self.configurations.push(Index(index), it.clone()),
+                Payload::Membership(membership) => {
+                    self.configurations.push(Index(index), membership.clone())
+                }
                 Payload::Stripped => self.lacks_commands = true,
                 Payload::NoOp | Payload::Command(_) => {}
             }
@@ -383,7 +390,8 @@ impl State {
         let mut at = self.committed;
         let newly = self.log.from(at.next());
         let count = (index.0 - at.0) as usize;
-        let (mut decided, mut bytes) = (Vec::with_capacity(count), 0);
+        let mut decided = Vec::with_capacity(count);
+        let mut bytes = 0;
         for entry in newly.iter().take(count) {
             at = at.next();
             bytes += entry.payload.size();

@@ -65,7 +65,8 @@ impl State {
     pub(super) fn assume_live_leader(&mut self, now: Time) {
         // A replica that was a candidate in the current term has followed no other leader in it. If
         // it is also the only voter, it need not wait.
-        let (alone, own) = (self.membership().is_alone(self.id()), Some(self.id()));
+        let alone = self.membership().is_alone(self.id());
+        let own = Some(self.id());
         let has_promised = self.term() > Term::default() && !(alone && self.voted_for() == own);
         if has_promised && !self.has_bug(Mutant::PromiseForgottenOnRestart) {
             self.timer.last_leader_message = Some(now);

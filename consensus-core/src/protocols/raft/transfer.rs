@@ -84,6 +84,15 @@ impl TransferCandidates {
     }
 }
 
+/// A follower that could take over from this leader now.
+struct Successor {
+    node: NodeId,
+    follower: KnownFollower,
+    priority: u8,
+    /// The last index that is known to be durable on it.
+    matched: Index,
+}
+
 impl Leader {
     /// Starts a transfer to `to`, or to the fittest follower, on a request with `ticket`.
     pub(super) fn on_transfer(
@@ -121,7 +130,8 @@ impl Leader {
         out: &mut Effects<Raft>,
     ) {
         if state.has_bug(Mutant::TransferTakesRefused) {
-            let commands = submissions.iter().map(|it| Payload::Command(it.command.clone()));
+            let commands =
+                submissions.iter().map(|submission| Payload::Command(submission.command.clone()));
             self.append(state, commands.collect(), out);
         }
         for Submission { ticket, .. } in submissions {
@@ -147,50 +157,49 @@ impl Leader {
         let best = || self.best_successor(state, now);
         let to = to.or_else(best).ok_or(TransferError::NoFollower)?;
 
-        let (term, due) = (state.term(), now + state.config.election_timeout());
+        let term = state.term();
+        let due = now + state.config.election_timeout();
         state.handover.under_way = Some(Transfer { term, to, tickets: Vec::new(), due });
         self.send_timeout_now(state, to, out);
         Ok(())
     }
 
-    /// Returns the followers that could lead and have answered within an election timeout, each
-    /// with the last index that is known to be durable on it.
-    fn transfer_candidates(
-        &self,
-        state: &State,
-        now: Time,
-    ) -> impl Iterator<Item = (NodeId, KnownFollower, u8, Index)> {
+    /// Returns the followers that could lead and have answered within an election timeout.
+    fn transfer_candidates(&self, state: &State, now: Time) -> impl Iterator<Item = Successor> {
         self.progress().filter_map(move |(node, progress)| {
-            let follower =
-                *self.transfer_candidates.known.get(&node).filter(|_| state.may_lead(node))?;
+            let follower = *self.transfer_candidates.known.get(&node)?;
             let is_recent = now < follower.last_answer + state.config.election_timeout();
-            Some((node, follower, follower.priority.filter(|_| is_recent)?, progress.matched()))
+            if !state.may_lead(node) || !is_recent {
+                return None;
+            }
+            let priority = follower.priority?;
+            Some(Successor { node, follower, priority, matched: progress.matched() })
         })
     }
 
     /// Returns the fittest follower to lead. Followers with all committed entries come first, then
     /// those of higher priority, then those with more entries.
     fn best_successor(&self, state: &State, now: Time) -> Option<NodeId> {
-        let rank = |(_, _, priority, matched): &(NodeId, KnownFollower, u8, Index)| {
+        let rank = |Successor { priority, matched, .. }: &Successor| {
             (*matched >= state.committed(), *priority, *matched)
         };
-        self.transfer_candidates(state, now).max_by_key(rank).map(|(node, ..)| node)
+        self.transfer_candidates(state, now).max_by_key(rank).map(|successor| successor.node)
     }
 
     /// Returns the follower that should replace this leader: it has a higher priority and all
     /// committed entries, and has answered for [`STABLE_TIMEOUTS`] election timeouts. Of several,
     /// the one of the highest priority.
     fn preferred_follower(&self, state: &State, now: Time) -> Option<NodeId> {
-        let own = state.config.priority();
+        let own_priority = state.config.priority();
         let stable = state.config.election_timeout() * STABLE_TIMEOUTS;
-        let preferred =
-            self.transfer_candidates(state, now).filter(|(_, follower, priority, matched)| {
-                let time_limit = state.config.election_timeout() / 2;
-                let is_there = now.since(follower.last_answer) < time_limit;
-                let is_stable = is_there && now.since(follower.answering_since) >= stable;
-                *priority > own && *matched >= state.committed() && is_stable
-            });
-        preferred.max_by_key(|(_, _, priority, _)| *priority).map(|(node, ..)| node)
+        let is_preferred = |Successor { follower, priority, matched, .. }: &Successor| {
+            let time_limit = state.config.election_timeout() / 2;
+            let is_there = now.since(follower.last_answer) < time_limit;
+            let is_stable = is_there && now.since(follower.answering_since) >= stable;
+            *priority > own_priority && *matched >= state.committed() && is_stable
+        };
+        let preferred = self.transfer_candidates(state, now).filter(is_preferred);
+        preferred.max_by_key(|successor| successor.priority).map(|successor| successor.node)
     }
 
     /// Tells whether this replica's disk is full and a majority of the voters can take commands
@@ -207,8 +216,8 @@ impl Leader {
         }
         let fit: BTreeSet<NodeId> = self
             .transfer_candidates(state, now)
-            .filter(|(_, _, _, matched)| *matched >= state.committed())
-            .map(|(node, ..)| node)
+            .filter(|successor| successor.matched >= state.committed())
+            .map(|successor| successor.node)
             .collect();
         let membership = state.membership();
         let known = &self.transfer_candidates;
@@ -253,9 +262,11 @@ impl Leader {
 
     /// Counts followers whose nodes are reachable as having answered, since the group was at rest.
     pub(super) fn refresh_last_answers(&mut self, state: &State, now: Time) {
-        let there =
-            self.transfer_candidates.known.iter_mut().filter(|(node, _)| state.is_present(**node));
-        there.for_each(|(_, follower)| follower.last_answer = now);
+        for (node, follower) in self.transfer_candidates.known.iter_mut() {
+            if state.is_present(*node) {
+                follower.last_answer = now;
+            }
+        }
     }
 
     /// Notes a follower's priority as a leader. If the follower is unfit, a transfer to it ends.
@@ -296,7 +307,8 @@ impl Leader {
             return;
         }
         state.handover.lease_blocked_until = last_index.next();
-        let (term, last_term) = (state.term(), state.log.last_term());
+        let term = state.term();
+        let last_term = state.log.last_term();
         let message = Message::TimeoutNow { term, last_index, last_term };
         out.push(Effect::Send { to: state.config.peer(follower), message, after: None });
     }
@@ -422,7 +434,8 @@ impl State {
 
     /// Gives up a transfer that ended this replica's leadership but led to no new leader in time.
     pub(super) fn expire_transfer(&mut self, now: Time, out: &mut Effects<Raft>) {
-        let (term, leads) = (self.term(), self.leader() == Some(self.id()));
+        let term = self.term();
+        let leads = self.leader() == Some(self.id());
         // This replica may have lost its majority and stepped down, although no replica leads a
         // later term.
         let lapsed =

@@ -74,7 +74,9 @@ impl Encode for Message {
                 put_u64(out, *round);
                 out.push(u8::from(priority.is_some()));
                 out.extend(priority);
-                promise.iter().for_each(|promise| put_duration(out, *promise));
+                if let Some(promise) = promise {
+                    put_duration(out, *promise);
+                }
             }
             Self::PreVote { term, last_index, last_term } => {
                 out.push(8);
@@ -160,7 +162,8 @@ impl Decode for Message {
             },
             6 => Self::Heartbeat { term, commit: Index(take_u64(input)?), round: take_u64(input)? },
             7 | 17 => {
-                let (round, willing) = (take_u64(input)?, take_bool(input)?);
+                let round = take_u64(input)?;
+                let willing = take_bool(input)?;
                 let priority = if willing { Some(take_u8(input)?) } else { None };
                 let promise = if tag == 17 { Some(take_duration(input)?) } else { None };
                 Self::HeartbeatReply { term, round, priority, promise }

@@ -44,7 +44,8 @@ impl State {
         out: &mut Effects<Raft>,
     ) {
         assert!(term > self.term, "terms only increase");
-        (self.term, self.voted_for) = (term, leader);
+        self.term = term;
+        self.voted_for = leader;
         self.follow(None, out);
         self.persist_vote(out);
     }

@@ -35,7 +35,9 @@ pub struct EffectKey {
 
 impl fmt::Display for EffectKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (saga, step, round) = (self.saga.0, self.step.0, self.round);
+        let saga = self.saga.0;
+        let step = self.step.0;
+        let round = self.round;
         write!(f, "{saga:032x}-{step}-{}-{round}", self.op.name())
     }
 }
@@ -58,8 +60,8 @@ impl FromStr for EffectKey {
             let mut parts = text.split('-');
             let saga = SagaId(u128::from_str_radix(parts.next()?, 16).ok()?);
             let step = StepId(parts.next()?.parse().ok()?);
-            let op = parts.next()?;
-            let op = [Op::Action, Op::Undo].into_iter().find(|it| it.name() == op)?;
+            let name = parts.next()?;
+            let op = [Op::Action, Op::Undo].into_iter().find(|op| op.name() == name)?;
             Some(Self { saga, step, op, round: parts.next()?.parse().ok()? })
         };
         key().filter(|key| key.to_string() == text).ok_or_else(|| NoEffectKey(text.to_owned()))
@@ -224,7 +226,8 @@ impl Barrier {
 
     /// Decides what to do about a request.
     pub fn admit(&mut self, of: Request) -> Admission {
-        let (key, before) = (of.key, self.heard(of.coordinator));
+        let key = of.key;
+        let before = self.heard(of.coordinator);
         if of.epoch < before.epoch && !self.bugs.has(Mutant::BarrierIgnoresEpoch) {
             return Admission::Stale { epoch: before.epoch };
         }
@@ -246,7 +249,8 @@ impl Barrier {
                     return Admission::Sealed;
                 }
                 if key.round > row.round {
-                    (row.round, row.action) = (key.round, Progress::Absent);
+                    row.round = key.round;
+                    row.action = Progress::Absent;
                 }
                 match &row.action {
                     Progress::Answered(answer) if !unguarded => Admission::Replay(answer.clone()),

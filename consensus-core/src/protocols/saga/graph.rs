@@ -140,7 +140,8 @@ impl Graph {
                 (Class::Retriable, Some(_)) | (Class::NoEffect | Class::Compensatable, None) => {}
             }
         }
-        let (name, ancestors) = (name.to_owned(), Vec::new());
+        let name = name.to_owned();
+        let ancestors = Vec::new();
         let mut graph = Self { name, version, deadline, steps, pivot, ancestors };
         for at in 0..graph.steps.len() {
             let direct: BTreeSet<StepId> = graph.before(StepId(at as u16)).collect();
@@ -188,9 +189,10 @@ impl Graph {
         let step = self.step(id);
         let named = step.map(|step| step.after.as_slice()).unwrap_or_default();
         let class = step.map(|step| step.class);
-        let all = (0..id.0).map(StepId).filter(move |_| class == Some(Class::Pivot));
-        let pivot = self.pivot.filter(|_| class == Some(Class::Retriable));
-        named.iter().copied().chain(all).chain(pivot)
+        // The pivot waits for all earlier steps, and a retriable step waits for the pivot.
+        let earlier = if class == Some(Class::Pivot) { 0..id.0 } else { 0..0 };
+        let pivot = if class == Some(Class::Retriable) { self.pivot } else { None };
+        named.iter().copied().chain(earlier.map(StepId)).chain(pivot)
     }
 
     /// Returns a digest of everything that must not change while sagas of this version are running.
@@ -245,11 +247,9 @@ impl Graph {
     /// from other edges are omitted.
     fn edge_sources(&self, id: StepId) -> impl Iterator<Item = &str> {
         let before: BTreeSet<StepId> = self.before(id).collect();
-        let direct: Vec<StepId> = before
-            .iter()
-            .copied()
-            .filter(|it| !before.iter().any(|other| self.leads(*it, *other)))
-            .collect();
+        let is_indirect = |step: StepId| before.iter().any(|later| self.leads(step, *later));
+        let direct: Vec<StepId> =
+            before.iter().copied().filter(|step| !is_indirect(*step)).collect();
         direct.into_iter().filter_map(|id| Some(self.step(id)?.name.as_str()))
     }
 

@@ -79,7 +79,8 @@ impl Ledger {
     pub fn begin_new_cluster(&mut self, first: u64, waiting: BTreeSet<SagaId>) {
         self.epoch = self.claim().max(Epoch(first));
         self.last = self.last.max(Place(first));
-        (self.restored, self.waiting_at_restore) = (self.epoch, waiting);
+        self.restored = self.epoch;
+        self.waiting_at_restore = waiting;
     }
 
     /// Returns the epoch of the last restore. The old cluster may have continued a saga whose log
@@ -108,7 +109,8 @@ impl Ledger {
         if is_new {
             let record = Record::Begun { digest, input, parent };
             let epoch = if self.waiting_at_restore.remove(&saga) { Epoch(0) } else { self.epoch };
-            let (seq, spent) = (Seq(1), Duration::ZERO);
+            let seq = Seq(1);
+            let spent = Duration::ZERO;
             self.log_of(saga).push(Entry { seq, epoch, spent, record });
         }
         is_new
@@ -116,7 +118,8 @@ impl Ledger {
 
     /// Returns the log of a saga; creates it if there is none.
     fn log_of(&mut self, saga: SagaId) -> &mut Vec<Entry> {
-        let (last, places) = (&mut self.last, &mut self.places);
+        let last = &mut self.last;
+        let places = &mut self.places;
         let log = self.sagas.entry(saga).or_insert_with(|| {
             *last = last.next();
             places.insert(*last, saga);
@@ -211,7 +214,9 @@ mod tests {
     // executor that was replaced cannot.
     #[test]
     fn enqueued_saga_begins_once() {
-        let (mut ledger, graph, saga) = (Ledger::default(), graph(), SagaId(7));
+        let mut ledger = Ledger::default();
+        let graph = graph();
+        let saga = SagaId(7);
         let input = Bytes::from_static(b"input");
         let former = ledger.claim();
         assert!(ledger.enqueue(saga, (graph.digest(), input.clone()), None));

@@ -183,7 +183,9 @@ impl NestedSagas {
         parent: Option<SagaId>,
     ) -> Result<(), StartError> {
         let before = parent.and_then(|parent| self.refused.get(&parent)?.get(&saga));
-        if let Some(error) = before.filter(|_| !self.bugs.has(Mutant::RefusalIsForgotten)) {
+        if let Some(error) = before
+            && !self.bugs.has(Mutant::RefusalIsForgotten)
+        {
             return Err(error.clone());
         }
         if refuses && let Some((key, holder)) = self.queues.first_locked(root, keys) {
@@ -218,7 +220,9 @@ impl NestedSagas {
         if epoch != ledger.epoch() {
             return false;
         }
-        let (mut requested, mut is_undoing, mut round) = (false, false, 0);
+        let mut requested = false;
+        let mut is_undoing = false;
+        let mut round = 0;
         for entry in ledger.log(key.saga) {
             match &entry.record {
                 Record::Intended(step) if *step == key.step => requested = true,
@@ -276,7 +280,7 @@ impl NestedSagas {
             return Ok(());
         }
         // The saga had ended, and must now be undone together with its parent.
-        if let Some(member) = self.members.get_mut(&saga).filter(|_| revokes) {
+        if revokes && let Some(member) = self.members.get_mut(&saga) {
             member.has_ended = false;
         }
         if undoes && self.bugs.has(Mutant::KeysFreedOnTheWayBack) {
@@ -378,7 +382,10 @@ impl NestedSagas {
 
     /// Returns a key that a saga waits for before it begins, and the saga that holds the key.
     pub fn waits(&self, saga: SagaId) -> Option<(&str, SagaId)> {
-        self.queues.waits_for(self.root(saga)).filter(|_| self.is_waiting(saga))
+        if !self.is_waiting(saga) {
+            return None;
+        }
+        self.queues.waits_for(self.root(saga))
     }
 
     /// Returns whether a saga was added and has not been removed.

@@ -16,7 +16,8 @@ pub struct Retry {
 
 impl Default for Retry {
     fn default() -> Self {
-        let (base, cap) = (Duration::from_millis(100), Duration::from_secs(10));
+        let base = Duration::from_millis(100);
+        let cap = Duration::from_secs(10);
         Self { attempts_max: 8, base, cap }
     }
 }

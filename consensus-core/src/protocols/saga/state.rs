@@ -320,7 +320,8 @@ impl State {
             Record::Intended(step) => self.step_mut(*step).standing = Standing::Intended,
             Record::Done { step, output, .. } => {
                 let step = self.step_mut(*step);
-                (step.standing, step.output) = (Standing::Done, Some(output.clone()));
+                step.standing = Standing::Done;
+                step.output = Some(output.clone());
             }
             Record::Rejected { step, cause, .. } => {
                 let at = self.step_mut(*step);
@@ -334,7 +335,8 @@ impl State {
             }
             Record::Unresolved { step, .. } => {
                 let at = self.step_mut(*step);
-                (at.standing, at.outcome_unknown) = (Standing::Lost, true);
+                at.standing = Standing::Lost;
+                at.outcome_unknown = true;
                 // Once the pivot may have been executed, the saga is not undone.
                 if !matches!(class, Some(Class::Pivot | Class::Retriable)) {
                     self.start_undo(Reason::Unresolved(*step));
@@ -344,7 +346,8 @@ impl State {
             Record::Undone { step, .. } => self.step_mut(*step).standing = Standing::Undone,
             Record::UndoFailed { step, cause, .. } => {
                 let at = self.step_mut(*step);
-                (at.standing, at.cause) = (Standing::UndoFailed, Some(cause.clone()));
+                at.standing = Standing::UndoFailed;
+                at.cause = Some(cause.clone());
             }
             Record::Ordered { order, .. } => self.apply_order(graph, order),
         }
@@ -363,7 +366,9 @@ impl State {
             Order::Abandon => self.course = Direction::Abandoned,
             Order::Retry(Some(step)) => self.retry_step(*step),
             Order::Retry(None) => {
-                self.stuck(graph).into_iter().for_each(|step| self.retry_step(step));
+                for step in self.stuck(graph) {
+                    self.retry_step(step);
+                }
             }
             Order::Skip(step) => {
                 self.step_mut(*step).standing = match self.course {

@@ -213,7 +213,8 @@ impl Faults {
 
     /// Returns all kinds of lie. No [`Profile`] has them.
     pub fn lies() -> Self {
-        Incident::ALL.iter().copied().filter(|it| it.is_lie()).fold(Self::NONE, Self::with_incident)
+        let lies = Incident::ALL.iter().copied().filter(|incident| incident.is_lie());
+        lies.fold(Self::NONE, Self::with_incident)
     }
 
     /// Returns all lies, and all faults that lose no disk. A replica without its disk counts as
@@ -343,7 +344,7 @@ impl Profile {
                 Incident::ALL
                     .iter()
                     .copied()
-                    .filter(|it| !it.is_lie())
+                    .filter(|incident| !incident.is_lie())
                     .fold(all, Faults::with_incident)
             }
         }
@@ -396,7 +397,9 @@ impl Counts {
 
     /// Adds the counts of another run.
     pub fn add(&mut self, other: &Self) {
-        self.faults.iter_mut().zip(other.faults).for_each(|(mine, theirs)| *mine += theirs);
+        for (mine, theirs) in self.faults.iter_mut().zip(other.faults) {
+            *mine += theirs;
+        }
         self.incidents.add(&other.incidents);
     }
 

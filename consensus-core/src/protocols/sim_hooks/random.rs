@@ -42,7 +42,8 @@ impl Random {
 
     /// Draws a number of a range, its ends included.
     pub fn in_range(&mut self, range: RangeInclusive<i64>) -> i64 {
-        let (low, high) = (*range.start(), *range.end());
+        let low = *range.start();
+        let high = *range.end();
         let width = i128::from(high) - i128::from(low) + 1;
         if width <= 0 {
             return low;

@@ -33,7 +33,9 @@ where
 {
     let mut effects = Effects::default();
     role.step(now, convert_input(input), &mut effects);
-    effects.drain().for_each(|effect| out.push(convert_effect(effect)));
+    for effect in effects.drain() {
+        out.push(convert_effect(effect));
+    }
 }
 
 fn convert_input<R, P>(input: Input<R>) -> Input<P>

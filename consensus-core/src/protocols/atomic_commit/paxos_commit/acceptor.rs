@@ -87,10 +87,12 @@ impl Acceptor {
                         return contradiction(token, "the acceptor had promised a later ballot");
                     }
                     acceptor.transaction = Some(transaction);
-                    (acceptor.promised, acceptor.accepted) = (promised, accepted);
+                    acceptor.promised = promised;
+                    acceptor.accepted = accepted;
                 }
                 Record::Decided(decision) => {
-                    (acceptor.decision, acceptor.accepted) = (Some(decision), None);
+                    acceptor.decision = Some(decision);
+                    acceptor.accepted = None;
                 }
                 Record::Round(_) | Record::Voted { .. } => {
                     return contradiction(token, "it is not a record of an acceptor");
@@ -276,7 +278,8 @@ impl Acceptor {
     }
 
     fn persist(&mut self, transaction: &Transaction, out: &mut Effects<Role>) {
-        let (transaction, accepted) = (transaction.clone(), self.accepted.clone());
+        let transaction = transaction.clone();
+        let accepted = self.accepted.clone();
         let record = Record::Accepted { transaction, promised: self.promised, accepted };
         self.records.persist(record, out);
     }

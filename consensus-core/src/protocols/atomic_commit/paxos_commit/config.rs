@@ -28,7 +28,8 @@ impl Config {
     /// node of the coordinator, this is two-phase commit. An acceptor that has lost its disk must
     /// not come back under its id.
     pub fn builder(id: NodeId, acceptors: Members) -> Builder {
-        let (leaders, timing) = (acceptors.clone(), Timing::default());
+        let leaders = acceptors.clone();
+        let timing = Timing::default();
         Builder { config: Self { id, acceptors, leaders, timing, bugs: Bugs::default() } }
     }
 

@@ -106,7 +106,8 @@ impl Leader {
         _: Time,
         found: impl IntoIterator<Item = (Token, Record)>,
     ) -> Result<Self, RecoverError> {
-        let (mut round, mut records) = (Round::default(), Records::default());
+        let mut round = Round::default();
+        let mut records = Records::default();
         for (token, record) in found {
             match record {
                 Record::Round(used) if used > round => round = used,
@@ -251,7 +252,8 @@ impl Leader {
         let Some(transaction) = &self.transaction else { return };
         let accepted: Vec<_> = promises.values().flatten().collect();
         let participants = transaction.participants().voters();
-        let votes = participants.map(|it| (it, votes::to_propose(&self.config, it, &accepted)));
+        let votes =
+            participants.map(|node| (node, votes::to_propose(&self.config, node, &accepted)));
         let votes = votes.collect();
         self.enter(now, Phase::Proposing { ballot, votes, accepted: BTreeSet::new() }, out);
     }
@@ -261,14 +263,15 @@ impl Leader {
         let Some(transaction) = &self.transaction else { return };
         let decision = match &mut self.phase {
             Phase::Collecting { reports } if report.ballot.is_none() => {
-                let from = votes::counted_for(&self.config, from, |it| reports.contains_key(&it));
+                let from =
+                    votes::counted_for(&self.config, from, |node| reports.contains_key(&node));
                 reports.insert(from, report.votes);
                 votes::decision_of_ballot_0(&self.config, transaction, reports)
             }
             Phase::Proposing { ballot, votes: proposed, accepted }
                 if report.ballot == Some(*ballot) =>
             {
-                let from = votes::counted_for(&self.config, from, |it| accepted.contains(&it));
+                let from = votes::counted_for(&self.config, from, |node| accepted.contains(&node));
                 accepted.insert(from);
                 let is_chosen = self.config.is_majority(accepted.len(), Mutant::MinorityDecides);
                 let commits = proposed.values().all(|vote| *vote == Vote::Prepared);
@@ -323,7 +326,7 @@ impl Leader {
     fn end_if_informed(&mut self, out: &mut Effects<Role>) {
         let Phase::Informing { decision, informed } = &self.phase else { return };
         let Some(transaction) = &self.transaction else { return };
-        let are_informed = transaction.participants().voters().all(|it| informed.contains(&it));
+        let are_informed = transaction.participants().voters().all(|node| informed.contains(&node));
         if are_informed || self.config.has_bug(Mutant::ForgottenEarly) {
             let decision = *decision;
             self.phase = Phase::Done { decision };
@@ -351,18 +354,20 @@ impl Leader {
             }
             Phase::Preparing { ballot, promises } => {
                 let message = Message::Phase1a { ballot: *ballot, transaction };
-                let rest = self.config.acceptors().voters().filter(|it| !promises.contains_key(it));
+                let rest =
+                    self.config.acceptors().voters().filter(|node| !promises.contains_key(node));
                 self.send_to(ACCEPTOR, rest, &message, out);
             }
             Phase::Proposing { ballot, votes, accepted } => {
-                let (ballot, votes) = (*ballot, votes.clone());
+                let ballot = *ballot;
+                let votes = votes.clone();
                 let message = Message::Phase2a { ballot, transaction, votes };
-                let rest = self.config.acceptors().voters().filter(|it| !accepted.contains(it));
+                let rest = self.config.acceptors().voters().filter(|node| !accepted.contains(node));
                 self.send_to(ACCEPTOR, rest, &message, out);
             }
             Phase::Informing { decision, informed } => {
                 let message = Message::Decided { decision: *decision };
-                let rest = participants.voters().filter(|it| !informed.contains(it));
+                let rest = participants.voters().filter(|node| !informed.contains(node));
                 self.send_to(PARTICIPANT, rest, &message, out);
             }
             Phase::Idle | Phase::Resting | Phase::Done { .. } => {}
@@ -380,7 +385,8 @@ impl Leader {
         // again (PAX-P06).
         let after = self.records.awaited(self.config.has_bug(Mutant::RoundNotDurable));
         for node in nodes {
-            let (to, message) = (Address { node, seat }, message.clone());
+            let to = Address { node, seat };
+            let message = message.clone();
             out.push(Effect::Send { to, message, after });
         }
     }

@@ -104,7 +104,7 @@ impl Message {
                 is_own(ballot) && votes.keys().copied().eq(transaction.participants().voters())
             }
             Self::Phase1b { ballot, accepted } => {
-                let is_earlier = |it: &Accepted| it.ballot < Some(*ballot);
+                let is_earlier = |accepted: &Accepted| accepted.ballot < Some(*ballot);
                 ballot.is_plausible() && accepted.as_ref().is_none_or(is_earlier)
             }
             Self::Nack { ballot, promised } => promised.is_plausible() && ballot < promised,

@@ -88,7 +88,8 @@ impl Participant {
         now: Time,
         found: impl IntoIterator<Item = (Token, Record)>,
     ) -> Result<Self, RecoverError> {
-        let (mut state, mut records) = (State::Working, Records::default());
+        let mut state = State::Working;
+        let mut records = Records::default();
         for (token, record) in found {
             match (record, &state) {
                 (Record::Voted { transaction, vote }, State::Working) => {

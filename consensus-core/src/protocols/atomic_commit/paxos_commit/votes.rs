@@ -19,10 +19,10 @@ pub(super) fn decision_of_ballot_0(
         config.is_majority(accepted.count(), Mutant::MinorityDecides)
     };
     let participants = || transaction.participants().voters();
-    if participants().any(|it| is_chosen(it, Vote::Aborted)) {
+    if participants().any(|node| is_chosen(node, Vote::Aborted)) {
         return Some(Decision::Abort);
     }
-    participants().all(|it| is_chosen(it, Vote::Prepared)).then_some(Decision::Commit)
+    participants().all(|node| is_chosen(node, Vote::Prepared)).then_some(Decision::Commit)
 }
 
 /// Returns the vote that a leader proposes for a participant. `accepted` is what the acceptors of a
@@ -32,10 +32,13 @@ pub(super) fn decision_of_ballot_0(
 /// (PXC-P01). If there is none, the participant may not be prepared, so the leader proposes
 /// [`Vote::Aborted`] (PXC-P05).
 pub(super) fn to_propose(config: &Config, participant: NodeId, accepted: &[&Accepted]) -> Vote {
-    let votes = accepted.iter().filter_map(|it| Some((it.ballot, *it.votes.get(&participant)?)));
-    let found = match config.has_bug(Mutant::LowestBallotCounts) {
-        true => votes.min_by_key(|(ballot, _)| *ballot),
-        false => votes.max_by_key(|(ballot, _)| *ballot),
+    let votes = accepted
+        .iter()
+        .filter_map(|report| Some((report.ballot, *report.votes.get(&participant)?)));
+    let found = if config.has_bug(Mutant::LowestBallotCounts) {
+        votes.min_by_key(|(ballot, _)| *ballot)
+    } else {
+        votes.max_by_key(|(ballot, _)| *ballot)
     };
     match found {
         Some((_, vote)) if !config.has_bug(Mutant::AcceptedIgnored) => vote,
@@ -52,6 +55,6 @@ pub(super) fn counted_for(
     is_counted: impl Fn(NodeId) -> bool,
 ) -> NodeId {
     let doubles = config.has_bug(Mutant::RepeatedReportCounts) && is_counted(from);
-    let mut others = config.acceptors().voters().filter(|it| !is_counted(*it));
+    let mut others = config.acceptors().voters().filter(|node| !is_counted(*node));
     if doubles { others.next().unwrap_or(from) } else { from }
 }

@@ -101,12 +101,14 @@ impl Decode for Message {
                 Self::Vote { transaction: Transaction::decode(input)?, vote: Vote::decode(input)? }
             }
             3 => {
-                let (ballot, transaction) = (Ballot::decode(input)?, Transaction::decode(input)?);
+                let ballot = Ballot::decode(input)?;
+                let transaction = Transaction::decode(input)?;
                 Self::Phase1a { ballot, transaction }
             }
             4 => Self::Phase1b { ballot: Ballot::decode(input)?, accepted: take_option(input)? },
             5 => {
-                let (ballot, transaction) = (Ballot::decode(input)?, Transaction::decode(input)?);
+                let ballot = Ballot::decode(input)?;
+                let transaction = Transaction::decode(input)?;
                 Self::Phase2a { ballot, transaction, votes: take_votes(input)? }
             }
             6 => Self::Phase2b { accepted: Accepted::decode(input)? },

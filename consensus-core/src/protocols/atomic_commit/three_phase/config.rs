@@ -35,7 +35,8 @@ pub struct Config {
 impl Config {
     /// Starts the configuration of the roles of node `id`.
     pub fn builder(id: NodeId) -> Builder {
-        let (termination, timing) = (Termination::default(), Timing::default());
+        let termination = Termination::default();
+        let timing = Timing::default();
         Builder { config: Self { id, termination, timing, bugs: Bugs::default() } }
     }
 

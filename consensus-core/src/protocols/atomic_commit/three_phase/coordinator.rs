@@ -87,7 +87,8 @@ impl Coordinator {
         _: Time,
         found: impl IntoIterator<Item = (Token, Record)>,
     ) -> Result<Self, RecoverError> {
-        let (mut round, mut records) = (Round::default(), Records::default());
+        let mut round = Round::default();
+        let mut records = Records::default();
         for (token, record) in found {
             match record {
                 Record::Round(used) if used > round => round = used,
@@ -177,7 +178,7 @@ impl Coordinator {
             Vote::Prepared => {
                 prepared.insert(from);
                 let participants = transaction.participants();
-                let are_all = participants.voters().all(|it| prepared.contains(&it));
+                let are_all = participants.voters().all(|node| prepared.contains(&node));
                 let are_enough = self.config.has_bug(Mutant::MajorityOfVotesCommits)
                     && prepared.len() >= participants.majority();
                 if are_all || are_enough {
@@ -243,7 +244,7 @@ impl Coordinator {
         let participants = transaction.participants();
         let doubles = self.config.has_bug(Mutant::RepeatedAckCounts);
         if !acknowledged.insert(from) && doubles {
-            let other = participants.voters().find(|it| !acknowledged.contains(it));
+            let other = participants.voters().find(|node| !acknowledged.contains(node));
             acknowledged.extend(other);
         }
         let needed = match self.config.termination() {
@@ -350,15 +351,15 @@ impl Coordinator {
         let participants = transaction.participants().clone();
         match &self.phase {
             Phase::Voting { prepared } => {
-                let rest = participants.voters().filter(|it| !prepared.contains(it));
+                let rest = participants.voters().filter(|node| !prepared.contains(node));
                 self.send_to(rest, &Message::CanCommit { transaction }, out);
             }
             Phase::Electing { epoch, states } => {
-                let rest = participants.voters().filter(|it| !states.contains_key(it));
+                let rest = participants.voters().filter(|node| !states.contains_key(node));
                 self.send_to(rest, &Message::StateRequest { epoch: *epoch, transaction }, out);
             }
             Phase::Attempting { epoch, decision, acknowledged } => {
-                let rest = participants.voters().filter(|it| !acknowledged.contains(it));
+                let rest = participants.voters().filter(|node| !acknowledged.contains(node));
                 let message = match (decision, *epoch) {
                     (Decision::Abort, Some(epoch)) => Message::PreAbort { epoch, transaction },
                     (Decision::Commit | Decision::Abort, epoch) => Message::PreCommit { epoch },
@@ -379,7 +380,8 @@ impl Coordinator {
         // again (3PC-P05).
         let after = self.records.awaited(self.config.has_bug(Mutant::RoundNotDurable));
         for node in nodes {
-            let (to, message) = (Address { node, seat: PARTICIPANT }, message.clone());
+            let to = Address { node, seat: PARTICIPANT };
+            let message = message.clone();
             out.push(Effect::Send { to, message, after });
         }
     }
@@ -392,10 +394,13 @@ impl Coordinator {
 /// have voted.
 fn possible_decision<'a>(config: &Config, states: impl Iterator<Item = &'a State>) -> Decision {
     let attempts = states.filter_map(|state| state.attempt());
-    let found = match config.has_bug(Mutant::EarliestAttemptCounts) {
-        true => attempts.min_by_key(|(epoch, _)| *epoch),
-        false => attempts.max_by_key(|(epoch, _)| *epoch),
+    let found = if config.has_bug(Mutant::EarliestAttemptCounts) {
+        attempts.min_by_key(|(epoch, _)| *epoch)
+    } else {
+        attempts.max_by_key(|(epoch, _)| *epoch)
     };
-    let found = found.filter(|_| !config.has_bug(Mutant::AttemptsIgnored));
-    found.map_or(Decision::Abort, |(_, decision)| decision)
+    match found {
+        Some((_, decision)) if !config.has_bug(Mutant::AttemptsIgnored) => decision,
+        Some(_) | None => Decision::Abort,
+    }
 }

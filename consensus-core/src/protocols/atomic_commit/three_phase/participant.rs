@@ -85,7 +85,8 @@ impl Participant {
                         return contradiction(token, "it had elected a later coordinator");
                     }
                     participant.transaction = Some(transaction);
-                    (participant.elected, participant.state) = (elected, state);
+                    participant.elected = elected;
+                    participant.state = state;
                 }
                 Record::Decided(decision) => participant.state = State::Decided(decision),
                 Record::Round(_) => {
@@ -300,7 +301,8 @@ impl Participant {
     }
 
     fn persist(&mut self, out: &mut Effects<Role>) {
-        let (elected, state) = (self.elected, self.state);
+        let elected = self.elected;
+        let state = self.state;
         let record = match (state.decision(), self.transaction.clone()) {
             (Some(decision), _) => Record::Decided(decision),
             (None, Some(transaction)) => Record::Undecided { transaction, elected, state },

@@ -103,14 +103,16 @@ impl Decode for Message {
             2 => Self::Vote { vote: Vote::decode(input)? },
             3 => Self::PreCommit { epoch: take_option(input)? },
             4 => {
-                let (epoch, transaction) = (Ballot::decode(input)?, Transaction::decode(input)?);
+                let epoch = Ballot::decode(input)?;
+                let transaction = Transaction::decode(input)?;
                 Self::PreAbort { epoch, transaction }
             }
             5 => Self::AckPre { state: State::decode(input)? },
             6 => Self::DoCommit,
             7 => Self::Abort,
             8 => {
-                let (epoch, transaction) = (Ballot::decode(input)?, Transaction::decode(input)?);
+                let epoch = Ballot::decode(input)?;
+                let transaction = Transaction::decode(input)?;
                 Self::StateRequest { epoch, transaction }
             }
             9 => Self::StateReply { epoch: take_option(input)?, state: State::decode(input)? },

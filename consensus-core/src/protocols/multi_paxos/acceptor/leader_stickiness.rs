@@ -21,7 +21,7 @@ impl LeaderStickiness {
     /// ballot's leader (MPX-P06).
     pub(super) fn begin(config: &Config, promised: Option<Ballot>, now: Time) -> Self {
         let forgets = config.has_bug(Mutant::LoyaltyForgottenOnRestart);
-        let heard = promised.filter(|_| !forgets).map(|ballot| (ballot, now));
+        let heard = if forgets { None } else { promised.map(|ballot| (ballot, now)) };
         Self { heard }
     }
 

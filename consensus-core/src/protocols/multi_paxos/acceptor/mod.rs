@@ -77,7 +77,7 @@ impl Acceptor {
             return contradiction("an acceptor promised an earlier ballot than before");
         }
         let forgets = self.config.has_bug(Mutant::PromiseNotBroughtBack);
-        self.promised = promised.filter(|_| !forgets);
+        self.promised = if forgets { None } else { promised };
         match record {
             Record::Accepted { ballot, first, values, chosen } => {
                 let last = last_of(first, &values);
@@ -211,7 +211,8 @@ impl Acceptor {
         out.push(Effect::Send { to, message: Message::Promised { ballot }, after: None });
         let base = self.votes.base();
         let (votes, upto) = self.votes.page(first, self.config.accept_bytes_max());
-        let (last, upto) = (self.votes.last(), upto.max(base));
+        let last = self.votes.last();
+        let upto = upto.max(base);
         let hides = self.config.has_bug(Mutant::ForgottenNotSaid);
         let base = if hides { Index::ZERO } else { base };
         let message = Message::Promise { ballot, first, votes, upto, last, base };
@@ -226,11 +227,12 @@ impl Acceptor {
     fn report_ended_era(&self, ballot: Ballot, first: Index, out: &mut Effects<Role>) {
         let (votes, upto) = self.votes.page(first, self.config.accept_bytes_max());
         let of_era = |vote: &Vote| vote.ballot.era == ballot.era;
-        if let Some(later) = votes.iter().find(|it| of_era(it) && it.ballot >= ballot) {
+        if let Some(later) = votes.iter().find(|vote| of_era(vote) && vote.ballot >= ballot) {
             return self.refuse(ballot, later.ballot, out);
         }
         let votes = votes.into_iter().filter(of_era).collect();
-        let (base, last) = (self.votes.base(), self.votes.last());
+        let base = self.votes.base();
+        let last = self.votes.last();
         let upto = upto.max(base);
         let message = Message::Promise { ballot, first, votes, upto, last, base };
         self.answer(self.proposer_of(ballot), message, false, out);
@@ -312,13 +314,15 @@ impl Acceptor {
         self.note_chosen(ballot, chosen);
         let id = self.config.id();
         let promise = self.config.lease().then(|| self.config.lease_length());
-        let (known, base) = (self.known, self.votes.base());
+        let known = self.known;
+        let base = self.votes.base();
         let reply = Message::HeartbeatReply { ballot, round, promise, known, base };
         // The reply states that no later ballot is promised. So it waits only for the record of the
         // promise, not for later records.
         let after = self.retained.promised();
         out.push(Effect::Send { to: self.proposer_of(ballot), message: reply, after });
-        let (learner, proposer) = (self.config.learner(id), self.config.proposer(id));
+        let learner = self.config.learner(id);
+        let proposer = self.config.proposer(id);
         let notice = Message::Chosen { ballot, upto: chosen };
         out.push(Effect::Send { to: learner, message: notice, after: None });
         out.push(Effect::Send { to: proposer, message: Message::Heard { ballot }, after: None });
@@ -330,7 +334,9 @@ impl Acceptor {
         let to = self.config.learner(self.config.id());
         for run in self.votes.from(first) {
             let chosen = self.chosen.under(run.ballot);
-            let (ballot, first, values) = (run.ballot, run.first, run.batch());
+            let ballot = run.ballot;
+            let first = run.first;
+            let values = run.batch();
             let message = Message::Voted { ballot, first, values, chosen };
             out.push(Effect::Send { to, message, after: None });
         }
@@ -352,7 +358,8 @@ impl Acceptor {
         let latest = self.chosen.highest();
         self.chosen.forget(upto.min(latest.previous()));
         let chosen = self.chosen.iter().collect();
-        let promised = self.promised.filter(|_| !self.config.has_bug(Mutant::PromiseForgotten));
+        let forgets = self.config.has_bug(Mutant::PromiseForgotten);
+        let promised = if forgets { None } else { self.promised };
         let token = self.persist(Record::Forgotten { upto, promised, chosen }, out);
         self.retained.forget(token, upto);
         if self.config.has_bug(Mutant::CompactsBeforeDurable) {
@@ -380,7 +387,8 @@ impl Acceptor {
         if ballot == promised {
             return;
         }
-        let (to, message) = (self.proposer_of(ballot), Message::Nack { ballot, promised });
+        let to = self.proposer_of(ballot);
+        let message = Message::Nack { ballot, promised };
         out.push(Effect::Send { to, message, after: None });
     }
 
@@ -403,7 +411,7 @@ impl Acceptor {
         skips_durability: bool,
         out: &mut Effects<Role>,
     ) {
-        let after = Some(self.retained.written()).filter(|_| !skips_durability);
+        let after = if skips_durability { None } else { Some(self.retained.written()) };
         out.push(Effect::Send { to, message, after });
     }
 }

@@ -36,7 +36,8 @@ impl RetainedRecords {
 
     /// Notes a record of a promise.
     pub(super) fn promise(&mut self, token: Token) {
-        (self.written, self.promised) = (token, token);
+        self.written = token;
+        self.promised = token;
     }
 
     /// Notes a record of values up to slot `last`.

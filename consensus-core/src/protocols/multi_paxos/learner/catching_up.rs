@@ -35,7 +35,8 @@ impl CatchUp {
     /// Notes that slots up to `chosen` are known.
     pub(super) fn progress(&mut self, chosen: Index, now: Time) {
         self.unanswered_asks = 0;
-        self.ask_at = self.ask_at.filter(|_| chosen < self.wanted).map(|at| at.max(now));
+        let is_behind = chosen < self.wanted;
+        self.ask_at = if is_behind { self.ask_at.map(|at| at.max(now)) } else { None };
     }
 }
 
@@ -88,14 +89,16 @@ impl Learner {
         // Includes the leader, since all other known members may be gone.
         let others: Vec<NodeId> =
             self.membership.members().chain(leader).filter(|node| *node != own).collect();
-        match leader.filter(|_| self.catch_up.unanswered_asks == 0) {
-            Some(leader) => Some(leader),
-            None => others.get(self.catch_up.unanswered_asks % others.len().max(1)).copied(),
+        if leader.is_some() && self.catch_up.unanswered_asks == 0 {
+            return leader;
         }
+        // After each request without an answer, the next node has its turn.
+        others.get(self.catch_up.unanswered_asks % others.len().max(1)).copied()
     }
 
     fn ask(&self, other: NodeId, out: &mut Effects<Role>) {
-        let (first, state) = (self.chosen.next(), self.snapshots.is_lost());
+        let first = self.chosen.next();
+        let state = self.snapshots.is_lost();
         let message = Message::Learn { first, state };
         out.push(Effect::Send { to: self.config.learner(other), message, after: None });
     }
@@ -122,7 +125,8 @@ impl Learner {
 
     /// Returns the chosen values from `first` on that fit into a message.
     fn values_from(&self, first: Index) -> Values {
-        let (mut values, mut bytes) = (Vec::new(), 0);
+        let mut values = Vec::new();
+        let mut bytes = 0;
         let bytes_max = self.config.accept_bytes_max();
         for run in self.slots.from(first) {
             for (slot, value) in (run.first.0..).zip(run.values()) {

@@ -83,7 +83,8 @@ impl Learner {
     fn fetch(&mut self, next: u32, out: &mut Effects<Role>) {
         let Some(fetching) = &mut self.fetching else { return };
         let upto = next.saturating_add(self.config.snapshot_window());
-        let (to, snapshot) = (self.config.learner(fetching.from), fetching.snapshot);
+        let to = self.config.learner(fetching.from);
+        let snapshot = fetching.snapshot;
         for part in fetching.next_part.max(next)..upto {
             let message = Message::Fetch { snapshot, part };
             out.push(Effect::Send { to, message, after: None });

@@ -79,7 +79,8 @@ impl Learner {
         now: Time,
         records: impl IntoIterator<Item = (Token, Record)>,
     ) -> Result<Self, RecoverError> {
-        let (mut snapshots, mut written) = (Snapshots::default(), Token::default());
+        let mut snapshots = Snapshots::default();
+        let mut written = Token::default();
         for (token, record) in records {
             let contradiction =
                 |reason| Err(RecoverError::Contradiction { token: token.0, reason });
@@ -95,7 +96,10 @@ impl Learner {
         let chosen = snapshots.covered();
         let first = (Index::ZERO, config.membership().clone());
         let forgets = config.has_bug(Mutant::ConfigurationForgotten);
-        let (era, membership) = snapshots.configuration().filter(|_| !forgets).unwrap_or(first);
+        let (era, membership) = match snapshots.configuration() {
+            Some(stored) if !forgets => stored,
+            Some(_) | None => first,
+        };
         let mut slots = Votes::default();
         slots.forget(chosen);
         Ok(Self {
@@ -179,12 +183,14 @@ impl Learner {
 
     /// Reports the progress to the node's proposer and acceptor.
     fn report_progress(&mut self, out: &mut Effects<Role>) {
-        let (chosen, base) = (self.chosen, self.snapshots.durable_index());
+        let chosen = self.chosen;
+        let base = self.snapshots.durable_index();
         if self.reported == (chosen, base) || self.snapshots.is_lost() {
             return;
         }
         self.reported = (chosen, base);
-        let (era, membership) = (self.era, self.membership.clone());
+        let era = self.era;
+        let membership = self.membership.clone();
         let to = self.config.proposer(self.config.id());
         let message = Message::Known { chosen, base, era, membership };
         out.push(Effect::Send { to, message, after: None });
@@ -277,7 +283,9 @@ impl Learner {
         if self.snapshots.is_lost() {
             return;
         }
-        let (mut decided, mut bytes, era) = (Vec::new(), 0, self.era);
+        let mut decided = Vec::new();
+        let mut bytes = 0;
+        let era = self.era;
         // No slot after all watermarks is known to be chosen.
         let highest = self.watermarks.highest();
         while self.chosen < highest {
@@ -301,11 +309,12 @@ impl Learner {
                     }
                 };
                 bytes += value.size();
-                decided.push(Decided { index, command, ticket: ticket.map(|(_, it)| it) });
+                decided.push(Decided { index, command, ticket: ticket.map(|(_, ticket)| ticket) });
             }
             self.chosen = upto;
             if let Some((era, membership)) = configured {
-                (self.era, self.membership) = (era, membership);
+                self.era = era;
+                self.membership = membership;
             }
         }
         if !decided.is_empty() {

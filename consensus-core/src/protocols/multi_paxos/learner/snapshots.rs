@@ -93,7 +93,8 @@ impl Snapshots {
     }
 
     pub(super) fn mark_lost(&mut self) {
-        (self.lost, self.sendable) = (true, None);
+        self.lost = true;
+        self.sendable = None;
     }
 
     /// Notes that a snapshot is missing or damaged.
@@ -145,7 +146,8 @@ impl Learner {
         }
         snapshots.taking = Some(self.chosen);
         snapshots.schedule.on_started(self.chosen);
-        let (membership, term) = (self.membership.clone(), TERM + self.era.0);
+        let membership = self.membership.clone();
+        let term = TERM + self.era.0;
         let cut = Cut { index: self.chosen, term, membership };
         out.push(Effect::Snapshot(Order::Take(cut)));
     }
@@ -169,7 +171,7 @@ impl Learner {
         if snapshots.taking.is_some_and(|taking| taking <= index) {
             snapshots.taking = None;
         }
-        if self.fetching.as_ref().is_some_and(|it| it.is_covered_by(index)) {
+        if self.fetching.as_ref().is_some_and(|fetching| fetching.is_covered_by(index)) {
             self.fetching = None;
         }
         if index < self.snapshots.covered() {
@@ -236,7 +238,8 @@ impl Learner {
     fn discard_covered(&mut self) {
         let covered = self.snapshots.covered();
         let oldest = covered.0.saturating_sub(self.config.tail_entries());
-        let (mut upto, mut bytes) = (covered, 0);
+        let mut upto = covered;
+        let mut bytes = 0;
         let runs: Vec<_> = self.slots.from(Index(oldest).next()).collect();
         for run in runs.iter().rev() {
             for (slot, value) in (run.first.0..=run.last().0).rev().zip(run.values().iter().rev()) {

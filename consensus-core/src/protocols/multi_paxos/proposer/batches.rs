@@ -66,7 +66,8 @@ impl Batches {
         if (1..bytes_max).contains(&all) {
             return self.push_batch(values, all);
         }
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         for value in values {
             bytes += value.size() + VALUE_BYTES_MIN;
             batch.push(value);
@@ -84,7 +85,9 @@ impl Batches {
         let first = self.last.next();
         self.last.0 += values.len() as u64;
         self.bytes += bytes;
-        let (last, values, accepted) = (self.last, values.into(), Vec::new());
+        let last = self.last;
+        let values = values.into();
+        let accepted = Vec::new();
         self.list.push_back(Batch { first, last, values, bytes, accepted });
     }
 
@@ -143,7 +146,8 @@ mod tests {
     fn chosen_slots_make_a_prefix() {
         let mut batches = Batches::begin(Index(10));
         batches.push(values(5), 24);
-        let places: Vec<_> = batches.from(Index(11)).map(|it| (it.first.0, it.last.0)).collect();
+        let places: Vec<_> =
+            batches.from(Index(11)).map(|batch| (batch.first.0, batch.last.0)).collect();
         assert_eq!(places, [(11, 12), (13, 14), (15, 15)], "two fill a batch");
         for by in [1, 1, 2] {
             batches.accept(node(by), Index(13), Index(14));

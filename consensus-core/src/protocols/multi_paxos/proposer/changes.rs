@@ -107,7 +107,8 @@ impl Handoff {
             if count < limit && bytes < state.config.proposals_bytes_max() {
                 self.queue.push(submission);
             } else {
-                let (ticket, error) = (submission.ticket, SubmitError::Busy { limit });
+                let ticket = submission.ticket;
+                let error = SubmitError::Busy { limit };
                 out.push(Effect::Answer { ticket, error });
             }
         }
@@ -116,7 +117,7 @@ impl Handoff {
     /// Answers all waiting requests with an error, since this node does not lead any more. The
     /// commands were never proposed, so clients can safely repeat them.
     pub(super) fn retire(mut self, state: &State, out: &mut Effects<Role>) {
-        state.refuse(self.queue.drain().into_iter().map(|it| it.ticket), out);
+        state.refuse(self.queue.drain().into_iter().map(|submission| submission.ticket), out);
         for ticket in self.changes.waiting.drain() {
             out.push(Effect::Answer { ticket, error: SubmitError::LeadershipLost });
         }
@@ -225,7 +226,8 @@ impl Leading {
         })?;
         for node in target.voters().voters().filter(|node| !present.is_voter(*node)) {
             if !self.has_caught_up(state, now, node) {
-                let (matched, last) = (self.known_by(node).0, self.chosen().0);
+                let matched = self.known_by(node).0;
+                let last = self.chosen().0;
                 return Err(ChangeError::CatchingUp { node, matched, last });
             }
         }
@@ -257,12 +259,12 @@ impl Leading {
 
     /// Returns the slot up to which a member knows all chosen values.
     pub(super) fn known_by(&self, node: NodeId) -> Index {
-        self.followers.get(&node).map_or(Index::ZERO, |it| it.known)
+        self.followers.get(&node).map_or(Index::ZERO, |follower| follower.known)
     }
 
     fn has_answered_recently(&self, state: &State, now: Time, node: NodeId) -> bool {
         let time_limit = state.config.election_timeout();
-        self.followers.get(&node).is_some_and(|it| now < it.last_answer + time_limit)
+        self.followers.get(&node).is_some_and(|follower| now < follower.last_answer + time_limit)
     }
 
     /// Returns whether a learner is alive and lacks so few slots that it may become a voter.

@@ -180,7 +180,8 @@ impl Leading {
     ) {
         let limit = state.config.proposals_max();
         let mut slot = self.batches.last();
-        let (mut values, mut bytes) = (Vec::with_capacity(submissions.len()), 0);
+        let mut values = Vec::with_capacity(submissions.len());
+        let mut bytes = 0;
         for Submission { ticket, command } in submissions {
             let (waiting, waiting_bytes) = self.queue.size();
             let taken = self.batches.bytes() + bytes + waiting_bytes;
@@ -243,7 +244,8 @@ impl Leading {
 
     /// Notes which slots are chosen, and notifies the node's learner.
     fn choose(&mut self, state: &mut State, now: Time, out: &mut Effects<Role>) {
-        let (before, own) = (self.chosen(), state.config.id());
+        let before = self.chosen();
+        let own = state.config.id();
         let missed = self.batches.choose(state.config.needed_to_choose(), own);
         let upto = self.chosen();
         if upto == before {
@@ -305,7 +307,8 @@ impl Leading {
         let round = self.reads.round();
         self.rounds.begin(round, now, state.config.election_timeout());
         self.heartbeat_due = now + state.config.heartbeat();
-        let (ballot, chosen) = (self.ballot, self.chosen());
+        let ballot = self.ballot;
+        let chosen = self.chosen();
         let members: BTreeSet<NodeId> =
             state.config.membership().members().chain(self.changes.removed_members()).collect();
         for member in members {
@@ -339,7 +342,8 @@ impl Leading {
             state.follow(None, out);
         }
         state.reset_election_timer(now);
-        let (queue, changes) = (std::mem::take(&mut self.queue), std::mem::take(&mut self.changes));
+        let queue = std::mem::take(&mut self.queue);
+        let changes = std::mem::take(&mut self.changes);
         Handoff { queue, changes }.retire(state, out);
         self.end(state, out);
     }

@@ -180,7 +180,7 @@ impl Proposer {
         let followed = self.state.leader_ballot().map(|ballot| ballot.round.0);
         status.role = role;
         status.leader = self.state.leader();
-        status.term = self.ballot().map(|own| own.round.0).max(followed).unwrap_or_default();
+        status.term = self.ballot().map(|ballot| ballot.round.0).max(followed).unwrap_or_default();
         status.committed = status.committed.max(self.state.known);
         status.last = status.last.max(last);
         status.transfer = self.state.transfers_to();
@@ -201,7 +201,7 @@ impl Proposer {
             }
             ProposerState::Follower(_) | ProposerState::PreVote(_) => {}
         }
-        state.refuse(submissions.into_iter().map(|it| it.ticket), out);
+        state.refuse(submissions.into_iter().map(|submission| submission.ticket), out);
     }
 
     fn on_tick(&mut self, now: Time, out: &mut Effects<Role>) -> Next {
@@ -371,7 +371,7 @@ impl Proposer {
 
     /// Handles the notice that the node's acceptor has received a message from a leader.
     fn on_heard(&mut self, now: Time, ballot: Ballot, out: &mut Effects<Role>) -> Next {
-        if self.ballot().is_some_and(|own| ballot <= own) {
+        if self.ballot().is_some_and(|own_ballot| ballot <= own_ballot) {
             return Next::Stay;
         }
         if !self.state.on_leader_message(ballot, now, out) {
@@ -390,8 +390,8 @@ impl Proposer {
     fn on_promised(&mut self, now: Time, ballot: Ballot, out: &mut Effects<Role>) -> Next {
         self.state.note_round(ballot.round);
         self.state.catch_up_to_era(ballot, out);
-        let own = self.ballot().is_some_and(|own| own >= ballot);
-        if own || ballot.node == self.state.config.id() {
+        let is_outdated = self.ballot().is_some_and(|own_ballot| own_ballot >= ballot);
+        if is_outdated || ballot.node == self.state.config.id() {
             return Next::Stay;
         }
         self.state.reset_election_timer(now);

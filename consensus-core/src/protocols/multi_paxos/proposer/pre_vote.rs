@@ -43,11 +43,13 @@ impl PreVote {
         state.reset_election_timer(now);
         let ballot = state.next_ballot();
         for acceptor in state.config.acceptors() {
-            let (to, message) = (state.config.acceptor(acceptor), Message::Canvass { ballot });
+            let to = state.config.acceptor(acceptor);
+            let message = Message::Canvass { ballot };
             // This promises nothing. Only the Prepare waits for the disk.
             out.push(Effect::Send { to, message, after: None });
         }
-        let (supporters, chosen) = (BTreeSet::new(), Index::ZERO);
+        let supporters = BTreeSet::new();
+        let chosen = Index::ZERO;
         let mut pre_vote = Self { timed_out, ballot, supporters, chosen, wait_until: now };
         if state.is_era_over() {
             pre_vote.extend_wait(state, now);

@@ -76,8 +76,9 @@ impl Preparing {
         let has_progress = false;
         let preparing =
             Self { ballot, token, transfer, handoff, promises, repeat_at, has_progress };
-        let missing = preparing.promises.missing();
-        missing.for_each(|missing| preparing.send_prepare(state, missing, out));
+        for missing in preparing.promises.missing() {
+            preparing.send_prepare(state, missing, out);
+        }
         preparing
     }
 
@@ -108,11 +109,15 @@ impl Preparing {
         }
         if now >= self.repeat_at {
             self.repeat_at = now + state.config.heartbeat();
-            self.promises.missing().for_each(|missing| self.send_prepare(state, missing, out));
+            for missing in self.promises.missing() {
+                self.send_prepare(state, missing, out);
+            }
             if std::mem::take(&mut self.has_progress) {
                 // This shows their nodes that an election is under way, so that they do not
                 // campaign.
-                self.promises.done().for_each(|done| self.send_prepare(state, done, out));
+                for done in self.promises.done() {
+                    self.send_prepare(state, done, out);
+                }
             }
             state.catch_up_to(self.ballot, self.promises.base(), out);
         }
@@ -173,7 +178,8 @@ impl Preparing {
     /// values.
     fn send_ended_era(&self, state: &State, values: Vec<Value>, out: &mut Effects<Role>) {
         if values.last().is_some_and(|last| last.membership().is_some()) {
-            let (first, chosen) = (state.known.next(), Index(state.known.0 + values.len() as u64));
+            let first = state.known.next();
+            let chosen = Index(state.known.0 + values.len() as u64);
             let message = Message::Learned { first, values: values.into(), chosen };
             let to = state.config.learner(state.config.id());
             out.push(Effect::Send { to, message, after: None });
@@ -181,12 +187,13 @@ impl Preparing {
     }
 
     fn send_prepare(&self, state: &State, (of, first): (NodeId, Index), out: &mut Effects<Role>) {
-        let (ballot, transfer) = (self.ballot, self.transfer);
+        let ballot = self.ballot;
+        let transfer = self.transfer;
         out.push(Effect::Send {
             to: state.config.acceptor(of),
             message: Message::Prepare { ballot, first, transfer },
             // A round that is not durable could be used again after a crash (2.5).
-            after: Some(self.token).filter(|_| !state.config.has_bug(Mutant::RoundNotDurable)),
+            after: (!state.config.has_bug(Mutant::RoundNotDurable)).then_some(self.token),
         });
     }
 }

@@ -83,7 +83,7 @@ impl Progress {
     pub(super) fn on_accepted(&mut self, first: Index, last: Index) {
         self.accepted = self.accepted.max(last);
         // Usually this is the oldest one, so the search ends at once.
-        let at = self.unanswered.iter().position(|it| it.first >= first && it.last <= last);
+        let at = self.unanswered.iter().position(|sent| sent.first >= first && sent.last <= last);
         if let Some(unanswered) = at.and_then(|at| self.unanswered.remove(at)) {
             self.unanswered_bytes -= unanswered.bytes;
         }
@@ -134,7 +134,10 @@ impl Progress {
         out: &mut Effects<Role>,
     ) {
         let Batch { first, last, values, bytes, .. } = batch;
-        let (first, last, bytes, values) = (*first, *last, *bytes, values.clone());
+        let first = *first;
+        let last = *last;
+        let bytes = *bytes;
+        let values = values.clone();
         self.next = self.next.max(last.next());
         self.unanswered.push_back(UnansweredAccept { first, last, bytes, interval });
         self.unanswered_bytes += bytes;

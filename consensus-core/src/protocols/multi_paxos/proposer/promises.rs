@@ -58,7 +58,7 @@ impl Promises {
     /// Adds one part of a promise. Returns whether the acceptor has reported more slots than
     /// before.
     pub(super) fn add(&mut self, from: NodeId, page: PromisePage) -> bool {
-        let Some(report) = self.promises.get_mut(&from).filter(|it| !it.is_complete) else {
+        let Some(report) = self.promises.get_mut(&from).filter(|report| !report.is_complete) else {
             return false;
         };
         // The slots between this part and the earlier ones are missing.
@@ -78,7 +78,9 @@ impl Promises {
             match self.votes.get_mut(&slot) {
                 Some((latest, _)) if *latest >= ballot || earliest => {}
                 Some(vote) => *vote = (ballot, value),
-                None => drop(self.votes.insert(slot, (ballot, value))),
+                None => {
+                    self.votes.insert(slot, (ballot, value));
+                }
             }
         }
         self.base = self.base.max(page.base);
@@ -112,7 +114,8 @@ impl Promises {
     /// (MPX-P02).
     pub(super) fn count_complete(&self, known: Index) -> usize {
         let blind = self.bugs.has(Mutant::ForgottenReadAsNothing);
-        let tells = |it: &&AcceptorReport| it.is_complete && (it.base <= known || blind);
+        let tells =
+            |report: &&AcceptorReport| report.is_complete && (report.base <= known || blind);
         self.promises.values().filter(tells).count()
     }
 
@@ -131,7 +134,8 @@ impl Promises {
     /// now or later.
     pub(super) fn values_after(&self, known: Index) -> Option<Vec<Value>> {
         let mut values = Vec::new();
-        let (mut at, mut gaps) = (known, 0_u64);
+        let mut at = known;
+        let mut gaps = 0_u64;
         for (slot, (ballot, value)) in self.votes.range(known.next()..) {
             let gap = slot.0 - at.0 - 1;
             if gap > 0 && self.bugs.has(Mutant::GapEndsRecovery) {
@@ -193,7 +197,9 @@ mod tests {
     }
 
     fn page(first: u64, votes: Vec<Vote>, upto: u64, last: u64) -> PromisePage {
-        let (first, upto, last) = (Index(first), Index(upto), Index(last));
+        let first = Index(first);
+        let upto = Index(upto);
+        let last = Index(last);
         PromisePage { first, votes, upto, last, base: Index::ZERO }
     }
 
@@ -221,7 +227,10 @@ mod tests {
             for place in order {
                 let (from, part) = &parts[place];
                 let PromisePage { first, votes, upto, last, base } = part;
-                let (first, upto, last, base) = (*first, *upto, *last, *base);
+                let first = *first;
+                let upto = *upto;
+                let last = *last;
+                let base = *base;
                 let page = PromisePage { first, votes: votes.clone(), upto, last, base };
                 assert!(promises.add(node(*from), page));
             }

@@ -44,7 +44,8 @@ impl ReadState for State {
 
     fn send_read_index(&self, id: u64, lease: bool, out: &mut Effects<Role>) {
         let Some(leader) = self.leader else { return };
-        let (to, message) = (self.config.proposer(leader), Message::ReadIndex { id, lease });
+        let to = self.config.proposer(leader);
+        let message = Message::ReadIndex { id, lease };
         out.push(Effect::Send { to, message, after: None });
     }
 }

@@ -135,7 +135,7 @@ impl Leading {
         }
         let progress = &self.progress;
         let round = state.config.reached(Mutant::ReadQuorumOffByOne, |node| {
-            progress.get(&node).map_or(0, |it| it.round())
+            progress.get(&node).map_or(0, |acceptor| acceptor.round())
         });
         if let Some((asked_at, at, reads)) = self.reads.confirmed(round) {
             state.confirm(asked_at, at);
@@ -165,7 +165,10 @@ impl Leading {
         round: u64,
         promise: Option<Duration>,
     ) {
-        let (true, Some(promise)) = (state.config.lease(), promise) else { return };
+        if !state.config.lease() {
+            return;
+        }
+        let Some(promise) = promise else { return };
         let Some(sent) = self.rounds.began(round) else { return };
         let late = state.config.has_bug(Mutant::LeaseTimedAtAnswer);
         let sent = if late { now } else { sent };
@@ -207,6 +210,7 @@ fn reply_read_index(
     index: Index,
     out: &mut Effects<Role>,
 ) {
-    let (to, message) = (state.config.proposer(follower), Message::ReadIndexReply { id, index });
+    let to = state.config.proposer(follower);
+    let message = Message::ReadIndexReply { id, index };
     out.push(Effect::Send { to, message, after: None });
 }

@@ -61,7 +61,9 @@ impl State {
         now: Time,
         records: impl IntoIterator<Item = (Token, Record)>,
     ) -> Result<Self, RecoverError> {
-        let (mut used, mut first, mut last) = (Round(0), None, Token::default());
+        let mut used = Round(0);
+        let mut first = None;
+        let mut last = Token::default();
         for (token, record) in records {
             let Record::Round(round) = record else {
                 let reason = "it is not a record of a proposer";
@@ -77,7 +79,8 @@ impl State {
             first = first.or(Some(token));
             last = token;
         }
-        let (timer, read_id) = (ElectionTimer::new(config.seed(), now), config.reads_from());
+        let timer = ElectionTimer::new(config.seed(), now);
+        let read_id = config.reads_from();
         let mut state = Self {
             config,
             highest_round: used,

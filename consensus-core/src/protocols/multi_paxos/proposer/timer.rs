@@ -10,7 +10,8 @@ pub(super) struct TimedOut(());
 impl State {
     /// Draws a new timeout, from T to 2T for a proposer of the default priority.
     pub(super) fn reset_election_timer(&mut self, now: Time) {
-        let (timeout, priority) = (self.config.election_timeout(), self.config.priority());
+        let timeout = self.config.election_timeout();
+        let priority = self.config.priority();
         let (shortest, spread) = election_timeouts(timeout, priority);
         self.timer.reset(now + shortest, spread);
     }

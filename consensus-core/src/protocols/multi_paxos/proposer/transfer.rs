@@ -135,7 +135,8 @@ impl Leading {
         }
         let best = || self.best_successor(state, now);
         let to = to.or_else(best).ok_or(TransferError::NoFollower)?;
-        let (ballot, due) = (self.ballot(), now + state.config.election_timeout());
+        let ballot = self.ballot();
+        let due = now + state.config.election_timeout();
         let tickets = Vec::new();
         state.transfer = Some(Transfer { ballot, to, tickets, due });
         Ok(())
@@ -154,11 +155,13 @@ impl Leading {
     /// Tells the target of this leader's transfer, if there is one, to campaign.
     pub(super) fn send_campaign_now(&mut self, state: &mut State, out: &mut Effects<Role>) {
         let ballot = self.ballot();
-        let Some(transfer) = state.transfer.as_ref().filter(|it| it.ballot == ballot) else {
+        let Some(transfer) = state.transfer.as_ref().filter(|transfer| transfer.ballot == ballot)
+        else {
             return;
         };
         self.is_lease_void = true;
-        let (to, message) = (state.config.proposer(transfer.to), Message::TakeOver { ballot });
+        let to = state.config.proposer(transfer.to);
+        let message = Message::TakeOver { ballot };
         out.push(Effect::Send { to, message, after: None });
     }
 

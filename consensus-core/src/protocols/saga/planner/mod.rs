@@ -397,7 +397,8 @@ impl Saga {
         };
         let round = if self.bugs.has(Mutant::KeyOfAttempt) { attempt - 1 } else { round };
         let key = EffectKey { saga: self.id, step, op, round };
-        let (after, phase) = (self.last, Phase::Resting(at));
+        let after = self.last;
+        let phase = Phase::Resting(at);
         let pending = PendingRequest { key, attempt, after, phase };
         self.pending_requests.insert(step, pending);
     }

@@ -30,7 +30,8 @@ impl Saga {
             }
             self.state.apply(&self.graph, entry)?;
             self.requested.extend(entry.record.attempts());
-            (self.last, self.spent_before) = (entry.seq, entry.spent);
+            self.last = entry.seq;
+            self.spent_before = entry.spent;
         }
         self.durable = self.last;
         Ok(())

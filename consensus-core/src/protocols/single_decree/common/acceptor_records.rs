@@ -34,7 +34,8 @@ impl AcceptorRecords {
 
     /// Notes the record of the last accepted proposal. It also holds the promise.
     pub(super) fn accept(&mut self, token: Token) {
-        (self.promised, self.accepted) = (token, Some(token));
+        self.promised = token;
+        self.accepted = Some(token);
     }
 
     /// Deletes records that newer ones replace.
@@ -55,7 +56,8 @@ impl AcceptorRecords {
         skips_durability: bool,
         out: &mut Effects<Acceptor>,
     ) {
-        let after = Some(self.written).filter(|it| *it > Token::default() && !skips_durability);
+        let has_record = self.written > Token::default();
+        let after = (has_record && !skips_durability).then_some(self.written);
         out.push(Effect::Send { to, message, after });
     }
 }

@@ -55,10 +55,12 @@ impl DiskMirror {
 
     /// Describes the durable state of an acceptor in words.
     pub(super) fn describe(&self) -> String {
-        let promised = self.promised.map_or_else(|| "nothing".to_owned(), |it| it.to_string());
+        let promised =
+            self.promised.map_or_else(|| "nothing".to_owned(), |ballot| ballot.to_string());
         match &self.accepted {
             Some(proposal) => {
-                let (value, number) = (proposal.value.as_ref(), proposal.number());
+                let value = proposal.value.as_ref();
+                let number = proposal.number();
                 format!("promised {promised}, accepted {value:?} at {number}")
             }
             None => format!("promised {promised}, accepted nothing"),

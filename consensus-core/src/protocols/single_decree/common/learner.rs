@@ -88,7 +88,9 @@ impl Learner {
     /// is another proposal (PAX-P03).
     fn acceptors_of(&self, proposal: &Proposal) -> BTreeSet<NodeId> {
         let across = self.config.has_bug(Mutant::VALUE_ACROSS_NUMBERS);
-        let same = |it: &Proposal| it == proposal || across && it.value == proposal.value;
+        let same = |accepted: &Proposal| {
+            accepted == proposal || across && accepted.value == proposal.value
+        };
         let same = self.accepted.iter().filter(|(_, accepted)| same(accepted));
         same.map(|(node, _)| *node).collect()
     }

@@ -70,7 +70,8 @@ impl Observer {
     pub fn asked(&mut self, node: NodeId, input: &Input<Role>) {
         match input {
             Input::Submit(submissions) => {
-                self.submitted.extend(submissions.iter().map(|it| it.command.clone()));
+                self.submitted
+                    .extend(submissions.iter().map(|submission| submission.command.clone()));
             }
             Input::Control(Control::Read(reads)) => {
                 let is_chosen = self.chosen.is_some();
@@ -90,7 +91,7 @@ impl Observer {
             match effect {
                 Effect::Persist { token, record } => self.check_record(role, *token, record)?,
                 Effect::Apply(decided) => {
-                    let values = decided.iter().map(|it| it.command.as_ref());
+                    let values = decided.iter().map(|entry| entry.command.as_ref());
                     let chosen = self.chosen.as_ref().map(|chosen| &chosen.value);
                     if chosen.is_none() || values.into_iter().any(|value| value != chosen) {
                         return Err(Violation::NotChosen { node });
@@ -118,7 +119,10 @@ impl Observer {
     /// values under one number, the violation that the protocol defines for that.
     pub fn durable(&mut self, node: NodeId, seat: RoleId, upto: Token) -> Result<(), Violation> {
         let accepted = self.mirrors.entry((node, seat)).or_default().mark_durable(upto);
-        accepted.into_iter().try_for_each(|proposal| self.count_vote(node, proposal))
+        for proposal in accepted {
+            self.count_vote(node, proposal)?;
+        }
+        Ok(())
     }
 
     /// Counts a proposal that an acceptor has accepted.
@@ -193,7 +197,7 @@ impl Observer {
         let node = role.config().id();
         if let Record::Round(round) = record {
             let sent = self.highest_round_sent.get(&node).copied().unwrap_or_default();
-            let known = self.mirror(node, PROPOSER).map_or(sent, |it| it.round.max(sent));
+            let known = self.mirror(node, PROPOSER).map_or(sent, |mirror| mirror.round.max(sent));
             if *round <= known {
                 return Err(Violation::RoundUsedTwice { node, round: *round });
             }
@@ -216,7 +220,8 @@ impl Observer {
     /// Checks that an acceptor's promise and the number of its accepted proposal never decrease.
     fn check_order(&mut self, acceptor: &Acceptor) -> Result<(), Violation> {
         let node = acceptor.config().id();
-        let (promised, accepted) = (promised(acceptor), accepted(acceptor).map(Proposal::number));
+        let promised = promised(acceptor);
+        let accepted = accepted(acceptor).map(Proposal::number);
         let broken = |what| Err(Violation::Order { node, what });
         if accepted.map(Number::ballot) > promised {
             return broken("it accepted a later ballot than it promised");
@@ -268,8 +273,8 @@ impl Observer {
         if !self.submitted.contains(&proposal.value) {
             return Err(Violation::validity(proposal.number()));
         }
-        let held = self.mirror(node, ACCEPTOR).and_then(|it| it.accepted.as_ref());
-        if held.is_some_and(|it| it == proposal || it.number() > proposal.number()) {
+        let held = self.mirror(node, ACCEPTOR).and_then(|mirror| mirror.accepted.as_ref());
+        if held.is_some_and(|held| held == proposal || held.number() > proposal.number()) {
             return Ok(());
         }
         Err(Violation::Promise { node, what: "reports an accepted proposal that is not durable" })
@@ -309,13 +314,15 @@ impl Observer {
             }
             let votes = self.votes.get(earlier);
             let mut counts: SortedMap<&Bytes, usize> = SortedMap::new();
-            for (_, other) in votes.into_iter().flatten().filter(|(_, it)| Some(*it) != value) {
-                *counts.entry(other).or_default() += 1;
+            for (_, voted) in votes.into_iter().flatten() {
+                if Some(voted) != value {
+                    *counts.entry(voted).or_default() += 1;
+                }
             }
             let has_accepted = |node: &NodeId| votes.is_some_and(|votes| votes.contains_key(node));
             let may = |node: &NodeId| {
                 let mirror = self.mirror(*node, ACCEPTOR);
-                !has_accepted(node) && mirror.is_none_or(|it| it.may_accept(*earlier))
+                !has_accepted(node) && mirror.is_none_or(|mirror| mirror.may_accept(*earlier))
             };
             let left = self.acceptors.voters().filter(may).count();
             let most = counts.into_values().max().unwrap_or_default();

@@ -67,7 +67,8 @@ impl Proposer {
         self.phase = Phase::Done;
         let waiting = mem::take(&mut self.waiting).into_iter();
         let all = waiting.chain(mem::take(&mut self.reads)).chain(running).collect();
-        (self.value, self.has_learner_asked) = (None, false);
+        self.value = None;
+        self.has_learner_asked = false;
         self.answer(all, CHOSEN, out);
     }
 

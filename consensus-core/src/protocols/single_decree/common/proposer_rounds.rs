@@ -15,7 +15,8 @@ pub(super) fn last_round(
     records: impl IntoIterator<Item = (Token, Record)>,
     reused: &'static str,
 ) -> Result<(Round, Token), RecoverError> {
-    let (mut round, mut written) = (Round::default(), Token::default());
+    let mut round = Round::default();
+    let mut written = Token::default();
     for (token, record) in records {
         let Record::Round(used) = record else {
             return contradiction(token, "it is not a record of a proposer");
@@ -23,7 +24,8 @@ pub(super) fn last_round(
         if used <= round {
             return contradiction(token, reused);
         }
-        (round, written) = (used, token);
+        round = used;
+        written = token;
     }
     Ok((round, written))
 }

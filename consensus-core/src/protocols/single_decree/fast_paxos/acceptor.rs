@@ -151,7 +151,8 @@ impl Acceptor {
         }
         let voted = self.voted.as_ref().map(|voted| voted.round);
         if voted.is_some_and(|round| round.ballot == self.promised) {
-            if let Some(round) = voted.filter(|it| it.is_fast())
+            if let Some(round) = voted
+                && round.is_fast()
                 && self.config.has_bug(Mutant::VotesAgain)
             {
                 return self.vote(Proposal { round, value }, out);
@@ -190,7 +191,8 @@ impl Acceptor {
     fn store_vote(&mut self, token: Token, proposal: Proposal) {
         self.promised = proposal.round.ballot;
         self.voted = Some(proposal);
-        (self.open, self.proposed) = (None, None);
+        self.open = None;
+        self.proposed = None;
         self.retained.accept(token);
     }
 
@@ -215,7 +217,8 @@ impl Acceptor {
     /// The coordinator then starts another ballot.
     fn refuse(&self, from: NodeId, ballot: Ballot, out: &mut Effects<Self>) {
         let promised = self.promised;
-        let (to, message) = (self.config.proposer(from), Message::Nack { ballot, promised });
+        let to = self.config.proposer(from);
+        let message = Message::Nack { ballot, promised };
         out.push(Effect::Send { to, message, after: None });
     }
 }

@@ -69,7 +69,9 @@ impl Config {
         let left = self.acceptors().voters().len().saturating_sub(votes.len());
         let needed = self.quorums().accept(Kind::Fast);
         let mut counts: SortedMap<&Bytes, usize> = SortedMap::new();
-        votes.values().for_each(|value| *counts.entry(value).or_default() += 1);
+        for value in votes.values() {
+            *counts.entry(value).or_default() += 1;
+        }
         counts.values().all(|count| count + left < needed)
     }
 }
@@ -127,7 +129,9 @@ mod tests {
             for config in configs(count) {
                 for answers in config.quorums().prepare() as u64..=count {
                     let missing = count - answers;
-                    splits(answers).for_each(|votes| check_choice(&config, missing, &votes));
+                    for votes in splits(answers) {
+                        check_choice(&config, missing, &votes);
+                    }
                 }
             }
         }
@@ -139,7 +143,8 @@ mod tests {
         };
         let needed = config.quorums().accept(Kind::Fast);
         let expected = [&b"v"[..], b"w"].into_iter().find(|value| count(value) >= needed);
-        let expected = expected.filter(|_| votes.values().any(Option::is_some));
+        let has_votes = votes.values().any(Option::is_some);
+        let expected = if has_votes { expected } else { None };
         let bound = match config.choice(votes) {
             Choice::Bound(value) => Some(value),
             Choice::Free(_) | Choice::Anything => None,

@@ -130,8 +130,9 @@ impl Proposer {
         };
         let skips_durability = self.config.has_bug(Mutant::RoundNotDurable);
         // Opening the first ballot depends on no record.
-        let after = Some(self.written).filter(|it| *it > Token::default() && !skips_durability);
-        for acceptor in self.config.acceptors().voters().filter(|it| !answered.contains(it)) {
+        let has_record = self.written > Token::default();
+        let after = (has_record && !skips_durability).then_some(self.written);
+        for acceptor in self.config.acceptors().voters().filter(|node| !answered.contains(node)) {
             out.push(Effect::Send {
                 to: self.config.acceptor(acceptor),
                 message: message.clone(),
@@ -186,9 +187,10 @@ impl Proposer {
             choice => choice,
         };
         let overlooks = self.value.is_none() && self.config.has_bug(Mutant::ReadOverlooksVotes);
-        let own_value = self.value.clone().filter(|_| self.fast_tries_exhausted());
-        let value = self.pick_value(choice, own_value).filter(|_| !overlooks || reads.is_empty());
-        if let Some(value) = value {
+        let own_value = if self.fast_tries_exhausted() { self.value.clone() } else { None };
+        if let Some(value) = self.pick_value(choice, own_value)
+            && (!overlooks || reads.is_empty())
+        {
             // The reads must wait until the value is chosen.
             self.reads.extend(reads);
             return self.accept(now, ballot, value, out);
@@ -295,7 +297,8 @@ impl Proposer {
             return false;
         }
 
-        let (ballot, round) = (*ballot, Round::fast(*ballot));
+        let ballot = *ballot;
+        let round = Round::fast(ballot);
         let vote = |value: &Bytes| Some(Proposal { round, value: value.clone() });
         let answers = votes.iter().map(|(node, value)| (*node, vote(value))).collect();
         if let Some(value) = self.pick_value(self.config.choice(&answers), None) {

@@ -77,8 +77,9 @@ impl Message {
                 own && round.kind == Kind::Classic
             }
             Self::Promise { ballot, voted } => {
-                let earlier =
-                    |it: &Proposal| it.round.ballot.is_plausible() && it.round.ballot < *ballot;
+                let earlier = |vote: &Proposal| {
+                    vote.round.ballot.is_plausible() && vote.round.ballot < *ballot
+                };
                 ballot.is_plausible() && voted.as_ref().is_none_or(earlier)
             }
             Self::Nack { ballot, promised } => {

@@ -98,8 +98,8 @@ impl Proposer {
     fn propose(&mut self, now: Time, out: &mut Effects<Self>) {
         let Some(value) = self.value.clone() else { return };
         for acceptor in self.config.acceptors().voters() {
-            let (to, message) =
-                (self.config.acceptor(acceptor), Message::Propose { value: value.clone() });
+            let to = self.config.acceptor(acceptor);
+            let message = Message::Propose { value: value.clone() };
             out.push(Effect::Send { to, message, after: None });
         }
         self.propose_at = now + self.config.retry();
@@ -188,7 +188,10 @@ impl Process for Proposer {
         // After a restart, a coordinator does not know what it has proposed in the first ballot, so
         // it does not continue that ballot.
         let is_new = round == Round::default() && !config.has_bug(Mutant::FirstBallotPrepared);
-        let phase = Phase::first(&config).filter(|_| is_new).unwrap_or(Phase::Idle);
+        let phase = match Phase::first(&config) {
+            Some(first) if is_new => first,
+            Some(_) | None => Phase::Idle,
+        };
         if !config.has_bug(Mutant::FirstBallotPrepared) {
             round = round.max(FIRST);
         }

@@ -49,7 +49,8 @@ impl Quorums {
         fast: usize,
     ) -> Result<Self, ConfigError> {
         let classic = paxos::Quorums::new(acceptors, classic.prepare(), classic.accept())?;
-        let (all, prepare) = (acceptors.voters().len(), classic.prepare());
+        let all = acceptors.voters().len();
+        let prepare = classic.prepare();
         if !(1..=all).contains(&fast) {
             return Err(ConfigError::FastQuorumSize { fast, acceptors: all });
         }
@@ -142,10 +143,13 @@ mod tests {
     fn quorums_intersect_as_they_must() {
         for count in 1..=5_u64 {
             let acceptors = members(count);
-            let (all, subsets) = (count as usize, 0..1_u32 << count);
+            let all = count as usize;
+            let subsets = 0..1_u32 << count;
             let classic = (1..=all).flat_map(|p| (1..=all).map(move |a| (p, a)));
             let classic = classic.filter_map(|(p, a)| paxos::Quorums::new(&acceptors, p, a).ok());
-            for (classic, fast) in classic.flat_map(|it| (0..=all + 1).map(move |f| (it, f))) {
+            for (classic, fast) in
+                classic.flat_map(|quorums| (0..=all + 1).map(move |f| (quorums, f)))
+            {
                 let Ok(quorums) = Quorums::new(&acceptors, classic, fast) else {
                     let apart = classic.prepare() + 2 * fast <= 2 * all;
                     assert!(apart || !(1..=all).contains(&fast));
@@ -154,9 +158,10 @@ mod tests {
                 assert!(fast >= fewest(&acceptors, classic));
                 let builder = Config::builder(node(1), GroupId(1), acceptors.clone());
                 let config = builder.quorums(quorums).build().expect("the values fit");
-                let fast = subsets.clone().filter(|it| config.has_votes(Kind::Fast, &subset(*it)));
+                let fast =
+                    subsets.clone().filter(|mask| config.has_votes(Kind::Fast, &subset(*mask)));
                 let fast: Vec<u32> = fast.collect();
-                for promised in subsets.clone().filter(|it| config.has_promises(&subset(*it))) {
+                for promised in subsets.clone().filter(|mask| config.has_promises(&subset(*mask))) {
                     for apart in subsets.clone().filter(|right| promised & right == 0) {
                         assert!(!config.has_votes(Kind::Classic, &subset(apart)));
                     }
@@ -174,7 +179,8 @@ mod tests {
     #[test]
     fn fast_quorums_of_one_to_ten() {
         let usual = (1..=10).map(|count| Quorums::usual(&members(count)));
-        let sizes: Vec<_> = usual.map(|it| (it.prepare(), it.accept(Kind::Fast))).collect();
+        let sizes: Vec<_> =
+            usual.map(|quorums| (quorums.prepare(), quorums.accept(Kind::Fast))).collect();
         let classic = [1, 2, 2, 3, 3, 4, 4, 5, 5, 6];
         let fast = [1, 2, 3, 3, 4, 5, 6, 6, 7, 8];
         assert_eq!(sizes, classic.into_iter().zip(fast).collect::<Vec<_>>());

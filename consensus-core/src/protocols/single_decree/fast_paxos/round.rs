@@ -75,7 +75,8 @@ impl Encode for Round {
 
 impl Decode for Round {
     fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
-        let (ballot, is_fast) = (Ballot::decode(input)?, take_bool(input)?);
+        let ballot = Ballot::decode(input)?;
+        let is_fast = take_bool(input)?;
         Ok(if is_fast { Self::fast(ballot) } else { Self::classic(ballot) })
     }
 }

@@ -37,7 +37,9 @@ impl Encode for Message {
                 out.push(2);
                 ballot.encode(out);
                 out.push(u8::from(voted.is_some()));
-                voted.iter().for_each(|proposal| proposal.encode(out));
+                if let Some(proposal) = voted {
+                    proposal.encode(out);
+                }
             }
             Self::Accept { proposal } => {
                 out.push(3);
@@ -74,7 +76,8 @@ impl Decode for Message {
         Ok(match take_u8(input)? {
             1 => Self::Prepare { ballot: Ballot::decode(input)? },
             2 => {
-                let (ballot, has_voted) = (Ballot::decode(input)?, take_bool(input)?);
+                let ballot = Ballot::decode(input)?;
+                let has_voted = take_bool(input)?;
                 let voted = if has_voted { Some(Proposal::decode(input)?) } else { None };
                 Self::Promise { ballot, voted }
             }

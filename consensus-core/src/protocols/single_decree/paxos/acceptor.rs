@@ -154,7 +154,8 @@ impl Acceptor {
     /// The proposer then starts another ballot (2.2, end).
     fn refuse(&self, from: NodeId, ballot: Ballot, out: &mut Effects<Self>) {
         let Some(promised) = self.promised else { return };
-        let (to, message) = (self.config.proposer(from), Message::Nack { ballot, promised });
+        let to = self.config.proposer(from);
+        let message = Message::Nack { ballot, promised };
         out.push(Effect::Send { to, message, after: None });
     }
 }

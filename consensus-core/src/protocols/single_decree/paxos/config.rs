@@ -183,12 +183,14 @@ impl Builder {
         if !config.is_member(config.id) {
             return Err(ConfigError::NotAMember { id: config.id });
         }
-        let (prepare, accept) = (config.quorums.prepare(), config.quorums.accept());
+        let prepare = config.quorums.prepare();
+        let accept = config.quorums.accept();
         if Quorums::new(&config.acceptors, prepare, accept).is_err() {
             let acceptors = config.acceptors.voters().len();
             return Err(ConfigError::QuorumsOfOthers { prepare, accept, acceptors });
         }
-        let (retry, pause_max) = (config.retry, config.pause_max);
+        let retry = config.retry;
+        let pause_max = config.pause_max;
         if retry.is_zero() || retry > pause_max {
             return Err(ConfigError::Retry { retry, pause_max });
         }

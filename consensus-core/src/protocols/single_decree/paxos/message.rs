@@ -62,7 +62,9 @@ impl Message {
                 proposal.ballot.is_plausible() && proposal.ballot.node == from
             }
             Self::Promise { ballot, accepted } => {
-                let earlier = |it: &Proposal| it.ballot.is_plausible() && it.ballot < *ballot;
+                let earlier = |proposal: &Proposal| {
+                    proposal.ballot.is_plausible() && proposal.ballot < *ballot
+                };
                 ballot.is_plausible() && accepted.as_ref().is_none_or(earlier)
             }
             Self::Nack { ballot, promised } => {

@@ -159,13 +159,13 @@ impl Proposer {
             Phase::Idle | Phase::Resting { .. } | Phase::Done => return,
         };
         let skips_durability = self.config.has_bug(Mutant::RoundNotDurable);
-        for acceptor in self.config.acceptors().voters().filter(|it| !answered.contains(it)) {
+        for acceptor in self.config.acceptors().voters().filter(|node| !answered.contains(node)) {
             out.push(Effect::Send {
                 to: self.config.acceptor(acceptor),
                 message: message.clone(),
                 // The ballot's record is durable before the ballot is sent, so that a crash cannot
                 // lead to its reuse.
-                after: Some(self.written).filter(|_| !skips_durability),
+                after: if skips_durability { None } else { Some(self.written) },
             });
         }
     }
@@ -190,11 +190,10 @@ impl Proposer {
 
         let doubles = Mutant::DuplicatePromiseCounts;
         running.promised.insert(self.config.counted_for(from, &running.promised, doubles));
-        let is_higher = |known: &Proposal, it: &Proposal| known.ballot < it.ballot;
         let first_counts = self.config.has_bug(Mutant::FirstAcceptedProposed);
         if let Some(accepted) = accepted {
             match &running.highest {
-                Some(known) if first_counts || !is_higher(known, &accepted) => {}
+                Some(known) if first_counts || known.ballot >= accepted.ballot => {}
                 Some(_) | None => running.highest = Some(accepted),
             }
         }
@@ -236,7 +235,8 @@ impl Proposer {
             (own, None) => own.clone(),
         };
         let overlooks = self.value.is_none() && self.config.has_bug(Mutant::ReadOverlooksAccepted);
-        let Some(value) = value.filter(|_| !overlooks || reads.is_empty()) else {
+        let value = if overlooks && !reads.is_empty() { None } else { value };
+        let Some(value) = value else {
             // Nothing was chosen when the first acceptor promised, and these reads arrived before
             // that.
             self.answer(reads, Index::ZERO, out);
@@ -247,7 +247,8 @@ impl Proposer {
         // Perhaps only a minority has accepted the proposal. The reads must wait until it is chosen
         // (PAX-P09).
         self.reads.extend(reads);
-        let (proposal, resend_at) = (Proposal { ballot, value }, now + self.config.retry());
+        let proposal = Proposal { ballot, value };
+        let resend_at = now + self.config.retry();
         self.phase = Phase::Accepting { proposal, accepted: BTreeSet::new(), resend_at };
         self.send(out);
     }

@@ -102,12 +102,13 @@ mod tests {
     fn quorums_of_the_two_phases_intersect() {
         for count in 1..=6_u64 {
             let acceptors = members(count);
-            let (all, subsets) = (count as usize, 0..1_u32 << count);
+            let all = count as usize;
+            let subsets = 0..1_u32 << count;
             for (prepare, accept) in (0..=all + 1).flat_map(|p| (0..=all + 1).map(move |a| (p, a)))
             {
                 let Ok(quorums) = Quorums::new(&acceptors, prepare, accept) else {
                     let apart = prepare + accept <= all;
-                    assert!(apart || [prepare, accept].iter().any(|it| *it < 1 || *it > all));
+                    assert!(apart || [prepare, accept].iter().any(|size| *size < 1 || *size > all));
                     continue;
                 };
                 let builder = Config::builder(node(1), GroupId(1), acceptors.clone());
@@ -127,7 +128,8 @@ mod tests {
     #[test]
     fn majorities_of_one_to_nine() {
         let majorities = (1..=9).map(|count| Quorums::majorities(&members(count)));
-        let sizes: Vec<_> = majorities.map(|it| (it.prepare(), it.accept())).collect();
+        let sizes: Vec<_> =
+            majorities.map(|quorums| (quorums.prepare(), quorums.accept())).collect();
         let expected = [1, 2, 2, 3, 3, 4, 4, 5, 5];
         assert_eq!(sizes, expected.map(|size| (size, size)));
     }

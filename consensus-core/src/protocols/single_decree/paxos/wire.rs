@@ -31,7 +31,9 @@ impl Encode for Message {
                 out.push(2);
                 ballot.encode(out);
                 out.push(u8::from(accepted.is_some()));
-                accepted.iter().for_each(|proposal| proposal.encode(out));
+                if let Some(proposal) = accepted {
+                    proposal.encode(out);
+                }
             }
             Self::Accept { proposal } => {
                 out.push(3);
@@ -60,7 +62,8 @@ impl Decode for Message {
         Ok(match take_u8(input)? {
             1 => Self::Prepare { ballot: Ballot::decode(input)? },
             2 => {
-                let (ballot, has_accepted) = (Ballot::decode(input)?, take_bool(input)?);
+                let ballot = Ballot::decode(input)?;
+                let has_accepted = take_bool(input)?;
                 let accepted = if has_accepted { Some(Proposal::decode(input)?) } else { None };
                 Self::Promise { ballot, accepted }
             }
