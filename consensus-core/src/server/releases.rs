@@ -61,14 +61,35 @@ impl MemberReleases {
 
     /// Notes that a snapshot was skipped, because the group is not raised yet.
     pub(super) fn on_skipped_snapshot(&mut self, now: Now<'_>, replica: &AnyReplica) {
-        self.known.on_skipped_snapshot(
+        self.watch_absence(now, replica);
+        self.known.on_skipped_snapshot();
+        self.review_at.get_or_insert(now.time);
+    }
+
+    /// Returns the command with which a follower asks to raise the group without absent members. The
+    /// leader may have all the snapshots that it needs itself.
+    pub(super) fn overdue_raise(
+        &mut self,
+        now: Now<'_>,
+        replica: &AnyReplica,
+    ) -> Option<GroupCommand> {
+        if replica.is_saveable() || !self.known.has_wait_ended() {
+            return None;
+        }
+        match self.duty(now, replica)? {
+            Duty::Raise(raise @ GroupCommand::Raise { .. }) => Some(raise),
+            Duty::Raise(_) | Duty::HandOver(_) => None,
+        }
+    }
+
+    fn watch_absence(&mut self, now: Now<'_>, replica: &AnyReplica) {
+        self.known.watch_absence(
             replica,
             (self.node, &now.node.possible_members()),
             now.time,
             self.election_timeout,
             |peer| now.node.is_present(peer),
         );
-        self.review_at.get_or_insert(now.time);
     }
 
     /// Notes whether this replica has stopped. Returns whether that has changed.
@@ -104,6 +125,10 @@ impl MemberReleases {
     pub(super) fn duty(&mut self, now: Now<'_>, replica: &AnyReplica) -> Option<Duty> {
         let is_present = |peer| now.node.is_present(peer);
         self.known.check_absence(is_present);
+        if !replica.is_saveable() {
+            self.watch_absence(now, replica);
+            self.review_later(now.time);
+        }
         let duty = self.known.duty(replica, (self.node, &now.node.possible_members()), is_present);
         // A member with another key lifetime may go down, which no input reports.
         if duty.is_some() || replica.key_lifetime() != self.key_lifetime {
@@ -209,6 +234,9 @@ impl<C, R> Server<C, R> {
             let reason = self.replica.stopped().map(|stopped| &stopped.reason);
             if matches!(reason, Some(StopReason::PassedOver { .. })) && !self.is_restoring() {
                 out.push(Effect::DiscardState);
+            }
+            if let Some(raise) = self.releases.overdue_raise(now, &self.replica) {
+                self.call_group(now.time, &raise);
             }
         } else if !self.config.is_first_release {
             match self.releases.duty(now, &self.replica) {

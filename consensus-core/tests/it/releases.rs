@@ -206,9 +206,11 @@ pub(crate) fn conversion_ends_without_a_lost_member() {
         for snapshot in 0..snapshots {
             let now = consensus_core::Time::ZERO + timeout * timeouts_between * snapshot;
             let is_reached = |node| is_up || node != id(3);
-            releases.on_skipped_snapshot(&replica, (here, &membership), now, timeout, is_reached);
+            releases.watch_absence(&replica, (here, &membership), now, timeout, is_reached);
+            releases.on_skipped_snapshot();
         }
-        releases.admit(&replica, (here, || membership.clone()), &entry(Index(1), raise(2))).is_ok()
+        let duty = releases.duty(&replica, (here, &membership), |_| true);
+        matches!(duty, Some(Duty::Raise(GroupCommand::Raise { to, .. })) if to.program == 2)
     };
     assert!(is_raised(10, 4, false));
     assert!(!is_raised(9, 4, false), "too few snapshots");

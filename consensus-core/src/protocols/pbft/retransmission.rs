@@ -71,16 +71,23 @@ impl State {
     /// Returns the pause between two retries. It grows with the timeout, because each retry makes all
     /// peers repeat messages. In an overloaded group, these would crowd out the new ones.
     fn retry_pause(&self) -> Duration {
+        // A replica that catches up has its own way to notice a slow link.
+        let is_idle = self.has_begun() && self.pool.is_empty();
+        if is_idle || self.is_far_behind() {
+            return self.config.log.heartbeat;
+        }
         let doublings = self.suspicion.failed_views.min(PAUSE_DOUBLINGS_MAX);
         self.config.log.heartbeat * (1 << doublings)
+    }
+
+    fn is_far_behind(&self) -> bool {
+        self.executed < self.watermark.sequence().max(self.checkpoints.latest.sequence())
     }
 
     /// Returns whether this replica catches up over a slow link, and must not ask again yet. A
     /// faulty replica can pretend such a link, which delays the repeat of a lost request by seconds.
     fn awaits_slow_answers(&mut self) -> bool {
-        let is_far_behind =
-            self.executed < self.watermark.sequence().max(self.checkpoints.latest.sequence());
-        if !is_far_behind {
+        if !self.is_far_behind() {
             self.retry.patience = Patience::default();
         }
         self.now < self.retry.asked_at + self.retry.patience.extra(self.config.log.heartbeat)

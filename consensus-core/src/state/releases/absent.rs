@@ -3,7 +3,8 @@
 //! A release that converts the state takes no snapshots until the group is raised, because the
 //! earlier release could not read them. A lost member would prevent that for ever. Meanwhile the log
 //! grows, a replica with a damaged snapshot cannot catch up, and Multi-Paxos cannot replace the
-//! member. So a leader that keeps skipping snapshots stops waiting for members that are down.
+//! member. So a node that keeps skipping snapshots asks the leader to raise the group without the
+//! members that are down. The leader agrees if it has long missed these members too.
 //!
 //! If such a member returns with the earlier release, its replica stops at the entry that raises the
 //! group, and continues when the member is updated.
@@ -28,13 +29,14 @@ pub(super) struct Absence {
     members: Vec<NodeId>,
     since: Time,
     skipped_snapshots: u32,
-    has_wait_ended: bool,
+    /// Whether it has lasted for [`WAIT_TIMEOUTS`].
+    is_long: bool,
 }
 
 impl Releases {
-    /// Notes that this node has skipped a snapshot, because the group is not raised yet.
+    /// Notes whether all members without this node's program are down, and for how long.
     #[doc(hidden)]
-    pub fn on_skipped_snapshot<S: AnyState + ?Sized>(
+    pub fn watch_absence<S: AnyState + ?Sized>(
         &mut self,
         replica: &Replica<S>,
         (here, membership): (NodeId, &Membership),
@@ -61,11 +63,30 @@ impl Releases {
             members: outdated,
             since: now,
             skipped_snapshots: 0,
-            has_wait_ended: false,
+            is_long: false,
         });
-        absence.skipped_snapshots = absence.skipped_snapshots.saturating_add(1);
-        absence.has_wait_ended = absence.skipped_snapshots >= SKIPPED_SNAPSHOTS_MAX
-            && now.since(absence.since) >= election_timeout * WAIT_TIMEOUTS;
+        absence.is_long = now.since(absence.since) >= election_timeout * WAIT_TIMEOUTS;
+    }
+
+    /// Notes that this node has skipped a snapshot, because the group is not raised yet.
+    #[doc(hidden)]
+    pub fn on_skipped_snapshot(&mut self) {
+        if let Some(absence) = &mut self.absence {
+            absence.skipped_snapshots = absence.skipped_snapshots.saturating_add(1);
+        }
+    }
+
+    /// Returns whether this node wants the group to be raised without the absent members.
+    pub(crate) fn has_wait_ended(&self) -> bool {
+        let absence = self.absence.as_ref();
+        absence.is_some_and(|absence| {
+            absence.is_long && absence.skipped_snapshots >= SKIPPED_SNAPSHOTS_MAX
+        })
+    }
+
+    /// Returns whether this node would agree to that, but has no need for it itself.
+    pub(super) fn prefers_to_wait(&self) -> bool {
+        self.absence.as_ref().is_some_and(|absence| absence.is_long) && !self.has_wait_ended()
     }
 
     /// Waits for all members again if one of the absent ones is back.
@@ -73,9 +94,9 @@ impl Releases {
         self.absence.take_if(|absence| absence.members.iter().any(|member| is_reached(*member)));
     }
 
-    /// Returns whether the program's version is raised without waiting for this member.
+    /// Returns whether the program's version may be raised without this member.
     pub(super) fn is_left_out(&self, member: NodeId) -> bool {
         let absence = self.absence.as_ref();
-        absence.is_some_and(|absence| absence.has_wait_ended && absence.members.contains(&member))
+        absence.is_some_and(|absence| absence.is_long && absence.members.contains(&member))
     }
 }

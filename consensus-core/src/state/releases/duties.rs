@@ -158,7 +158,9 @@ impl Releases {
         let is_early = replica.bugs().has(Mutant::RaisedTooEarly);
         let members =
             members_with_commands(membership).filter(|member| !is_early || *member == here);
-        if let Some(raise) = self.raise(here, replica.versions(), members) {
+        if !self.prefers_to_wait()
+            && let Some(raise) = self.raise(here, replica.versions(), members)
+        {
             return Some(Duty::Raise(raise));
         }
         // During a rolling change of the setting, a leader with the former value must not undo it.
