@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use consensus_core::{Capability, NodeId, client::Admin, replica::Versions};
+use consensus_core::{Capability, GroupId, NodeId, client::Admin, replica::Versions};
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -163,7 +163,12 @@ async fn change_groups(
     if all_done && is_whole {
         all_done = node.change_directory(&change_request.change(), until).await;
         // A group may have begun meanwhile, with the former members. The next request changes it.
-        let groups = affected_groups(node, change_request, None)?;
+        let groups = match affected_groups(node, change_request, None) {
+            Err(error) if error.code() == Code::Starting => {
+                return Ok(Change { done: false, effect: String::new(), groups: Some(parts) });
+            }
+            groups => groups?,
+        };
         all_done &= groups.iter().all(|(name, _)| parts.iter().any(|part| part.group == **name));
     }
     Ok(Change { done: all_done, effect: String::new(), groups: Some(parts) })
@@ -275,7 +280,15 @@ fn affected_groups(
     only: Option<&str>,
 ) -> Result<Vec<(String, Arc<Group>)>> {
     let mut all = Vec::from_iter(node.groups.on_all_nodes());
-    // A group that waits for its first members will begin with the changed ones.
+    // A group that waits for its first members will begin with the changed ones, unless it has
+    // already begun on other nodes.
+    let directory = node.directory.as_ref().and_then(|directory| directory.state());
+    for (name, _) in all.iter().filter(|(name, _)| node.is_waiting(name)) {
+        let origin = directory.as_ref().and_then(|state| state.origin(GroupId::named(name)));
+        if origin.is_some() && node.why_group_cannot_begin(name).is_none() {
+            return Err(members_unknown(name));
+        }
+    }
     all.retain(|(name, _)| !node.is_waiting(name));
     let removed = change_request.removed_member();
     let has_removed = |group: &Arc<Group>| {
@@ -288,6 +301,14 @@ fn affected_groups(
                 || removed.is_some_and(|member| group.status().1.membership.is_retired(member))
         };
         if change_request.new_node().is_none() && all.iter().any(|(_, group)| knows(group)) {
+            // A replica that is behind may only seem not to know the node.
+            let is_behind = |name: &str, group: &Group| {
+                !group.log.status.has_caught_up() && !node.is_pending(name, group)
+            };
+            let unsure = all.iter().find(|(name, group)| !knows(group) && is_behind(name, group));
+            if let Some((name, _)) = unsure {
+                return Err(members_unknown(name));
+            }
             all.retain(|(_, group)| knows(group));
         }
         // A group with fixed members may have waited for this very change, and begun with its result.
@@ -316,6 +337,14 @@ fn affected_groups(
         return Err(Error::new(Code::BadChange, message));
     }
     Ok(vec![(only.to_owned(), group)])
+}
+
+fn members_unknown(group: &str) -> Error {
+    let message = format!(
+        "this node does not know the present members of {group:?} yet; call again, or ask another \
+         node"
+    );
+    Error::new(Code::Starting, message)
 }
 
 /// Describes the effect of a change, in one sentence if it is the same in all groups.

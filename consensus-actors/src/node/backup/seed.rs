@@ -90,6 +90,7 @@ impl Seed {
         let written = fill(&mut seed).and_then(|()| seed.finish(data, header));
         if written.is_err() {
             directory.remove().ok();
+            data.join(crate::node::FAMILIES_FILE).remove().ok();
         }
         written
     }
