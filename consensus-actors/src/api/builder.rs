@@ -20,7 +20,7 @@ use crate::{
             THREADS, TLS_DIR, TLS_MODE,
         },
     },
-    node::{Node, launch},
+    node::{Node, lifecycle::launch},
     surroundings::{Surroundings, disk::Disk, network::Network},
 };
 

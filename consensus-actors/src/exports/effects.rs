@@ -8,7 +8,7 @@ pub use consensus_core::effects::{Emits, KeyTarget, Recipient, Sink, Target};
 pub use super::eventual::Delete;
 pub use crate::{
     group::streams::cursor::Cursor,
-    node::{singletons::FencingToken, sinks::Message},
+    node::extensions::{singletons::FencingToken, sinks::Message},
     replicated::{
         Deletable, TypedClient,
         scan::{Page, Scan},

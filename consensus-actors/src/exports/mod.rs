@@ -47,7 +47,11 @@ pub use crate::{
         access::{Access, Role},
         keys::files::generate_keys,
     },
-    node::{Decided, Deciding, Hosting, Node, host_family::HostingFamily},
+    node::{
+        Node,
+        decisions::calls::{Decided, Deciding},
+        hosting::{family::HostingFamily, group::Hosting},
+    },
     replicated::{
         Answer, Apply, Command, Commands, KeyedState, Query, Replicated,
         client::{Client, remote::Connecting},

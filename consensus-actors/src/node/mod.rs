@@ -1,51 +1,19 @@
 //! A node: the actors of one process, their journal, their links, and their ports.
 
-mod acceptors;
-pub(crate) mod assemble;
-mod atomic_commit;
-mod authorization;
+pub(crate) mod access;
 pub(crate) mod backup;
-mod client_acceptor;
-mod data_directory;
-mod deciding;
+pub(crate) mod data_directory;
 pub(crate) mod decisions;
-pub(crate) mod diagnosis;
-mod directory;
-mod family_file;
-mod group_config;
-pub(crate) mod host_family;
-pub(crate) mod host_participant;
-pub(crate) mod request_roles;
-mod save_backup;
-
-mod host;
-mod identity_file;
-pub(crate) mod launch;
-pub(crate) mod member_changes;
-pub(crate) mod members;
-mod membership_request;
-mod missing_journal;
-
-mod node_requests;
-mod open_journal;
-mod open_transactions;
-mod overview;
-mod peer_disk_file;
-mod peer_questions;
-pub(crate) mod preflight;
-mod readiness;
+pub(crate) mod directory;
+pub(crate) mod extensions;
+pub(crate) mod health;
+pub(crate) mod hosting;
+pub(crate) mod lifecycle;
+pub(crate) mod membership;
+pub(crate) mod peer_questions;
 pub(crate) mod regions;
-mod resume;
-pub(crate) mod saga_errors;
-pub(crate) mod security;
-mod seeding;
-mod shutdown;
-pub(crate) mod signals;
-pub(crate) mod singletons;
-pub(crate) mod sinks;
-mod start_eventual;
-mod start_group;
-pub(crate) mod status;
+pub(crate) mod seed;
+pub(crate) mod serving;
 
 use std::{
     net::SocketAddr,
@@ -56,23 +24,10 @@ use std::{
     time::Duration,
 };
 
-pub(crate) use acceptors::{AcceptorSets, id_in_set};
 use actix::{Addr, ArbiterHandle};
 use consensus_core::{NodeId, sorted::SortedMap};
-pub(crate) use deciding::check_decision_name;
-pub use deciding::{Decided, Deciding};
-pub(crate) use family_file::{FILE as FAMILIES_FILE, read_all as read_families};
-pub use host::Hosting;
-pub(crate) use host::{HostingPlan, NodeActor, first_membership};
-pub(crate) use identity_file::IdentityFile;
-pub(crate) use membership_request::{Effect, MemberRole, MembershipRequest};
-pub(crate) use missing_journal::is_empty as is_empty_directory;
-use peer_questions::Question;
-pub(crate) use resume::resume;
-pub(crate) use shutdown::{RequestGate, RunningRequest};
 use tokio::{sync::oneshot, time::Instant};
 
-pub(crate) use crate::group::hosted::Group;
 use crate::{
     base::{
         error::{Code, Error, Result},
@@ -83,17 +38,23 @@ use crate::{
         sharding::{group_name, group_of},
         table::{DEADLINE, HTTP_HOSTS, SHUTDOWN_GRACE},
     },
-    group::registry::Groups,
+    group::{hosted::Group, registry::Groups},
     net::transport::{
         Dialer, Identity, REMOVED, Requests, Standing, external_client::ConnectionLimit,
     },
-    node::backup::{peers::BackupPeers, seed::Seed},
     replicated::Replicated,
     storage::journal::Records,
     surroundings::{DiskPath, Surroundings, Thread},
     telemetry::recorder::{Metrics, install_metrics_recorder},
     transactions::TransactionServices,
 };
+use access::security::Security;
+use backup::peers::BackupPeers;
+use decisions::acceptor_sets::AcceptorSets;
+use extensions::sagas::HostedSagas;
+use hosting::group::{Hosting, NodeActor};
+use lifecycle::{shutdown::RequestGate, signals};
+use seed::Seed;
 
 /// A running node. Clones refer to the same node. The node ends when [`Node::stop`] is called or
 /// its process ends.
@@ -129,7 +90,7 @@ pub(crate) struct Shared {
     pub(crate) id: NodeId,
     pub(crate) cluster: Arc<str>,
     pub(crate) identity: Identity,
-    pub(crate) security: Arc<security::Security>,
+    pub(crate) security: Arc<Security>,
     seed: Option<Arc<Seed>>,
     backup_peers: Arc<BackupPeers>,
     pub(crate) metrics: Metrics,
@@ -144,7 +105,7 @@ pub(crate) struct Shared {
     pub(crate) groups: Arc<Groups>,
     /// The hosted sagas, by the names of the groups that keep their logs. Only `saga` knows their
     /// type.
-    pub(crate) sagas: Mutex<SortedMap<String, Box<dyn saga_errors::HostedSagas>>>,
+    pub(crate) sagas: Mutex<SortedMap<String, Box<dyn HostedSagas>>>,
     pub(crate) transactions: Arc<TransactionServices>,
     /// The functions that add the program's routes. Only `api` knows their type.
     pub(crate) routes: Mutex<Vec<Box<dyn std::any::Any + Send>>>,

@@ -10,10 +10,10 @@ use consensus_core::{GroupId, NodeId, codec::DecodeError, decisions::Name, saga:
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{sync::Semaphore, time::timeout};
 
-use super::Shared;
 use crate::{
     base::runtime,
     net::transport::{Feature, GroupReceiver, Item, ReplyTo},
+    node::{Shared, health::diagnosis},
 };
 
 /// How many questions a node works on at once. It drops further ones.
@@ -23,7 +23,7 @@ const QUESTIONS_MAX: usize = 1_024;
 pub(crate) enum Question {
     /// Answered with the origins that the peer knows.
     Origins(Vec<GroupId>),
-    /// Answered with [`Forwarded`](super::deciding::Forwarded).
+    /// Answered with [`Forwarded`](crate::node::decisions::calls::Forwarded).
     Decide { name: Name, value: Option<Bytes> },
     /// Answered with a text of JSON.
     Diagnosis,
@@ -96,7 +96,7 @@ impl Shared {
             Question::SagaErrors { group, sagas } => {
                 reply_to.send(&self.own_saga_errors(&group, sagas).await);
             }
-            Question::Diagnosis => send_json(reply_to, &super::diagnosis::of_node(&self).await),
+            Question::Diagnosis => send_json(reply_to, &diagnosis::of_node(&self).await),
             Question::Overview(group) => send_json(reply_to, &self.own_overview(&group)),
         }
     }

@@ -30,7 +30,7 @@ use crate::{
         call::{Call, await_answer},
         encoding::{decode, encode},
     },
-    node::saga_errors::HostedSagas,
+    node::extensions::sagas::HostedSagas,
     replicated::client::Client,
     surroundings::Platform,
 };

@@ -20,7 +20,7 @@ use crate::{
         sync::lock,
     },
     config::protocols::Protocol,
-    node::{Hosting, Node, Shared},
+    node::{Node, Shared, hosting::group::Hosting},
     surroundings::Thread,
 };
 

@@ -20,7 +20,7 @@ use crate::{
         table::ID,
         toml_string,
     },
-    node::preflight,
+    node::lifecycle::preflight,
 };
 
 /// Shows or checks the configuration. If it is invalid, prints all errors and returns exit code 2.

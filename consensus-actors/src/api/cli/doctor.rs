@@ -17,7 +17,7 @@ use crate::{
     api::findings::{Findings, cluster},
     base::error::{Code, Error, Result},
     config::Sources,
-    node::security::Security,
+    node::access::security::Security,
 };
 
 /// With findings, the cluster is asked again after this time. An election, or a connection after a

@@ -40,7 +40,7 @@ use clap::{CommandFactory, FromArgMatches};
 use self::options::{Dev, OperatorVerb, Options, Verb};
 use crate::{
     base::error::{Error, Result},
-    node::Node,
+    node::{Node, health::diagnosis::PROGRAM_RELEASE},
 };
 
 /// The name and version of an application, for help texts and defaults.
@@ -65,7 +65,7 @@ where
 
 fn run_verb(name: &'static str, version: &'static str, run: serve::Program<'_>) -> ExitCode {
     let application = Application { name, version };
-    crate::node::diagnosis::PROGRAM_RELEASE.set(version).ok();
+    PROGRAM_RELEASE.set(version).ok();
     let command = Options::command().name(name).bin_name(name).version(application.version);
     let parsed = command.try_get_matches().and_then(|found| Options::from_arg_matches(&found));
     let options = match parsed {

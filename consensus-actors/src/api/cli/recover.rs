@@ -13,9 +13,8 @@ use super::{
 use crate::{
     base::error::{Code, Error, Result},
     net::keys::Keys,
-    node::backup::{
-        recover,
-        recover::{GroupCopy, Recovery, Survivor},
+    node::{
+        backup::recover::{self, GroupCopy, Recovery, Survivor},
         seed::check_empty,
     },
     surroundings::{DiskPath, Surroundings},

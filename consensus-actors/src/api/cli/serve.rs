@@ -12,13 +12,14 @@ use tracing_subscriber::EnvFilter;
 use super::{Application, flags::Configured, options::Serve, say, target::DEFAULT_ADDRESS};
 use crate::{
     base::error::{Code, Error, Result},
-    config,
     config::{
-        Address, Layers, Settings, Sources,
+        self, Address, Layers, Settings, Sources,
         table::{CLUSTER, DATA, HTTP, ID, LOG},
     },
-    node,
-    node::Node,
+    node::{
+        Node,
+        lifecycle::{launch, signals},
+    },
     surroundings::Surroundings,
 };
 
@@ -32,7 +33,7 @@ pub(super) fn run_single(
     configured: Configured,
     run: Program<'_>,
 ) -> Result<ExitCode> {
-    let started = node::signals::watch_from_start()?;
+    let started = signals::watch_from_start()?;
     let name = application.name;
     let sources = Sources { file: configured.config, flags: Vec::new() };
     let mut layers = sources.read().map_err(config::first_error)?;
@@ -60,7 +61,7 @@ pub(super) fn run_single(
 
 /// Runs one node of a cluster.
 pub(super) fn serve(_: Application, options: Serve, run: Program<'_>) -> Result<ExitCode> {
-    let started = node::signals::watch_from_start()?;
+    let started = signals::watch_from_start()?;
     let mut layers = options.settings.0.read().map_err(config::first_error)?;
     if options.dev_defaults {
         layers.set_dev_defaults();
@@ -86,14 +87,14 @@ fn run_node(
     trace(&settings.get(&LOG));
     crate::telemetry::trace::with_exporter(&settings.cluster.clone(), || {
         let surroundings = Surroundings::of_this_machine();
-        let node = node::launch::launch(settings, surroundings, crate::api::http::serve)?;
+        let node = launch::launch(settings, surroundings, crate::api::http::serve)?;
         started.set(node.clone()).ok();
         if ends_with_stdin {
             end_with_stdin(node.clone());
         }
         let done = actix_rt::System::new().block_on(run(node.clone()));
         node.stop();
-        let done = if node::signals::is_ending() { Ok(()) } else { done };
+        let done = if signals::is_ending() { Ok(()) } else { done };
         done.map(|()| ExitCode::SUCCESS)
     })
 }

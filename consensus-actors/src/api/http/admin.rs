@@ -9,6 +9,7 @@ use crate::{
     answers::{Groups, PassedOver, Transferred},
     base::error::{Code, Error, Result},
     config::sharding::{family_of, group_name, is_split_off},
+    group::hosted::Group,
     node::Shared,
 };
 
@@ -69,13 +70,13 @@ fn root_names(node: &Shared, name: &str) -> Vec<String> {
 }
 
 /// Returns the groups of a family, or the group of this name.
-pub(super) fn groups(node: &Shared, name: &str) -> Result<Vec<std::sync::Arc<crate::node::Group>>> {
+pub(super) fn groups(node: &Shared, name: &str) -> Result<Vec<std::sync::Arc<Group>>> {
     node.check_membership()?;
     group_names(node, name).iter().map(|name| node.group(name)).collect()
 }
 
 /// Returns the same without the regions that were split off. The roots route to these.
-pub(super) fn roots(node: &Shared, name: &str) -> Result<Vec<std::sync::Arc<crate::node::Group>>> {
+pub(super) fn roots(node: &Shared, name: &str) -> Result<Vec<std::sync::Arc<Group>>> {
     node.check_membership()?;
     if let Some(family) =
         family_of(name).filter(|family| is_split_off(name) && node.is_family(family))

@@ -11,7 +11,13 @@ use crate::{
     answers::{Change, GroupMember, to_json},
     base::error::{Code, Error, Result},
     group::hosted::Group,
-    node::{MemberRole, MembershipRequest, Shared, member_changes, members},
+    node::{
+        Shared,
+        membership::{
+            changes, list,
+            request::{MemberRole, MembershipRequest},
+        },
+    },
 };
 
 /// How long a request waits for a change. After that, the answer says that the change continues.
@@ -78,7 +84,7 @@ impl ChangeArguments {
         if let Some(address) = &self.address {
             return Ok((id, address.clone()));
         }
-        let address = member_changes::await_address(node, id).await.ok_or_else(|| {
+        let address = changes::await_address(node, id).await.ok_or_else(|| {
             let message = format!(
                 "the address of {id} is unknown; give the address, or start the node first, with \
                  --join"
@@ -145,7 +151,7 @@ pub(super) async fn replace(request: Request) -> Result<HttpResponse> {
 pub(super) async fn accept_loss(request: Request) -> Result<HttpResponse> {
     let Request { node, http, .. } = request;
     let is_preview = ChangeArguments::read(&http, &[])?.preview == Some(true);
-    ok(&member_changes::accept_loss(&node, is_preview).await?)
+    ok(&changes::accept_loss(&node, is_preview).await?)
 }
 
 /// Makes a change, or returns only its effect.
@@ -157,10 +163,10 @@ async fn carry_out(
 ) -> Result<HttpResponse> {
     let only = arguments.group.as_deref();
     if arguments.preview == Some(true) {
-        return ok(&member_changes::preview(node, &change_request, only).await?);
+        return ok(&changes::preview(node, &change_request, only).await?);
     }
     let timeout = deadline(request)?.unwrap_or(CHANGE_TIMEOUT);
-    Ok(progress(&member_changes::carry_out(node, &change_request, only, timeout).await?))
+    Ok(progress(&changes::carry_out(node, &change_request, only, timeout).await?))
 }
 
 /// Answers with 200 if a change is done, and otherwise with 202.
@@ -172,7 +178,7 @@ pub(super) fn progress(change: &Change) -> HttpResponse {
 pub(super) fn member_roles(group: &Group) -> Vec<GroupMember> {
     let (_, status, _) = group.status();
     let part = |member: NodeId| {
-        let role = members::role(&status.membership, member);
+        let role = list::role(&status.membership, member);
         GroupMember { id: member.number(), role: role.into(), leads: status.leader == Some(member) }
     };
     status.membership.members().map(part).collect()

@@ -10,7 +10,7 @@ use crate::{
         error::{Code, Error, Result},
     },
     group::calls::encoding::encode,
-    node::check_decision_name,
+    node::decisions::calls::check_decision_name,
 };
 
 /// `PUT`: proposes the value in the body. Answers with the decided value, which may be another one.

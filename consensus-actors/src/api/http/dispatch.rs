@@ -29,7 +29,7 @@ use super::{
 use crate::{
     base::error::{Code, Error, Result},
     net::access::{Principal, Role},
-    node::{RunningRequest, Shared},
+    node::{Shared, lifecycle::shutdown::RunningRequest},
     telemetry::trace::in_span,
 };
 

@@ -18,9 +18,8 @@ use crate::{
         runtime::join_all,
     },
     config::sharding::root_id,
-    group::{calls::call::Call, delivery::item_id},
-    node,
-    node::Group,
+    group::{calls::call::Call, delivery::item_id, hosted::Group},
+    node::backup::resume,
 };
 
 /// A table, and the command that changes one of its items.
@@ -166,5 +165,5 @@ pub(super) async fn resume(request: Request) -> Result<HttpResponse> {
         None => Ok(node.groups.all().into_values().collect()),
     };
     let has_whole_families = only.as_ref().is_none_or(|name| node.is_family(name));
-    ok(&node::resume(list_groups, has_whole_families).await?)
+    ok(&resume::resume(list_groups, has_whole_families).await?)
 }

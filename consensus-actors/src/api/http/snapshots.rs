@@ -9,7 +9,7 @@ use super::{
 use crate::{
     answers::{SnapshotTaken, Snapshots},
     base::error::{Code, Error, Result},
-    node::Shared,
+    node::{Shared, health::status::describe_snapshot},
 };
 
 /// Takes a snapshot of the state that this node has applied. Answers when it is durable.
@@ -41,15 +41,9 @@ pub(super) async fn take(request: Request) -> Result<HttpResponse> {
 pub(super) async fn list(request: Request) -> Result<HttpResponse> {
     let Request { node, path: [group, ..], .. } = request;
     let results = local_names(&node, &group)?.into_iter().map(|name| {
-        let snapshots = node.group(&name).map(|group| {
-            group
-                .log
-                .status
-                .snapshots()
-                .iter()
-                .map(crate::node::status::describe_snapshot)
-                .collect()
-        });
+        let snapshots = node
+            .group(&name)
+            .map(|group| group.log.status.snapshots().iter().map(describe_snapshot).collect());
         (name, snapshots.map(|all| Snapshots { snapshots: all }))
     });
     answer_for_groups(&group, results.collect())

@@ -7,7 +7,10 @@ use crate::{
     answers::{Argument, Groups, Interface, Operation, Overview},
     api::findings::{Findings, cluster::Cluster},
     base::error::Result,
-    node::{diagnosis, members::describe_members, status::describe_node},
+    node::{
+        health::{diagnosis, status::describe_node},
+        membership::list::describe_members,
+    },
 };
 
 /// Answers as long as the process handles requests.

@@ -17,8 +17,8 @@ use tokio::{
 
 use crate::{
     base::{runtime, sync::lock},
-    group::{eventual::seed_commands, replica::StateCopy},
-    node::{Group, Shared, peer_questions::Question},
+    group::{eventual::seed_commands, hosted::Group, replica::StateCopy},
+    node::{Shared, peer_questions::Question},
     storage::{journal::FileDisk, snapshots::SaveState},
     surroundings::{DiskPath, Platform},
 };

@@ -1,17 +1,15 @@
 //! Backups, and new clusters from a backup or from the disks that are left.
 //!
-//! * `node/save_backup.rs` copies all groups at one cut, while `group/write_pause.rs` holds back
+//! * `save.rs` copies all groups at one cut, while `group/write_pause.rs` holds back
 //!   new writes.
 //! * `restore.rs` and `recover.rs` write a *seed*: the first state of a new cluster. They run on
 //!   files, and do not know the types of the states.
 //! * Each founder gets a copy of the seed. When it hosts a group, it builds the state from the
-//!   seed, and its log begins after the seed's first index (`node/seeding.rs`).
+//!   seed, and its log begins after the seed's first index (`node/seed/first_state.rs`).
 
-pub(super) mod copies;
-pub(crate) mod format;
+pub(crate) mod copies;
 pub(crate) mod peers;
-pub(super) mod read_only_disk;
 pub(crate) mod recover;
 pub(crate) mod restore;
-pub(crate) mod seed;
-pub(crate) mod spans;
+pub(crate) mod resume;
+pub(crate) mod save;

@@ -22,7 +22,7 @@ use crate::{
     base::{known_bugs::KnownBug, sync::lock},
     group::write_pause::{PAUSE_DEFAULT, PAUSE_MAX, WritePause},
     net::transport::{Feature, GroupReceiver, Identity, Item, Kind, Links},
-    node::AcceptorSets,
+    node::decisions::acceptor_sets::AcceptorSets,
 };
 
 /// The names of decisions in one message. They fit into a frame.

@@ -24,12 +24,6 @@ use consensus_core::{
     sorted::SortedMap,
 };
 
-use super::{
-    format::{Header, Part},
-    read_only_disk::ReadOnlyDisk,
-    seed::{FileWriter, Seed, read_parts},
-    spans::{Claim, Spans},
-};
 use crate::{
     base::{error::Result, known_bugs::KnownBug},
     config::{
@@ -40,10 +34,20 @@ use crate::{
     group::eventual::{data_id, seed_commands},
     net::keys::Keys,
     node::{
-        IdentityFile,
-        decisions::DecisionRole,
-        first_membership, id_in_set, read_families,
-        regions::{RegionFile, Splits},
+        data_directory::{
+            family_file::read_families,
+            identity_file::IdentityFile,
+            read_only_disk::ReadOnlyDisk,
+            region_file::{RegionFile, Splits},
+        },
+        decisions::{acceptor_sets::id_in_set, roles::DecisionRole},
+        hosting::group::first_membership,
+        seed::{
+            FileWriter, Seed,
+            format::{Header, Part},
+            read_parts,
+            spans::{Claim, Spans},
+        },
     },
     storage::group_files,
     surroundings::{

@@ -5,11 +5,13 @@ use std::io::{self, Read};
 use consensus_core::GroupId;
 use serde::Serialize;
 
-use super::{
-    format::{Header, Part, Reader, damaged},
-    seed::Seed,
+use crate::{
+    node::seed::{
+        Seed,
+        format::{Header, Part, Reader, damaged},
+    },
+    surroundings::{DiskPath, Surroundings},
 };
-use crate::surroundings::{DiskPath, Surroundings};
 
 /// What a backup contains, as far as it was read.
 #[derive(Default, Serialize)]

@@ -23,12 +23,15 @@ use tokio::sync::{Notify, oneshot};
 pub(super) use upkeep::run;
 use waiting::WaitingGroup;
 
-use super::{Seed, data_directory::IdentityStore, first_membership, regions::Regions};
 use crate::{
     base::{error::Result, sync::lock},
     config::{Settings, constants::directory_id},
     group::hosted::Log,
     net::transport::{Feature, GroupReceiver, Identity, Item, Kind},
+    node::{
+        data_directory::IdentityStore, hosting::group::first_membership, regions::Regions,
+        seed::Seed,
+    },
     replicated::{Replicated, client::Client},
     surroundings::Surroundings,
 };

@@ -28,7 +28,11 @@ use crate::{
         hosted::{HostedType, Log},
     },
     net::transport::Feature,
-    node::{NodeActor, Question, Shared, start_group::NewGroup},
+    node::{
+        Shared,
+        hosting::{group::NodeActor, start_group::NewGroup},
+        peer_questions::Question,
+    },
     replicated::client::Client,
 };
 

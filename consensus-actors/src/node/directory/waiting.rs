@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 
 use crate::{
     config::{Settings, table::PROTOCOL},
-    node::group_config::check_members,
+    node::hosting::group_config::check_members,
 };
 
 pub(super) struct WaitingGroup {

@@ -12,7 +12,7 @@ use consensus_core::{
     replica::AnyReplica,
 };
 
-use super::{HostedRegion, Splits, routing};
+use super::{HostedRegion, routing};
 use crate::{
     base::{
         error::{Code, Error, Result},
@@ -25,14 +25,20 @@ use crate::{
     },
     group::{
         calls::router::Router,
-        hosted::Log,
+        hosted::{Group, Log},
         region::{NO_ROLE, RegionReplica, ShardedFamily},
         replica::{ProtocolHandle, ReplicaHost},
         role_slot::RoleSlot,
     },
     node::{
-        Group, HostingPlan, NodeActor, Shared, directory::LocalDirectory, group_config,
-        host::Started, start_group::NewGroup,
+        Shared,
+        data_directory::{family_file::read_families, region_file::Splits},
+        directory::LocalDirectory,
+        hosting::{
+            group::{HostingPlan, NodeActor, Started},
+            group_config,
+            start_group::NewGroup,
+        },
     },
     storage::snapshots::Close,
     surroundings::Thread,
@@ -109,7 +115,7 @@ impl Shared {
 
     fn was_founded_unsharded(&self, family: &str) -> bool {
         let Some(directory) = &self.directory else { return false };
-        let Ok(group_counts) = crate::node::read_families(&directory.regions.data) else {
+        let Ok(group_counts) = read_families(&directory.regions.data) else {
             return false;
         };
         group_counts.get(family).is_some_and(|count| self.has_begun(family, *count as usize))

@@ -9,12 +9,12 @@ use consensus_core::{
 };
 use serde::Serialize;
 
-use super::{HostedRegion, Splits};
+use super::HostedRegion;
 use crate::{
     base::{error::Result, known_bugs::KnownBug},
     config::table::ZONE,
     group::region::ShardedFamily,
-    node::{Shared, directory::LocalDirectory},
+    node::{Shared, data_directory::region_file::Splits, directory::LocalDirectory},
 };
 
 /// The room in an entry for what surrounds a list, and for what surrounds a list within that list.

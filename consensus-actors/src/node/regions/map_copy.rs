@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use super::IDLE_PAUSE;
 use crate::{
     base::known_bugs::KnownBug,
-    node::{Question, Shared, directory::LocalDirectory},
+    node::{Shared, directory::LocalDirectory, peer_questions::Question},
 };
 
 /// How long a peer may take to send its state.

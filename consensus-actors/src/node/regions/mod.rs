@@ -4,7 +4,6 @@
 //! changed, and from time to time.
 
 mod driver;
-mod file;
 mod hand_over;
 mod hosting;
 mod map_changes;
@@ -27,7 +26,6 @@ use consensus_core::{
     server::Route,
     sorted::SortedMap,
 };
-pub(crate) use file::{RegionFile, Splits};
 pub(crate) use hosting::sharding_id;
 pub(crate) use summary::unknown_region;
 use tokio::{
@@ -36,12 +34,18 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{Group, Seed, Shared, directory::LocalDirectory};
 use crate::{
     base::{error::Result, runtime, sync::lock},
     config::{Settings, table::REGIONS_CAPACITY},
-    group::region::{RegionReplica, ShardedFamily},
+    group::{
+        hosted::Group,
+        region::{RegionReplica, ShardedFamily},
+    },
     net::transport::Links,
+    node::{
+        Shared, data_directory::region_file::RegionFile, directory::LocalDirectory,
+        hosting::group::HostingPlan, seed::Seed,
+    },
     surroundings::{DiskPath, Surroundings, Thread},
 };
 
@@ -54,7 +58,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_FOR_REGION: Duration = Duration::from_micros(30);
 
 /// Returns how the group of a family with this name is hosted.
-pub(super) type PlanGroup = Box<dyn Fn(String) -> super::HostingPlan + Send>;
+pub(super) type PlanGroup = Box<dyn Fn(String) -> HostingPlan + Send>;
 
 /// What a node knows of regions, besides the directory.
 pub(crate) struct Regions {

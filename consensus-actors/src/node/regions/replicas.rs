@@ -14,9 +14,7 @@ use consensus_core::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::{
-    BUSY_PAUSE, HostedRegion, IDLE_PAUSE, RegionFile, Splits, hand_over, map_changes::registrations,
-};
+use super::{BUSY_PAUSE, HostedRegion, IDLE_PAUSE, hand_over, map_changes::registrations};
 use crate::{
     base::{
         error::{Code, Error, Result},
@@ -27,7 +25,11 @@ use crate::{
     config::sharding::is_split_off,
     group::region::ShardedFamily,
     net::transport::Feature,
-    node::{Shared, directory::LocalDirectory},
+    node::{
+        Shared,
+        data_directory::region_file::{RegionFile, Splits},
+        directory::LocalDirectory,
+    },
 };
 
 /// The pause between two rounds while nothing changes.

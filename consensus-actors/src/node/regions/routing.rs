@@ -23,9 +23,12 @@ use super::{BUSY_PAUSE, HostedRegion, IDLE_PAUSE, RegionState, Regions};
 use crate::{
     base::sync::lock,
     config::table::{BALANCE_LEADERS, PRIORITY},
-    group::region::{NO_ROLE, ShardedFamily, node_of},
+    group::{
+        hosted::Group,
+        region::{NO_ROLE, ShardedFamily, node_of},
+    },
     net::transport::{Feature, GroupReceiver, Item, Kind},
-    node::{Group, Shared, diagnosis::PROGRAM_RELEASE, directory::LocalDirectory},
+    node::{Shared, directory::LocalDirectory, health::diagnosis::PROGRAM_RELEASE},
 };
 
 /// When an unchanged report is sent again, since it may have been lost.

@@ -36,7 +36,7 @@ use crate::{
     },
     node::{
         Node, Shared,
-        assemble::{NodeDeps, assemble},
+        lifecycle::assemble::{NodeDeps, assemble},
     },
     replicated::Replicated,
     storage::{journal::Records, snapshots::Archive},

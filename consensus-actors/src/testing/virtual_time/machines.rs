@@ -24,7 +24,7 @@ use crate::{
     api::builder::NodeBuilder,
     base::{clock::TimeSource, error::Code},
     net::keys::Keys,
-    node::{Node, launch::launch_with_keys},
+    node::{Node, lifecycle::launch::launch_with_keys},
     surroundings::{Limits, Memory, Surroundings},
 };
 

@@ -28,7 +28,7 @@ use super::{
 };
 use crate::{
     base::sync::lock,
-    node::launch::NODE_THREAD,
+    node::lifecycle::launch::NODE_THREAD,
     surroundings::{Executor, Job, Memory, Platform, Thread, Workers},
 };
 

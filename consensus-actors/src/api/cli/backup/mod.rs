@@ -29,10 +29,13 @@ use super::{
 };
 use crate::{
     base::error::{Code, Error, Result},
-    node::backup::{
-        format::{Part, Reader},
-        restore::{Contents, check, restore},
-        seed::{FileWriter, check_parts, write_all_parts},
+    node::{
+        backup::restore::{Contents, check, restore},
+        seed::{
+            FileWriter, check_parts,
+            format::{Part, Reader},
+            write_all_parts,
+        },
     },
     storage::operator_files::{SECRET, exit_without_drafts, write_atomically},
     surroundings::{DiskPath, Surroundings},

@@ -10,7 +10,7 @@ use std::{
     path::Path,
 };
 
-use crate::{node::backup::format::Reader, storage::operator_files::follow_links};
+use crate::{node::seed::format::Reader, storage::operator_files::follow_links};
 
 /// The name of standard input and output.
 const STANDARD: &str = "-";

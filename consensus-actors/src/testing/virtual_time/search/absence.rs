@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use super::{callers, operator::Operator, rest::await_service, service::Service};
 use crate::{
-    node::MemberRole,
+    node::membership::request::MemberRole,
     testing::virtual_time::{
         faults::{Cluster, end_all_faults},
         random::Random,

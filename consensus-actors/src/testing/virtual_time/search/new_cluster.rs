@@ -10,11 +10,12 @@ use super::{
 use crate::{
     base::sync::lock,
     config::{protocols::Protocol, sharding::Sharding},
-    node::backup::{
-        format::Reader,
-        recover::{Recovery, Survivor},
-        restore,
-        seed::Seed,
+    node::{
+        backup::{
+            recover::{Recovery, Survivor},
+            restore,
+        },
+        seed::{Seed, format::Reader},
     },
     surroundings::Surroundings,
     testing::virtual_time::{

@@ -18,8 +18,13 @@ use super::{
 use crate::{
     answers::RegionRow,
     config::{protocols::Protocol, sharding::Sharding},
-    node,
-    node::{MemberRole, MembershipRequest, Shared, member_changes},
+    node::{
+        self, Shared,
+        membership::{
+            changes,
+            request::{MemberRole, MembershipRequest},
+        },
+    },
     testing::virtual_time::{faults::Cluster, network::address, platform::spawn, random::Random},
 };
 
@@ -162,12 +167,12 @@ impl Operator {
     /// Only reads, apart from the snapshot. None of this may panic, whatever the faults are.
     async fn inspect(&mut self, other: u64) {
         let request = async move |shared: Arc<Shared>| {
-            node::members::describe_members(&shared).await;
+            node::membership::list::describe_members(&shared).await;
             shared.overview(LEDGER, true).await;
             shared.open_transactions(None).await;
-            node::diagnosis::with_placement(&shared).await;
+            node::health::diagnosis::with_placement(&shared).await;
             let removal = MembershipRequest::Remove { node: node_id(other) };
-            member_changes::preview(&shared, &removal, None).await.ok();
+            changes::preview(&shared, &removal, None).await.ok();
             shared.group(LEDGER)?.take_snapshot().await
         };
         if self.request("status, and a snapshot".to_owned(), request).await.is_ok() {
@@ -280,7 +285,7 @@ impl Operator {
         let Some(change) = self.change.clone() else { return Ok(()) };
         let repeated = change.clone();
         let request = async move |node: Arc<Shared>| {
-            member_changes::carry_out(&node, &repeated, None, Duration::from_secs(2)).await
+            changes::carry_out(&node, &repeated, None, Duration::from_secs(2)).await
         };
         let progress = self.request(change.to_string(), request).await;
         let progress = progress.map_err(|error| format!("{change}: {error}"))?;
@@ -481,7 +486,7 @@ pub(super) async fn resume(service: &Rc<Service>, random: &mut Random) {
     eventually("resume", async || {
         let shared = host.shared();
         let list_groups = move || Ok(shared.groups.all().into_values().collect());
-        let resumed = host.process.run(node::resume(list_groups, true)).await;
+        let resumed = host.process.run(node::backup::resume::resume(list_groups, true)).await;
         resumed.expect("the node runs").map(drop).map_err(|error| error.to_string())
     })
     .await;

@@ -16,7 +16,7 @@ use crate::{
     api::findings::{Findings, cluster::Cluster as Diagnosed},
     base::sync::lock,
     config::sharding::Sharding,
-    node::{diagnosis, id_in_set},
+    node::{decisions::acceptor_sets::id_in_set, health::diagnosis},
     testing::virtual_time::{faults::Cluster, machines::DATA, random::Random},
     transactions::atomic_commit::with_voter,
 };

@@ -18,7 +18,10 @@ use super::{
 use crate::{
     answers::RegionList,
     config::{protocols::Protocol, sharding::Sharding},
-    node::{MemberRole, MembershipRequest, member_changes},
+    node::membership::{
+        changes,
+        request::{MemberRole, MembershipRequest},
+    },
     testing::virtual_time::{
         faults::Cluster,
         network::{Odds, address},
@@ -165,7 +168,7 @@ fn only_node_is_replaced_by_one_that_still_starts() {
         let change = MembershipRequest::Replace { dead: node_id(1), new: node_id(new), address };
         let shared = first.shared();
         let replace = async move {
-            member_changes::carry_out(&shared, &change, None, Duration::from_secs(30)).await
+            changes::carry_out(&shared, &change, None, Duration::from_secs(30)).await
         };
         assert!(first.process.run(replace).await.unwrap().unwrap().done);
         service.give_up(1);

@@ -1,0 +1,426 @@
+//! Copies all groups of a running cluster as they were at one moment.
+//!
+//! The node reads the index of each group linearizably, and then does so again. If no index has
+//! changed, all groups were at these indexes between the two rounds. This check alone makes the cut
+//! correct. The pause of all nodes only lets it succeed under load.
+
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use consensus_core::{
+    GroupId, Index, Outcome, decisions::Name, directory::Directory, effects::EffectQuery,
+    ranges::Ownership, regions::RegionMap, sorted::SortedMap,
+};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep, timeout},
+};
+
+use super::{
+    copies::{CopiedGroup, PendingState},
+    peers::BackupPeers,
+};
+use crate::{
+    base::error::{Code, Error, Result},
+    group::{calls::call::Call, hosted::Group, write_pause::INTERVAL_FACTOR},
+    node::{
+        Shared,
+        data_directory::family_file::read_families,
+        seed::{
+            format::{Header, Part, Writer},
+            spans::Spans,
+        },
+    },
+    surroundings::Platform,
+};
+
+/// A transaction that is in doubt for so long will not end within a pause.
+const IN_DOUBT_MAX: Duration = Duration::from_secs(5);
+
+/// How long an eventual group may take to pull what this node lacks.
+const PULL_TIME_LIMIT: Duration = Duration::from_secs(30);
+
+/// How long a node that has just started may take to catch up with the directory.
+const DIRECTORY_WAIT: Duration = Duration::from_secs(5);
+
+/// How many decisions are read at once.
+const DECISIONS_AT_ONCE: usize = 256;
+
+/// The backup of an eventual group needs up to this many times the size of its records in memory.
+const RECORD_COPIES: usize = 2;
+
+/// The pause between two rounds of reads in search of a cut.
+const READ_PAUSE: Duration = Duration::from_millis(5);
+
+type Groups = SortedMap<String, Arc<Group>>;
+
+/// What a linearizable read has found of a group.
+struct GroupReading {
+    group: Arc<Group>,
+    index: Index,
+    /// The keys of a region that has had a hand-over.
+    ownership: Option<Ownership>,
+}
+
+/// The states of all groups.
+pub(crate) struct Backup {
+    header: Header,
+    states: Vec<CopiedGroup>,
+    decisions: BTreeMap<String, Bytes>,
+}
+
+/// Ends the pause, also if the caller of the backup goes away.
+struct ResumeOnDrop<'a>(&'a BackupPeers);
+
+impl Drop for ResumeOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.resume_all();
+    }
+}
+
+fn refusal(message: impl Into<String>) -> Error {
+    Error::new(Code::Backup, message)
+}
+
+/// A new sharded family has no data until all nodes host it.
+fn is_new_family(group: &Group) -> bool {
+    group.family.is_some() && !group.is_placed() && !group.has_replica()
+}
+
+impl Shared {
+    /// Copies all groups at one cut, and reads the decisions. Writes are held back for at most
+    /// `pause_max` at a time.
+    pub(crate) async fn backup(self: Arc<Self>, pause_max: Duration) -> Result<Backup> {
+        let limit = self.backup_peers.pause_max();
+        if pause_max > limit {
+            return Err(Error::new(
+                Code::InvalidArgument,
+                format!("a pause may take {limit:?} at most"),
+            ));
+        }
+        self.check_membership()?;
+        if self.is_starting() {
+            return Err(Error::new(
+                Code::Starting,
+                "the node may host more groups soon; try again",
+            ));
+        }
+        let _turn = self.backup_peers.turn.lock().await;
+        let directory = self.directory_for_backup().await;
+        let groups = self.groups_to_save(&directory);
+        for (name, group) in &groups {
+            self.check_group(name, group)?;
+        }
+        pull_eventual_data(&groups).await?;
+        check_room_for_records(&groups, &*self.surroundings.platform).await?;
+        let (states, Spans { sharded, splits, .. }) = self.find_cut(&directory, pause_max).await?;
+        let time = self.surroundings.clocks.wall().0;
+
+        // Decisions never change. They are read after the cut, so no state knows a missing one.
+        let inventory = self.backup_peers.inventory(&self.present_acceptors()).await;
+        if !inventory.groups.is_subset(&self.identity.peer_table.groups()) {
+            return Err(refusal("a peer hosts more groups; ask a node that hosts all of them"));
+        }
+        let mut warnings = Vec::new();
+        for peer in &inventory.silent {
+            warnings.push(format!("{peer} has not listed its groups and decisions"));
+        }
+        if inventory.lacks_acceptors {
+            warnings.push("decisions may be missing: too few acceptors have listed theirs".into());
+        }
+        let mut decisions =
+            self.seed.as_ref().map(|seed| seed.decisions.clone()).unwrap_or_default();
+        let names = Vec::from_iter(inventory.decisions);
+        if let Err(error) = self.read_decisions(&names, &mut decisions).await {
+            warnings.push(format!("decisions are missing: {error}"));
+        }
+        let header = Header {
+            cluster: self.cluster.to_string(),
+            time,
+            groups: states.len(),
+            index_max: states.iter().map(|copy| copy.index.0).max().unwrap_or_default(),
+            families: read_families(&self.data())?,
+            sharded,
+            splits,
+            key_epoch: self.identity.auth.as_ref().map(|auth| auth.keys.keyring.epoch()),
+            warnings,
+        };
+        Ok(Backup { header, states, decisions })
+    }
+
+    /// Refuses the backup early if a group could not be copied.
+    fn check_group(&self, name: &str, group: &Group) -> Result {
+        // A region is copied by its leader, so its replica on this node does not matter.
+        let is_stopped = group.log.status.is_stopped() && !group.is_placed();
+        if is_stopped || group.status().1.membership.is_witness(self.id) {
+            return Err(refusal(format!(
+                "this node has no current state of {name:?}; ask another"
+            )));
+        }
+        if group.transaction_status().1.is_some_and(|age| age > IN_DOUBT_MAX) {
+            return Err(refusal(format!("a transaction is in doubt in {name:?}; see `tx list`")));
+        }
+        Ok(())
+    }
+
+    /// Returns whether a group has not begun, as far as this node knows. The directory knows better.
+    fn seems_new(&self, group: &Group) -> bool {
+        let id = GroupId::named(&group.name);
+        let is_restored = self.seed.as_ref().is_some_and(|seed| seed.groups.contains(&id));
+        is_new_family(group) || (!is_restored && self.why_group_cannot_begin(&group.name).is_some())
+    }
+
+    /// Reads the directory if there are regions or new groups. Its local state may be too old.
+    async fn directory_for_backup(&self) -> Arc<Directory> {
+        let is_needed =
+            self.groups.all().values().any(|group| group.is_placed() || self.seems_new(group));
+        if !is_needed {
+            return Arc::default();
+        }
+        let Some(directory) = &self.directory else { return Arc::default() };
+        self.await_directory(Instant::now() + DIRECTORY_WAIT).await;
+        directory.current_state().await.map(Into::into).unwrap_or_default()
+    }
+
+    /// Returns the groups that belong in the backup. `first` is the directory at its start.
+    ///
+    /// The new regions of splits that are not decided are left out, and so are groups that have no
+    /// data yet. A merged region stays in, since it may have decisions.
+    fn groups_to_save(&self, first: &Directory) -> Groups {
+        let local =
+            self.directory.as_ref().and_then(|directory| directory.state()).unwrap_or_default();
+        let mut groups = self.groups.all();
+        groups.retain(|name, group| {
+            let id = GroupId::named(name);
+            let has_had_keys = |state: &Directory| {
+                state.regions().regions.get(&id).is_some_and(|region| region.keys.epoch > 0)
+            };
+            let is_undecided = !group.is_routed() && !has_had_keys(first) && !has_had_keys(&local);
+            if is_undecided {
+                return false;
+            }
+            let family = group.family.as_ref();
+            let is_founded = |state: &Directory| {
+                state.origin(id).is_some()
+                    || family.is_some_and(|family| state.regions().has_family(&family.name))
+            };
+            let has_no_data = self.seems_new(group)
+                && first.is_complete()
+                && !is_founded(first)
+                && !is_founded(&local);
+            !has_no_data
+        });
+        groups
+    }
+
+    /// Reads the index of each group, and the span of each region.
+    async fn read_groups(&self, directory: &Directory) -> Result<Vec<GroupReading>> {
+        let reads =
+            self.groups_to_save(directory).into_values().map(async |group| {
+                match read_group(&group).await {
+                    Ok(reading) => Ok(Some(reading)),
+                    Err(_) if self.groups.is_deleted(GroupId::named(&group.name)) => Ok(None),
+                    Err(error) => Err(error.with_outcome(Outcome::NotApplied)),
+                }
+            });
+        Ok(join_all(reads).await?.into_iter().flatten().collect())
+    }
+
+    /// Returns the spans of the regions, or `None` if keys have moved to one that was not read.
+    fn spans_of(&self, readings: &[GroupReading]) -> Option<Spans> {
+        let file =
+            self.directory.as_ref().map(|directory| directory.regions.file()).unwrap_or_default();
+        let claims = readings
+            .iter()
+            .filter(|reading| reading.group.is_placed())
+            .map(|reading| (reading.group.name.clone(), reading.ownership.clone().into()))
+            .collect();
+        // The copies are from one moment, so the map knows no move that they lack.
+        let spans = Spans::new(&file.families, &file.splits, claims, &RegionMap::default());
+        spans.gaps.is_empty().then_some(spans)
+    }
+
+    /// Pauses writes, reads all groups until two rounds agree, and copies them at these indexes.
+    async fn find_cut(
+        self: &Arc<Self>,
+        directory: &Directory,
+        pause_max: Duration,
+    ) -> Result<(Vec<CopiedGroup>, Spans)> {
+        // Nodes that have just paused refuse to do so again. By the second attempt all accept.
+        for delay in [Duration::ZERO, pause_max * INTERVAL_FACTOR] {
+            sleep(delay).await;
+            // If a group has no leader, this fails before any write is delayed.
+            let mut before = self.read_groups(directory).await?;
+            let _resume = ResumeOnDrop(&self.backup_peers);
+            let end = Instant::now() + pause_max;
+            self.backup_peers.pause_all(pause_max);
+            loop {
+                let after = self.read_groups(directory).await?;
+                let cut = after.iter().map(|reading| (&reading.group, reading.index));
+                if have_same_indexes(&before, &after)
+                    && let Some(spans) = self.spans_of(&after)
+                    && let Some(states) = self.copy_everywhere(cut).await
+                {
+                    return Ok((states, spans));
+                }
+                if Instant::now() >= end {
+                    break;
+                }
+                before = after;
+                sleep(READ_PAUSE).await;
+            }
+        }
+        Err(refusal(
+            "groups kept changing, or a transaction stayed in doubt; see `tx list`, update all \
+             nodes, or raise --pause-max",
+        ))
+    }
+
+    /// Adds to `decided` the values of those `names` that are decided.
+    async fn read_decisions(
+        self: &Arc<Self>,
+        names: &[Name],
+        decided: &mut BTreeMap<String, Bytes>,
+    ) -> Result {
+        for names in names.chunks(DECISIONS_AT_ONCE) {
+            let reads = names.iter().cloned().map(|name| {
+                let node = Arc::clone(self);
+                async move { node.decide(name, None, None).await }
+            });
+            let values = join_all(reads).await?;
+            for (name, value) in names.iter().zip(values) {
+                if let Some(value) = value {
+                    decided.insert(name.to_string(), value);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn read_group(group: &Arc<Group>) -> Result<GroupReading> {
+    let group = Arc::clone(group);
+    if !group.is_placed() {
+        let index = group.read_index().await?;
+        return Ok(GroupReading { group, index, ownership: None });
+    }
+    let query = Call::<Option<Ownership>>::of_effect_query(group.sink(), &EffectQuery::Ownership);
+    let (ownership, token) = query.token().await?;
+    Ok(GroupReading { group, index: token.index(), ownership })
+}
+
+/// Returns whether two rounds have read the same groups at the same indexes.
+fn have_same_indexes(before: &[GroupReading], after: &[GroupReading]) -> bool {
+    let before = before.iter().map(|reading| (&reading.group.name, reading.index));
+    let after = after.iter().map(|reading| (&reading.group.name, reading.index));
+    before.eq(after)
+}
+
+/// Awaits all futures, and then returns their values or the first error.
+async fn join_all<T>(
+    futures: impl Iterator<Item = impl Future<Output = Result<T>>>,
+) -> Result<Vec<T>> {
+    crate::base::runtime::join_all(futures).await.into_iter().collect()
+}
+
+async fn read_indexes(groups: &Groups) -> Result<Vec<Index>> {
+    join_all(groups.values().map(|group| group.read_index()))
+        .await
+        .map_err(|error| error.with_outcome(Outcome::NotApplied))
+}
+
+/// Waits until the eventual groups have all writes that were acknowledged at a quorum before.
+async fn pull_eventual_data(groups: &Groups) -> Result {
+    let eventual = groups.iter().filter_map(|(name, group)| Some((name, group.eventual()?)));
+    let pulls: Vec<_> = eventual.map(|(name, data)| (name, data.complete())).collect();
+    if !pulls.is_empty() {
+        // Without a majority, this fails sooner.
+        read_indexes(groups).await?;
+    }
+    for (name, pull) in pulls {
+        timeout(PULL_TIME_LIMIT, pull).await.map_err(|_| {
+            refusal(format!(
+                "this node has not pulled the data of {name:?} from a majority of its replicas; \
+                 start the missing nodes, try again, or ask another node"
+            ))
+        })?;
+    }
+    Ok(())
+}
+
+/// Refuses the backup if the records of the eventual groups cannot be copied.
+async fn check_room_for_records(groups: &Groups, platform: &dyn Platform) -> Result {
+    let mut bytes = 0;
+    for data in groups.values().filter_map(|group| group.eventual()) {
+        let records = data.records().await.unwrap_or_default();
+        bytes += records.iter().map(|(key, record)| key.len() + record.len()).sum::<usize>();
+    }
+    let missing = ((bytes * RECORD_COPIES) as u64).saturating_sub(platform.memory().free());
+    if missing > 0 {
+        return Err(refusal(format!(
+            "this node lacks {} MiB of memory to copy its eventual groups; raise its memory \
+             limit, or ask another node",
+            missing.div_ceil(1 << 20)
+        )));
+    }
+    Ok(())
+}
+
+impl Backup {
+    /// Returns whether the backup may lack decisions or groups.
+    #[cfg(test)]
+    pub(crate) fn has_warnings(&self) -> bool {
+        !self.header.warnings.is_empty()
+    }
+
+    /// Encodes the backup, and sends it in pieces. Each state is read when its turn comes.
+    pub(crate) async fn write(self, pieces: mpsc::Sender<Bytes>) -> io::Result<()> {
+        let mut out = Output { writer: Writer::new(Vec::new()), pieces };
+        out.put(&Part::Header(self.header)).await?;
+        for CopiedGroup { name, index, state } in self.states {
+            if let Err(error) = out.put_state(&name, index, state).await {
+                out.put(&Part::Failed(format!("the node cannot save {name:?}: {error}"))).await?;
+                out.put(&Part::End).await?;
+                return Err(error);
+            }
+        }
+        for (name, value) in self.decisions {
+            out.put(&Part::Decision(name, value)).await?;
+        }
+        out.put(&Part::End).await
+    }
+}
+
+/// Sends each part of a backup as one piece.
+struct Output {
+    writer: Writer<Vec<u8>>,
+    pieces: mpsc::Sender<Bytes>,
+}
+
+impl Output {
+    async fn put(&mut self, part: &Part) -> io::Result<()> {
+        self.writer.put(part)?;
+        let sent = self.pieces.send(self.writer.take_written()).await;
+        sent.map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+
+    async fn put_state(
+        &mut self,
+        name: &str,
+        index: Index,
+        mut state: PendingState,
+    ) -> io::Result<()> {
+        let (bytes, mut piece) = state.next_piece().await?;
+        self.put(&Part::Group { name: name.to_owned(), index: index.0, bytes }).await?;
+        let mut unread = bytes;
+        while !piece.is_empty() {
+            unread = unread.saturating_sub(piece.len() as u64);
+            self.put(&Part::State(piece)).await?;
+            if unread == 0 {
+                return Ok(());
+            }
+            (_, piece) = state.next_piece().await?;
+        }
+        Err(io::ErrorKind::UnexpectedEof.into())
+    }
+}

@@ -1,0 +1,6 @@
+//! What a program adds to a node besides groups, such as sinks, singletons and sagas.
+
+pub(crate) mod participants;
+pub(crate) mod sagas;
+pub(crate) mod singletons;
+pub(crate) mod sinks;

@@ -1,0 +1,174 @@
+//! Tasks that run on the leader of a group, with fencing tokens.
+
+use std::{rc::Rc, sync::Arc, time::Duration};
+
+use consensus_core::{
+    GroupId, Index, NodeId, ReadLevel, StateMachine,
+    effects::{EffectCommand, EffectQuery, NAME_BYTES_MAX},
+};
+use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
+
+use crate::{
+    base::{
+        error::{Code, Error, Result},
+        runtime::{LocalFuture, spawn_users},
+    },
+    group::calls::{
+        call::{Call, Changes, ReadConsistency},
+        pending_call::{CallSink, HostedGroupInfo},
+    },
+    node::Node,
+    replicated::TypedClient,
+};
+
+/// How often a node checks whether it must start or cancel a task.
+const CHECK_EVERY: Duration = Duration::from_millis(100);
+
+/// The pause before a task that has ended starts again.
+const RESTART_AFTER: Duration = Duration::from_secs(1);
+
+/// The token of one run of a singleton. Each run has a higher one than all runs before.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FencingToken {
+    group: GroupId,
+    name: String,
+    number: u64,
+}
+
+impl FencingToken {
+    /// Returns the number. Another system must refuse a write with a lower one than it has seen.
+    pub fn number(&self) -> u64 {
+        self.number
+    }
+}
+
+impl<R, K: Changes> Call<R, K> {
+    /// Applies the command only if no later run of the singleton has begun. Otherwise, and in any
+    /// other group than the singleton's, the call fails with [`Code::Fenced`].
+    pub fn fenced(self, token: &FencingToken) -> Call<R> {
+        let FencingToken { group, name, number } = token.clone();
+        self.wrapped(|command| {
+            EffectCommand::Fenced { group, name, token: number, command }.to_request()
+        })
+    }
+}
+
+type Task = Box<dyn Fn(FencingToken) -> LocalFuture<Result>>;
+
+impl Node {
+    /// Runs `task` while this node leads the group of `client`. Call it once on every node.
+    ///
+    /// The task is cancelled when the node stops leading. If it ends, fails or panics, it starts
+    /// again after a second. A paused node may still run its task when the next has begun, so only
+    /// the [token](Call::fenced) protects data. The task has a thread of its own.
+    ///
+    /// # Errors
+    /// [`Code::Config`] unless `client` comes from [`Node::host`], under a protocol with a log.
+    pub fn singleton<S: StateMachine, C>(
+        &self,
+        client: &C,
+        name: &str,
+        task: impl AsyncFn(C, FencingToken) -> Result + Send + 'static,
+    ) -> Result
+    where
+        C: TypedClient<S> + Clone + Send + 'static,
+    {
+        let sink = C::untyped(client).sink();
+        let client = client.clone();
+        let erase = || -> Task {
+            let task = Rc::new(task);
+            Box::new(move |token| {
+                let task = Rc::clone(&task);
+                let client = client.clone();
+                Box::pin(async move { task(client, token).await })
+            })
+        };
+        self.start_singleton(sink, name, Box::new(erase))
+    }
+
+    fn start_singleton(
+        &self,
+        sink: Arc<dyn CallSink>,
+        name: &str,
+        task: Box<dyn FnOnce() -> Task + Send>,
+    ) -> Result {
+        let Some(group) = sink.group().filter(|group| !group.has_keys).cloned() else {
+            let message =
+                "a singleton needs the client that `node.host` returns for a group with a log";
+            return Err(Error::new(Code::Config, message));
+        };
+        if name.len() > NAME_BYTES_MAX || !group.status.add_singleton(name) {
+            let message = format!(
+                "the singleton {name:?} needs a name of its own, of at most {NAME_BYTES_MAX} bytes"
+            );
+            return Err(Error::new(Code::Config, message));
+        }
+        let singleton = Singleton { node: self.shared.id, sink, group, name: name.to_owned() };
+        let run = || -> LocalFuture<()> { Box::pin(singleton.run(task())) };
+        Ok(self
+            .shared
+            .surroundings
+            .platform
+            .run_on_own_thread("consensus-singleton", Box::new(run))?)
+    }
+}
+
+struct Singleton {
+    node: NodeId,
+    sink: Arc<dyn CallSink>,
+    group: HostedGroupInfo,
+    name: String,
+}
+
+impl Singleton {
+    async fn run(self, task: Task) {
+        while !self.group.status.feed.is_closed() {
+            if self.leads() && matches!(self.latest_token().await, Ok(Some(_))) {
+                if let Err(error) = self.run_once(&task).await {
+                    tracing::warn!(group = %self.group.name, name = self.name, ?error, "a singleton has failed");
+                }
+                sleep(RESTART_AFTER).await;
+            }
+            sleep(CHECK_EVERY).await;
+        }
+    }
+
+    async fn run_once(&self, task: &Task) -> Result {
+        let number = Call::<u64>::of_effect_command(
+            Arc::clone(&self.sink),
+            &EffectCommand::Claim(self.name.clone()),
+        )
+        .await?;
+        if number == 0 || !self.leads() {
+            return Ok(());
+        }
+        let mut running = spawn_users(task(FencingToken {
+            group: self.group.id,
+            name: self.name.clone(),
+            number,
+        }));
+        while self.leads() && !self.latest_token().await.is_ok_and(|latest| latest > Some(number)) {
+            if let Ok(ended) = timeout(CHECK_EVERY, &mut running).await {
+                return ended.map_err(Error::application)?;
+            }
+        }
+        running.abort();
+        Ok(())
+    }
+
+    fn leads(&self) -> bool {
+        self.group.status.read().0.leader == Some(self.node) && !self.group.status.feed.is_closed()
+    }
+
+    /// Asks this node's replica. The answer is `None` while the group is suspended.
+    async fn latest_token(&self) -> Result<Option<u64>> {
+        let call = Call::<_>::of_effect_query(
+            Arc::clone(&self.sink),
+            &EffectQuery::Token(self.name.clone()),
+        );
+        call.with_consistency(Some(ReadConsistency::At(ReadLevel::After { index: Index::ZERO })))
+            .deadline(CHECK_EVERY)
+            .await
+    }
+}

@@ -1,0 +1,137 @@
+//! What `doctor` needs to know of each node. Collecting it changes no replicated state.
+
+use std::{sync::Arc, time::Duration};
+
+use consensus_core::{NodeId, replica::TRANSACTIONS_FROM, sorted::SortedMap};
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::time::timeout;
+
+use super::status::{describe_node, describe_status};
+use crate::{
+    answers::{Diagnoses, Diagnosis, NodeStatus, Peer, Probe, RegionList, numbers},
+    base::runtime,
+    config::table::CLOCK_ERROR_MAX,
+    group::hosted::Group,
+    net::transport::{Feature, PeerHealth},
+    node::{
+        Shared,
+        membership::{changes::unfit_to_join, list::describe_members},
+        peer_questions::Question,
+    },
+};
+
+/// How long a group may take to answer a read, and a peer to send its diagnosis.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+const PEER_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The maximum number of regions in a diagnosis, which must fit into a frame.
+const REGIONS_MAX: usize = 2_000;
+
+/// Returns the diagnoses of this node and of all peers that answer, this node's first.
+pub(crate) async fn of_cluster(node: &Arc<Shared>) -> Vec<NodeStatus> {
+    let peers = node.ask_peers::<String>(&Question::Diagnosis, PEER_TIMEOUT);
+    let (own, peers) = tokio::join!(of_node(node), peers);
+    let peers = peers.into_iter().filter_map(|(peer, text)| {
+        NodeStatus::deserialize(&text.parse::<Value>().ok()?)
+            .ok()
+            .filter(|status| status.node == peer.number())
+    });
+    [own].into_iter().chain(peers).collect()
+}
+
+/// Returns the status of a node, with its view of the members and of what can commit.
+pub(in crate::node) async fn of_node(node: &Shared) -> NodeStatus {
+    let mut groups = node.groups.unsharded();
+    let health = node.identity.reports.health();
+    let mut regions = Vec::new();
+    for (name, group) in node.groups.all() {
+        let is_routed_region = group.family.is_some() && group.is_routed();
+        if !is_routed_region {
+            continue;
+        }
+        let status = describe_status(node.id, &name, &group);
+        let has_fault = status.stopped.is_some() || status.disk_stalls;
+        if regions.len() < REGIONS_MAX && (has_fault || status.leader == Some(node.id.number())) {
+            regions.push(status);
+            groups.insert(name, group);
+        }
+    }
+    let probes = groups.iter().map(|(name, group)| probe(node, name, group, &health));
+    let probes = runtime::join_all(probes).await.into_iter().collect();
+    let detector = &node.identity.failure_detector;
+    let features = &node.identity.features;
+    let peers = features.peers().filter(|peer| detector.is_present(*peer)).map(|peer| Peer {
+        id: peer.number(),
+        clock_offset_ms: health.get(&peer).map(|health| health.clock_offset_ms),
+        is_older: features.has(peer, Feature::Directory) == Some(false),
+        relay: detector.relay_to(peer).map(NodeId::number),
+    });
+    let peers = peers.collect();
+    let mut status = describe_node(node);
+    status.diagnosis = Some(Diagnosis {
+        members: describe_members(node).await,
+        groups: probes,
+        regions,
+        peers,
+        unready: node.unready_reason(None),
+        refused_callers: node.identity.peer_table.refused_callers(),
+        join_refusal: node.identity.peer_table.join_refusal(),
+        has_keys: node.identity.auth.is_some(),
+        clock_error_max_ms: node.settings().get(&CLOCK_ERROR_MAX).as_millis() as u64,
+        program_release: PROGRAM_RELEASE.get().map(|release| (*release).into()),
+    });
+    status
+}
+
+/// The version of the program's package, if it uses the framework's command line.
+pub(crate) static PROGRAM_RELEASE: std::sync::OnceLock<&str> = std::sync::OnceLock::new();
+
+/// Finds out whether a group can commit: its voters can write, and confirm a linearizable read.
+fn probe(
+    node: &Shared,
+    name: &str,
+    group: &Group,
+    health: &SortedMap<NodeId, PeerHealth>,
+) -> impl Future<Output = (String, Probe)> + use<> {
+    let status = group.status().1;
+    let name = name.to_owned();
+    let is_pending = node.is_pending(&name, group);
+    let is_served = status.leader.is_some() && status.membership.is_member(node.id);
+    let unfit = node.why_group_cannot_begin(&name);
+    let obstacle = unfit.or_else(|| node.obstacle(&name, group, health));
+    // A leader of the first release does not know the query.
+    let can_read = is_served
+        && group.family.is_none()
+        && obstacle.is_none()
+        && group.log.status.versions().framework >= TRANSACTIONS_FROM;
+    let read = can_read.then(|| timeout(PROBE_TIMEOUT, group.read_index()));
+    let removed = numbers(status.membership.retired());
+    let keys = group.key_report();
+    let effects = group.effect_report();
+    async move {
+        let answers = match read {
+            Some(read) => Some(matches!(read.await, Ok(Ok(_)))),
+            None => None,
+        };
+        let probed = Probe {
+            is_pending,
+            obstacle,
+            answers,
+            removed,
+            idempotency_keys: keys.await,
+            effects: effects.await,
+        };
+        (name, probed)
+    }
+}
+
+/// Returns all that `doctor` judges: the diagnoses of the nodes, and where the regions are.
+pub(crate) async fn with_placement(node: &Arc<Shared>) -> Diagnoses {
+    let (nodes, unfit_to_join) = tokio::join!(of_cluster(node), unfit_to_join(node));
+    Diagnoses {
+        nodes,
+        unfit_to_join,
+        placement: RegionList { regions: Vec::new(), ..node.describe_regions(None) },
+    }
+}

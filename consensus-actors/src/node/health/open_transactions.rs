@@ -1,0 +1,129 @@
+//! The transactions that groups have not finished. The leader of a region lists those of the region.
+
+use std::{sync::Arc, time::Duration};
+
+use consensus_core::{
+    GroupId,
+    transaction::{Decision, Participant, Parts, Unfinished, WaitsFor},
+};
+
+use crate::{
+    answers::{Locks, OpenTransaction},
+    node::{Shared, peer_questions::Question},
+};
+
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A peer sends so many of its oldest transactions, which fit into a frame.
+const SENT_MAX: usize = 1_000;
+
+/// A row has so many locked keys, and so many bytes of each.
+const KEYS_MAX: usize = 10;
+const KEY_BYTES_MAX: usize = 128;
+
+impl Shared {
+    /// Returns a row for each group and transaction, or for each group of the transaction `only`.
+    pub(crate) async fn open_transactions(
+        self: &Arc<Self>,
+        only: Option<&str>,
+    ) -> Vec<OpenTransaction> {
+        let mut found = self.transactions_here(only, true).await;
+        if self.has_placed_family() {
+            let answers = self
+                .ask_peers::<Vec<OpenTransaction>>(
+                    &Question::Transactions(only.map(Into::into)),
+                    PEER_TIMEOUT,
+                )
+                .await;
+            found.extend(answers.into_iter().flat_map(|(_, rows)| rows));
+        }
+        found
+    }
+
+    pub(in crate::node) async fn transactions_for_peer(
+        &self,
+        only: Option<&str>,
+    ) -> Vec<OpenTransaction> {
+        let mut found = self.transactions_here(only, false).await;
+        found.sort_unstable_by_key(|transaction| std::cmp::Reverse(transaction.age_ms));
+        found.truncate(SENT_MAX);
+        found
+    }
+
+    async fn transactions_here(
+        &self,
+        only: Option<&str>,
+        with_unsharded: bool,
+    ) -> Vec<OpenTransaction> {
+        let mut found = Vec::new();
+        for (name, group) in self.groups.all() {
+            let is_listed = if group.is_placed() {
+                group.status().1.leader == Some(self.id)
+            } else {
+                with_unsharded
+            };
+            if is_listed && let Ok(report) = group.transactions().await {
+                let rows =
+                    report.unfinished.iter().zip(&report.locks).map(|(unfinished, locks)| {
+                        OpenTransaction {
+                            locks: locks.as_ref().map(describe_locks),
+                            ..describe(self, &name, unfinished, report.now.since(unfinished.since))
+                        }
+                    });
+                found.extend(rows.filter(|row| only.is_none_or(|id| row.id == id)));
+            }
+        }
+        found
+    }
+}
+
+fn describe_locks(parts: &Parts) -> Locks {
+    let Parts::Keys(keys) = parts else { return Locks::default() };
+    let clip = |key: &str| {
+        if key.len() > KEY_BYTES_MAX {
+            format!("{}…", &key[..key.floor_char_boundary(KEY_BYTES_MAX)])
+        } else {
+            key.to_owned()
+        }
+    };
+    Locks {
+        count: Some(keys.len()),
+        keys: keys.iter().take(KEYS_MAX).map(|key| clip(key.as_str())).collect(),
+    }
+}
+
+fn describe(node: &Shared, group: &str, unfinished: &Unfinished, age: Duration) -> OpenTransaction {
+    let name = |id: &GroupId| {
+        let name = node.groups.name(*id);
+        name.map_or_else(|| format!("{id:?}"), |name| name.to_string())
+    };
+    let decision = |decision: &Decision| match decision {
+        Decision::Commit => "commit".to_owned(),
+        Decision::Abort => "abort".to_owned(),
+    };
+    let with_state = |state: &str| OpenTransaction {
+        id: unfinished.id.to_string(),
+        group: group.to_owned(),
+        age_ms: age.as_millis() as u64,
+        state: state.into(),
+        ..OpenTransaction::default()
+    };
+    match &unfinished.waits_for {
+        WaitsFor::Decision { home, .. } => {
+            OpenTransaction { home: Some(name(home)), ..with_state("in_doubt") }
+        }
+        WaitsFor::Participants(participants) => {
+            let participants = participants.iter().map(|participant| match participant {
+                Participant::Group(id) => name(id),
+                Participant::Service(name) => name.clone(),
+            });
+            OpenTransaction { waits_for: Some(participants.collect()), ..with_state("committed") }
+        }
+        WaitsFor::Operator { decision: own, actual, home, .. } => OpenTransaction {
+            home: Some(name(home)),
+            decision: Some(decision(own)),
+            actual: Some(actual.as_ref().map(decision)),
+            ..with_state("overridden")
+        },
+    }
+}

@@ -1,0 +1,7 @@
+//! Hosts groups and families: checks their settings, and starts their replicas and roles.
+
+pub(crate) mod family;
+pub(crate) mod group;
+pub(crate) mod group_config;
+pub(crate) mod start_eventual;
+pub(crate) mod start_group;

@@ -1,0 +1,228 @@
+//! Starts an eventual group: the replica of its data, and the small Raft log beside it.
+
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use actix::Actor;
+use consensus_core::{
+    GroupId, Index, LogConfig, LogProtocol,
+    codec::Decode,
+    eventual::{Config, Effect, Input, JournalRecord, Machine, Members, Metadata, Replica, Writer},
+    raft::Raft,
+};
+use tokio::{sync::oneshot, time::sleep};
+
+use super::{
+    group::{NodeActor, Started},
+    start_group::{NewGroup, damaged_journal_error, other_protocol_error, version_max},
+};
+use crate::{
+    base::error::{Code, Error, Result},
+    config::{
+        protocols::Protocol,
+        table::{
+            CLOCK_ERROR_MAX, DEADLINE, ELECTION_TIMEOUT, IDEMPOTENCY_KEY_LIFETIME,
+            IDEMPOTENCY_KEYS_MAX, OWN_THREAD, THREADS, VERSION_MAX,
+        },
+    },
+    group::{
+        calls::pending_call::CallSink,
+        eventual::{
+            actor::{EventualReplica, Raise, Services, Stop},
+            data_id,
+            inbox::Inbox,
+            request::Addressee,
+        },
+        hosted::{HostedType, Log},
+        registry::Running,
+    },
+    node::data_directory::open_journal::journal_config,
+    replicated::client::Client,
+    surroundings::Thread,
+};
+
+impl NodeActor {
+    /// Checks that a group's data is that of an eventual group if, and only if, its protocol is.
+    pub(in crate::node) fn check_eventual_data(
+        &self,
+        name: &str,
+        group: GroupId,
+        protocol: Protocol,
+    ) -> Result {
+        let has_records =
+            |id| self.recovered.records.get(&id).is_some_and(|records| !records.is_empty());
+        let is_other = match protocol {
+            Protocol::Eventual => has_records(group) && !has_records(data_id(group)),
+            _ => has_records(data_id(group)),
+        };
+        if is_other { Err(other_protocol_error(name, protocol)) } else { Ok(()) }
+    }
+
+    /// Starts an eventual group.
+    pub(in crate::node) fn start_eventual(
+        &mut self,
+        machine: Machine,
+        mut config: LogConfig,
+        NewGroup { name, kind, thread, .. }: NewGroup,
+    ) -> Result<Started> {
+        let id = config.group;
+        let invalid =
+            |reason: String| Error::new(Code::Config, format!("group {name:?}: {reason}"));
+        self.begin_at_seed::<Raft>(&mut config, &NewGroup::new(&name, kind)).map_err(invalid)?;
+        let seed_index = config.restored_index;
+        Raft::configure(&config).map_err(|error| invalid(error.to_string()))?;
+        let own_thread = match thread {
+            Some(thread) => Some(thread),
+            None => self.threads.own_thread_if(self.settings.group(&name).get(&OWN_THREAD))?,
+        };
+        let thread = match own_thread {
+            Some(thread) => Some(thread),
+            None => self.threads.assign(self.settings.get(&THREADS) as usize)?,
+        };
+        let recovered = self.recover_data(machine, &name, id)?;
+        let (inbox, log_slot) = self.start_data(recovered, &name, id, kind.has_keys, thread);
+        let new = NewGroup::new(&name, HostedType::of::<Metadata>());
+        let log =
+            self.start_on_one_slot::<Raft>(config, new).inspect_err(|_| self.groups.stop(&name))?;
+        log_slot.set(Arc::clone(&log.inbox) as _).ok();
+        let (has_seed, seeded) = oneshot::channel();
+        crate::base::runtime::spawn(follow_log(
+            log.clone(),
+            Arc::clone(&inbox),
+            seed_index,
+            has_seed,
+        ));
+        Ok(Started {
+            thread: None,
+            protocol: Protocol::Eventual,
+            log,
+            eventual: Some((inbox, seeded)),
+        })
+    }
+
+    /// Starts the replica of the data. Also returns the place for the client of its log.
+    fn start_data(
+        &mut self,
+        (core, effects): (Replica, Vec<Effect>),
+        name: &str,
+        id: GroupId,
+        has_keys: bool,
+        thread: Option<Thread>,
+    ) -> (Arc<Inbox>, Arc<OnceLock<Arc<dyn CallSink>>>) {
+        let log = Arc::default();
+        let settings = self.settings.group(name);
+        let data = data_id(id);
+        let deadline = settings.get(&DEADLINE);
+        let group = Addressee { id, name: name.into(), has_keys, deadline };
+        let services = Services {
+            group: group.clone(),
+            data,
+            clock: self.time.clone(),
+            records: self.records.clone(),
+            links: self.links.clone(),
+            features: self.features.clone(),
+            peer_table: self.peer_table.clone(),
+            log: Arc::clone(&log),
+        };
+        let (actor, shared) = EventualReplica::new(core, services);
+        let actor = match thread {
+            Some(thread) => thread.start_actor(actor),
+            None => actor.start(),
+        };
+
+        let clock = self.time.clone();
+        let fragments = Default::default();
+        let inbox = Arc::new(Inbox { group, actor: actor.clone(), shared, clock, fragments });
+        self.records.register(data, Arc::clone(&inbox) as _);
+        // The first record of the data precedes that of the log: see `check_eventual_data`.
+        let first = effects.into_iter().map(|effect| match effect {
+            Effect::Persist { token, record } => (token, record),
+            _ => unreachable!("a recovery only writes"),
+        });
+        if let Some(durable) = self.records.append(data, &first.collect::<Vec<_>>(), false) {
+            inbox.send(Input::Persisted(durable));
+        }
+        self.groups.connect(data, Arc::clone(&inbox) as _);
+        let end_actors = Box::new(move || actor.do_send(Stop));
+        let ticks = Arc::clone(&inbox) as _;
+        self.groups.start(
+            data,
+            Running {
+                name: name.into(),
+                sink: None,
+                ticks,
+                storage: data,
+                replica: None,
+                end_actors,
+            },
+            None,
+        );
+        (inbox, log)
+    }
+
+    /// Rebuilds the replica from its records in the journal. Also returns its first effects.
+    fn recover_data(
+        &mut self,
+        machine: Machine,
+        name: &str,
+        group: GroupId,
+    ) -> Result<(Replica, Vec<Effect>)> {
+        let mut config = Config::new(self.settings.id, group, Writer(self.draw()?), machine);
+        let settings = self.settings.group(name);
+        config.founders = Members::from(&self.first_members(group).unwrap_or_default()).voters;
+        config.retry_after = settings.get(&ELECTION_TIMEOUT) / 4;
+        config.sync_every = settings.get(&ELECTION_TIMEOUT);
+        config.clock_error_max = settings.get(&CLOCK_ERROR_MAX);
+        config.key_lifetime = settings.get(&IDEMPOTENCY_KEY_LIFETIME);
+        if !settings.is_default(&IDEMPOTENCY_KEYS_MAX) {
+            config.keys_max =
+                usize::try_from(settings.get(&IDEMPOTENCY_KEYS_MAX)).unwrap_or(usize::MAX);
+        }
+        config.segment_bytes = journal_config(&self.settings).segment_bytes();
+        config.version_max = version_max(settings.find(&VERSION_MAX));
+
+        let data = data_id(group);
+        let found = self.recovered.records.get(&data).into_iter().flatten();
+        let records =
+            found.map(|(token, bytes)| Ok((*token, JournalRecord::decode_all(bytes.clone())?)));
+        let records = records.collect::<Result<_, consensus_core::codec::DecodeError>>();
+        let records = records.map_err(|error| damaged_journal_error(name, error))?;
+        self.recovered.records.remove(&data);
+        let clocks = (self.time.now(), self.time.wall());
+        let mut effects = Vec::new();
+        Ok((Replica::recover(config, clocks, records, &mut effects), effects))
+    }
+}
+
+/// Passes the state and the members of the group's log to the replica whenever they change. Drops
+/// `has_seed` once it has passed the state at `seed_index`, or the log cannot be read.
+async fn follow_log(log: Log, inbox: Arc<Inbox>, seed_index: Index, has_seed: oneshot::Sender<()>) {
+    let status = &log.status;
+    let mut applied = status.follow_applied();
+    let mut members = status.follow();
+    let mut has_seed = Some(has_seed);
+    loop {
+        let is_seeded = status.read().1 >= seed_index || status.release().stopped.is_some();
+        let Ok(metadata) = log.replica().copy_state::<Metadata>().await else { return };
+        let first = status.first_members().map(Members::from).unwrap_or_default();
+        let metadata = metadata.with_first_voters(&first.voters);
+        inbox.actor.do_send(Raise(status.versions().framework));
+        inbox.send(Input::Metadata(Box::new(metadata), (&status.membership()).into()));
+        has_seed.take_if(|_| is_seeded);
+        tokio::select! {
+            biased;
+            _ = applied.recv() => {}
+            _ = members.recv() => {}
+            () = sleep(Duration::from_millis(100)), if has_seed.is_some() => {}
+        }
+    }
+}
+
+#[diagnostic::do_not_recommend]
+impl crate::replicated::Replicated for Metadata {
+    type Client = Client<Self>;
+
+    const NAME: &'static str = "eventual-metadata";
+}

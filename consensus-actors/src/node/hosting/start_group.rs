@@ -1,0 +1,553 @@
+//! Starts the actors of a group from its records in the journal, and makes the group available to
+//! its callers.
+
+use std::sync::Arc;
+
+use actix::Arbiter;
+use consensus_core::{
+    GroupId, LogConfig, LogProtocol, Membership, RecoverError, Token, client::Attempt,
+    codec::Decode, multi_paxos::MultiPaxos, pbft::Signer, regions::ReplicaId, replica::AnyReplica,
+    server, snapshot::Cut,
+};
+
+use super::group::NodeActor;
+use crate::{
+    base::error::{Code, Error, Result},
+    config::{
+        choices::Interference,
+        constants::directory_id,
+        placement::Part,
+        protocols::Protocol,
+        sharding::{is_split_off, root_id},
+        table::{
+            CLOCK_SLEW, DEADLINE, DIGEST_EVERY, ELECTION_TIMEOUT, HEARTBEAT, HEURISTIC_AFTER,
+            HEURISTIC_DECISION, IDEMPOTENCY_KEY_LIFETIME, IDEMPOTENCY_KEYS_MAX, INTERFERENCE,
+            OWN_THREAD, PROTOCOL, SNAPSHOT_KEEP, SNAPSHOT_STANDBY, THREADS, VERSION_MAX,
+        },
+    },
+    group::{
+        calls::pending_call::HostedGroupInfo,
+        hosted::{HostedType, Log},
+        region::{RegionReplica, ShardedFamily},
+        registry::Running,
+        replica::{ByzantineContext, Inbox, ProtocolHandle, ReplicaContext, ReplicaHost},
+        role::{Hosted, HostedLog, Labels, RoleContext},
+        role_slot::{InputSink, RoleSlot},
+        split_roles::{RecoveredParts, SplitRoles},
+        status::GroupStatus,
+        threads::start_on,
+        wiring::{Channels, GroupEffectSink, GroupInput, StatusPublisher},
+    },
+    net::transport::{Arena, GroupReceiver},
+    node::{
+        directory::WaitingInput,
+        regions::HostedRegion,
+        seed::{Seed, first_state},
+    },
+    storage::{group_files, snapshots::Open},
+    surroundings::Thread,
+    transactions::carry_out,
+};
+
+/// A group that is about to start.
+pub(in crate::node) struct NewGroup {
+    pub(in crate::node) name: String,
+    pub(in crate::node) kind: &'static HostedType,
+    /// The thread that the state runs on, if it is set in code.
+    pub(in crate::node) thread: Option<Thread>,
+    pub(in crate::node) family: Option<Arc<ShardedFamily>>,
+    /// Set if the group is a hosted region, which now gets this replica.
+    pub(in crate::node) region: Option<(Arc<HostedRegion>, ReplicaId)>,
+}
+
+impl NewGroup {
+    pub(in crate::node) fn new(name: &str, kind: &'static HostedType) -> Self {
+        Self { name: name.to_owned(), kind, thread: None, family: None, region: None }
+    }
+
+    /// Returns the id of the records and snapshots.
+    pub(in crate::node) fn storage(&self) -> GroupId {
+        let group = GroupId::named(&self.name);
+        self.region.as_ref().map_or(group, |(_, id)| id.storage(group))
+    }
+}
+
+/// Returns the highest version of the program that the group may be raised to.
+pub(in crate::node) fn version_max(set: Option<u64>) -> u32 {
+    set.map_or(u32::MAX, |version| u32::try_from(version).unwrap_or(u32::MAX))
+}
+
+/// Returns whether a state takes part in comparisons. Otherwise it is not copied for them.
+fn has_digest(kind: &HostedType) -> bool {
+    std::panic::catch_unwind(|| (kind.digest)(kind.state.replica(GroupId(0)).machine()))
+        .is_ok_and(|digest| digest.is_some())
+}
+
+/// Returns the error for a group whose records in the journal are damaged.
+pub(in crate::node) fn damaged_journal_error(group: &str, reason: impl std::fmt::Display) -> Error {
+    let message = format!(
+        "the journal's records of group {group:?} are damaged: {reason}; keep the data directory, \
+         and replace this node with a new one (under epaxos or pbft, restore a backup)"
+    );
+    Error::new(Code::JournalCorrupt, message)
+}
+
+/// Returns the error for a group whose data does not belong to its protocol.
+pub(in crate::node) fn other_protocol_error(name: &str, protocol: Protocol) -> Error {
+    let message = format!(
+        "the data of group {name:?} was written by another protocol than {}; set `protocol` to its \
+         previous value, since a group with data keeps its protocol, or host the state under \
+         another name",
+        protocol.name()
+    );
+    Error::new(Code::Config, message)
+}
+
+fn configure<P: LogProtocol>(config: &LogConfig, name: &str) -> Result<P::Config> {
+    P::configure(config)
+        .map_err(|error| Error::new(Code::Config, format!("group {name:?}: {error}")))
+}
+
+/// Returns the configuration of a group that has waited for its first members, if it has. The group
+/// has waited until its settings fit these members.
+fn configure_late<P: LogProtocol>(
+    mut config: LogConfig,
+    first: Option<Membership>,
+    name: &str,
+) -> Option<P::Config> {
+    config.membership = first?;
+    let config = configure::<P>(&config, name);
+    config.inspect_err(|error| tracing::error!(%error, "correct the settings, and restart")).ok()
+}
+
+/// Starts the roles of a group. It gets the first members, if the group has waited for them.
+type StartRoles = Box<dyn FnOnce(Option<Membership>) + Send>;
+
+fn recover_error(group: &str, error: &RecoverError) -> Error {
+    if *error != RecoverError::OtherKeys {
+        return damaged_journal_error(group, error);
+    }
+    let message = format!(
+        "group {group:?}: {error}; restore the previous public.json, since a group keeps its nodes \
+         and its epoch (docs/protocols/pbft.md)"
+    );
+    Error::new(Code::Config, message)
+}
+
+impl NodeActor {
+    /// Checks that the group's records in the journal were written by this protocol.
+    fn check_protocol<P: HostedLog>(&self, name: &str, group: GroupId) -> Result {
+        // One record is enough: all records of a group are of one protocol, since this check
+        // refuses any other.
+        let first = self.recovered.records.get(&group).and_then(|records| records.first());
+        if first.is_some_and(|(_, bytes)| !P::has_written(bytes)) {
+            return Err(other_protocol_error(name, self.settings.group(name).get(&PROTOCOL)));
+        }
+        Ok(())
+    }
+
+    /// Returns the records of a group in the journal.
+    fn read_records<P: Hosted>(
+        &self,
+        name: &str,
+        group: GroupId,
+    ) -> Result<Vec<(Token, P::Record)>> {
+        let found = self.recovered.records.get(&group);
+        let read = |(token, bytes): &(Token, bytes::Bytes)| {
+            let record = P::Record::decode_all(bytes.clone());
+            Ok((*token, record.map_err(|error| damaged_journal_error(name, error))?))
+        };
+        found.into_iter().flatten().map(read).collect()
+    }
+
+    /// Rebuilds a group's process from its records in the journal. Also returns the token of the
+    /// last one.
+    pub(in crate::node) fn recover<P: Hosted>(
+        &mut self,
+        config: P::Config,
+        name: &str,
+        group: GroupId,
+    ) -> Result<(P, Token)> {
+        let records = self.read_records::<P>(name, group)?;
+        let durable = records.last().map(|(token, _)| *token).unwrap_or_default();
+        let process = P::recover(config, self.time.now(), records);
+        let process = process.map_err(|error| recover_error(name, &error))?;
+        self.recovered.records.remove(&group);
+        Ok((process, durable))
+    }
+
+    /// Starts a group whose roles share one slot.
+    pub(in crate::node) fn start_on_one_slot<P: HostedLog>(
+        &mut self,
+        log_config: LogConfig,
+        new: NewGroup,
+    ) -> Result<Log> {
+        let name = new.name.clone();
+        let group = new.storage();
+        let config = configure::<P>(&log_config, &name)?;
+        self.check_protocol::<P>(&name, group)?;
+        let signer = P::signer(&config);
+        #[cfg(feature = "mutants")]
+        let faulty_config = config.clone();
+        let (process, durable) = self.recover::<P>(config, &name, group)?;
+        let slot = Arc::new(RoleSlot::<P>::empty());
+        let cut = process.snapshot();
+        let records = self.records.clone();
+        let clock = self.time.clone();
+        self.connect(
+            Arc::clone(&slot),
+            new,
+            cut,
+            signer,
+            move |first, channels, publisher, labels| {
+                let late = configure_late::<P>(log_config, first, &labels.group);
+                let late = late.and_then(|config| P::recover(config, clock.now(), Vec::new()).ok());
+                let process = late.unwrap_or(process);
+                records.register(group, Arc::clone(&slot) as _);
+                let arena = Arena::default();
+                let sink = Box::new(GroupEffectSink { channels, records, publisher, arena });
+                #[cfg(feature = "mutants")]
+                let sink = crate::group::faulty::wrap_sink::<P>(labels.node, &faulty_config, sink);
+                RoleContext::start(process, slot, clock, durable, sink, labels);
+            },
+        )
+    }
+
+    /// Starts a group of Multi-Paxos whose roles have several slots on this node.
+    pub(in crate::node) fn start_on_several_slots(
+        &mut self,
+        log_config: LogConfig,
+        parts: &'static [Part],
+        new: NewGroup,
+    ) -> Result<Log> {
+        let name = new.name.clone();
+        let group = new.storage();
+        let config = configure::<MultiPaxos>(&log_config, &name)?;
+        self.check_protocol::<MultiPaxos>(&name, group)?;
+        let records = self.read_records::<MultiPaxos>(&name, group)?;
+        let rebuilt = RecoveredParts::recover(&config, parts, &self.time, records);
+        let rebuilt = rebuilt.map_err(|error| damaged_journal_error(&name, error))?;
+        self.recovered.records.remove(&group);
+        let slots = Arc::new(SplitRoles::new(log_config.id, parts, &self.threads)?);
+        let cut = rebuilt.processes().find_map(LogProtocol::snapshot);
+        let records = self.records.clone();
+        let clock = self.time.clone();
+        self.connect(
+            Arc::clone(&slots),
+            new,
+            cut,
+            None,
+            move |first, channels, publisher, labels| {
+                let late = configure_late::<MultiPaxos>(log_config, first, &labels.group);
+                let late = late.and_then(|config| {
+                    RecoveredParts::recover(&config, parts, &clock, Vec::new()).ok()
+                });
+                let rebuilt = late.unwrap_or(rebuilt);
+                slots.start(rebuilt, channels, records, publisher, &clock, &labels);
+            },
+        )
+    }
+
+    fn byzantine_context(&self, signer: Signer, status: &GroupStatus) -> ByzantineContext {
+        status.set_verifier(signer.verifier().clone());
+        ByzantineContext { signer, cluster: self.settings.cluster.clone() }
+    }
+
+    /// Prepares the files of a group. Returns its first state, if the host must provide it.
+    fn prepare_files(&self, new: &NewGroup, cut: Option<&Cut>) -> Result<Option<Box<AnyReplica>>> {
+        let NewGroup { name, kind, .. } = new;
+        let group = GroupId::named(name);
+        let Some(data) = &self.data else { return Ok(None) };
+        // A node must start on a full disk, and the name is only for `recover` to show.
+        group_files::add_name(data, name).ok();
+        let Some(seed) = self.seed_of(new) else {
+            return Ok(None);
+        };
+        first_state::first_state(
+            &self.surroundings,
+            kind.state,
+            seed,
+            &group_files::snapshot_directory(data, new.storage()),
+            group,
+            cut,
+        )
+        .map_err(|error| {
+            let file = seed.file_of(group);
+            Error::new(
+                Code::Backup,
+                format!("{name:?} cannot be restored from {}: {error}", file.display()),
+            )
+        })
+    }
+
+    /// Returns the seed, if the replica begins with its state.
+    pub(in crate::node) fn seed_of(&self, new: &NewGroup) -> Option<&Arc<Seed>> {
+        let is_founder =
+            new.region.as_ref().map_or_else(|| new.family.is_none(), |(_, id)| id.generation <= 1);
+        self.seed
+            .as_ref()
+            .filter(|seed| is_founder && seed.groups.contains(&GroupId::named(&new.name)))
+    }
+
+    fn server_config(&mut self, new: &NewGroup, signer: Option<&Signer>) -> Result<server::Config> {
+        let first_attempt = Attempt(self.draw()? >> 2);
+        let settings = self.settings.group(&new.name);
+        let mut config = server::Config::new(
+            self.settings.id,
+            GroupId::named(&new.name),
+            settings.get(&ELECTION_TIMEOUT),
+        );
+        config.first_attempt = first_attempt;
+        config.command_bytes_max = self.surroundings.limits.command_bytes;
+        config.framework_version = self.surroundings.limits.framework_version;
+        #[cfg(test)]
+        {
+            config.node_bug = crate::base::known_bugs::KnownBug::of_core();
+        }
+        config.root = new.family.as_ref().map(|family| (root_id(&new.name), family.layout));
+        config.deadline = settings.get(&DEADLINE);
+        config.heartbeat = settings.get(&HEARTBEAT);
+        config.clock_slew = settings.get(&CLOCK_SLEW) as u8;
+        config.version_max = version_max(settings.find(&VERSION_MAX));
+        config.key_lifetime = settings.get(&IDEMPOTENCY_KEY_LIFETIME);
+        if !new.kind.keeps_sagas || !settings.is_default(&IDEMPOTENCY_KEYS_MAX) {
+            config.keys_max =
+                usize::try_from(settings.get(&IDEMPOTENCY_KEYS_MAX)).unwrap_or(usize::MAX);
+        }
+        config.heuristic = settings.get(&HEURISTIC_DECISION).after(settings.get(&HEURISTIC_AFTER));
+        config.is_leaderless = settings.get(&PROTOCOL).is_leaderless();
+        config.interferes_by_key = config.is_leaderless
+            && new.kind.has_keys
+            && settings.get(&INTERFERENCE) == Interference::Key;
+        config.faulty_max = signer.map(|signer| signer.verifier().keyring().faulty_max());
+        if has_digest(new.kind) {
+            config.digest_every = settings.get(&DIGEST_EVERY);
+        }
+        Ok(config)
+    }
+
+    /// Starts the actor of a group's replica. Also returns the thread for the roles.
+    pub(in crate::node) fn start_replica(
+        &mut self,
+        new: NewGroup,
+        protocol: Arc<dyn ProtocolHandle>,
+        cut: Option<&Cut>,
+        signer: Option<Signer>,
+    ) -> Result<(Log, Option<Thread>)> {
+        let mut config = self.server_config(&new, signer.as_ref())?;
+        config.is_restoring = cut.is_some();
+        let state =
+            self.prepare_files(&new, cut)?.unwrap_or_else(|| new.kind.state.replica(config.group));
+        let name = Arc::<str>::from(new.name);
+        let kind = new.kind;
+        let group = config.group;
+        let deadline = config.deadline;
+
+        let thread = self.place(&name, group)?;
+        let mut status = GroupStatus::new(self.time.clone());
+        status.is_region = new.family.is_some();
+        status.interferes_by_key = config.interferes_by_key;
+        let settings = self.settings.group(&name);
+        let status = Arc::new(status);
+        let ends_thread = new.thread.is_none() && is_split_off(&name);
+        let own = match new.thread {
+            Some(thread) => Some(thread),
+            None => self.threads.own_thread_if(settings.get(&OWN_THREAD))?,
+        };
+        let services = Arc::clone(&self.transactions);
+        let context = ReplicaContext {
+            node: self.settings.id,
+            group,
+            name: Arc::clone(&name),
+            protocol: Arc::clone(&protocol),
+            groups: Arc::downgrade(&self.groups),
+            links: self.links.clone(),
+            features: self.features.clone(),
+            failure_detector: self.failure_detector.clone(),
+            network: Arc::clone(&self.network),
+            peer_table: self.peer_table.clone(),
+            kind,
+            clock: self.time.clone(),
+            reports: self.reports.clone(),
+            group_status: Arc::clone(&status),
+            archive: self.archive.clone(),
+            workers: Arc::clone(&self.workers),
+            standby_workers: settings
+                .get(&SNAPSHOT_STANDBY)
+                .then(|| Arc::clone(&self.standby_workers)),
+            recover: Box::new(move |action| {
+                if crate::base::runtime::is_running() {
+                    crate::base::runtime::spawn(carry_out(Arc::clone(&services), group, action));
+                }
+            }),
+            is_apart: own.is_some(),
+            thread_to_end: if ends_thread { own.clone() } else { None },
+            data: self.data.clone(),
+            surroundings: self.surroundings.clone(),
+            write_pause: Arc::clone(&self.write_pause),
+            metrics: self
+                .metrics
+                .of_group(new.family.as_ref().map_or(&name, |family| &family.name)),
+            family: new.family,
+            storage: group,
+            byzantine: signer.map(|signer| self.byzantine_context(signer, &status)),
+        };
+        let state_thread = own.or_else(|| thread.clone());
+        let replica =
+            (kind.launch)(ReplicaHost::boxed(context, config, state), state_thread.as_ref());
+        let info = HostedGroupInfo {
+            id: group,
+            name,
+            has_keys: kind.has_keys,
+            arbiter: state_thread.map_or_else(Arbiter::try_current, |thread| thread.arbiter()),
+            status: Arc::clone(&status),
+            deadline,
+            services: Arc::clone(&self.transactions) as _,
+        };
+        Ok((Log { inbox: Arc::new(Inbox::new(replica).of_group(info)), protocol, status }, thread))
+    }
+
+    /// Records the protocol of a program's group, and returns its thread.
+    fn place(&mut self, name: &str, group: GroupId) -> Result<Option<Thread>> {
+        if group == directory_id() {
+            return Ok(None);
+        }
+        if !is_split_off(name) {
+            self.peer_table.record_protocol(group, self.settings.group(name).get(&PROTOCOL).name());
+        }
+        Ok(self.threads.assign(self.settings.get(&THREADS) as usize)?)
+    }
+
+    /// Starts the roles of a group, now or when its first members are known.
+    fn start_or_wait(
+        &self,
+        name: &str,
+        status: &Arc<GroupStatus>,
+        receiver: Arc<dyn GroupReceiver>,
+        start: StartRoles,
+    ) {
+        let group = GroupId::named(name);
+        let status = Arc::clone(status);
+        let first =
+            if status.is_region { Some(Membership::default()) } else { self.first_members(group) };
+        if first.is_none()
+            || !self.earlier_groups.is_empty() && !self.earlier_groups.contains(&group)
+        {
+            status.set_added_later();
+        }
+
+        let directory = match &self.directory {
+            Some(directory) if first.is_none() => directory,
+            Some(_) | None => {
+                status.set_first_members(first.unwrap_or_default());
+                start(None);
+                return self.groups.connect(group, receiver);
+            }
+        };
+        self.peer_table.update_membership(group, &Membership::default());
+        let first = directory.wait(name, &self.settings);
+        let directory = Arc::downgrade(directory);
+        let groups = Arc::clone(&self.groups);
+        groups
+            .connect(group, Arc::new(WaitingInput { directory, receiver: Arc::clone(&receiver) }));
+        crate::base::runtime::spawn(async move {
+            let Ok(first) = first.await else { return };
+            // The group may have been stopped meanwhile.
+            if groups.name(group).is_some() {
+                status.set_first_members(first.clone());
+                start(Some(first));
+                groups.connect(group, receiver);
+            }
+        });
+    }
+
+    /// Starts a group's replica, and then its roles with `start`. Adds the group to the registry.
+    fn connect<C: InputSink<Process: HostedLog>>(
+        &mut self,
+        slot: Arc<C>,
+        new: NewGroup,
+        cut: Option<Cut>,
+        signer: Option<Signer>,
+        start: impl FnOnce(Option<Membership>, Channels, StatusPublisher, Labels) + Send + 'static,
+    ) -> Result<Log> {
+        let name = Arc::<str>::from(&*new.name);
+        let group = GroupId::named(&new.name);
+        let state = new.kind.state;
+        let storage = new.storage();
+        let ((log, thread), region) = match &new.region {
+            Some((hosted, id)) => {
+                let first =
+                    self.prepare_files(&new, cut.as_ref())?.unwrap_or_else(|| state.replica(group));
+                let replica = hosted.attach(*id, Arc::clone(&slot) as _, first, cut.is_some());
+                ((hosted.group.log.clone(), hosted.thread.clone()), Some(replica))
+            }
+            None => (self.start_replica(new, Arc::clone(&slot) as _, cut.as_ref(), signer)?, None),
+        };
+        let replica = region
+            .as_ref()
+            .map_or_else(|| log.replica().clone(), |region| log.replica().of_replica(region));
+        let status = || Arc::clone(&log.status);
+        let channels = Channels {
+            group,
+            storage,
+            region: region.clone(),
+            archive: self.archive.clone(),
+            links: self.links.clone(),
+            replica: replica.clone(),
+        };
+        let publisher = StatusPublisher {
+            group,
+            group_status: status(),
+            peer_table: self.peer_table.clone(),
+            membership: None,
+            region: region.clone(),
+        };
+        let labels = Labels { node: self.settings.id, group: Arc::clone(&name) };
+        let (input, running) = self.inputs(&name, &log, Arc::clone(&slot), region);
+        let start =
+            move |first| start_on(thread, move || start(first, channels, publisher, labels));
+        self.start_or_wait(&name, &log.status, input, Box::new(start));
+        let snapshots = Open {
+            group: storage,
+            state,
+            name: Arc::clone(&name),
+            keep: usize::try_from(self.settings.group(&name).get(&SNAPSHOT_KEEP))
+                .unwrap_or(usize::MAX),
+            reports: Arc::clone(&slot) as _,
+            listener: status(),
+            cut,
+            on_restored: replica.on_restored(),
+        };
+        self.groups.start(group, running, Some(snapshots));
+        Ok(log)
+    }
+
+    /// Returns what passes the peers' items and the ticks to a group.
+    pub(in crate::node) fn inputs<C: InputSink<Process: HostedLog>>(
+        &self,
+        name: &str,
+        log: &Log,
+        slot: Arc<C>,
+        region: Option<Arc<RegionReplica>>,
+    ) -> (Arc<dyn GroupReceiver>, Running) {
+        let group = GroupId::named(name);
+        let storage = region.as_ref().map_or(group, |region| region.id.storage(group));
+        let input = Arc::new(GroupInput {
+            slot: Arc::clone(&slot),
+            region,
+            clock: self.time.clone(),
+            replica: log.replica().clone(),
+            group_status: Arc::clone(&log.status),
+            unreadable_peers: Default::default(),
+        });
+        let running = Running {
+            name: name.into(),
+            sink: Some(Arc::clone(&log.inbox) as _),
+            ticks: Arc::clone(&input) as _,
+            storage,
+            replica: Some(log.replica().clone()),
+            end_actors: Box::new(move || slot.end_actors()),
+        };
+        (input, running)
+    }
+}

@@ -1,0 +1,218 @@
+//! Starts the actors of a node on the current thread, and connects them to each other.
+
+use std::{
+    collections::BTreeMap,
+    net::SocketAddr,
+    sync::{Arc, Mutex, atomic::AtomicBool},
+};
+
+use actix::{Actor, Addr};
+use consensus_core::{GroupId, NodeId, journal::Recovered, sorted::SortedMap};
+use tokio::{task::JoinHandle, time::Instant};
+
+use crate::{
+    base::{
+        clock::{self, Clock, NodeClock},
+        error::Result,
+        runtime,
+    },
+    config::{Settings, table::HEARTBEAT},
+    group::{registry::Groups, threads::GroupThreads},
+    net::transport::{
+        self, Dialer, Identity, Links, Requests, discover_peers,
+        external_client::{ClientAcceptor, ConnectionLimit},
+    },
+    node::{
+        Shared,
+        access::security::Security,
+        backup::peers::BackupPeers,
+        decisions::acceptor_sets::AcceptorSets,
+        directory::LocalDirectory,
+        hosting::group::NodeActor,
+        peer_questions::{self, QuestionInput},
+        seed::Seed,
+    },
+    storage::{journal::Records, snapshots::Archive},
+    surroundings::{DiskPath, Surroundings, Thread, Workers, network::Listener},
+    telemetry::recorder::Metrics,
+    transactions::{Coordinator, PeerRequests, TransactionServices, peer_requests_address},
+};
+
+/// All that a node's actors need.
+pub(crate) struct NodeDeps {
+    pub(crate) settings: Settings,
+    pub(crate) surroundings: Surroundings,
+    /// The thread on which the actors are started.
+    pub(crate) thread: Thread,
+    /// The first members, with their addresses. Empty for a node that joins.
+    pub(crate) founders: BTreeMap<NodeId, String>,
+    /// The nodes to ask for the cluster's nodes, until this one is a member.
+    pub(crate) join: Vec<String>,
+    /// `None` if the members cannot change.
+    pub(crate) directory: Option<Arc<LocalDirectory>>,
+    /// The groups of which the node has records.
+    pub(crate) earlier_groups: Vec<GroupId>,
+    pub(crate) identity: Identity,
+    pub(crate) recovered: Recovered,
+    pub(crate) records: Records,
+    pub(crate) archive: Addr<Archive>,
+    pub(crate) workers: Workers,
+    pub(crate) time: NodeClock,
+    pub(crate) security: Arc<Security>,
+    pub(crate) seed: Option<Arc<Seed>>,
+    /// The data directory, unless the node runs in memory.
+    pub(crate) data: Option<DiskPath>,
+    pub(crate) links: Links,
+    pub(crate) http: Option<SocketAddr>,
+}
+
+/// Starts a node's actors on this thread, and listens to its peers if there is a peer port. Returns
+/// the tasks that run beside the actors.
+pub(crate) fn assemble(
+    deps: NodeDeps,
+    incoming: Option<Box<dyn Listener>>,
+) -> Result<(Arc<Shared>, Vec<JoinHandle<()>>)> {
+    let NodeDeps { settings, founders, join, identity, recovered, records, .. } = deps;
+    let NodeDeps { archive, workers, time, surroundings, links, http, .. } = deps;
+    let platform = Arc::clone(&surroundings.platform);
+    let tick = surroundings.limits.tick_period(settings.get(&HEARTBEAT));
+    let network = Dialer::new(Arc::clone(&surroundings.network), deps.security.tls.as_ref());
+    let id = settings.id;
+    let cluster = Arc::clone(&identity.cluster);
+    let dispatch = identity.failure_detector.dispatch();
+    let mut tasks = connect_to_peers(&links, &network, &identity, join);
+    let clock = Clock::launch(time.clone(), tick);
+    clock.do_send(clock::Register(Arc::new(identity.failure_detector.clone())));
+    let groups = Arc::new(Groups::new(
+        identity.failure_detector.clone(),
+        records.clone(),
+        archive.clone(),
+        settings.get(&HEARTBEAT).as_nanos() / tick.as_nanos(),
+    ));
+    clock.do_send(clock::Register(Arc::clone(&groups) as _));
+    let transactions = Arc::new(TransactionServices::new(&groups, Arc::clone(&platform)));
+    let write_pause = Arc::default();
+    let metrics = Metrics::new(http.is_some());
+    records.record_syncs_in(metrics.fsync());
+    Coordinator::launch(&transactions, Arc::clone(&write_pause));
+    let mut actor = NodeActor {
+        settings: settings.clone(),
+        founders,
+        keys: identity.auth.as_ref().map(|auth| auth.keys.clone()),
+        peer_table: identity.peer_table.clone(),
+        recovered,
+        records: records.clone(),
+        archive,
+        // Only a node with files lends its state, and so lets one worker wait for another.
+        standby_workers: if deps.data.is_some() {
+            platform.new_pool()
+        } else {
+            Arc::clone(&workers)
+        },
+        workers,
+        clock,
+        failure_detector: identity.failure_detector.clone(),
+        features: identity.features.clone(),
+        network: Arc::clone(&network),
+        time,
+        reports: identity.reports.clone(),
+        surroundings: surroundings.clone(),
+        links,
+        dispatch: dispatch.clone(),
+        threads: GroupThreads::new(Arc::clone(&platform)),
+        groups: Arc::clone(&groups),
+        acceptors: Arc::new(AcceptorSets::new(deps.seed.clone())),
+        directory: deps.directory.clone(),
+        earlier_groups: deps.earlier_groups,
+        transactions: Arc::clone(&transactions),
+        commit_roles: Vec::new(),
+        seed: deps.seed.clone(),
+        write_pause,
+        metrics: metrics.clone(),
+        data: deps.data,
+    };
+    actor.start_first_acceptors()?;
+    actor.start_three_phase_commit()?;
+    actor.start_directory()?;
+    actor.prepare_regions();
+    let first_number = platform.random()? >> 1;
+    let backup_peers = serve_peer_requests(&actor, &identity, first_number);
+    let shared = Arc::new(Shared {
+        id,
+        cluster,
+        identity: identity.clone(),
+        security: deps.security,
+        seed: deps.seed,
+        backup_peers,
+        metrics,
+        request_gate: Arc::default(),
+        network,
+        http,
+        client_limit: ConnectionLimit::default(),
+        records,
+        settings: Mutex::new(settings),
+        groups,
+        sagas: Mutex::new(SortedMap::new()),
+        routes: Mutex::default(),
+        transactions,
+        all_hosted: AtomicBool::new(false),
+        started: Instant::now(),
+        acceptors: Arc::clone(&actor.acceptors),
+        directory: deps.directory,
+        questions: Requests::new(peer_questions::address(), actor.links.clone(), first_number),
+        actor: actor.start(),
+        surroundings,
+        thread: deps.thread,
+        stop: Mutex::new(None),
+        ended: Mutex::new(None),
+    });
+    dispatch.add(peer_questions::address(), Arc::new(QuestionInput::new(&shared)));
+    let acceptor = Arc::clone(&shared) as Arc<dyn ClientAcceptor>;
+    let dialer = Arc::clone(&shared.network);
+    let listen = |incoming| {
+        runtime::spawn(transport::listen(incoming, identity, dialer, dispatch, acceptor))
+    };
+    tasks.extend(incoming.map(listen));
+    Ok((shared, tasks))
+}
+
+/// Starts the links, and the tasks that keep them up to date.
+fn connect_to_peers(
+    links: &Links,
+    network: &Arc<Dialer>,
+    identity: &Identity,
+    join: Vec<String>,
+) -> Vec<JoinHandle<()>> {
+    links.sync(network, identity);
+    let link_updates = links.clone().follow(Arc::clone(network), identity.clone());
+    let discovery = discover_peers(Arc::clone(network), identity.clone(), join);
+    let disk_check_wait = identity.disk_check.clone().wait(identity.peer_table.clone());
+    vec![runtime::spawn(link_updates), runtime::spawn(discovery), runtime::spawn(disk_check_wait)]
+}
+
+/// Starts to answer the peers' requests about transactions and backups.
+fn serve_peer_requests(
+    actor: &NodeActor,
+    identity: &Identity,
+    first_number: u64,
+) -> Arc<BackupPeers> {
+    let NodeActor { dispatch, transactions, write_pause, acceptors, .. } = actor;
+    let peer_requests = PeerRequests::launch(
+        identity.node,
+        actor.time.clone(),
+        transactions,
+        actor.links.clone(),
+        actor.features.clone(),
+        actor.failure_detector.clone(),
+        first_number,
+    );
+    dispatch.add(peer_requests_address(), peer_requests);
+    let backup_peers = Arc::new(BackupPeers::new(
+        identity.clone(),
+        actor.links.clone(),
+        Arc::clone(write_pause),
+        Arc::clone(acceptors),
+    ));
+    dispatch.add(BackupPeers::address(), Arc::new(Arc::downgrade(&backup_peers)));
+    backup_peers
+}

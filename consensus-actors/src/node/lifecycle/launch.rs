@@ -1,0 +1,477 @@
+//! Starts a node: its directory, its ports, its thread, its first actors.
+//!
+//! # Threads
+//!
+//! A node has these threads:
+//! * one for all its actors except the journal, and more for groups if `threads` says so;
+//! * one for the journal, since it blocks on the disk;
+//! * one that prepares the journal's next file, now and then;
+//! * one for the parts of snapshots, and a pool that encodes, writes and reads them;
+//! * one that stores what is known of the peers' disks;
+//! * one for each replica that is configured to have its own;
+//! * one for HTTP, and one for signals.
+//!
+//! The user's `main` has its own thread. `Tick` is a message. It is sent by a task that no mailbox
+//! can starve. After a pause the first tick is skipped, so that data in the sockets is read before
+//! an election may start. A replica with much to apply does it in slices, so that the roles on the
+//! same thread can send their heartbeats.
+//!
+//! The journal's thread is bypassed where it would cost more time than it saves
+//! (`journal/records.rs`). This is the case for records of up to 2 KiB that a message to a peer
+//! waits for, as on a follower. The thread of the roles writes and syncs them itself, if nothing
+//! else is on its way to the disk and the last sync took less than a millisecond. The role learns
+//! in the same step that they are durable. If the disk stalls during such a sync, the node's other
+//! groups are delayed, once.
+//!
+//! A caller on the node's own thread (`Node::arbiter`) wakes no other thread. A group's state may
+//! run on another arbiter (`Hosting::on_arbiter`, `own_thread`), and an external client on the
+//! runtime of its callers (`on_this_runtime`).
+//!
+//! `MemoryCluster` runs all its nodes on one thread. Their links pass on messages without frames or
+//! encoding. Their records count as durable at once, since they are never written
+//! (`Records::Volatile`). Everything else is the same as in other nodes.
+//!
+//! No actor knows which thread it is on. This module asks the node's
+//! [surroundings](crate::surroundings) for the threads, and `assemble.rs` starts the actors. A
+//! simulated node starts in the same way.
+
+use std::{
+    io,
+    net::{SocketAddr, TcpListener},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use consensus_core::{
+    GroupId, Outcome,
+    identity::{Greeting, Process},
+    journal::Recovered,
+};
+use tokio::{sync::oneshot, task::JoinHandle};
+
+use super::{
+    assemble::{NodeDeps, assemble},
+    shutdown,
+};
+use crate::{
+    base::{
+        clock::NodeClock,
+        descriptors,
+        error::{Code, Error, Result},
+        runtime,
+        sync::lock,
+    },
+    config::{
+        Settings,
+        table::{ELECTION_TIMEOUT, KEYS},
+    },
+    net::{
+        keys::Keys,
+        transport::{
+            DiskCheck, Disks, FailureDetector, Features, Identity, Links, PeerAuth, PeerTable,
+            Reports, SeedId, check_previous_address,
+        },
+    },
+    node::{
+        Node, Shared,
+        access::security::Security,
+        backup::copies::SCRATCH,
+        data_directory::{
+            DataDirectory, identity_file::IdentityFile, open_journal::open_journal,
+            peer_disk_file::PeerDiskFile,
+        },
+        directory::{self, LocalDirectory},
+        hosting::group::Shutdown,
+        regions,
+        seed::Seed,
+    },
+    storage::{
+        group_files::{read_names, snapshot_directory},
+        journal::{FileDisk, JournalActor},
+        snapshots::{Archive, SnapshotDisk, SnapshotDisks},
+    },
+    surroundings::{DiskPath, Limits, Platform, Surroundings, Thread, network::Listener},
+};
+
+/// The names of the threads that every node has.
+pub(crate) const NODE_THREAD: &str = "consensus-node";
+const JOURNAL_THREAD: &str = "consensus-journal";
+const ARCHIVE_THREAD: &str = "consensus-archive";
+const PEERS_THREAD: &str = "consensus-peers";
+
+/// Starts the HTTP server of a node on a port, for so many connections.
+pub(crate) type ServeHttp =
+    fn(TcpListener, usize, Arc<Shared>) -> io::Result<actix_web::dev::Server>;
+
+/// Starts a node and returns once it listens.
+pub(crate) fn launch(
+    settings: Settings,
+    surroundings: Surroundings,
+    serve_http: ServeHttp,
+) -> Result<Node> {
+    let keys = settings.find(&KEYS).map(|keys| Keys::of_node(&keys, settings.id)).transpose()?;
+    launch_with_keys(settings, surroundings, keys, serve_http)
+}
+
+/// Starts a node whose keys for PBFT, if it has any, were read already.
+pub(crate) fn launch_with_keys(
+    settings: Settings,
+    surroundings: Surroundings,
+    keys: Option<Keys>,
+    serve_http: ServeHttp,
+) -> Result<Node> {
+    let identity_file = IdentityFile::read(&surroundings.path(&settings.data))?;
+    let saved_address = identity_file.and_then(|file| file.listen?.parse().ok());
+    let peer_address = settings.listen.or(saved_address);
+    settings.check_exposure(peer_address)?;
+    let security = Arc::new(Security::open(&settings)?);
+    // Ports are bound first, so that a port in use is reported before the disk is touched.
+    let ports = Ports::bind(&surroundings, peer_address, settings.http, serve_http)?;
+    let opened = Opened::open(&settings, &surroundings, keys)?;
+
+    let threads = NodeThreads::start(&*surroundings.platform)?;
+    let node_thread = threads.node.clone();
+    let start = Start { settings, surroundings, security, ports, opened, threads };
+    let started = node_thread.call(move || start.run());
+    match started.unwrap_or_else(|| Err(Error::stopping(Outcome::NotApplied))) {
+        Ok(shared) => Ok(Node { shared: shared.into() }),
+        Err(error) => {
+            // The caller may start the node again in the same directory, so the thread must have
+            // ended.
+            node_thread.stop();
+            node_thread.join();
+            Err(error)
+        }
+    }
+}
+
+/// The ports that the node has bound.
+struct Ports {
+    peer: Option<Box<dyn Listener>>,
+    http: Option<TcpListener>,
+    /// The greatest number of HTTP connections.
+    connections: usize,
+    serve_http: ServeHttp,
+}
+
+impl Ports {
+    fn bind(
+        surroundings: &Surroundings,
+        peer: Option<SocketAddr>,
+        http: Option<SocketAddr>,
+        serve_http: ServeHttp,
+    ) -> Result<Self> {
+        let connections = descriptors::prepare();
+        let bind_peer = |address| {
+            surroundings
+                .network
+                .listen(address)
+                .map_err(|error| bind_error(address, "peer", &error))
+        };
+        let bind_http =
+            |address| bind_http(address).map_err(|error| bind_error(address, "HTTP", &error));
+        let peer = peer.map(bind_peer).transpose()?;
+        let http = http.map(bind_http).transpose()?;
+        Ok(Self { peer, http, connections, serve_http })
+    }
+}
+
+/// What the node has read from its data directory, which it has locked.
+struct Opened {
+    identity_file: IdentityFile,
+    identity: Identity,
+    /// Where peers reached the node in its former life, if that was elsewhere.
+    previous_address: Option<String>,
+    seed: Option<Arc<Seed>>,
+    directory: Option<Arc<LocalDirectory>>,
+    journal: JournalActor,
+    recovered: Recovered,
+    earlier_groups: Vec<GroupId>,
+    peer_disk_file: PeerDiskFile,
+    time: NodeClock,
+}
+
+impl Opened {
+    fn open(settings: &Settings, surroundings: &Surroundings, keys: Option<Keys>) -> Result<Self> {
+        let data = surroundings.path(&settings.data);
+        let seed = Seed::open(&data)?.map(Arc::new);
+        let data_directory = DataDirectory::open(settings, surroundings, seed.as_deref())?;
+        data.join(SCRATCH).remove().ok();
+        let identity_file = data_directory.identity_file();
+        let (journal, recovered) = open_journal(&data_directory, settings)?;
+        if let Some(cut) = &recovered.cut {
+            tracing::info!(
+                node = %settings.id, file = %cut.file,
+                "the journal ended with an incomplete write, which was removed; no answered \
+                 command is lost"
+            );
+        }
+        let platform = Arc::clone(&surroundings.platform);
+        let journal =
+            JournalActor::new(journal, Box::new(move |error| platform.end_process(error)));
+
+        let time = NodeClock::start(Arc::clone(&surroundings.clocks));
+        let previous_address = data_directory.previous_address();
+        let peer_disk_file = PeerDiskFile::open(&data_directory.peer_disk_file())?;
+        let disks = disks(&*surroundings.platform, &journal.durable(), &peer_disk_file)?;
+        let reports = Reports::new(time.clone(), journal.durable(), disks);
+        let store = data_directory.identity_store();
+        let earlier_groups = earlier_groups(&data, &recovered);
+        let was_member = !identity_file.founders.is_empty() || !earlier_groups.is_empty();
+        let identity = build_identity(
+            data_directory,
+            settings,
+            surroundings.limits,
+            reports,
+            keys,
+            was_member,
+        );
+        let directory = LocalDirectory::open(
+            &identity,
+            store,
+            settings,
+            surroundings,
+            &recovered,
+            seed.as_deref(),
+        )?;
+        Ok(Self {
+            identity_file,
+            identity,
+            previous_address,
+            seed,
+            directory,
+            journal,
+            recovered,
+            earlier_groups,
+            peer_disk_file,
+            time,
+        })
+    }
+}
+
+/// The threads that every node has. They end when this is dropped.
+struct NodeThreads {
+    node: Thread,
+    journal: Thread,
+    archive: Thread,
+    /// Writes what the node knows of its peers' disks.
+    peers: Thread,
+    /// Whether the journal had records that it could not write before the node's end.
+    is_disk_stalled: bool,
+}
+
+impl NodeThreads {
+    fn start(platform: &dyn Platform) -> io::Result<Self> {
+        Ok(Self {
+            node: platform.start_thread(NODE_THREAD)?,
+            journal: platform.start_thread(JOURNAL_THREAD)?,
+            archive: platform.start_thread(ARCHIVE_THREAD)?,
+            peers: platform.start_thread(PEERS_THREAD)?,
+            is_disk_stalled: false,
+        })
+    }
+}
+
+impl Drop for NodeThreads {
+    fn drop(&mut self) {
+        self.archive.stop();
+        self.archive.join();
+        for thread in [&self.journal, &self.peers] {
+            thread.stop();
+            // Waiting for a thread whose disk has stalled could take for ever.
+            if !self.is_disk_stalled {
+                thread.join();
+            }
+        }
+        self.node.stop();
+    }
+}
+
+/// A node whose actors are about to start.
+struct Start {
+    settings: Settings,
+    surroundings: Surroundings,
+    security: Arc<Security>,
+    ports: Ports,
+    opened: Opened,
+    threads: NodeThreads,
+}
+
+impl Start {
+    /// Starts the actors and tasks. It must be called on the node's thread.
+    fn run(self) -> Result<Arc<Shared>> {
+        let Self { settings, surroundings, security, ports, opened, threads } = self;
+        let data = surroundings.path(&settings.data);
+        let workers = surroundings.platform.new_pool();
+        let archive = Archive::new(snapshot_disks(data.clone()), Arc::clone(&workers));
+        let deps = NodeDeps {
+            settings,
+            surroundings,
+            thread: threads.node.clone(),
+            data: Some(data),
+            founders: opened.identity_file.founders,
+            join: opened.identity_file.join,
+            directory: opened.directory,
+            earlier_groups: opened.earlier_groups,
+            identity: opened.identity,
+            recovered: opened.recovered,
+            records: opened.journal.launch(&threads.journal),
+            archive: threads.archive.start_actor(archive),
+            workers,
+            time: opened.time,
+            security,
+            seed: opened.seed,
+            links: Links::default(),
+            http: ports.http.as_ref().and_then(|port| port.local_addr().ok()),
+        };
+        let (shared, mut tasks) = assemble(deps, ports.peer)?;
+        let serve = |port| (ports.serve_http)(port, ports.connections, Arc::clone(&shared));
+        let server = ports.http.map(serve).transpose()?;
+        tasks.extend(spawn_upkeep(&shared, opened.previous_address));
+        let disks = shared.identity.reports.disks().clone();
+        opened.peer_disk_file.store_changes_on(&threads.peers, disks);
+
+        let (stop, stopped) = oneshot::channel();
+        let (end, ended) = oneshot::channel();
+        *lock(&shared.stop) = Some(stop);
+        *lock(&shared.ended) = Some(ended);
+        tracing::info!(node = %shared.id, cluster = %shared.cluster, "started");
+        let running = Running { shared: Arc::clone(&shared), server, tasks, threads };
+        runtime::spawn(async move {
+            running.run_until(stopped).await;
+            end.send(()).ok();
+        });
+        Ok(shared)
+    }
+}
+
+/// Starts the tasks that only a node with a data directory has.
+fn spawn_upkeep(shared: &Arc<Shared>, previous_address: Option<String>) -> Vec<JoinHandle<()>> {
+    let mut tasks = vec![
+        runtime::spawn(Arc::clone(&shared.security).watch()),
+        runtime::spawn(shared.metrics.clone().run_upkeep()),
+    ];
+    if let Some(directory) = shared.directory.clone() {
+        tasks.extend(regions::spawn_tasks(shared, &directory));
+        tasks.push(runtime::spawn(directory::run(Arc::clone(shared), directory)));
+    }
+    shared.identity.reports.watch_journal(shared.records.clone());
+    if let Some(address) = previous_address {
+        let network = Arc::clone(&shared.network);
+        let check = check_previous_address(network, shared.identity.clone(), address);
+        tasks.push(runtime::spawn(check));
+    }
+    tasks
+}
+
+/// What must be ended when the node stops.
+struct Running {
+    shared: Arc<Shared>,
+    server: Option<actix_web::dev::Server>,
+    tasks: Vec<JoinHandle<()>>,
+    threads: NodeThreads,
+}
+
+impl Running {
+    /// Serves until `stopped` has the time that the shutdown may take, and then ends the node.
+    async fn run_until(self, stopped: oneshot::Receiver<Duration>) {
+        let Self { shared, server, tasks, mut threads } = self;
+        let serving = server.map(|server| (server.handle(), runtime::spawn(server)));
+        let grace = stopped.await.unwrap_or_default();
+        if !grace.is_zero() {
+            threads.is_disk_stalled = !shutdown::prepare(&shared, &shared.records, grace).await;
+        }
+        if let Some((handle, task)) = serving {
+            handle.stop(false).await;
+            task.await.ok();
+        }
+        tasks.iter().for_each(JoinHandle::abort);
+        shared.actor.send(Shutdown).await.ok();
+        drop(threads);
+    }
+}
+
+/// Returns the groups that this node has hosted, and of whose logs it has records.
+fn earlier_groups(data: &DiskPath, recovered: &Recovered) -> Vec<GroupId> {
+    read_names(data).into_keys().filter(|id| recovered.records.contains_key(id)).collect()
+}
+
+/// Returns what this process reports about its disk, and the stored records of the peers' disks.
+fn disks(
+    platform: &dyn Platform,
+    journal: &AtomicU64,
+    peer_disk_file: &PeerDiskFile,
+) -> Result<Disks> {
+    let process = Process(platform.random()?);
+    let own = Greeting { process, began: journal.load(Ordering::Acquire) };
+    Ok(Disks::new(own, peer_disk_file.records()))
+}
+
+/// Returns the identity of this node, as its data directory has it.
+fn build_identity(
+    directory: DataDirectory,
+    settings: &Settings,
+    limits: Limits,
+    reports: Reports,
+    keys: Option<Keys>,
+    was_member: bool,
+) -> Identity {
+    let identity_file = directory.identity_file();
+    let time_limit = settings.get(&ELECTION_TIMEOUT);
+    let store = directory.identity_store();
+    let peer_table = PeerTable::new(
+        identity_file.node,
+        was_member,
+        identity_file.peer_table(),
+        Box::new(directory),
+    );
+    if keys.is_some() {
+        peer_table.set_has_keys();
+    }
+    let disk_check = DiskCheck::new(time_limit);
+    if let Some(reason) = identity_file.retired() {
+        peer_table.restore_retired(reason.clone());
+        disk_check.exclude();
+    }
+    Identity {
+        limits,
+        cluster: settings.cluster.as_str().into(),
+        seed_id: SeedId::new(identity_file.seed, Arc::new(move |id| store.adopt_seed(id))),
+        node: identity_file.node,
+        incarnation: identity_file.incarnation,
+        address: identity_file.address.as_deref().map(Arc::from),
+        peer_table,
+        failure_detector: FailureDetector::new(time_limit),
+        features: Features::default(),
+        reports,
+        disk_check,
+        auth: keys.map(|keys| PeerAuth::new(keys, &settings.cluster, settings.id)),
+    }
+}
+
+/// Returns a function that opens the snapshots of a group.
+fn snapshot_disks(data: DiskPath) -> SnapshotDisks {
+    Arc::new(move |group| {
+        let path = snapshot_directory(&data, group);
+        path.create_directory()?;
+        Ok(Box::new(FileDisk::new(path)) as SnapshotDisk)
+    })
+}
+
+fn bind_http(address: SocketAddr) -> io::Result<TcpListener> {
+    let listener = TcpListener::bind(address)?;
+    listener.set_nonblocking(true)?;
+    Ok(listener)
+}
+
+fn bind_error(address: SocketAddr, what: &str, error: &io::Error) -> Error {
+    let hint = match error.kind() {
+        io::ErrorKind::AddrInUse => "another process listens there; stop it or use another port",
+        _ => "choose an address of this machine",
+    };
+    let message = format!("cannot listen on {what} address {address}: {error}; {hint}");
+    Error::new(Code::AddressInUse, message)
+}

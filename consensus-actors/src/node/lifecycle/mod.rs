@@ -1,0 +1,7 @@
+//! Starts a node, connects its services to each other, and ends it.
+
+pub(crate) mod assemble;
+pub(crate) mod launch;
+pub(crate) mod preflight;
+pub(crate) mod shutdown;
+pub(crate) mod signals;

@@ -1,0 +1,102 @@
+//! The signals that ask a process to end.
+
+use std::{
+    io,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use tokio::{
+    signal::unix::{Signal, SignalKind, signal},
+    sync::Notify,
+    time::sleep,
+};
+
+use crate::{config::table::SHUTDOWN_GRACE, node::Node};
+
+/// The exit code after a second signal. It is the same as for a process that an interrupt ended.
+const INTERRUPTED: i32 = 130;
+
+/// Whether [`watch_from_start`] has taken over SIGTERM. It passes the first one on by `TERMINATED`.
+static IS_WATCHED: AtomicBool = AtomicBool::new(false);
+static TERMINATED: Notify = Notify::const_new();
+
+static IS_ENDING: AtomicBool = AtomicBool::new(false);
+
+/// Returns whether SIGTERM is ending a program that has not called [`Node::run`].
+pub(crate) fn is_ending() -> bool {
+    IS_ENDING.load(Ordering::Acquire)
+}
+
+/// The signals that [`Node::run`] waits for.
+pub(in crate::node) struct Signals {
+    interrupt: Signal,
+    terminate: Signal,
+}
+
+impl Signals {
+    pub(in crate::node) fn listen() -> io::Result<Self> {
+        let interrupt = signal(SignalKind::interrupt())?;
+        Ok(Self { interrupt, terminate: listen_for_terminate()? })
+    }
+
+    pub(in crate::node) async fn next(&mut self) {
+        tokio::select! {
+            biased;
+            _ = self.interrupt.recv() => {}
+            _ = self.terminate.recv(), if !IS_WATCHED.load(Ordering::Acquire) => {}
+            () = TERMINATED.notified() => {}
+        }
+    }
+}
+
+/// Listens for SIGTERM, and makes the process ignore SIGHUP.
+fn listen_for_terminate() -> io::Result<Signal> {
+    // The handler stays installed without its listener.
+    drop(signal(SignalKind::hangup())?);
+    signal(SignalKind::terminate())
+}
+
+/// Handles SIGTERM from now on. Without a handler, process 1 would ignore it. Returns the place for
+/// the node, to be filled once it has started.
+pub(crate) fn watch_from_start() -> io::Result<Arc<OnceLock<Node>>> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let terminate = runtime.block_on(async { listen_for_terminate() })?;
+    IS_WATCHED.store(true, Ordering::Release);
+    let node = Arc::new(OnceLock::new());
+    let watch = watch(terminate, Arc::clone(&node));
+    #[expect(clippy::disallowed_types, reason = "signals are not simulated")]
+    let thread = std::thread::Builder::new().name("consensus-signals".to_owned());
+    thread.spawn(move || runtime.block_on(watch))?;
+    Ok(node)
+}
+
+async fn watch(mut terminate: Signal, node: Arc<OnceLock<Node>>) {
+    terminate.recv().await;
+    // A node that has not started has answered nothing.
+    let Some(node) = node.get() else { std::process::exit(0) };
+    TERMINATED.notify_one();
+    let end_unless_running = async {
+        // The program may be about to call `run`, or may handle the signal itself.
+        sleep(node.shared.settings().get(&SHUTDOWN_GRACE)).await;
+        if !node.shared.all_hosted.load(Ordering::Acquire) {
+            // The errors of calls that the shutdown ends are no failure of the program.
+            IS_ENDING.store(true, Ordering::Release);
+            node.shutdown().await;
+            std::process::exit(0);
+        }
+        std::future::pending().await
+    };
+    tokio::select! {
+        biased;
+        _ = terminate.recv() => end_at_once(node),
+        () = end_unless_running => {}
+    }
+}
+
+pub(in crate::node) fn end_at_once(node: &Node) -> ! {
+    tracing::warn!(node = %node.shared.id, "a second signal: the node ends at once");
+    std::process::exit(INTERRUPTED)
+}

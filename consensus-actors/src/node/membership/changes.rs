@@ -1,0 +1,561 @@
+//! Checks and makes an operator's change of the members, in all groups of the cluster or in one.
+
+use std::{sync::Arc, time::Duration};
+
+use consensus_core::{Capability, GroupId, NodeId, client::Admin, replica::Versions};
+use serde_json::Value;
+use tokio::time::Instant;
+
+use super::request::{Effect, MemberRole, MembershipRequest};
+use crate::{
+    answers::{Change, GroupChange},
+    base::{
+        error::{ACCEPTORS_LOST, Code, Error, Result},
+        runtime,
+    },
+    config::constants::DIRECTORY,
+    group::hosted::Group,
+    net::transport::{Feature, NodeInfo, PeerRejection, Standing, query_address},
+    node::{Shared, regions::sharding_id},
+};
+
+/// How often a promotion is requested again while the learner catches up.
+const CATCH_UP_POLL: Duration = Duration::from_millis(50);
+
+/// How long a change waits for a directory that is about to be founded.
+const FOUNDING_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a change waits for a new node that is still starting, and how often it asks that node.
+const START_TIMEOUT: Duration = Duration::from_secs(3);
+const START_POLL: Duration = Duration::from_millis(100);
+
+/// A group whose membership is to be changed.
+struct AffectedGroup {
+    name: String,
+    /// `None` for the directory, which is changed after all groups.
+    group: Option<Arc<Group>>,
+    /// The effect on the group's quorum. `None` if the change has already been made.
+    effect: Option<Effect>,
+}
+
+/// Returns the effect of a change without making it. `only` names the one group to change.
+pub(crate) async fn preview(
+    node: &Shared,
+    change_request: &MembershipRequest,
+    only: Option<&str>,
+) -> Result<Change> {
+    if let Some(done) = own_removal(node, change_request) {
+        return Ok(done);
+    }
+    let affected = check_request(node, change_request, only).await?;
+    let mut effect = describe(change_request, &affected) + &warn_of_loss(change_request, &affected);
+    if let Some(leaving) = member_to_drain(node, change_request)
+        && change_request.new_node().is_none()
+        && let Change { done: false, effect: drain, .. } = node.drain(leaving, true, true).await?
+    {
+        effect = format!("{effect}; first, {drain}");
+    }
+    let done = affected.iter().all(|group| group.effect.is_none());
+    Ok(Change { done, effect, groups: None })
+}
+
+/// Checks a change in all groups before it starts in any of them, and then makes it. If it is not
+/// done within `timeout`, the answer says so, and the request must be repeated.
+pub(crate) async fn carry_out(
+    node: &Shared,
+    change_request: &MembershipRequest,
+    only: Option<&str>,
+    timeout: Duration,
+) -> Result<Change> {
+    if let Some(done) = own_removal(node, change_request) {
+        return Ok(done);
+    }
+    let affected = check_request(node, change_request, only).await?;
+    let effect = describe(change_request, &affected) + &warn_of_loss(change_request, &affected);
+    if let Some(leaving) = member_to_drain(node, change_request) {
+        // A removed node is cut off, so its successor joins and its replicas leave before that.
+        if let Some((new, address)) = change_request.new_node() {
+            let state = node.directory.as_ref().and_then(|directory| directory.state());
+            let is_learner = state.is_some_and(|state| state.members().is_learner(leaving));
+            let add = MembershipRequest::Add {
+                node: new,
+                address: address.into(),
+                role: if is_learner { MemberRole::Learner } else { MemberRole::Voter },
+            };
+            let affected = check_change(node, &add, None).await?;
+            let added = change_groups(node, &add, affected, true, timeout).await?;
+            if !added.done {
+                return Ok(Change { effect, ..added });
+            }
+        }
+        let drained = node.drain(leaving, true, false).await?;
+        if !drained.done {
+            return Ok(drained);
+        }
+    }
+    let is_whole = only.is_none() || node.groups.all().len() == 1;
+    let changed = change_groups(node, change_request, affected, is_whole, timeout).await?;
+    Ok(Change { effect, ..changed })
+}
+
+/// Returns the answer to a request to remove this node, if it was removed already.
+fn own_removal(node: &Shared, change_request: &MembershipRequest) -> Option<Change> {
+    let is_done = change_request.removed_member() == Some(node.id)
+        && node.identity.peer_table.standing() == Standing::Removed;
+    let effect = describe(change_request, &[]);
+    is_done.then(|| Change { done: true, effect, groups: Some(Vec::new()) })
+}
+
+/// Returns the member whose replicas of regions must move away before the change.
+fn member_to_drain(node: &Shared, change_request: &MembershipRequest) -> Option<NodeId> {
+    let removed = change_request.removed_member()?;
+    node.has_placed_family().then_some(removed)
+}
+
+/// Checks that this node can change the members. Returns the groups that the change concerns.
+async fn check_request(
+    node: &Shared,
+    change_request: &MembershipRequest,
+    only: Option<&str>,
+) -> Result<Vec<AffectedGroup>> {
+    node.check_membership()?;
+    if node.identity.auth.is_some() {
+        let message = "the members of a cluster with keys are those in its public.json, and cannot \
+                       change; see docs/protocols/pbft.md";
+        return Err(Error::new(Code::BadChange, message));
+    }
+    node.await_directory(Instant::now() + FOUNDING_TIMEOUT).await;
+    check_change(node, change_request, only).await
+}
+
+/// Makes a change in these groups, and with `is_whole` then in the directory.
+async fn change_groups(
+    node: &Shared,
+    change_request: &MembershipRequest,
+    affected: Vec<AffectedGroup>,
+    is_whole: bool,
+    timeout: Duration,
+) -> Result<Change> {
+    let until = Instant::now() + crate::base::duration::bounded(timeout);
+    let begin = |affected: AffectedGroup| {
+        Some((affected.name.clone(), runtime::spawn(affected.change(change_request, timeout)?)))
+    };
+    let begun: Vec<_> = affected.into_iter().filter_map(begin).collect();
+    let mut parts = Vec::new();
+    let mut refused = None;
+    let mut all_done = true;
+    for (name, answer) in begun {
+        let done = match answer.await.map_err(Error::application)? {
+            Ok(_) => true,
+            // The change is in progress, or waits for another change.
+            Err(error) if error.code() == Code::Deadline => false,
+            Err(error) => {
+                let place = format!("in group {name:?}: ");
+                refused = refused.or_else(|| Some(error.with_prefix(&place)));
+                false
+            }
+        };
+        all_done &= done;
+        parts.push(GroupChange { group: name, done });
+    }
+    if let Some(error) = refused {
+        return Err(error);
+    }
+    if all_done && is_whole {
+        all_done = node.change_directory(&change_request.change(), until).await;
+        // A group may have begun meanwhile, with the former members. The next request changes it.
+        let groups = match affected_groups(node, change_request, None) {
+            Err(error) if error.code() == Code::Starting => {
+                return Ok(Change { done: false, effect: String::new(), groups: Some(parts) });
+            }
+            groups => groups?,
+        };
+        all_done &= groups.iter().all(|(name, _)| parts.iter().any(|part| part.group == **name));
+    }
+    Ok(Change { done: all_done, effect: String::new(), groups: Some(parts) })
+}
+
+impl AffectedGroup {
+    /// Makes the change in the group.
+    fn change(
+        self,
+        change_request: &MembershipRequest,
+        timeout: Duration,
+    ) -> Option<impl Future<Output = Result<Value>> + use<>> {
+        let group = self.group?;
+        let effect = self.effect;
+        let leader = group.status().1.leader;
+        let outgoing_member = change_request.outgoing_member();
+        let hands_over = effect.is_some() && leader.is_some() && leader == outgoing_member;
+        let change = Admin::Change(change_request.change());
+        Some(async move {
+            // If the leader is to be removed, it first transfers leadership. Otherwise its
+            // followers would have to detect that it is gone, and calls would fail. If no node can
+            // take over, the leader steps down when the change is committed.
+            if hands_over {
+                group.admin(Admin::Transfer { to: None }, Some(timeout)).await.ok();
+            }
+            // A change that this node has applied may not be committed yet, so it is requested in
+            // any case.
+            let until = Instant::now() + crate::base::duration::bounded(timeout);
+            loop {
+                match group.admin(change.clone(), Some(timeout)).await {
+                    Err(error) if error.code() == Code::CatchingUp && Instant::now() < until => {
+                        tokio::time::sleep(CATCH_UP_POLL).await;
+                    }
+                    answer => return Ok(answer?.reply),
+                }
+            }
+        })
+    }
+}
+
+/// Returns the groups that a change concerns, with its effect on each.
+async fn check_change(
+    node: &Shared,
+    change_request: &MembershipRequest,
+    only: Option<&str>,
+) -> Result<Vec<AffectedGroup>> {
+    if matches!(change_request, MembershipRequest::Add { role: MemberRole::Witness, .. })
+        && !node.sharded_families().is_empty()
+    {
+        return Err(Error::new(
+            Code::BadChange,
+            "a cluster with a sharded family has no witnesses; add the node as a voter, and \
+             `drain` it",
+        ));
+    }
+    let mut groups = Vec::new();
+    for (name, group) in affected_groups(node, change_request, only)? {
+        let witnesses = change_request.change().makes_witness().then_some(Capability::Witnesses);
+        for capability in [Capability::MemberChanges].into_iter().chain(witnesses) {
+            group.protocol.check(capability).map_err(|reason| {
+                Error::new(Code::BadChange, format!("in group {name:?}: {reason}"))
+            })?;
+        }
+        groups.push((name, group.status().1.membership, Some(group)));
+    }
+    if groups.is_empty() {
+        let state = node.directory.as_ref().and_then(|directory| directory.state());
+        let state = state.filter(|state| !state.members().is_empty() && !node.is_starting());
+        let message = "this node runs no group yet, so there are no members to change; call again";
+        let unfounded = "the cluster begins when all nodes in --peers have run once; start them, \
+                         or found it anew with other --peers and empty data directories";
+        let is_unfounded = !node.is_starting()
+            && !node.sharded_families().is_empty()
+            && node.directory.as_ref().is_some_and(|directory| !directory.is_founded());
+        let message = if is_unfounded { unfounded } else { message };
+        let state = state.ok_or_else(|| Error::new(Code::Starting, message))?;
+        groups.push((DIRECTORY.to_owned(), state.members().clone(), None));
+    }
+    if let Some((new_node, address)) = change_request.new_node()
+        && groups.iter().any(|(_, members, _)| !members.is_member(new_node))
+    {
+        check_new_node(node, new_node, address, START_TIMEOUT).await?;
+    }
+    let is_up = |id: NodeId| node.identity.is_up(id);
+    let affect = |(name, members, group): (String, _, Option<Arc<Group>>)| {
+        let effect = change_request.effect(&members, is_up);
+        let place = format!("{change_request}: ");
+        let effect = effect.map_err(|error| Error::of_change(&error, &name).with_prefix(&place))?;
+        if let Some(data) = group.as_ref().and_then(|group| group.eventual())
+            && let Some(removed) = change_request.removed_member()
+            && effect.is_some()
+            && data.status().voters == [removed]
+        {
+            let message = format!(
+                "{place}it is the only voter with the data of {name:?}; `add` or `promote` another \
+                 node, wait until that is ready, and then `remove` this one"
+            );
+            return Err(Error::new(Code::CatchingUp, message));
+        }
+        Ok(AffectedGroup { name, group, effect })
+    };
+    groups.into_iter().map(affect).collect()
+}
+
+/// Returns the groups whose membership is to be changed.
+fn affected_groups(
+    node: &Shared,
+    change_request: &MembershipRequest,
+    only: Option<&str>,
+) -> Result<Vec<(String, Arc<Group>)>> {
+    let mut all = Vec::from_iter(node.groups.on_all_nodes());
+    // A group that waits for its first members will begin with the changed ones, unless it has
+    // already begun on other nodes.
+    let directory = node.directory.as_ref().and_then(|directory| directory.state());
+    for (name, _) in all.iter().filter(|(name, _)| node.is_waiting(name)) {
+        let origin = directory.as_ref().and_then(|state| state.origin(GroupId::named(name)));
+        if origin.is_some() && node.why_group_cannot_begin(name).is_none() {
+            return Err(members_unknown(name));
+        }
+    }
+    all.retain(|(name, _)| !node.is_waiting(name));
+    let removed = change_request.removed_member();
+    let has_removed = |group: &Arc<Group>| {
+        removed.is_some_and(|node| group.status().1.membership.is_member(node))
+    };
+    let Some(only) = only else {
+        // A node that was added to some groups only can still be removed.
+        let knows = |group: &Arc<Group>| {
+            has_removed(group)
+                || removed.is_some_and(|member| group.status().1.membership.is_retired(member))
+        };
+        if change_request.new_node().is_none() && all.iter().any(|(_, group)| knows(group)) {
+            // A replica that is behind may only seem not to know the node.
+            let is_behind = |name: &str, group: &Group| {
+                !group.log.status.has_caught_up() && !node.is_pending(name, group)
+            };
+            let unsure = all.iter().find(|(name, group)| !knows(group) && is_behind(name, group));
+            if let Some((name, _)) = unsure {
+                return Err(members_unknown(name));
+            }
+            all.retain(|(_, group)| knows(group));
+        }
+        // A group with fixed members may have waited for this very change, and begun with its result.
+        let can_change = |group: &Arc<Group>| group.protocol.has(Capability::MemberChanges);
+        if node.has_placed_family() || all.iter().any(|(_, group)| can_change(group)) {
+            let change = change_request.change();
+            all.retain(|(_, group)| {
+                can_change(group) || !change.is_done(&group.status().1.membership)
+            });
+        }
+        return Ok(all);
+    };
+    if node.group_or_family(only)?.is_placed() || removed.is_some() && node.has_placed_family() {
+        return Err(Error::new(
+            Code::BadChange,
+            "the placement driver chooses the members of regions; leave out --group, or use \
+             `regions move`",
+        ));
+    }
+    let group = node.group(only)?;
+    if all.iter().any(|(name, group)| name != only && has_removed(group)) {
+        let message = format!(
+            "{change_request} in {only:?} alone would leave a node that cannot serve this group; \
+             leave out --group, or take its vote with `demote --group`"
+        );
+        return Err(Error::new(Code::BadChange, message));
+    }
+    Ok(vec![(only.to_owned(), group)])
+}
+
+fn members_unknown(group: &str) -> Error {
+    let message = format!(
+        "this node does not know the present members of {group:?} yet; call again, or ask another \
+         node"
+    );
+    Error::new(Code::Starting, message)
+}
+
+/// Describes the effect of a change, in one sentence if it is the same in all groups.
+fn describe(change_request: &MembershipRequest, affected: &[AffectedGroup]) -> String {
+    let mut effects: Vec<(Effect, Vec<&str>)> = Vec::new();
+    for AffectedGroup { name, effect, .. } in affected {
+        let Some(effect) = effect else { continue };
+        match effects.iter_mut().find(|(known, _)| known == effect) {
+            Some((_, names)) => names.push(name),
+            None => effects.push((*effect, vec![name])),
+        }
+    }
+    match &effects[..] {
+        [] => format!("{change_request} is already done"),
+        [(effect, _)] => format!("{change_request} {effect}"),
+        _ => {
+            let each = effects.iter();
+            let each = each.map(|(effect, names)| format!("{effect} (in {})", names.join(", ")));
+            format!("{change_request} {}", each.collect::<Vec<_>>().join("; "))
+        }
+    }
+}
+
+/// Says which data a member that leaves may take with it.
+fn warn_of_loss(change_request: &MembershipRequest, affected: &[AffectedGroup]) -> String {
+    let Some(node) = change_request.removed_member() else { return String::new() };
+    let is_eventual =
+        |affected: &AffectedGroup| affected.group.as_ref().is_some_and(|group| group.is_eventual());
+    let eventual =
+        affected.iter().filter(|affected| affected.effect.is_some() && is_eventual(affected));
+    match &eventual.map(|affected| affected.name.as_str()).collect::<Vec<_>>()[..] {
+        [] => String::new(),
+        names => format!(
+            "; changes to {} that only {node} has stored are lost, because a removed node never \
+             merges again",
+            names.join(", ")
+        ),
+    }
+}
+
+/// Checks that the new node can be reached, has the expected id, waits to be added, and hosts the
+/// groups that it is to join. A member that does not work would weaken the quorum. The node may
+/// take `hosting_time` to host its groups.
+async fn check_new_node(
+    node: &Shared,
+    id: NodeId,
+    address: &str,
+    hosting_time: Duration,
+) -> Result {
+    let number = id.number();
+    let refused = |reason: String| Err(Error::new(Code::CannotJoin, reason));
+    let info = match query_new_node(node, address, hosting_time).await {
+        Ok(NodeInfo { node, .. }) if node != id => {
+            return refused(format!(
+                "{node} listens at {address}, not {id}; use the id {node}, or the address of {id}"
+            ));
+        }
+        Ok(info) => info,
+        Err(error) => {
+            return refused(format!(
+                "{id} cannot be reached at {address} ({error}); start it first, with --id \
+                 {number}, --join and --listen {address}"
+            ));
+        }
+    };
+    let is_ours = node.identity.addresses().contains_key(&id);
+    if info.is_member && !is_ours {
+        return refused(format!(
+            "{id} at {address} is already a member of another cluster with this name, because it \
+             was not started with --join; start it with --join and an empty data directory"
+        ));
+    }
+    let is_beyond_first = |group: &Arc<Group>| {
+        group.log.status.release().versions.framework > Versions::FIRST.framework
+    };
+    let has_directory = has_directory(node);
+    if info.is_of_first_release()
+        && (has_directory || node.groups.all().values().any(is_beyond_first))
+    {
+        return refused(format!(
+            "{id} at {address} runs the first release of this framework, which does not know the \
+             rules that this cluster uses; start a later release there, then call again"
+        ));
+    }
+    if !info.has(Feature::Directory) && has_directory {
+        return refused(format!(
+            "{id} at {address} runs an earlier release of this framework than all members; start \
+             their release there, then call again"
+        ));
+    }
+    check_hosted(node, &info, address)?;
+    let ours = node.identity.peer_table.protocols();
+    let mut both = info.protocols.iter().filter_map(|(id, theirs)| Some((ours.get(id)?, theirs)));
+    if let Some((ours, theirs)) = both.find(|(ours, theirs)| ours != theirs) {
+        return refused(format!(
+            "{id} at {address} uses the protocol {theirs} for a group that uses {ours} here; start \
+             it with --protocol {ours} and an empty data directory, then call again"
+        ));
+    }
+    Ok(())
+}
+
+/// Checks that a new node hosts the groups and families of this one.
+fn check_hosted(node: &Shared, info: &NodeInfo, address: &str) -> Result {
+    check_sharding(node, info)?;
+    let missing = node.identity.peer_table.groups().difference(&info.groups).count();
+    // A program may host its groups after a decision, which only a member can read.
+    let hosts_later = info.awaits_decision && has_directory(node);
+    if missing == 0 || hosts_later || node.identity.peer_table.standing() != Standing::Member {
+        return Ok(());
+    }
+    let message = format!(
+        "{} at {address} does not host {missing} of the groups of this node; start the same \
+         program there, with the same `groups`, then call again",
+        info.node
+    );
+    Err(Error::new(Code::CannotJoin, message))
+}
+
+fn has_directory(node: &Shared) -> bool {
+    node.directory.as_ref().is_some_and(|directory| directory.is_founded())
+}
+
+fn check_sharding(node: &Shared, info: &NodeInfo) -> Result {
+    let mut placed = node.sharded_families().into_iter().filter(|family| family.is_placed());
+    let lacks = |name: &str, layout: &str| {
+        info.protocols
+            .get(&sharding_id(name))
+            .map_or(!info.awaits_decision, |reported| reported != layout)
+    };
+    let Some(family) = placed.find(|family| lacks(&family.name, &family.report.layout)) else {
+        return Ok(());
+    };
+    let message = format!(
+        "{} does not host {:?} as the members do; start the same program there with an empty data \
+         directory and {}",
+        info.node, family.name, family.report.layout
+    );
+    Err(Error::new(Code::CannotJoin, message))
+}
+
+/// Returns why `add` would refuse the nodes that wait to be added, by their ids.
+pub(crate) async fn unfit_to_join(node: &Shared) -> consensus_core::sorted::SortedMap<u64, String> {
+    let checks = node.identity.peer_table.waiting().into_iter().map(|(id, address)| async move {
+        let error = check_new_node(node, id, &address, Duration::ZERO).await.err()?;
+        Some((id.number(), error.message().into()))
+    });
+    runtime::join_all(checks).await.into_iter().flatten().collect()
+}
+
+/// Returns the address that a new node has reported. A node that has just started reports it soon.
+pub(crate) async fn await_address(node: &Shared, new: NodeId) -> Option<String> {
+    let began = Instant::now();
+    loop {
+        let reported = node.identity.peer_table.waiting().remove(&new);
+        let address = reported.or_else(|| node.identity.addresses().remove(&new));
+        if address.is_some() || began.elapsed() >= START_TIMEOUT {
+            return address;
+        }
+        tokio::time::sleep(START_POLL).await;
+    }
+}
+
+/// Asks which node listens on `address`. Asks again for some time while the answer may be that of
+/// a node that has just started.
+async fn query_new_node(
+    node: &Shared,
+    address: &str,
+    hosting_time: Duration,
+) -> std::io::Result<NodeInfo> {
+    let began = Instant::now();
+    let is_restored = node.identity.seed_id.get().is_some();
+    loop {
+        let answer = query_address(&node.network, &node.identity, address).await;
+        let may_be_starting = match &answer {
+            // A node announces itself before its program has hosted all groups.
+            Ok(info) => {
+                check_hosted(node, info, address).is_err() && began.elapsed() < hosting_time
+            }
+            // It refuses a restored cluster until it has asked the member that it joins.
+            Err(error) => {
+                is_restored
+                    && PeerRejection::find(error).is_some()
+                    && began.elapsed() < START_TIMEOUT
+            }
+        };
+        if !may_be_starting {
+            return answer;
+        }
+        tokio::time::sleep(START_POLL).await;
+    }
+}
+
+/// Replaces the acceptors, although too few of them are left.
+pub(crate) async fn accept_loss(node: &Shared, is_preview: bool) -> Result<Change> {
+    node.check_membership()?;
+    node.await_directory(Instant::now() + FOUNDING_TIMEOUT).await;
+    let Some(set) = node.lost_acceptors() else {
+        return Ok(Change {
+            done: true,
+            effect: "no acceptors are known to be lost".into(),
+            groups: None,
+        });
+    };
+    if !is_preview {
+        node.accept_loss(set).await?;
+    }
+    let effect = format!(
+        "{ACCEPTORS_LOST}; its name can then get another value, and an open transaction may end \
+         differently at its participants"
+    );
+    Ok(Change { done: !is_preview, effect, groups: None })
+}

@@ -1,0 +1,5 @@
+//! Lists the cluster's members, and checks and makes an operator's changes to them.
+
+pub(crate) mod changes;
+pub(crate) mod list;
+pub(crate) mod request;

@@ -1,0 +1,305 @@
+//! `seed/` in a data directory: the first state of a cluster that was restored or recovered.
+//!
+//! It has `seed.json`, `decisions`, and a file for each group. A group's file has a state, then log
+//! entries, then the index after which the new cluster continues.
+
+pub(crate) mod first_state;
+pub(crate) mod format;
+pub(crate) mod spans;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::{self, BufReader, BufWriter, Read, Write},
+};
+
+use bytes::Bytes;
+use consensus_core::{
+    Decided, GroupId, Index, LogProtocol, Membership, Token,
+    codec::Encode,
+    ranges::Settlement,
+    regions::RegionKeys,
+    replica::{AnyReplica, StateType},
+    snapshot::Cut,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    base::error::{Code, Error, Result},
+    node::data_directory::{
+        family_file::FAMILIES_FILE, missing_journal::is_empty_directory, region_file::Splits,
+    },
+    storage::durable_file::replace_json,
+    surroundings::{DiskPath, FileCursor, Surroundings, disk::Open},
+};
+use format::{Header, Part, Reader, Writer, damaged};
+use spans::Sharded;
+
+const DIRECTORY: &str = "seed";
+const MANIFEST: &str = "seed.json";
+const DECISIONS: &str = "decisions";
+const FORMAT: u32 = 1;
+
+/// The format with a sharded family.
+const WITH_REGIONS: u32 = 2;
+
+pub(crate) type FileWriter<'a> = Writer<BufWriter<&'a mut dyn Write>>;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Seed {
+    format: u32,
+    pub(crate) cluster: String,
+    /// Nodes with another id, or without one, are refused.
+    pub(crate) id: u64,
+    /// All logs begin after this index, and so do the epochs and places of sagas.
+    pub(crate) first_index: u64,
+    pub(crate) key_epoch: Option<u64>,
+    pub(crate) groups: BTreeSet<GroupId>,
+    /// See [`Header::sharded`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) sharded: Sharded,
+    #[serde(default, skip_serializing_if = "Splits::is_empty")]
+    pub(crate) splits: Splits,
+    #[serde(skip)]
+    pub(crate) decisions: BTreeMap<String, Bytes>,
+    #[serde(skip)]
+    directory: Option<DiskPath>,
+}
+
+impl Seed {
+    /// Writes a seed into an empty data directory. After an error the directory is empty again.
+    pub(crate) fn create(
+        surroundings: &Surroundings,
+        data: &DiskPath,
+        header: &Header,
+        fill: impl FnOnce(&mut Self) -> io::Result<()>,
+    ) -> io::Result<()> {
+        check_empty(data)?;
+        // No group has ever averaged an entry each microsecond. So this number is above those of
+        // the old cluster, and of clusters that were restored from the same backup before.
+        let now = surroundings.clocks.wall().0 * 1_000;
+        if now <= header.index_max {
+            return Err(io::Error::other("this machine's clock is behind the data; correct it"));
+        }
+        let directory = data.join(DIRECTORY);
+        let mut seed = Self {
+            format: if header.sharded.is_empty() { FORMAT } else { WITH_REGIONS },
+            sharded: header.sharded.clone(),
+            splits: header.splits.clone(),
+            cluster: header.cluster.clone(),
+            id: surroundings.platform.random()?,
+            first_index: now,
+            key_epoch: header.key_epoch,
+            groups: BTreeSet::new(),
+            decisions: BTreeMap::new(),
+            directory: Some(directory.clone()),
+        };
+        directory.create_directory()?;
+        let written = fill(&mut seed).and_then(|()| seed.finish(data, header));
+        if written.is_err() {
+            directory.remove().ok();
+            data.join(FAMILIES_FILE).remove().ok();
+        }
+        written
+    }
+
+    /// Writes the files that follow those of the groups, and checks that the seed can be opened.
+    fn finish(&self, data: &DiskPath, header: &Header) -> io::Result<()> {
+        let directory = data.join(DIRECTORY);
+        write_parts(&directory.join(DECISIONS), |out| {
+            for (name, value) in &self.decisions {
+                out.put(&Part::Decision(name.clone(), value.clone()))?;
+            }
+            Ok(())
+        })?;
+        replace_json(data, FAMILIES_FILE, &header.families)?;
+        // A seed that has a manifest is whole, also after a crash.
+        directory.sync_directory()?;
+        replace_json(&directory, MANIFEST, self)?;
+        Self::open(data).map_err(io::Error::other)?;
+        Ok(())
+    }
+
+    /// Writes the file of a group. `write` puts its state and its log entries.
+    pub(crate) fn add_group(
+        &mut self,
+        group: GroupId,
+        write: impl FnOnce(&mut FileWriter<'_>) -> io::Result<()>,
+    ) -> io::Result<()> {
+        self.groups.insert(group);
+        write_parts(&self.file_of(group), |out| {
+            write(out)?;
+            if let Some(settlement) = self.settlement(group) {
+                out.put(&Part::Settle(settlement.clone()))?;
+            }
+            out.put(&Part::NewCluster(self.first_index))
+        })
+    }
+
+    /// Returns the keys of a region in the new cluster, or `None` for any other group.
+    pub(crate) fn settlement(&self, group: GroupId) -> Option<&Settlement> {
+        self.sharded
+            .values()
+            .flatten()
+            .find(|(name, _)| GroupId::named(name) == group)
+            .map(|(_, settlement)| settlement)
+    }
+
+    /// Returns the keys with which a region begins.
+    pub(crate) fn keys_of(&self, region: &str) -> Option<RegionKeys> {
+        let Settlement { span, epoch, .. } =
+            self.sharded.values().find_map(|regions| regions.get(region))?.clone();
+        Some(RegionKeys { span, epoch, is_pinned: self.splits.regions.get(region) == Some(&true) })
+    }
+
+    /// Reads the seed of a data directory, if it has one.
+    pub(crate) fn open(data: &DiskPath) -> Result<Option<Self>> {
+        let directory = data.join(DIRECTORY);
+        if !directory.exists() {
+            return Ok(None);
+        }
+        let seed = Self::read(&directory).map_err(|error| {
+            let message = format!("{} cannot be read: {error}; copy it again", directory.display());
+            Error::new(Code::Disk, message)
+        })?;
+        Ok(Some(seed))
+    }
+
+    fn read(directory: &DiskPath) -> io::Result<Self> {
+        let mut seed: Self = serde_json::from_slice(&directory.join(MANIFEST).read()?)?;
+        if !(FORMAT..=WITH_REGIONS).contains(&seed.format) {
+            return Err(io::Error::other("a later release has written it"));
+        }
+        let mut decisions = read_parts(&directory.join(DECISIONS))?;
+        while let Some(Part::Decision(name, value)) = decisions.next_part()? {
+            seed.decisions.insert(name, value);
+        }
+        Ok(Self { directory: Some(directory.clone()), ..seed })
+    }
+
+    /// Returns the groups that begin on all founders.
+    pub(crate) fn unsharded_groups(&self) -> BTreeSet<GroupId> {
+        let regions =
+            self.sharded.values().flatten().map(|(name, _)| GroupId::named(name)).collect();
+        self.groups.difference(&regions).copied().collect()
+    }
+
+    pub(crate) fn file_of(&self, group: GroupId) -> DiskPath {
+        let directory = self.directory.as_ref().expect("`create` and `open` set it");
+        directory.join(format!("{:016x}", group.0))
+    }
+
+    pub(crate) fn cut(&self, membership: Membership) -> Cut {
+        Cut { index: Index(self.first_index), term: 1, membership }
+    }
+
+    /// Puts a group's first records before those from the journal, which never stores them. Does
+    /// nothing once the journal has dropped the records that follow them.
+    pub(crate) fn prepend_records<P: LogProtocol>(
+        &self,
+        founders: Membership,
+        records: &mut Vec<(Token, Bytes)>,
+    ) {
+        let first = P::first_records(&self.cut(founders));
+        let journal_follows = records.first().is_none_or(|(token, record)| {
+            token.0 == first.len() as u64 + 1 && P::has_written(record)
+        });
+        if journal_follows {
+            let tokens = (1..).map(Token);
+            let encoded = first.iter().map(|record| record.encoded().into());
+            records.splice(..0, tokens.zip(encoded));
+        }
+    }
+
+    /// Builds the first state of a group. All founders get the same one.
+    pub(crate) fn build(
+        &self,
+        state: &'static StateType,
+        group: GroupId,
+    ) -> io::Result<Box<AnyReplica>> {
+        let mut parts = read_parts(&self.file_of(group))?;
+        let mut replica = state.replica(group);
+        if let Part::State(_) = parts.peek()? {
+            replica.load(&mut BufReader::new(&mut parts)).map_err(io::Error::other)?;
+        }
+        // All entries are read before any is applied, since one may pass over an earlier one.
+        let mut entries = Vec::new();
+        let mut settlement = None;
+        while let Some(part) = parts.next_part()? {
+            match part {
+                Part::Entry(command) => {
+                    let index = Index(replica.applied().0 + entries.len() as u64 + 1);
+                    let entry = Decided { index, command, ticket: None };
+                    replica.look_ahead(&entry);
+                    entries.push(entry);
+                }
+                Part::Settle(keys) => settlement = Some(keys),
+                // The file has several of these if it was recovered from an earlier seed.
+                Part::NewCluster(index) => {
+                    for entry in entries.drain(..) {
+                        replica.apply(&entry);
+                    }
+                    if let Some(stopped) = replica.stopped() {
+                        return Err(io::Error::other(stopped.clone()));
+                    }
+                    if let Some(settlement) = settlement.take() {
+                        replica.settle(&settlement);
+                    }
+                    replica.begin_new_cluster(Index(index));
+                }
+                Part::Header(_)
+                | Part::Group { .. }
+                | Part::State(_)
+                | Part::Decision(..)
+                | Part::Failed(_)
+                | Part::End => return Err(damaged("a part is out of place")),
+            }
+        }
+        if replica.applied().0 != self.first_index {
+            return Err(damaged("it belongs to another seed"));
+        }
+        Ok(replica)
+    }
+}
+
+pub(crate) fn check_empty(data: &DiskPath) -> io::Result<()> {
+    if data.exists() && !is_empty_directory(data)? {
+        return Err(io::Error::other(format!(
+            "{} is not empty; name a new directory",
+            data.display()
+        )));
+    }
+    Ok(())
+}
+
+pub(super) fn read_parts(path: &DiskPath) -> io::Result<Reader<BufReader<FileCursor>>> {
+    Reader::new(BufReader::new(path.open_cursor(Open::Read)?))
+}
+
+/// Creates a file of parts, makes its content durable, and reads it back.
+fn write_parts(
+    path: &DiskPath,
+    write: impl FnOnce(&mut FileWriter<'_>) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut file = path.open_cursor(Open::CreatePrivate)?;
+    write_all_parts(&mut file, write)?;
+    file.sync()?;
+    check_parts(path.open_cursor(Open::Read)?)
+}
+
+/// Writes the parts that `write` puts, and then the end.
+pub(crate) fn write_all_parts<T>(
+    file: &mut dyn Write,
+    write: impl FnOnce(&mut FileWriter<'_>) -> io::Result<T>,
+) -> io::Result<T> {
+    let mut out = Writer::new(BufWriter::new(file));
+    let output = write(&mut out)?;
+    out.finish()?;
+    Ok(output)
+}
+
+/// Reads all parts of a file, and so verifies their checksums.
+pub(crate) fn check_parts(file: impl Read) -> io::Result<()> {
+    let mut parts = Reader::new(BufReader::new(file))?;
+    while parts.next_part()?.is_some() {}
+    Ok(())
+}

@@ -1,0 +1,285 @@
+//! Admits external clients: finds the group that a client wants, and checks that it has the type
+//! that the client expects.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use consensus_core::{
+    Interface, Operation, SubmitError,
+    client::{Attempted, ClusterInfo, Failure, Request, Response},
+    eventual,
+    pbft::{Keyring, PublicKey},
+};
+use tokio::sync::broadcast;
+
+use super::client_requests;
+use crate::{
+    base::{error::Code, suggest::listed},
+    group::{calls::node_request::NodeRequest, eventual::inbox},
+    net::{
+        access::Principal,
+        tls::{PeerCertificate, Tls},
+        transport::{
+            Standing,
+            client_handshake::{Greeting, Ground, Refusal},
+            external_client::{ClientAcceptor, ClientEndpoint, ConnectionLimit, ExternalClient},
+        },
+    },
+    node::Shared,
+};
+
+impl ClientAcceptor for Shared {
+    fn client_limit(&self) -> &ConnectionLimit {
+        &self.client_limit
+    }
+
+    fn tls(&self) -> Option<&Tls> {
+        self.security.tls.as_ref()
+    }
+
+    fn accept(
+        self: Arc<Self>,
+        greeting: &Greeting,
+        certificate: Option<&PeerCertificate>,
+    ) -> Result<Arc<dyn ClientEndpoint>, Refusal> {
+        if let Some(Err(error)) = certificate.map(|certificate| self.authenticate(certificate)) {
+            return Err(Refusal { ground: Ground::Forbidden, reason: error.message().to_owned() });
+        }
+        if let Standing::OldDisk(reason) = self.identity.peer_table.standing() {
+            return Err(Refusal { ground: Ground::Stopping, reason });
+        }
+        let family_size = self.groups.family_size(&greeting.group).unwrap_or(0);
+        if family_size > 0 && !greeting.knows_families() {
+            let reason = format!("{:?} has a state for each key; add `.family()`", greeting.group);
+            return Err(Refusal { ground: Ground::UnknownGroup, reason });
+        }
+        let group = self.group_or_family(&greeting.group).map_err(|error| {
+            let ground = match error.code() {
+                Code::Starting => Ground::Starting,
+                _ => Ground::UnknownGroup,
+            };
+            Refusal { ground, reason: error.message().to_owned() }
+        })?;
+        if family_size == 0
+            && let Some(reason) = find_key_mismatch(
+                greeting,
+                group.log.status.byzantine().as_ref().map(|byzantine| byzantine.verifier.keyring()),
+            )
+        {
+            return Err(Refusal { ground: Ground::OtherType, reason: reason.to_owned() });
+        }
+        if group.is_eventual() && !greeting.knows_eventual() {
+            let reason = "the group is an eventual one; build the client from its mergeable type";
+            return Err(Refusal { ground: Ground::OtherType, reason: reason.to_owned() });
+        }
+        let accepted = group
+            .kind
+            .state
+            .interface
+            .accepted(|operation| (group.kind.state.optional_arguments)(operation));
+        match find_mismatch(greeting, group.kind.name, group.kind.state.interface, &accepted) {
+            Some(reason) => Err(Refusal { ground: Ground::OtherType, reason }),
+            None => Ok(Arc::new(AuthorizedEndpoint {
+                node: self,
+                name: greeting.group.clone(),
+                group,
+                certificate: certificate.cloned(),
+                family_size,
+            })),
+        }
+    }
+}
+
+/// Passes on the requests that a client may make. Its role may change while it is connected.
+struct AuthorizedEndpoint {
+    node: Arc<Shared>,
+    name: String,
+    group: Arc<dyn ClientEndpoint>,
+    certificate: Option<PeerCertificate>,
+    /// If it is not 0, the client only asks for this number.
+    family_size: usize,
+}
+
+impl ClientEndpoint for AuthorizedEndpoint {
+    fn handle_requests(&self, client: ExternalClient, mut requests: Vec<Attempted>) {
+        let principal = self
+            .certificate
+            .as_ref()
+            .map_or(Ok(Principal::LOCAL), |certificate| self.node.authenticate(certificate));
+        requests.retain(|Attempted { attempt, request }| {
+            if let Request::Query { query, .. } = request
+                && NodeRequest::is_in(query)
+            {
+                client_requests::start(
+                    Arc::clone(&self.node),
+                    principal.clone(),
+                    &self.name,
+                    query,
+                    client.clone(),
+                    *attempt,
+                );
+                return false;
+            }
+            let is_allowed = self.family_size == 0
+                && principal.as_ref().is_ok_and(|principal| {
+                    self.node.authorize_request(principal, &self.name, request).is_ok()
+                });
+            if !is_allowed && self.is_eventual() {
+                client.answer(inbox::response(*attempt, Err(eventual::Failure::Forbidden)));
+            } else if !is_allowed {
+                client.answer(Response {
+                    attempt: *attempt,
+                    result: Err(Failure::Refused(SubmitError::Forbidden)),
+                });
+            }
+            is_allowed
+        });
+        self.group.handle_requests(client, requests);
+    }
+
+    fn is_eventual(&self) -> bool {
+        self.group.is_eventual()
+    }
+
+    fn family_size(&self) -> usize {
+        self.family_size
+    }
+
+    fn framework_version(&self) -> u32 {
+        self.group.framework_version()
+    }
+
+    fn cluster_info(&self) -> ClusterInfo {
+        self.group.cluster_info()
+    }
+
+    fn follow(&self) -> broadcast::Receiver<()> {
+        self.group.follow()
+    }
+}
+
+/// Returns why the client's keys do not fit the group, if they do not.
+fn find_key_mismatch(greeting: &Greeting, keyring: Option<&Keyring>) -> Option<&'static str> {
+    match (&greeting.keys, keyring) {
+        (None, None) => None,
+        (Some(_), None) => Some("the group does not use pbft; connect without a key"),
+        (None, Some(_)) => Some(
+            "the group uses pbft, so the client needs a key; run `keys generate DIR --client \
+             NAME`, and name the file in CONSENSUS_CLIENT_KEY or with `.key_file(..)`",
+        ),
+        (Some(named), Some(keyring)) => {
+            let client =
+                PublicKey::from_bytes(&named.client).and_then(|key| keyring.client(key.id()));
+            (client.is_none() || named.keyring != *keyring.digest().as_bytes()).then_some(
+                "the node has another public.json than the client; give all the same one, and \
+                 restart the nodes",
+            )
+        }
+    }
+}
+
+/// Returns how the group differs from what the client expects, if it does.
+///
+/// `accepted` are the fingerprints of the operations that the client may call.
+fn find_mismatch(
+    greeting: &Greeting,
+    machine: &str,
+    interface: Interface,
+    accepted: &BTreeSet<u64>,
+) -> Option<String> {
+    let name = &greeting.group;
+    let description = describe_machine(machine, interface);
+    if greeting.machine != machine {
+        let wanted = &greeting.machine;
+        return Some(format!(
+            "the group {name:?} is a {description}; the client expects a {wanted:?}: give it the \
+             name of such a group"
+        ));
+    }
+    let called = greeting.operations.iter().chain(&greeting.operations_needed);
+    let unknown = called.filter(|called| !accepted.contains(called)).count();
+    (unknown > 0).then(|| {
+        format!(
+            "the group {name:?} is a {description}; operations of the client with another name or \
+             other arguments: {unknown}; build the client from the same version"
+        )
+    })
+}
+
+/// Describes a state machine by its commands and queries.
+fn describe_machine(machine: &str, interface: Interface) -> String {
+    let names = |of: &[Operation]| -> String {
+        let all: Vec<String> = of.iter().map(ToString::to_string).collect();
+        listed(all.iter().map(String::as_str))
+    };
+    let commands = names(interface.commands);
+    let queries = names(interface.queries);
+    format!("{machine:?} with the commands {commands} and the queries {queries}")
+}
+
+#[cfg(test)]
+mod tests {
+    use consensus_core::Argument;
+    use serde::{Deserialize, Serialize};
+
+    use super::*;
+
+    /// A greeting in the form that clients of the first release send and its nodes read.
+    #[derive(Serialize, Deserialize)]
+    struct First {
+        magic: String,
+        version: u32,
+        cluster: Option<String>,
+        group: String,
+        machine: String,
+        operations: Vec<u64>,
+        features: Vec<String>,
+    }
+
+    const BY: Argument = Argument { name: "by", kind: "i64" };
+    const NOTE: Argument = Argument { name: "note", kind: "String" };
+
+    /// A counter whose command has an optional argument. `OLDER` lacks this argument.
+    const NEWER: Interface = Interface {
+        commands: &[Operation { name: "add", arguments: &[BY, NOTE], doc: "" }],
+        queries: &[Operation { name: "get", arguments: &[], doc: "" }],
+    };
+    const OLDER: Interface =
+        Interface { commands: &[Operation { name: "add", arguments: &[BY], doc: "" }], ..NEWER };
+
+    fn optional(_: &str) -> &'static [&'static str] {
+        &["note"]
+    }
+
+    fn recoded<T: for<'de> Deserialize<'de>>(greeting: &impl Serialize) -> T {
+        let sent = rmp_serde::to_vec_named(greeting).expect("it is encoded");
+        rmp_serde::from_slice(&sent).expect("the other release reads it")
+    }
+
+    // Goal: a client and a node can work together if only one of them knows an optional argument.
+    // This is also true if one of them runs the first release, which compares whole fingerprints.
+    // Any other difference in the arguments is refused.
+    #[test]
+    fn clients_and_nodes_of_the_first_release_are_accepted() {
+        let greeting = |interface| Greeting::of("hits", "counter", interface, optional);
+        let is_accepted = |greeting: &Greeting, interface: Interface| {
+            find_mismatch(greeting, "counter", interface, &interface.accepted(optional)).is_none()
+        };
+        for interface in [OLDER, NEWER] {
+            let mut first: First = recoded(&greeting(interface));
+            for node in [OLDER, NEWER] {
+                let known: BTreeSet<u64> = node.fingerprints().collect();
+                let is_known = first.operations.iter().all(|called| known.contains(called));
+                assert_eq!(is_known, interface == NEWER || node == OLDER);
+                assert!(is_accepted(&greeting(interface), node));
+            }
+            first.operations = interface.fingerprints().collect();
+            assert!(is_accepted(&recoded(&first), NEWER));
+            assert_eq!(is_accepted(&recoded(&first), OLDER), interface == OLDER);
+        }
+        const OTHER: Interface = Interface {
+            commands: &[Operation { name: "add", arguments: &[NOTE, BY, BY], doc: "" }],
+            ..NEWER
+        };
+        assert!(!is_accepted(&greeting(OTHER), NEWER) && !is_accepted(&greeting(NEWER), OTHER));
+    }
+}

@@ -1,0 +1,153 @@
+//! Runs streams and transactions for remote clients.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use consensus_core::{
+    Outcome, ReadLevel,
+    client::{Ask, Attempt, Response},
+    replica::REPLY_BYTES_MAX,
+};
+
+use crate::{
+    base::{
+        error::{Code, Error, Result},
+        runtime,
+    },
+    group::{
+        calls::{
+            node_request::{NodeAnswer, NodeRequest, RemoteCall, compact},
+            router::Part,
+        },
+        hosted::Group,
+        streams::{Topic, reader::Reader},
+    },
+    net::{access::Principal, transport::external_client::ExternalClient},
+    node::{Shared, access::request_roles},
+    transactions::{Home, PlannedCall, run},
+};
+
+/// Starts a task that answers the request in `query`, of a client of the group `name`.
+pub(in crate::node) fn start(
+    node: Arc<Shared>,
+    caller: Result<Principal>,
+    name: &str,
+    query: &[u8],
+    client: ExternalClient,
+    attempt: Attempt,
+) {
+    let group = node.group(name);
+    let request = NodeRequest::read(query).ok_or_else(unknown);
+    runtime::spawn(async move {
+        let running = node.request_gate.enter().ok_or_else(|| Error::stopping(Outcome::NotApplied));
+        let result = async {
+            let _running = running?;
+            answer(&node, &caller?, &*group?, request?).await
+        };
+        let answer = result.await.map_or_else(NodeAnswer::Error, NodeAnswer::Reply);
+        client.answer(Response { attempt, result: Ok(compact(&answer).into()) });
+    });
+}
+
+fn unknown() -> Error {
+    Error::new(
+        Code::InvalidArgument,
+        "the node does not know this request; build the client from the same version",
+    )
+}
+
+/// Checks an encoded operation, or with `None` the reading of events.
+fn authorize(
+    node: &Shared,
+    caller: &Principal,
+    group: &Group,
+    operation: Option<&[u8]>,
+    is_command: bool,
+) -> Result {
+    if group.protocol.is_byzantine() {
+        return Err(Error::new(
+            Code::WrongProtocol,
+            "a group under pbft takes only signed requests of remote clients",
+        ));
+    }
+    let interface = group.kind.state.interface;
+    let known = if is_command { interface.commands } else { interface.queries };
+    let name = operation
+        .map_or(Some("events"), |operation| request_roles::find(known, operation))
+        .ok_or_else(unknown)?;
+    node.authorize(caller, &group.name, name, is_command)
+}
+
+/// Checks that a caller may follow a topic. Returns what a reader on this node must read for it.
+fn part_to_read(
+    node: &Shared,
+    caller: &Principal,
+    group: &Group,
+    topic: Topic,
+) -> Result<(Part, Topic)> {
+    let query = if let Topic::Answers(query) = &topic { Some(&**query) } else { None };
+    authorize(node, caller, group, query, false)?;
+    let layout = group.family.as_ref().map(|family| family.layout).unwrap_or_default();
+    // The client has its own router, and has chosen this region.
+    let sink =
+        if group.router.is_some() { Arc::clone(&group.log.inbox) as _ } else { group.sink() };
+    let (topic, span) = match topic {
+        Topic::Within(span) => (Topic::Events(None), span),
+        other => (other, Default::default()),
+    };
+    Ok((Part::of_group(sink, layout, span), topic))
+}
+
+async fn answer(
+    node: &Shared,
+    caller: &Principal,
+    group: &Group,
+    request: NodeRequest,
+) -> Result<Bytes> {
+    match request {
+        NodeRequest::Next { topic, after, last_answer } => {
+            let (part, topic) = part_to_read(node, caller, group, topic)?;
+            Ok(compact(&Reader::next_page(part, topic, after, last_answer).await?))
+        }
+        NodeRequest::NextIfShort { topic, after } => {
+            let (part, topic) = part_to_read(node, caller, group, topic)?;
+            Ok(compact(&Reader::next_short_page(part, topic, after).await?))
+        }
+        NodeRequest::FrameworkVersion => Ok(compact(&group.log.status.versions().framework)),
+        NodeRequest::Routes(region) => {
+            let router = group.router.as_ref().ok_or_else(unknown)?;
+            router.refresh(region.as_deref(), 0).await;
+            Ok(compact(&*router.routes()))
+        }
+        NodeRequest::Transaction { calls, key, timeout } => {
+            let plan = |RemoteCall { group, is_command, operation }| {
+                let group = node.group(&group)?;
+                authorize(node, caller, &group, Some(&operation), is_command)?;
+                let ask = match is_command {
+                    true => Ask::Command(operation),
+                    false => Ask::Query { query: operation, level: ReadLevel::Linearizable },
+                };
+                Ok(PlannedCall::Group { sink: group.sink(), ask })
+            };
+            let key = key
+                .map(|bytes| {
+                    crate::group::calls::encoding::idempotency_key(&String::from_utf8_lossy(&bytes))
+                })
+                .transpose()?;
+            let replies = run(
+                Home::Group(group.sink()),
+                calls.into_iter().map(plan).collect::<Result<_>>()?,
+                key,
+                Some(timeout),
+            )
+            .await?;
+            if replies.iter().map(Bytes::len).sum::<usize>() > REPLY_BYTES_MAX {
+                let message = format!(
+                    "the transaction is committed, but its replies exceed {REPLY_BYTES_MAX} bytes"
+                );
+                return Err(Error::new(Code::TooLarge, message).with_outcome(Outcome::Applied));
+            }
+            Ok(compact(&replies))
+        }
+    }
+}
