@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod backup;
+pub(crate) mod catalog;
 pub(crate) mod data_directory;
 pub(crate) mod decisions;
 pub(crate) mod directory;
@@ -14,31 +15,16 @@ pub(crate) mod peer_questions;
 pub(crate) mod regions;
 pub(crate) mod seed;
 pub(crate) mod serving;
+pub(crate) mod settings;
 
-use std::{
-    net::SocketAddr,
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::{net::SocketAddr, sync::Arc};
 
 use actix::{Addr, ArbiterHandle};
-use consensus_core::{NodeId, sorted::SortedMap};
-use tokio::{sync::oneshot, time::Instant};
+use consensus_core::NodeId;
 
 use crate::{
-    base::{
-        error::{Code, Error, Result},
-        sync::lock,
-    },
-    config::{
-        Layers, Settings,
-        sharding::{group_name, group_of},
-        table::{DEADLINE, HTTP_HOSTS, SHUTDOWN_GRACE},
-    },
-    group::{hosted::Group, registry::Groups},
+    base::error::{Code, Error, Result},
+    group::registry::Groups,
     net::transport::{
         Dialer, Identity, REMOVED, Requests, Standing, external_client::ConnectionLimit,
     },
@@ -48,13 +34,15 @@ use crate::{
     telemetry::recorder::{Metrics, install_metrics_recorder},
     transactions::TransactionServices,
 };
-use access::security::Security;
+use access::{request_gate::RequestGate, security::Security};
 use backup::peers::BackupPeers;
+use catalog::Catalog;
 use decisions::acceptor_sets::AcceptorSets;
-use extensions::sagas::HostedSagas;
-use hosting::group::{Hosting, NodeActor};
-use lifecycle::{shutdown::RequestGate, signals};
+use extensions::{routes::RouteRegistry, sagas::SagaRegistry};
+use hosting::{group::Hosting, node_actor::NodeActor};
+use lifecycle::{signals, stop_switch::StopSwitch};
 use seed::Seed;
+use settings::NodeSettings;
 
 /// A running node. Clones refer to the same node. The node ends when [`Node::stop`] is called or
 /// its process ends.
@@ -85,7 +73,7 @@ impl std::ops::Deref for SharedHandle {
     }
 }
 
-/// The data that the node's handles and its HTTP server share.
+/// The identity and the services of a node, which its handles, tasks and HTTP server share.
 pub(crate) struct Shared {
     pub(crate) id: NodeId,
     pub(crate) cluster: Arc<str>,
@@ -100,18 +88,12 @@ pub(crate) struct Shared {
     /// The limit for connections of external clients.
     pub(crate) client_limit: ConnectionLimit,
     pub(crate) records: Records,
-    /// All settings, including those that code sets for hosted groups.
-    settings: Mutex<Settings>,
+    pub(crate) settings: NodeSettings,
     pub(crate) groups: Arc<Groups>,
-    /// The hosted sagas, by the names of the groups that keep their logs. Only `saga` knows their
-    /// type.
-    pub(crate) sagas: Mutex<SortedMap<String, Box<dyn HostedSagas>>>,
+    pub(crate) catalog: Catalog,
+    pub(crate) sagas: SagaRegistry,
     pub(crate) transactions: Arc<TransactionServices>,
-    /// The functions that add the program's routes. Only `api` knows their type.
-    pub(crate) routes: Mutex<Vec<Box<dyn std::any::Any + Send>>>,
-    /// Whether all groups are hosted. Until then, an unknown group may still be added.
-    all_hosted: AtomicBool,
-    started: Instant,
+    pub(crate) routes: RouteRegistry,
     actor: Addr<NodeActor>,
     acceptors: Arc<AcceptorSets>,
     /// `None` if the members cannot change.
@@ -120,9 +102,7 @@ pub(crate) struct Shared {
     pub(crate) surroundings: Surroundings,
     /// The thread of the node's actors.
     pub(crate) thread: Thread,
-    /// Ends the node, within the given time.
-    stop: Mutex<Option<oneshot::Sender<Duration>>>,
-    ended: Mutex<Option<oneshot::Receiver<()>>>,
+    stop_switch: StopSwitch,
 }
 
 impl Node {
@@ -203,14 +183,7 @@ impl Node {
     /// flight, and writes what is queued for the disk.
     pub async fn shutdown(&self) {
         tracing::info!(node = %self.shared.id, "stopping");
-        let ended = lock(&self.shared.ended).take();
-        if let Some(stop) = lock(&self.shared.stop).take() {
-            let grace = lock(&self.shared.settings).get(&SHUTDOWN_GRACE);
-            stop.send(grace).ok();
-        }
-        if let Some(ended) = ended {
-            ended.await.ok();
-        }
+        self.shared.stop_switch.stop_gracefully(&self.shared.settings).await;
         self.stop();
     }
 
@@ -218,17 +191,14 @@ impl Node {
     /// answered is already durable. Callers that still wait get an error, which says that the node
     /// stops.
     pub fn stop(&self) {
-        let stop = lock(&self.shared.stop).take();
-        if let Some(stop) = stop {
-            stop.send(Duration::ZERO).ok();
-        }
+        self.shared.stop_switch.stop_at_once();
         // The nodes of a cluster in memory share a thread, which that cluster ends.
         if !matches!(self.shared.records, Records::Volatile) {
             self.shared.thread.join();
         }
         self.shared.identity.peer_table.close();
         // Routes and plans may own a handle of this node.
-        lock(&self.shared.routes).clear();
+        self.shared.routes.clear();
         if let Some(directory) = &self.shared.directory {
             directory.regions.drop_plans();
         }
@@ -241,65 +211,16 @@ impl std::fmt::Debug for Node {
     }
 }
 
-/// For how long after its start a node may still host more groups, if it does not report that all
-/// are hosted.
-const STARTING_PERIOD: Duration = Duration::from_secs(10);
-
 impl Shared {
     /// Records that the program has hosted all its groups.
     pub(crate) fn finish_hosting(&self) {
-        self.all_hosted.store(true, Ordering::Release);
-        self.warn_of_unhosted();
+        self.catalog.set_complete();
+        self.catalog.warn_of_unhosted(&self.settings);
     }
 
     /// Returns the data directory.
     fn data(&self) -> DiskPath {
-        self.surroundings.path(&lock(&self.settings).data)
-    }
-
-    /// Returns whether more groups may be hosted soon.
-    pub(crate) fn is_starting(&self) -> bool {
-        !self.all_hosted.load(Ordering::Acquire) && self.started.elapsed() <= STARTING_PERIOD
-    }
-
-    /// Adds the settings that code sets for a hosted group.
-    fn configure(&self, group: &str, layers: Layers) -> Result {
-        lock(&self.settings).add(group, layers)
-    }
-
-    /// Returns the deadline of calls that have none of their own.
-    fn deadline(&self) -> Duration {
-        lock(&self.settings).get(&DEADLINE)
-    }
-
-    /// Returns the deadline of calls to a group that have none of their own.
-    pub(crate) fn deadline_of(&self, group: &str) -> Duration {
-        lock(&self.settings).group(group).get(&DEADLINE)
-    }
-
-    /// Returns the host names under which a reverse proxy forwards requests.
-    pub(crate) fn http_hosts(&self) -> Vec<String> {
-        let hosts = lock(&self.settings).find(&HTTP_HOSTS).unwrap_or_default();
-        hosts.split(',').map(|host| host.trim().to_lowercase()).collect()
-    }
-
-    /// Returns the settings in use.
-    pub(crate) fn settings(&self) -> Settings {
-        lock(&self.settings).clone()
-    }
-
-    /// Warns about settings for groups that are not hosted here. A name may be misspelled, or the
-    /// group may be on another node.
-    fn warn_of_unhosted(&self) {
-        let groups = self.groups.all();
-        let known: Vec<&str> = groups.keys().map(String::as_str).collect();
-        for (name, origin) in lock(&self.settings).unknown_groups(&known) {
-            let meant = crate::base::suggest::did_you_mean(&name, known.iter().copied());
-            tracing::warn!(
-                node = %self.id, "{origin}: this node hosts no group {name:?}{meant}; its settings \
-                 have no effect here"
-            );
-        }
+        self.surroundings.path(&self.settings.lock().data)
     }
 
     /// Checks that this node is a member of its cluster. Otherwise it reaches no leader, and its
@@ -314,69 +235,5 @@ impl Shared {
             }
         };
         Err(Error::new(Code::NoPart, format!("call another node: {reason}")))
-    }
-
-    /// Returns whether the node hosts a family of this name.
-    pub(crate) fn is_family(&self, name: &str) -> bool {
-        self.groups.family_size(name).is_some()
-    }
-
-    /// Returns the group that has the state with a key. Without a key, returns the group of this
-    /// name.
-    pub(crate) fn group_of(&self, name: &str, key: Option<&str>) -> Result<Arc<Group>> {
-        match (self.groups.family_size(name), key) {
-            (Some(groups), Some(key)) => {
-                self.group(&group_name(name, group_of(key, groups), groups))
-            }
-            (Some(_), None) => {
-                let message = format!(
-                    "{name:?} has a state for each key, and the key is missing; use \
-                     /v1/groups/{name}/keys/KEY/commands/COMMAND, or `--key`"
-                );
-                Err(Error::new(Code::InvalidArgument, message))
-            }
-            (None, Some(_)) if self.groups.find(name).is_none() => self.group(name),
-            (None, Some(_)) => {
-                let message = match self.group(name)?.kind.has_keys {
-                    true => format!("{name:?} is one group of a family; name the family"),
-                    false => format!("{name:?} has a single state, so leave out the key"),
-                };
-                Err(Error::new(Code::InvalidArgument, message))
-            }
-            (None, None) => self.group(name),
-        }
-    }
-
-    /// Returns a hosted group, or the first group of a family.
-    pub(crate) fn group_or_family(&self, name: &str) -> Result<Arc<Group>> {
-        match self.groups.family_size(name) {
-            Some(groups) => self.group(&group_name(name, 0, groups)),
-            None => self.group(name),
-        }
-    }
-
-    /// Returns a hosted group.
-    pub(crate) fn group(&self, name: &str) -> Result<Arc<Group>> {
-        self.groups.find(name).ok_or_else(|| {
-            let groups = self.groups.all();
-            let names = groups.iter().map(|(name, group)| {
-                group.family.as_ref().map_or(name, |family| &family.name).as_str()
-            });
-            let names = std::collections::BTreeSet::from_iter(names);
-            let names = names.iter().copied().filter(|hosted| *hosted != name);
-            let known = crate::base::suggest::listed(names.clone());
-            let meant = crate::base::suggest::did_you_mean(name, names);
-            let node = self.id.number();
-            if !self.is_starting() {
-                let message =
-                    format!("node {node} hosts no group {name:?}{meant}; it hosts {known}");
-                return Error::new(Code::UnknownGroup, message);
-            }
-            let message = format!(
-                "node {node} has just started and hosts no group {name:?} yet{meant}; it hosts \
-                 {known}; call again"
-            );
-            Error::new(Code::Starting, message)
-        })
     }
 }

@@ -1,6 +1,6 @@
 //! Hosting sagas: the group of their logs, their definitions, and the coordinator.
 
-use std::{any::Any, future::IntoFuture, pin::Pin, sync::Arc};
+use std::{future::IntoFuture, pin::Pin, sync::Arc};
 
 use actix::ArbiterHandle;
 use consensus_core::saga::CoordinatorId;
@@ -17,7 +17,6 @@ use crate::{
     base::{
         clock::NodeClock,
         error::{Code, Error, Result},
-        sync::lock,
     },
     config::protocols::Protocol,
     node::{Node, Shared, hosting::group::Hosting},
@@ -108,7 +107,7 @@ impl IntoFuture for HostingSagas {
             let Self { node, name, hosting, definitions, common, steps } = self;
             let definitions = Arc::new(definitions?);
             let client = hosting.await?;
-            let group = node.shared.group(&name)?;
+            let group = node.shared.catalog.group(&name)?;
             let name = Arc::<str>::from(name);
             let salt = salt(&node.shared.cluster, &name);
             // This number was drawn once, when the node's data directory was created.
@@ -142,7 +141,7 @@ impl IntoFuture for HostingSagas {
             // From here on, steps can run nested sagas. A step that tried it earlier has an unknown
             // outcome and is requested again.
             common.sagas.set(sagas.clone()).ok();
-            node.shared.add_sagas(&name, &sagas);
+            node.shared.sagas.add(&name, Box::new(sagas.clone()));
             Ok(sagas)
         })
     }
@@ -154,21 +153,12 @@ fn salt(cluster: &str, group: &str) -> u64 {
     twox_hash::XxHash3_64::oneshot(format!("{cluster:?}{group:?}").as_bytes())
 }
 
-impl Shared {
-    /// Adds hosted sagas.
-    pub(crate) fn add_sagas(&self, group: &str, sagas: &Sagas) {
-        lock(&self.sagas).insert(group.to_owned(), Box::new(sagas.clone()));
+/// Returns the sagas whose logs this group keeps.
+pub(crate) fn sagas_of(node: &Shared, group: &str) -> Result<Sagas> {
+    if let Some(sagas) = node.sagas.find(group) {
+        return Ok(sagas);
     }
-
-    /// Returns the sagas whose logs this group keeps.
-    pub(crate) fn sagas(&self, group: &str) -> Result<Sagas> {
-        if let Some(hosted) = lock(&self.sagas).get(group)
-            && let Some(sagas) = (&**hosted as &dyn Any).downcast_ref::<Sagas>()
-        {
-            return Ok(sagas.clone());
-        }
-        self.group(group)?;
-        let message = format!("the group {group:?} has no sagas");
-        Err(Error::new(Code::UnknownGroup, message))
-    }
+    node.catalog.group(group)?;
+    let message = format!("the group {group:?} has no sagas");
+    Err(Error::new(Code::UnknownGroup, message))
 }

@@ -97,7 +97,7 @@ mod early_write;
 mod executor;
 mod guard;
 mod handle;
-mod hosting;
+pub(crate) mod hosting;
 pub mod http;
 pub(crate) mod json;
 mod listed;

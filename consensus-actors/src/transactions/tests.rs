@@ -130,7 +130,7 @@ async fn override_is_kept_until_it_is_forgotten() {
     scene.send(ALICE, TransactionCommand::Override { id: scene.id, decision }).await;
     assert_eq!(scene.alice.get().await.unwrap(), 1);
     scene.commit().await;
-    let group = scene.cluster.nodes()[0].shared.group(ALICE).unwrap();
+    let group = scene.cluster.nodes()[0].shared.catalog.group(ALICE).unwrap();
     loop {
         let unfinished = group.transactions().await.unwrap().unfinished;
         assert_eq!(unfinished.len(), 1, "{unfinished:?}");

@@ -39,7 +39,8 @@ pub(super) async fn transfer(request: Request) -> Result<HttpResponse> {
     if names.iter().any(can_lead) {
         names.retain(can_lead);
     }
-    let groups: Vec<_> = names.iter().map(|name| node.group(name)).collect::<Result<_>>()?;
+    let groups: Vec<_> =
+        names.iter().map(|name| node.catalog.group(name)).collect::<Result<_>>()?;
     for group in &groups {
         group
             .protocol
@@ -72,21 +73,21 @@ fn root_names(node: &Shared, name: &str) -> Vec<String> {
 /// Returns the groups of a family, or the group of this name.
 pub(super) fn groups(node: &Shared, name: &str) -> Result<Vec<std::sync::Arc<Group>>> {
     node.check_membership()?;
-    group_names(node, name).iter().map(|name| node.group(name)).collect()
+    group_names(node, name).iter().map(|name| node.catalog.group(name)).collect()
 }
 
 /// Returns the same without the regions that were split off. The roots route to these.
 pub(super) fn roots(node: &Shared, name: &str) -> Result<Vec<std::sync::Arc<Group>>> {
     node.check_membership()?;
     if let Some(family) =
-        family_of(name).filter(|family| is_split_off(name) && node.is_family(family))
+        family_of(name).filter(|family| is_split_off(name) && node.catalog.is_family(family))
     {
         return Err(Error::new(
             Code::InvalidArgument,
             format!("{name:?} is a region; name the family {family:?}"),
         ));
     }
-    root_names(node, name).iter().map(|name| node.group(name)).collect()
+    root_names(node, name).iter().map(|name| node.catalog.group(name)).collect()
 }
 
 /// Answers with the result of a group, or with those of a family under `groups`.
@@ -119,7 +120,7 @@ struct PassOver {
 /// Makes all replicas skip an entry at which they have stopped because no program can read it.
 pub(super) async fn pass_over(request: Request) -> Result<HttpResponse> {
     let Request { node, http, path: [group, ..], .. } = request;
-    let group = node.group(&group)?;
+    let group = node.catalog.group(&group)?;
     let query = web::Query::<PassOver>::from_query(http.query_string()).map_err(|error| {
         let message = format!(
             "the URL does not say which entry to skip: {error}; add ?index=12, with the index at \

@@ -18,7 +18,7 @@ use crate::{
         access::{Principal, Role},
         tls::{PeerCertificate, Tls},
     },
-    node::Shared,
+    node::{Shared, access::authorization},
 };
 
 /// How much of an operator's request body is logged.
@@ -52,7 +52,7 @@ pub(super) fn authenticate(node: &Shared, request: &HttpRequest) -> Result<Princ
                     None => "the token is not in this node's access.toml; ask an operator for one",
                 }
             }
-            (None, Some(certificate)) => return node.authenticate(certificate),
+            (None, Some(certificate)) => return authorization::authenticate(node, certificate),
             (None, None) => {
                 "send `Authorization: Bearer TOKEN`, or connect with a client certificate"
             }

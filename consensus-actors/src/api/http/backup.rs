@@ -18,6 +18,7 @@ use super::{Request, read_parameters};
 use crate::{
     base::{duration::IntoDuration, error::Result, runtime},
     group::write_pause::PAUSE_DEFAULT,
+    node::backup::save,
 };
 
 /// How many pieces of up to about 1 MiB wait for the caller.
@@ -33,7 +34,7 @@ pub(super) async fn backup(request: Request) -> Result<HttpResponse> {
     let Request { node, http, .. } = request;
     let pause_max = read_parameters::<BackupArguments>(&http, "?pause_max=2s")?.pause_max;
     let pause_max = pause_max.map_or(Ok(PAUSE_DEFAULT), |text| text.into_duration())?;
-    let backup = node.backup(pause_max).await?;
+    let backup = save::backup(node, pause_max).await?;
     let (sender, receiver) = mpsc::channel(PIECES_MAX);
     runtime::spawn(async move {
         if let Err(error) = backup.write(sender).await {

@@ -19,6 +19,7 @@ use crate::{
         hosted::{Group, Replied},
         named_call::NamedCall,
     },
+    node::access::authorization::authorize,
 };
 
 /// Returns the key of the state, and the name of the operation.
@@ -35,8 +36,8 @@ pub(super) fn group(
     is_command: bool,
 ) -> Result<Arc<Group>> {
     let Request { node, path: [group, ..], .. } = request;
-    node.authorize(request.caller(), group, name, is_command)?;
-    let group = node.group_of(group, state)?;
+    authorize(node, request.caller(), group, name, is_command)?;
+    let group = node.catalog.group_of(group, state)?;
     // Groups with a log count their calls themselves.
     if group.is_eventual() {
         node.metrics.totals.calls.fetch_add(1, std::sync::atomic::Ordering::Relaxed);

@@ -10,7 +10,7 @@ use crate::{
         error::{Code, Error, Result},
     },
     group::calls::encoding::encode,
-    node::decisions::calls::check_decision_name,
+    node::decisions::calls::{self, check_decision_name},
 };
 
 /// `PUT`: proposes the value in the body. Answers with the decided value, which may be another one.
@@ -23,7 +23,7 @@ pub(super) async fn decide(request: Request) -> Result<HttpResponse> {
     })?;
     let name = check_decision_name(&name)?;
     let value = encode(&value)?;
-    let chosen = node.decide(name, Some(value), deadline(&http)?).await?;
+    let chosen = calls::decide(&node, name, Some(value), deadline(&http)?).await?;
     let chosen = chosen.expect("a proposer receives the chosen value");
     ok(&Decided { value: to_json(&chosen)? })
 }
@@ -32,7 +32,7 @@ pub(super) async fn decide(request: Request) -> Result<HttpResponse> {
 pub(super) async fn decided(request: Request) -> Result<HttpResponse> {
     let Request { node, http, path: [name, ..], .. } = request;
     let name = check_decision_name(&name)?;
-    let chosen = node.decide(std::sync::Arc::clone(&name), None, deadline(&http)?).await?;
+    let chosen = calls::decide(&node, std::sync::Arc::clone(&name), None, deadline(&http)?).await?;
     let Some(chosen) = chosen else {
         let message = format!(
             "nothing is decided under {name:?}; PUT a value to /v1/decisions/{name} to decide it"

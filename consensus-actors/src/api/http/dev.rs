@@ -57,7 +57,7 @@ pub(super) async fn kill(request: Request) -> Result<HttpResponse> {
 /// Returns the `--base-port` of `dev`, if that has started this node.
 pub(super) fn base_port(node: &Shared) -> Option<u16> {
     let port = node.http?.port();
-    let is_plain_dev = node.settings().is_dev() && node.security.tls.is_none();
+    let is_plain_dev = node.settings.current().is_dev() && node.security.tls.is_none();
     if !is_plain_dev {
         return None;
     }

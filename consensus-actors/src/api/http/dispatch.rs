@@ -29,7 +29,7 @@ use super::{
 use crate::{
     base::error::{Code, Error, Result},
     net::access::{Principal, Role},
-    node::{Shared, lifecycle::shutdown::RunningRequest},
+    node::{Shared, access::request_gate::RunningRequest},
     telemetry::trace::in_span,
 };
 
@@ -186,7 +186,7 @@ pub(super) async fn dispatch(
 fn without_route(node: &Shared, request: &HttpRequest) -> HttpResponse {
     let path = request.path();
     let methods = routes::methods(request.match_info().as_str());
-    if methods.is_empty() && node.is_starting() && !routes::is_reserved(path) {
+    if methods.is_empty() && node.catalog.is_starting() && !routes::is_reserved(path) {
         let message =
             format!("this node has just started and has nothing at {path} yet; call again");
         return Error::new(Code::Starting, message).error_response();

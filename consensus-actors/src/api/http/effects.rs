@@ -99,7 +99,7 @@ pub(super) async fn cancel_timer(request: Request) -> Result<HttpResponse> {
     let Parameters { key, name: Some(name), .. } = parameters(&request)? else {
         return Err(Error::new(Code::InvalidArgument, "the timer is not named; add ?name=NAME"));
     };
-    let group = request.node.group_of(&request.path[0], key.as_deref())?;
+    let group = request.node.catalog.group_of(&request.path[0], key.as_deref())?;
     if group.protocol.is_byzantine() {
         return Err(Error::new(
             Code::WrongProtocol,
@@ -157,13 +157,13 @@ pub(super) async fn change(
 pub(super) async fn resume(request: Request) -> Result<HttpResponse> {
     let only = parameters(&request)?.group;
     let node = &request.node;
-    if only.is_none() && node.is_starting() {
+    if only.is_none() && node.catalog.is_starting() {
         return Err(Error::new(Code::Starting, "the node may host more groups soon; try again"));
     }
     let list_groups = || match &only {
         Some(name) => groups(node, name),
         None => Ok(node.groups.all().into_values().collect()),
     };
-    let has_whole_families = only.as_ref().is_none_or(|name| node.is_family(name));
+    let has_whole_families = only.as_ref().is_none_or(|name| node.catalog.is_family(name));
     ok(&resume::resume(list_groups, has_whole_families).await?)
 }

@@ -13,7 +13,11 @@ use crate::{
     answers::{EffectReport, KeyReport},
     base::{error::Result, sync::lock},
     group::hosted::Group,
-    node::Shared,
+    node::{
+        Shared, directory::upkeep::lost_acceptors, health::readiness::unready_reason,
+        regions::summary::describe_regions,
+    },
+    saga::hosting::sagas_of,
 };
 
 /// How long a request waits for the gauges that actors must answer.
@@ -117,8 +121,8 @@ fn read_node(node: &Shared, connections: &HttpConnections, gauges: &Gauges<'_>) 
         1,
     );
     gauges.set("disk_full", "Whether the journal cannot be written.", node.records.is_disk_full());
-    gauges.set("ready", "Whether /readyz answers 200.", node.unready_reason(None).is_none());
-    let are_lost = node.lost_acceptors().is_some();
+    gauges.set("ready", "Whether /readyz answers 200.", unready_reason(node, None).is_none());
+    let are_lost = lost_acceptors(node).is_some();
     gauges.set("acceptors_lost", "Whether decisions wait for `accept-loss`.", are_lost);
     let health = node.identity.reports.health();
     let mut peers = 0;
@@ -206,7 +210,7 @@ fn read_group(node: &Shared, group: &Group, gauges: &Gauges<'_>) {
 }
 
 fn read_regions(node: &Shared, gauges: &Gauges<'_>) {
-    let list = node.describe_regions(None);
+    let list = describe_regions(node, None);
     for family in &list.families {
         let gauges = gauges.with("group", &family.name);
         gauges.set("has_leader", "Whether a leader is known.", family.leaderless == 0);
@@ -294,7 +298,7 @@ async fn read_as_leader(node: &Shared, name: &str, group: &Group, gauges: &Gauge
         );
     }
     if group.kind.keeps_sagas
-        && let Ok(sagas) = node.sagas(name)
+        && let Ok(sagas) = sagas_of(node, name)
         && let Ok(stuck) = sagas.stuck(None).await
     {
         gauges.set("sagas_stuck", "Sagas that need an operator, up to 1024.", stuck.len() as f64);

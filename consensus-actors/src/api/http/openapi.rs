@@ -48,10 +48,10 @@ fn describe_node(node: &Shared) -> Value {
     let groups = node.groups.all();
     let by_name =
         groups.iter().filter(|(_, group)| !group.kind.keeps_sagas).map(|(name, group)| {
-            (family_of(name).filter(|family| node.is_family(family)).unwrap_or(name), group)
+            (family_of(name).filter(|family| node.catalog.is_family(family)).unwrap_or(name), group)
         });
     for (name, group) in by_name.collect::<SortedMap<_, _>>() {
-        document.add_group(name, node.is_family(name), group);
+        document.add_group(name, node.catalog.is_family(name), group);
     }
     let mut schemas = document.arguments.components;
     schemas.extend(document.replies.components);
@@ -61,7 +61,7 @@ fn describe_node(node: &Shared) -> Value {
         object(json!({ "code": text(), "outcome": outcome, "detail": text() })),
     );
     let security =
-        if node.settings().serves_https() { json!([{ "token": [] }]) } else { json!([]) };
+        if node.settings.current().serves_https() { json!([{ "token": [] }]) } else { json!([]) };
     json!({
         "openapi": "3.1.0",
         "info": { "title": node.cluster, "version": env!("CARGO_PKG_VERSION") },

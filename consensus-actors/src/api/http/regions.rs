@@ -12,21 +12,26 @@ use super::{
 use crate::{
     answers::Done,
     base::error::{Code, Error, Result},
-    node::regions::unknown_region,
+    node::regions::{
+        operations::{self, pause_driver},
+        splitting::{await_hand_over, merge_region, region_of, split_region},
+        summary::describe_regions,
+        unknown_region,
+    },
 };
 
 pub(super) async fn list(request: Request) -> Result<HttpResponse> {
     // The route for all families has no name in its path.
     let only = Some(&*request.path[0]).filter(|name| !name.is_empty());
     if let Some(name) = only {
-        let group = request.node.group_or_family(name)?;
+        let group = request.node.catalog.group_or_family(name)?;
         let is_sharded_family = group.family.as_ref().is_some_and(|family| family.name == name);
         if !is_sharded_family {
             let message = format!("{name:?} is not a sharded family; see docs/sharding.md");
             return Err(Error::new(Code::InvalidArgument, message));
         }
     }
-    Ok(HttpResponse::Ok().json(request.node.describe_regions(only)))
+    Ok(HttpResponse::Ok().json(describe_regions(&request.node, only)))
 }
 
 #[derive(Deserialize)]
@@ -39,10 +44,10 @@ struct ShowParameters {
 pub(super) async fn show(request: Request) -> Result<HttpResponse> {
     let ShowParameters { key } = read_parameters(&request.http, "?key=KEY, or no parameters")?;
     let name = match key {
-        Some(key) => request.node.region_of(&request.path[0], &key).await?,
+        Some(key) => region_of(&request.node, &request.path[0], &key).await?,
         None => request.path[0].clone(),
     };
-    let regions = request.node.describe_regions(None).regions;
+    let regions = describe_regions(&request.node, None).regions;
     let region = regions.iter().find(|region| region.name == name);
     ok(region.ok_or_else(|| unknown_region(&name))?)
 }
@@ -58,7 +63,9 @@ struct MoveParameters {
 
 pub(super) async fn move_replica(request: Request) -> Result<HttpResponse> {
     let MoveParameters { from, to, preview } = read_parameters(&request.http, "?from=1&to=4")?;
-    Ok(progress(&request.node.move_replica(&request.path[0], from, to, preview).await?))
+    Ok(progress(
+        &operations::move_replica(&request.node, &request.path[0], from, to, preview).await?,
+    ))
 }
 
 #[derive(Deserialize)]
@@ -72,7 +79,7 @@ pub(super) async fn drain(request: Request) -> Result<HttpResponse> {
     let DrainParameters { preview } =
         read_parameters(&request.http, "?preview=true, or no parameters")?;
     let member = parse_member_id(&request.path[0])?;
-    Ok(progress(&request.node.drain(member, false, preview).await?))
+    Ok(progress(&operations::drain(&request.node, member, false, preview).await?))
 }
 
 #[derive(Deserialize)]
@@ -87,9 +94,11 @@ pub(super) async fn hand_over(request: Request, is_split: bool) -> Result<HttpRe
     let node = &request.node;
     let name = &request.path[0];
     let state = match read_parameters(&request.http, "?at=KEY to split, or ?id=ID to wait")? {
-        HandOverParameters { id: Some(id), .. } => node.await_hand_over(name, id).await?,
-        HandOverParameters { at, .. } if is_split => node.split_region(name, at.as_deref()).await?,
-        HandOverParameters { at: None, .. } => node.merge_region(name).await?,
+        HandOverParameters { id: Some(id), .. } => await_hand_over(node, name, id).await?,
+        HandOverParameters { at, .. } if is_split => {
+            split_region(node, name, at.as_deref()).await?
+        }
+        HandOverParameters { at: None, .. } => merge_region(node, name).await?,
         HandOverParameters { .. } => {
             return Err(Error::new(Code::InvalidArgument, "a merge takes no key; leave out `at`"));
         }
@@ -102,15 +111,15 @@ pub(super) async fn hand_over(request: Request, is_split: bool) -> Result<HttpRe
 }
 
 pub(super) async fn end_drain(request: Request) -> Result<HttpResponse> {
-    ok(&request.node.end_drain(parse_member_id(&request.path[0])?).await?)
+    ok(&operations::end_drain(&request.node, parse_member_id(&request.path[0])?).await?)
 }
 
 pub(super) async fn pause(request: Request) -> Result<HttpResponse> {
-    request.node.pause_driver(true).await?;
+    pause_driver(&request.node, true).await?;
     ok(&Done { done: "paused".into(), groups: None })
 }
 
 pub(super) async fn resume(request: Request) -> Result<HttpResponse> {
-    request.node.pause_driver(false).await?;
+    pause_driver(&request.node, false).await?;
     ok(&Done { done: "resumed".into(), groups: None })
 }

@@ -9,8 +9,8 @@ use super::{Request, ok, read_parameters};
 use crate::{
     answers::{Done, SagaRow, Sagas},
     base::error::{Code, Error, Result},
-    node::Shared,
-    saga::{self, json},
+    node::{Shared, extensions::sagas::last_saga_errors},
+    saga::{self, hosting::sagas_of, json},
 };
 
 /// The length of the list of ended sagas.
@@ -41,14 +41,14 @@ struct OrderArguments {
 /// Lists sagas that have not ended, or the last that have.
 pub(super) async fn list(request: Request) -> Result<HttpResponse> {
     let Request { node, http, path: [group, ..], .. } = request;
-    let sagas = node.sagas(&group)?;
+    let sagas = sagas_of(&node, &group)?;
     let ListArguments { stuck, ended, after, key } =
         read_parameters(&http, "?stuck=true&after=ID")?;
     let after = after.as_deref().map(json::read_id).transpose()?;
     let listed = if let Some(key) = key {
         sagas.with_key(&key).await?
     } else if ended {
-        sagas.last_ended(node.group(&group)?.log.replica(), ENDED_MAX).await
+        sagas.last_ended(node.catalog.group(&group)?.log.replica(), ENDED_MAX).await
     } else if stuck {
         sagas.stuck(after).await?
     } else {
@@ -62,7 +62,7 @@ pub(super) async fn list(request: Request) -> Result<HttpResponse> {
 
 async fn add_times_and_errors(node: &Arc<Shared>, name: &str, rows: &mut [SagaRow]) -> Result {
     let ids: Vec<_> = rows.iter().map(|row| json::read_id(&row.id)).collect::<Result<_>>()?;
-    let group = node.group(name)?;
+    let group = node.catalog.group(name)?;
     let all_times = saga::Sagas::times(group.log.replica(), ids.clone()).await;
     let now = group.log.status.voter_time().0;
     for (row, times) in rows.iter_mut().zip(all_times) {
@@ -71,7 +71,7 @@ async fn add_times_and_errors(node: &Arc<Shared>, name: &str, rows: &mut [SagaRo
         row.duration_ms = Some(times.ended_at.unwrap_or(now).saturating_sub(times.started_at));
     }
     if rows.iter().any(|row| row.standing == "under_way") {
-        for (row, error) in rows.iter_mut().zip(node.last_saga_errors(name, ids).await) {
+        for (row, error) in rows.iter_mut().zip(last_saga_errors(node, name, ids).await) {
             row.last_error = error;
         }
     }
@@ -81,7 +81,7 @@ async fn add_times_and_errors(node: &Arc<Shared>, name: &str, rows: &mut [SagaRo
 /// Returns the state of a saga and its steps, the requests in progress, and its log.
 pub(super) async fn show(request: Request) -> Result<HttpResponse> {
     let Request { node, path: [group, id, ..], .. } = request;
-    let sagas = node.sagas(&group)?;
+    let sagas = sagas_of(&node, &group)?;
     let shown = sagas.show(json::read_id(&id)?).await?;
     let mut details = json::shown(&shown, sagas.graph_of(&shown.log));
     add_times_and_errors(&node, &group, std::slice::from_mut(&mut details.row)).await?;
@@ -92,7 +92,7 @@ pub(super) async fn show(request: Request) -> Result<HttpResponse> {
 pub(super) async fn order(request: Request) -> Result<HttpResponse> {
     let caller = request.caller().clone();
     let Request { node, http, path: [group, id, order], .. } = request;
-    let sagas = node.sagas(&group)?;
+    let sagas = sagas_of(&node, &group)?;
     let id = json::read_id(&id)?;
     let wanted = "?reason=WHY, and &step=NAME to skip one";
     let OrderArguments { reason, step } = read_parameters(&http, wanted)?;

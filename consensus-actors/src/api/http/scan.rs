@@ -13,6 +13,7 @@ use crate::{
         error::{Code, Error, Result},
     },
     group::{calls::encoding::operation, named_call::NamedCall},
+    node::access::authorization::authorize,
     replicated::scan::ScanPlan,
 };
 
@@ -23,7 +24,7 @@ const EMPTY_KEY_BYTES: usize = 2;
 pub(super) async fn scan(request: Request) -> Result<HttpResponse> {
     let Request { node, path: [family, query, _], .. } = &request;
     let has_query = !query.is_empty();
-    node.authorize(request.caller(), family, "scan", false)?;
+    authorize(node, request.caller(), family, "scan", false)?;
     let groups = roots(node, family)?;
     if !groups[0].kind.has_keys {
         return Err(Error::new(
@@ -34,7 +35,7 @@ pub(super) async fn scan(request: Request) -> Result<HttpResponse> {
     let mut plan = ScanPlan::new(groups.iter().map(|group| group.sink()).collect());
     let arguments = apply_parameters(&request, has_query, &mut plan)?;
     if has_query {
-        node.authorize(request.caller(), family, query, false)?;
+        authorize(node, request.caller(), family, query, false)?;
         // The query is encoded as a call to the empty key, and then that key is cut off.
         let call = NamedCall {
             state: Some(""),

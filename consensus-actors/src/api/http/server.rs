@@ -46,17 +46,18 @@ pub(crate) fn serve(
     node: Arc<Shared>,
 ) -> io::Result<Server> {
     let tls = match node.security.tls.clone() {
-        Some(tls) if node.settings().serves_https() => {
+        Some(tls) if node.settings.current().serves_https() => {
             let mut config = tls.server_config(false);
             config.alpn_protocols = vec![b"http/1.1".to_vec()];
             Some((tls, TlsAcceptor::from(Arc::new(config))))
         }
         Some(_) | None => None,
     };
-    let hosts = Arc::new(origin::Hosts(node.http_hosts()));
+    let hosts = Arc::new(origin::Hosts(node.settings.http_hosts()));
     let permits = web::Data::new(HttpConnections::new(connections));
     let workers = node
-        .settings()
+        .settings
+        .current()
         .find(&HTTP_WORKERS)
         .map_or_else(default_workers, |workers| workers as usize);
     let data = AppData { node, hosts, permits: permits.clone() };

@@ -19,7 +19,7 @@ pub(super) async fn take(request: Request) -> Result<HttpResponse> {
     // One at a time, since each may need memory for a copy of its state.
     for name in local_names(&node, &group)? {
         let taken = async {
-            let group = node.group(&name)?;
+            let group = node.catalog.group(&name)?;
             // Under PBFT a snapshot needs a quorum. Without one, this read fails at its deadline.
             if group.log.status.byzantine().is_some() {
                 group.read_index().await?;
@@ -42,6 +42,7 @@ pub(super) async fn list(request: Request) -> Result<HttpResponse> {
     let Request { node, path: [group, ..], .. } = request;
     let results = local_names(&node, &group)?.into_iter().map(|name| {
         let snapshots = node
+            .catalog
             .group(&name)
             .map(|group| group.log.status.snapshots().iter().map(describe_snapshot).collect());
         (name, snapshots.map(|all| Snapshots { snapshots: all }))

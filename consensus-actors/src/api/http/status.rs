@@ -8,9 +8,10 @@ use crate::{
     api::findings::{Findings, cluster::Cluster},
     base::error::Result,
     node::{
-        health::{diagnosis, status::describe_node},
+        health::{diagnosis, overview, readiness::unready_reason, status::describe_node},
         membership::list::describe_members,
     },
+    saga::hosting::sagas_of,
 };
 
 /// Answers as long as the process handles requests.
@@ -24,7 +25,7 @@ pub(super) async fn readyz(request: Request) -> Result<HttpResponse> {
     let Request { node, http, .. } = request;
     let arguments = super::url_arguments(&http).unwrap_or_default();
     let only = arguments.iter().find(|(name, _)| name == "group").map(|(_, group)| group.as_str());
-    let (mut response, text) = match node.unready_reason(only) {
+    let (mut response, text) = match unready_reason(&node, only) {
         None => (HttpResponse::Ok(), "ok\n".to_owned()),
         Some(reason) => (HttpResponse::ServiceUnavailable(), format!("not ready: {reason}\n")),
     };
@@ -49,7 +50,7 @@ pub(super) async fn findings(request: Request) -> Result<HttpResponse> {
     for group in answer.nodes[0].groups.iter().filter(|group| group.sagas && group.leader.is_some())
     {
         // If the group does not answer, another finding says so.
-        let stuck = async { request.node.sagas(&group.name)?.stuck(None).await }.await;
+        let stuck = async { sagas_of(&request.node, &group.name)?.stuck(None).await }.await;
         for saga in stuck.iter().flatten() {
             found.add_stuck_saga(&group.name, &format!("{:032x}", saga.id.0));
         }
@@ -68,7 +69,7 @@ struct OverviewParameters {
 pub(super) async fn overview(request: Request) -> Result<HttpResponse> {
     let OverviewParameters { group, peers } =
         super::read_parameters(&request.http, "?group=NAME&peers=false")?;
-    let overview = request.node.overview(&group, peers != Some(false)).await;
+    let overview = overview::overview(&request.node, &group, peers != Some(false)).await;
     Ok(HttpResponse::Ok().json(Overview {
         caller: request.caller().name.clone(),
         role: request.caller().role.to_string(),
@@ -80,7 +81,7 @@ pub(super) async fn overview(request: Request) -> Result<HttpResponse> {
 /// Returns the effective settings and their sources.
 pub(super) async fn config(request: Request) -> Result<HttpResponse> {
     let Request { node, .. } = request;
-    ok(&node.settings().shown())
+    ok(&node.settings.current().shown())
 }
 
 pub(super) async fn members(request: Request) -> Result<HttpResponse> {
@@ -97,7 +98,7 @@ pub(super) async fn groups(request: Request) -> Result<HttpResponse> {
 /// Returns the commands and queries of a group, with their arguments, and the level of each query.
 pub(super) async fn group(request: Request) -> Result<HttpResponse> {
     let Request { node, path: [name, ..], .. } = request;
-    let group = node.group_or_family(&name)?;
+    let group = node.catalog.group_or_family(&name)?;
     let interface = group.kind.state.interface;
     let describe = |operations: &[consensus_core::Operation],
                     are_queries: bool|
@@ -126,8 +127,8 @@ pub(super) async fn group(request: Request) -> Result<HttpResponse> {
             .filter(|command| !group.kind.state.effects.internal.contains(&&*command.name))
             .collect(),
         queries: describe(interface.queries, true),
-        keyed: node.is_family(&name),
+        keyed: node.catalog.is_family(&name),
         members: changes::member_roles(group.as_ref()),
-        deadline_ms: node.deadline_of(&name).as_millis() as u64,
+        deadline_ms: node.settings.deadline_of(&name).as_millis() as u64,
     })
 }

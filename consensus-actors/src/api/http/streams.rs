@@ -29,6 +29,7 @@ use crate::{
         named_call::NamedCall,
         streams::{Plan, Subscription, Topic, without_streams},
     },
+    node::access::authorization::authorize,
     replicated::streams::{Subscribing, watch_plan},
 };
 
@@ -114,7 +115,7 @@ fn authorize_reader(request: &Request, operation: &str) -> Result<Check> {
     let group = request.path[0].clone();
     let operation = operation.to_owned();
     let check =
-        move || node.authorize(&auth::authenticate(&node, &http)?, &group, &operation, false);
+        move || authorize(&node, &auth::authenticate(&node, &http)?, &group, &operation, false);
     check()?;
     Ok(Box::new(check))
 }

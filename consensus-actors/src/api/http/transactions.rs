@@ -14,13 +14,15 @@ use super::{Request, deadline, header, ok, read_parameters};
 use crate::{
     answers::{Done, OpenTransaction, Replies, Transactions},
     base::{
-        arguments,
-        arguments::Arguments,
+        arguments::{self, Arguments},
         duration::IntoDuration,
         error::{Code, Error, Result},
     },
     group::{calls::encoding::idempotency_key, named_call::NamedCall},
-    node::Shared,
+    node::{
+        Shared, access::authorization::authorize, health::open_transactions::open_transactions,
+        regions::summary::describe_regions,
+    },
     transactions,
 };
 
@@ -82,10 +84,10 @@ pub(super) async fn run(request: Request) -> Result<HttpResponse> {
         };
         let named =
             NamedCall { state, name: &requested.call, arguments, eventual: Default::default() };
-        let call = node.group_of(&requested.group, state).and_then(|group| {
+        let call = node.catalog.group_of(&requested.group, state).and_then(|group| {
             let is_command =
                 group.kind.state.interface.queries.iter().all(|query| query.name != requested.call);
-            node.authorize(&caller, &requested.group, &requested.call, is_command)?;
+            authorize(&node, &caller, &requested.group, &requested.call, is_command)?;
             group
                 .transaction_call(named)
                 .map(|ask| transactions::PlannedCall::Group { sink: group.sink(), ask })
@@ -119,7 +121,7 @@ struct ListArguments {
 pub(super) async fn list(request: Request) -> Result<HttpResponse> {
     let Request { node, http, .. } = &request;
     let ListArguments { all } = read_parameters(http, "?all=true, or no parameters")?;
-    let mut found = node.open_transactions(None).await;
+    let mut found = open_transactions(node, None).await;
     found.retain(|transaction| all || Duration::from_millis(transaction.age_ms) >= USUAL_AGE);
     answer_with(&request, found)
 }
@@ -127,13 +129,13 @@ pub(super) async fn list(request: Request) -> Result<HttpResponse> {
 fn answer_with(request: &Request, mut transactions: Vec<OpenTransaction>) -> Result<HttpResponse> {
     for OpenTransaction { group, locks, .. } in &mut transactions {
         if let Some(locks) = locks
-            && request.node.authorize(request.caller(), group, "scan", false).is_err()
+            && authorize(&request.node, request.caller(), group, "scan", false).is_err()
         {
             locks.keys.clear();
         }
     }
     let unlisted_regions =
-        request.node.describe_regions(None).families.iter().map(|family| family.leaderless).sum();
+        describe_regions(&request.node, None).families.iter().map(|family| family.leaderless).sum();
     ok(&Transactions { transactions, unlisted_regions })
 }
 
@@ -145,7 +147,7 @@ fn read_id(text: &str) -> Result<TransactionId> {
 
 async fn find_one(node: &Arc<Shared>, id: &str) -> Result<(TransactionId, Vec<OpenTransaction>)> {
     let id = read_id(id)?;
-    let found = node.open_transactions(Some(&id.to_string())).await;
+    let found = open_transactions(node, Some(&id.to_string())).await;
     if found.is_empty() {
         let message = format!(
             "no group on this node has an unfinished transaction {id}; it is finished, or it has \

@@ -37,13 +37,10 @@ use super::{
     routes::{RESERVED, ROUTES, is_reserved},
 };
 use crate::{
-    base::{
-        error::{Code, Error, Result},
-        sync::lock,
-    },
+    base::error::{Code, Error, Result},
     group::replica::Inbox,
     net::access::Role,
-    node::{Node, Shared},
+    node::{Node, Shared, extensions::routes::RouteSource},
     telemetry::trace::in_span,
     transactions::panic_guard::catch_panic,
 };
@@ -64,6 +61,8 @@ struct PathRoutes {
 
 type AddData = Box<dyn Fn(Resource) -> Resource>;
 type AddRoutes = Arc<dyn Fn(&mut Routes) + Send + Sync>;
+
+impl RouteSource for AddRoutes {}
 
 impl Routes {
     /// Adds a route for callers with at least this role. With `None`, it needs no credentials.
@@ -170,13 +169,13 @@ impl Node {
             })?;
             earlier.push(pattern);
         }
-        lock(&self.shared.routes).push(Box::new(add));
+        self.shared.routes.add(Box::new(add));
         Ok(())
     }
 }
 
 fn added(node: &Shared) -> Vec<AddRoutes> {
-    lock(&node.routes).iter().filter_map(|routes| routes.downcast_ref().cloned()).collect()
+    node.routes.all()
 }
 
 /// Checks that requests can reach the routes of a path. Returns its pattern.
@@ -367,7 +366,7 @@ impl Service<actix_http::Request> for Router {
             return self.framework.call(request);
         }
         let (application, built) = &*self.program.borrow();
-        if lock(&self.data.node.routes).len() <= *built {
+        if self.data.node.routes.count() <= *built {
             return application.call(request);
         }
         let data = self.data.clone();

@@ -36,6 +36,25 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 #[derive(Default)]
 pub(crate) struct Pins(Mutex<SortedMap<u64, Pinned>>);
 
+impl Pins {
+    /// Returns the next piece of a copy that this node keeps for a peer.
+    async fn read(&self, attempt: u64, name: String) -> Answer {
+        // The copy is taken out and put back, so that the lock is not held while a worker reads.
+        let copy = lock(&self.0).get_mut(&attempt).and_then(|pinned| pinned.copies.remove(&name));
+        let mut copy = copy.ok_or("its leader no longer has the copy; try again")?;
+        let piece = copy.next_piece().await.map_err(|error| error.to_string())?;
+        if let Some(pinned) = lock(&self.0).get_mut(&attempt) {
+            pinned.used_at = Instant::now();
+            pinned.copies.insert(name, copy);
+        }
+        Ok(piece)
+    }
+
+    fn drop_copies(&self, attempt: u64) {
+        lock(&self.0).remove(&attempt);
+    }
+}
+
 /// The copies of one attempt.
 struct Pinned {
     /// The time of the last request.
@@ -182,135 +201,115 @@ impl Drop for LocalCopy {
     }
 }
 
-impl Shared {
-    /// Copies each group at its index. Returns `None` if a transaction is in doubt, or a group has
-    /// gone on.
-    pub(in crate::node) async fn copy_everywhere(
-        self: &Arc<Self>,
-        groups: impl Iterator<Item = (&Arc<Group>, Index)>,
-    ) -> Option<Vec<CopiedGroup>> {
-        let mut by_node = SortedMap::<NodeId, Vec<_>>::new();
-        for (group, index) in groups {
-            let node = if group.is_placed() { group.status().1.leader? } else { self.id };
-            by_node.entry(node).or_default().push((group.name.clone(), index));
-        }
-        let requests = by_node.into_iter().map(|(node, wanted)| self.copy_on(node, wanted));
-        let answers = runtime::join_all(requests).await.into_iter().collect::<Option<Vec<_>>>()?;
-        let mut copies = Vec::from_iter(answers.into_iter().flatten());
-        copies.sort_unstable_by(|left, right| left.name.cmp(&right.name));
-        Some(copies)
+/// Copies each group at its index. Returns `None` if a transaction is in doubt, or a group has
+/// gone on.
+pub(in crate::node) async fn copy_everywhere(
+    node: &Arc<Shared>,
+    groups: impl Iterator<Item = (&Arc<Group>, Index)>,
+) -> Option<Vec<CopiedGroup>> {
+    let mut by_node = SortedMap::<NodeId, Vec<_>>::new();
+    for (group, index) in groups {
+        let holder = if group.is_placed() { group.status().1.leader? } else { node.id };
+        by_node.entry(holder).or_default().push((group.name.clone(), index));
     }
+    let requests = by_node.into_iter().map(|(holder, wanted)| copy_on(node, holder, wanted));
+    let answers = runtime::join_all(requests).await.into_iter().collect::<Option<Vec<_>>>()?;
+    let mut copies = Vec::from_iter(answers.into_iter().flatten());
+    copies.sort_unstable_by(|left, right| left.name.cmp(&right.name));
+    Some(copies)
+}
 
-    /// Has this node or a peer copy the `wanted` groups at their indexes.
-    async fn copy_on(
-        self: &Arc<Self>,
-        node: NodeId,
-        wanted: Vec<(String, Index)>,
-    ) -> Option<Vec<CopiedGroup>> {
-        let states = if node == self.id {
-            self.copy_here(&wanted).await?.into_iter().map(PendingState::Local).collect()
-        } else {
-            RemoteCopies::make(Arc::clone(self), node, &wanted).await?
+/// Has this node or a peer copy the `wanted` groups at their indexes.
+async fn copy_on(
+    node: &Arc<Shared>,
+    holder: NodeId,
+    wanted: Vec<(String, Index)>,
+) -> Option<Vec<CopiedGroup>> {
+    let states = if holder == node.id {
+        copy_here(node, &wanted).await?.into_iter().map(PendingState::Local).collect()
+    } else {
+        RemoteCopies::make(Arc::clone(node), holder, &wanted).await?
+    };
+    let copies = wanted.into_iter().zip(states);
+    Some(copies.map(|((name, index), state)| CopiedGroup { name, index, state }).collect())
+}
+
+/// Copies groups from this node's replicas. Returns `None` if a transaction is in doubt, or a
+/// group cannot be copied at its index.
+async fn copy_here(node: &Shared, wanted: &[(String, Index)]) -> Option<Vec<LocalCopy>> {
+    let groups: Vec<_> =
+        wanted.iter().map(|(name, _)| node.groups.find(name)).collect::<Option<_>>()?;
+    // All groups are asked before the first answer is awaited.
+    let reports = Vec::from_iter(groups.iter().map(|group| group.transactions()));
+    for report in reports {
+        let unfinished = report.await.ok()?.unfinished;
+        let is_in_doubt = unfinished
+            .iter()
+            .any(|transaction| matches!(transaction.waits_for, WaitsFor::Decision { .. }));
+        if is_in_doubt {
+            return None;
+        }
+    }
+    let mut states = Vec::new();
+    for (group, (_, index)) in groups.iter().zip(wanted) {
+        // The data of an eventual group is not in its log's state, so commands add it.
+        let additions = match group.eventual() {
+            Some(data) => seed_commands(&data.records().await?),
+            None => Vec::new(),
         };
-        let copies = wanted.into_iter().zip(states);
-        Some(copies.map(|((name, index), state)| CopiedGroup { name, index, state }).collect())
+        let copy = group.log.replica().copy_at(*index, additions).await.ok()?;
+        states.push(LocalCopy::new(node, copy).ok()?);
     }
+    Some(states)
+}
 
-    /// Copies groups from this node's replicas. Returns `None` if a transaction is in doubt, or a
-    /// group cannot be copied at its index.
-    async fn copy_here(&self, wanted: &[(String, Index)]) -> Option<Vec<LocalCopy>> {
-        let groups: Vec<_> =
-            wanted.iter().map(|(name, _)| self.groups.find(name)).collect::<Option<_>>()?;
-        // All groups are asked before the first answer is awaited.
-        let reports = Vec::from_iter(groups.iter().map(|group| group.transactions()));
-        for report in reports {
-            let unfinished = report.await.ok()?.unfinished;
-            let is_in_doubt = unfinished
-                .iter()
-                .any(|transaction| matches!(transaction.waits_for, WaitsFor::Decision { .. }));
-            if is_in_doubt {
-                return None;
-            }
+/// Answers the request of a peer.
+pub(in crate::node) async fn serve_copies(
+    node: Arc<Shared>,
+    attempt: u64,
+    request: CopyRequest,
+) -> Answer {
+    match request {
+        CopyRequest::Make(peer, wanted) => {
+            let states = copy_here(&node, &wanted).await.ok_or("a region has gone on")?;
+            let copies = wanted.into_iter().map(|(name, _)| name).zip(states).collect();
+            let pinned = Pinned { used_at: Instant::now(), copies };
+            lock(&node.backup_peers.pins.0).insert(attempt, pinned);
+            runtime::spawn(drop_copies_when_abandoned(node, peer, attempt));
         }
-        let mut states = Vec::new();
-        for (group, (_, index)) in groups.iter().zip(wanted) {
-            // The data of an eventual group is not in its log's state, so commands add it.
-            let additions = match group.eventual() {
-                Some(data) => seed_commands(&data.records().await?),
-                None => Vec::new(),
-            };
-            let copy = group.log.replica().copy_at(*index, additions).await.ok()?;
-            states.push(LocalCopy::new(self, copy).ok()?);
-        }
-        Some(states)
+        CopyRequest::Read(name) => return node.backup_peers.pins.read(attempt, name).await,
+        CopyRequest::Drop => node.backup_peers.pins.drop_copies(attempt),
     }
+    // Only the answer to `Read` has content.
+    Ok((0, Bytes::new()))
+}
 
-    /// Answers the request of a peer.
-    pub(in crate::node) async fn serve_copies(
-        self: Arc<Self>,
-        attempt: u64,
-        request: CopyRequest,
-    ) -> Answer {
-        match request {
-            CopyRequest::Make(peer, wanted) => {
-                let states = self.copy_here(&wanted).await.ok_or("a region has gone on")?;
-                let copies = wanted.into_iter().map(|(name, _)| name).zip(states).collect();
-                let pinned = Pinned { used_at: Instant::now(), copies };
-                lock(&self.backup_peers.pins.0).insert(attempt, pinned);
-                runtime::spawn(self.drop_copies_when_abandoned(peer, attempt));
-            }
-            CopyRequest::Read(name) => return self.read_pinned(attempt, name).await,
-            CopyRequest::Drop => self.drop_copies(attempt),
-        }
-        // Only the answer to `Read` has content.
-        Ok((0, Bytes::new()))
+/// Drops the copies of an attempt once `peer` is down, or has long not asked for them.
+async fn drop_copies_when_abandoned(node: Arc<Shared>, peer: NodeId, attempt: u64) {
+    let is_used = || {
+        let pins = lock(&node.backup_peers.pins.0);
+        pins.get(&attempt).is_some_and(|pinned| pinned.used_at.elapsed() < TIME_LIMIT)
+    };
+    while is_used() && node.identity.is_up(peer) {
+        sleep(CHECK_EVERY).await;
     }
+    node.backup_peers.pins.drop_copies(attempt);
+}
 
-    /// Returns the next piece of a copy that this node keeps for a peer.
-    async fn read_pinned(&self, attempt: u64, name: String) -> Answer {
-        let pins = &self.backup_peers.pins.0;
-        // The copy is taken out and put back, so that the lock is not held while a worker reads.
-        let copy = lock(pins).get_mut(&attempt).and_then(|pinned| pinned.copies.remove(&name));
-        let mut copy = copy.ok_or("its leader no longer has the copy; try again")?;
-        let piece = copy.next_piece().await.map_err(|error| error.to_string())?;
-        if let Some(pinned) = lock(pins).get_mut(&attempt) {
-            pinned.used_at = Instant::now();
-            pinned.copies.insert(name, copy);
-        }
-        Ok(piece)
-    }
-
-    /// Drops the copies of an attempt once `peer` is down, or has long not asked for them.
-    async fn drop_copies_when_abandoned(self: Arc<Self>, peer: NodeId, attempt: u64) {
-        let is_used = || {
-            let pins = lock(&self.backup_peers.pins.0);
-            pins.get(&attempt).is_some_and(|pinned| pinned.used_at.elapsed() < TIME_LIMIT)
-        };
-        while is_used() && self.identity.is_up(peer) {
+async fn ask_for_copies(node: &Shared, peer: NodeId, attempt: u64, request: CopyRequest) -> Answer {
+    let began = Instant::now();
+    let question = Question::Copies(attempt, request);
+    let lost = async {
+        while began.elapsed() < TIME_LIMIT && node.identity.is_up(peer) {
             sleep(CHECK_EVERY).await;
         }
-        self.drop_copies(attempt);
-    }
-
-    fn drop_copies(&self, attempt: u64) {
-        lock(&self.backup_peers.pins.0).remove(&attempt);
-    }
-
-    async fn ask_for_copies(&self, peer: NodeId, attempt: u64, request: CopyRequest) -> Answer {
-        let began = Instant::now();
-        let question = Question::Copies(attempt, request);
-        let lost = async {
-            while began.elapsed() < TIME_LIMIT && self.identity.is_up(peer) {
-                sleep(CHECK_EVERY).await;
-            }
-        };
-        let answer = tokio::select! {
-            biased;
-            answer = self.questions.ask(peer, &question) => answer,
-            () = lost => None,
-        };
-        answer.ok_or_else(|| format!("{peer} does not answer; try again"))?
-    }
+    };
+    let answer = tokio::select! {
+        biased;
+        answer = node.questions.ask(peer, &question) => answer,
+        () = lost => None,
+    };
+    answer.ok_or_else(|| format!("{peer} does not answer; try again"))?
 }
 
 /// The copies that a peer keeps until this is dropped.
@@ -337,7 +336,7 @@ impl RemoteCopies {
     }
 
     async fn ask(&self, request: CopyRequest) -> Answer {
-        self.node.ask_for_copies(self.peer, self.attempt, request).await
+        ask_for_copies(&self.node, self.peer, self.attempt, request).await
     }
 }
 
@@ -346,7 +345,7 @@ impl Drop for RemoteCopies {
         let Self { peer, attempt, .. } = *self;
         let node = Arc::clone(&self.node);
         self.node.thread.spawn(async move {
-            node.ask_for_copies(peer, attempt, CopyRequest::Drop).await.ok();
+            ask_for_copies(&node, peer, attempt, CopyRequest::Drop).await.ok();
         });
     }
 }

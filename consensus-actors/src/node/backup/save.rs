@@ -17,7 +17,7 @@ use tokio::{
 };
 
 use super::{
-    copies::{CopiedGroup, PendingState},
+    copies::{CopiedGroup, PendingState, copy_everywhere},
     peers::BackupPeers,
 };
 use crate::{
@@ -26,6 +26,8 @@ use crate::{
     node::{
         Shared,
         data_directory::family_file::read_families,
+        decisions::{acceptor_sets::present_acceptors, calls::decide},
+        directory::{upkeep::await_directory, why_group_cannot_begin},
         seed::{
             format::{Header, Part, Writer},
             spans::Spans,
@@ -87,215 +89,206 @@ fn is_new_family(group: &Group) -> bool {
     group.family.is_some() && !group.is_placed() && !group.has_replica()
 }
 
-impl Shared {
-    /// Copies all groups at one cut, and reads the decisions. Writes are held back for at most
-    /// `pause_max` at a time.
-    pub(crate) async fn backup(self: Arc<Self>, pause_max: Duration) -> Result<Backup> {
-        let limit = self.backup_peers.pause_max();
-        if pause_max > limit {
-            return Err(Error::new(
-                Code::InvalidArgument,
-                format!("a pause may take {limit:?} at most"),
-            ));
-        }
-        self.check_membership()?;
-        if self.is_starting() {
-            return Err(Error::new(
-                Code::Starting,
-                "the node may host more groups soon; try again",
-            ));
-        }
-        let _turn = self.backup_peers.turn.lock().await;
-        let directory = self.directory_for_backup().await;
-        let groups = self.groups_to_save(&directory);
-        for (name, group) in &groups {
-            self.check_group(name, group)?;
-        }
-        pull_eventual_data(&groups).await?;
-        check_room_for_records(&groups, &*self.surroundings.platform).await?;
-        let (states, Spans { sharded, splits, .. }) = self.find_cut(&directory, pause_max).await?;
-        let time = self.surroundings.clocks.wall().0;
+/// Copies all groups at one cut, and reads the decisions. Writes are held back for at most
+/// `pause_max` at a time.
+pub(crate) async fn backup(node: Arc<Shared>, pause_max: Duration) -> Result<Backup> {
+    let limit = node.backup_peers.pause_max();
+    if pause_max > limit {
+        return Err(Error::new(
+            Code::InvalidArgument,
+            format!("a pause may take {limit:?} at most"),
+        ));
+    }
+    node.check_membership()?;
+    if node.catalog.is_starting() {
+        return Err(Error::new(Code::Starting, "the node may host more groups soon; try again"));
+    }
+    let _turn = node.backup_peers.turn.lock().await;
+    let directory = directory_for_backup(&node).await;
+    let groups = groups_to_save(&node, &directory);
+    for (name, group) in &groups {
+        check_group(&node, name, group)?;
+    }
+    pull_eventual_data(&groups).await?;
+    check_room_for_records(&groups, &*node.surroundings.platform).await?;
+    let (states, Spans { sharded, splits, .. }) = find_cut(&node, &directory, pause_max).await?;
+    let time = node.surroundings.clocks.wall().0;
 
-        // Decisions never change. They are read after the cut, so no state knows a missing one.
-        let inventory = self.backup_peers.inventory(&self.present_acceptors()).await;
-        if !inventory.groups.is_subset(&self.identity.peer_table.groups()) {
-            return Err(refusal("a peer hosts more groups; ask a node that hosts all of them"));
-        }
-        let mut warnings = Vec::new();
-        for peer in &inventory.silent {
-            warnings.push(format!("{peer} has not listed its groups and decisions"));
-        }
-        if inventory.lacks_acceptors {
-            warnings.push("decisions may be missing: too few acceptors have listed theirs".into());
-        }
-        let mut decisions =
-            self.seed.as_ref().map(|seed| seed.decisions.clone()).unwrap_or_default();
-        let names = Vec::from_iter(inventory.decisions);
-        if let Err(error) = self.read_decisions(&names, &mut decisions).await {
-            warnings.push(format!("decisions are missing: {error}"));
-        }
-        let header = Header {
-            cluster: self.cluster.to_string(),
-            time,
-            groups: states.len(),
-            index_max: states.iter().map(|copy| copy.index.0).max().unwrap_or_default(),
-            families: read_families(&self.data())?,
-            sharded,
-            splits,
-            key_epoch: self.identity.auth.as_ref().map(|auth| auth.keys.keyring.epoch()),
-            warnings,
+    // Decisions never change. They are read after the cut, so no state knows a missing one.
+    let inventory = node.backup_peers.inventory(&present_acceptors(&node)).await;
+    if !inventory.groups.is_subset(&node.identity.peer_table.groups()) {
+        return Err(refusal("a peer hosts more groups; ask a node that hosts all of them"));
+    }
+    let mut warnings = Vec::new();
+    for peer in &inventory.silent {
+        warnings.push(format!("{peer} has not listed its groups and decisions"));
+    }
+    if inventory.lacks_acceptors {
+        warnings.push("decisions may be missing: too few acceptors have listed theirs".into());
+    }
+    let mut decisions = node.seed.as_ref().map(|seed| seed.decisions.clone()).unwrap_or_default();
+    let names = Vec::from_iter(inventory.decisions);
+    if let Err(error) = read_decisions(&node, &names, &mut decisions).await {
+        warnings.push(format!("decisions are missing: {error}"));
+    }
+    let header = Header {
+        cluster: node.cluster.to_string(),
+        time,
+        groups: states.len(),
+        index_max: states.iter().map(|copy| copy.index.0).max().unwrap_or_default(),
+        families: read_families(&node.data())?,
+        sharded,
+        splits,
+        key_epoch: node.identity.auth.as_ref().map(|auth| auth.keys.keyring.epoch()),
+        warnings,
+    };
+    Ok(Backup { header, states, decisions })
+}
+
+/// Refuses the backup early if a group could not be copied.
+fn check_group(node: &Shared, name: &str, group: &Group) -> Result {
+    // A region is copied by its leader, so its replica on this node does not matter.
+    let is_stopped = group.log.status.is_stopped() && !group.is_placed();
+    if is_stopped || group.status().1.membership.is_witness(node.id) {
+        return Err(refusal(format!("this node has no current state of {name:?}; ask another")));
+    }
+    if group.transaction_status().1.is_some_and(|age| age > IN_DOUBT_MAX) {
+        return Err(refusal(format!("a transaction is in doubt in {name:?}; see `tx list`")));
+    }
+    Ok(())
+}
+
+/// Returns whether a group has not begun, as far as this node knows. The directory knows better.
+fn seems_new(node: &Shared, group: &Group) -> bool {
+    let id = GroupId::named(&group.name);
+    let is_restored = node.seed.as_ref().is_some_and(|seed| seed.groups.contains(&id));
+    is_new_family(group) || (!is_restored && why_group_cannot_begin(node, &group.name).is_some())
+}
+
+/// Reads the directory if there are regions or new groups. Its local state may be too old.
+async fn directory_for_backup(node: &Shared) -> Arc<Directory> {
+    let is_needed =
+        node.groups.all().values().any(|group| group.is_placed() || seems_new(node, group));
+    if !is_needed {
+        return Arc::default();
+    }
+    let Some(directory) = &node.directory else { return Arc::default() };
+    await_directory(node, Instant::now() + DIRECTORY_WAIT).await;
+    directory.current_state().await.map(Into::into).unwrap_or_default()
+}
+
+/// Returns the groups that belong in the backup. `first` is the directory at its start.
+///
+/// The new regions of splits that are not decided are left out, and so are groups that have no
+/// data yet. A merged region stays in, since it may have decisions.
+fn groups_to_save(node: &Shared, first: &Directory) -> Groups {
+    let local = node.directory.as_ref().and_then(|directory| directory.state()).unwrap_or_default();
+    let mut groups = node.groups.all();
+    groups.retain(|name, group| {
+        let id = GroupId::named(name);
+        let has_had_keys = |state: &Directory| {
+            state.regions().regions.get(&id).is_some_and(|region| region.keys.epoch > 0)
         };
-        Ok(Backup { header, states, decisions })
-    }
-
-    /// Refuses the backup early if a group could not be copied.
-    fn check_group(&self, name: &str, group: &Group) -> Result {
-        // A region is copied by its leader, so its replica on this node does not matter.
-        let is_stopped = group.log.status.is_stopped() && !group.is_placed();
-        if is_stopped || group.status().1.membership.is_witness(self.id) {
-            return Err(refusal(format!(
-                "this node has no current state of {name:?}; ask another"
-            )));
+        let is_undecided = !group.is_routed() && !has_had_keys(first) && !has_had_keys(&local);
+        if is_undecided {
+            return false;
         }
-        if group.transaction_status().1.is_some_and(|age| age > IN_DOUBT_MAX) {
-            return Err(refusal(format!("a transaction is in doubt in {name:?}; see `tx list`")));
-        }
-        Ok(())
-    }
+        let family = group.family.as_ref();
+        let is_founded = |state: &Directory| {
+            state.origin(id).is_some()
+                || family.is_some_and(|family| state.regions().has_family(&family.name))
+        };
+        let has_no_data = seems_new(node, group)
+            && first.is_complete()
+            && !is_founded(first)
+            && !is_founded(&local);
+        !has_no_data
+    });
+    groups
+}
 
-    /// Returns whether a group has not begun, as far as this node knows. The directory knows better.
-    fn seems_new(&self, group: &Group) -> bool {
-        let id = GroupId::named(&group.name);
-        let is_restored = self.seed.as_ref().is_some_and(|seed| seed.groups.contains(&id));
-        is_new_family(group) || (!is_restored && self.why_group_cannot_begin(&group.name).is_some())
-    }
-
-    /// Reads the directory if there are regions or new groups. Its local state may be too old.
-    async fn directory_for_backup(&self) -> Arc<Directory> {
-        let is_needed =
-            self.groups.all().values().any(|group| group.is_placed() || self.seems_new(group));
-        if !is_needed {
-            return Arc::default();
-        }
-        let Some(directory) = &self.directory else { return Arc::default() };
-        self.await_directory(Instant::now() + DIRECTORY_WAIT).await;
-        directory.current_state().await.map(Into::into).unwrap_or_default()
-    }
-
-    /// Returns the groups that belong in the backup. `first` is the directory at its start.
-    ///
-    /// The new regions of splits that are not decided are left out, and so are groups that have no
-    /// data yet. A merged region stays in, since it may have decisions.
-    fn groups_to_save(&self, first: &Directory) -> Groups {
-        let local =
-            self.directory.as_ref().and_then(|directory| directory.state()).unwrap_or_default();
-        let mut groups = self.groups.all();
-        groups.retain(|name, group| {
-            let id = GroupId::named(name);
-            let has_had_keys = |state: &Directory| {
-                state.regions().regions.get(&id).is_some_and(|region| region.keys.epoch > 0)
-            };
-            let is_undecided = !group.is_routed() && !has_had_keys(first) && !has_had_keys(&local);
-            if is_undecided {
-                return false;
+/// Reads the index of each group, and the span of each region.
+async fn read_groups(node: &Shared, directory: &Directory) -> Result<Vec<GroupReading>> {
+    let reads =
+        groups_to_save(node, directory).into_values().map(async |group| {
+            match read_group(&group).await {
+                Ok(reading) => Ok(Some(reading)),
+                Err(_) if node.groups.is_deleted(GroupId::named(&group.name)) => Ok(None),
+                Err(error) => Err(error.with_outcome(Outcome::NotApplied)),
             }
-            let family = group.family.as_ref();
-            let is_founded = |state: &Directory| {
-                state.origin(id).is_some()
-                    || family.is_some_and(|family| state.regions().has_family(&family.name))
-            };
-            let has_no_data = self.seems_new(group)
-                && first.is_complete()
-                && !is_founded(first)
-                && !is_founded(&local);
-            !has_no_data
         });
-        groups
-    }
+    Ok(join_all(reads).await?.into_iter().flatten().collect())
+}
 
-    /// Reads the index of each group, and the span of each region.
-    async fn read_groups(&self, directory: &Directory) -> Result<Vec<GroupReading>> {
-        let reads =
-            self.groups_to_save(directory).into_values().map(async |group| {
-                match read_group(&group).await {
-                    Ok(reading) => Ok(Some(reading)),
-                    Err(_) if self.groups.is_deleted(GroupId::named(&group.name)) => Ok(None),
-                    Err(error) => Err(error.with_outcome(Outcome::NotApplied)),
-                }
-            });
-        Ok(join_all(reads).await?.into_iter().flatten().collect())
-    }
+/// Returns the spans of the regions, or `None` if keys have moved to one that was not read.
+fn spans_of(node: &Shared, readings: &[GroupReading]) -> Option<Spans> {
+    let file =
+        node.directory.as_ref().map(|directory| directory.regions.file()).unwrap_or_default();
+    let claims = readings
+        .iter()
+        .filter(|reading| reading.group.is_placed())
+        .map(|reading| (reading.group.name.clone(), reading.ownership.clone().into()))
+        .collect();
+    // The copies are from one moment, so the map knows no move that they lack.
+    let spans = Spans::new(&file.families, &file.splits, claims, &RegionMap::default());
+    spans.gaps.is_empty().then_some(spans)
+}
 
-    /// Returns the spans of the regions, or `None` if keys have moved to one that was not read.
-    fn spans_of(&self, readings: &[GroupReading]) -> Option<Spans> {
-        let file =
-            self.directory.as_ref().map(|directory| directory.regions.file()).unwrap_or_default();
-        let claims = readings
-            .iter()
-            .filter(|reading| reading.group.is_placed())
-            .map(|reading| (reading.group.name.clone(), reading.ownership.clone().into()))
-            .collect();
-        // The copies are from one moment, so the map knows no move that they lack.
-        let spans = Spans::new(&file.families, &file.splits, claims, &RegionMap::default());
-        spans.gaps.is_empty().then_some(spans)
+/// Pauses writes, reads all groups until two rounds agree, and copies them at these indexes.
+async fn find_cut(
+    node: &Arc<Shared>,
+    directory: &Directory,
+    pause_max: Duration,
+) -> Result<(Vec<CopiedGroup>, Spans)> {
+    // Nodes that have just paused refuse to do so again. By the second attempt all accept.
+    for delay in [Duration::ZERO, pause_max * INTERVAL_FACTOR] {
+        sleep(delay).await;
+        // If a group has no leader, this fails before any write is delayed.
+        let mut before = read_groups(node, directory).await?;
+        let _resume = ResumeOnDrop(&node.backup_peers);
+        let end = Instant::now() + pause_max;
+        node.backup_peers.pause_all(pause_max);
+        loop {
+            let after = read_groups(node, directory).await?;
+            let cut = after.iter().map(|reading| (&reading.group, reading.index));
+            if have_same_indexes(&before, &after)
+                && let Some(spans) = spans_of(node, &after)
+                && let Some(states) = copy_everywhere(node, cut).await
+            {
+                return Ok((states, spans));
+            }
+            if Instant::now() >= end {
+                break;
+            }
+            before = after;
+            sleep(READ_PAUSE).await;
+        }
     }
+    Err(refusal(
+        "groups kept changing, or a transaction stayed in doubt; see `tx list`, update all \
+         nodes, or raise --pause-max",
+    ))
+}
 
-    /// Pauses writes, reads all groups until two rounds agree, and copies them at these indexes.
-    async fn find_cut(
-        self: &Arc<Self>,
-        directory: &Directory,
-        pause_max: Duration,
-    ) -> Result<(Vec<CopiedGroup>, Spans)> {
-        // Nodes that have just paused refuse to do so again. By the second attempt all accept.
-        for delay in [Duration::ZERO, pause_max * INTERVAL_FACTOR] {
-            sleep(delay).await;
-            // If a group has no leader, this fails before any write is delayed.
-            let mut before = self.read_groups(directory).await?;
-            let _resume = ResumeOnDrop(&self.backup_peers);
-            let end = Instant::now() + pause_max;
-            self.backup_peers.pause_all(pause_max);
-            loop {
-                let after = self.read_groups(directory).await?;
-                let cut = after.iter().map(|reading| (&reading.group, reading.index));
-                if have_same_indexes(&before, &after)
-                    && let Some(spans) = self.spans_of(&after)
-                    && let Some(states) = self.copy_everywhere(cut).await
-                {
-                    return Ok((states, spans));
-                }
-                if Instant::now() >= end {
-                    break;
-                }
-                before = after;
-                sleep(READ_PAUSE).await;
+/// Adds to `decided` the values of those `names` that are decided.
+async fn read_decisions(
+    node: &Arc<Shared>,
+    names: &[Name],
+    decided: &mut BTreeMap<String, Bytes>,
+) -> Result {
+    for names in names.chunks(DECISIONS_AT_ONCE) {
+        let reads = names.iter().cloned().map(|name| {
+            let node = Arc::clone(node);
+            async move { decide(&node, name, None, None).await }
+        });
+        let values = join_all(reads).await?;
+        for (name, value) in names.iter().zip(values) {
+            if let Some(value) = value {
+                decided.insert(name.to_string(), value);
             }
         }
-        Err(refusal(
-            "groups kept changing, or a transaction stayed in doubt; see `tx list`, update all \
-             nodes, or raise --pause-max",
-        ))
     }
-
-    /// Adds to `decided` the values of those `names` that are decided.
-    async fn read_decisions(
-        self: &Arc<Self>,
-        names: &[Name],
-        decided: &mut BTreeMap<String, Bytes>,
-    ) -> Result {
-        for names in names.chunks(DECISIONS_AT_ONCE) {
-            let reads = names.iter().cloned().map(|name| {
-                let node = Arc::clone(self);
-                async move { node.decide(name, None, None).await }
-            });
-            let values = join_all(reads).await?;
-            for (name, value) in names.iter().zip(values) {
-                if let Some(value) = value {
-                    decided.insert(name.to_string(), value);
-                }
-            }
-        }
-        Ok(())
-    }
+    Ok(())
 }
 
 async fn read_group(group: &Arc<Group>) -> Result<GroupReading> {

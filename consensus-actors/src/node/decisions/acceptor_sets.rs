@@ -23,7 +23,12 @@ use crate::{
     },
     config::{choices::DecisionProtocol, table::DECISIONS_PROTOCOL},
     group::role_slot::{InputSink, RoleSlot},
-    node::{Shared, directory::LocalDirectory, hosting::group::NodeActor, seed::Seed},
+    node::{
+        Shared,
+        directory::{LocalDirectory, members::known_members, upkeep::confirm_lost_acceptors},
+        hosting::node_actor::{NodeActor, on_actor},
+        seed::Seed,
+    },
     transactions::CommitProtocol,
 };
 
@@ -198,57 +203,54 @@ impl Roles {
     }
 }
 
-impl Shared {
-    /// Returns the acceptors of the present set. Without a directory, they are taken to be the voters.
-    pub(in crate::node) fn present_acceptors(&self) -> Members {
-        let state = self.directory.as_ref().and_then(|directory| directory.state());
-        let named = state.map(|state| state.acceptors().members().clone());
-        named
-            .filter(|acceptors| !acceptors.is_empty())
-            .unwrap_or_else(|| self.known_members().voters().clone())
-    }
+/// Returns the acceptors of the present set. Without a directory, they are taken to be the voters.
+pub(in crate::node) fn present_acceptors(node: &Shared) -> Members {
+    let state = node.directory.as_ref().and_then(|directory| directory.state());
+    let named = state.map(|state| state.acceptors().members().clone());
+    named
+        .filter(|acceptors| !acceptors.is_empty())
+        .unwrap_or_else(|| known_members(node).voters().clone())
+}
 
-    /// Starts, seals and ends this node's roles, if the directory's acceptors have changed.
-    pub(in crate::node) async fn follow_acceptors(
-        &self,
-        directory: &LocalDirectory,
-        state: &Arc<Directory>,
-    ) -> Result {
-        let are_lost = self.confirm_lost_acceptors().await;
-        self.transactions.set_acceptors_lost(are_lost);
-        let followed = lock(&self.acceptors.sets).state.clone();
-        if followed.is_some_and(|followed| Arc::ptr_eq(&followed, state)) {
-            return Ok(());
-        }
-        // The directory's records replace those of the ended sets, so they are written first.
-        self.records.flush().await;
-        let first_open = state.acceptors().first_open();
-        let stored = directory
-            .store
-            .change(|file| file.first_open_set = file.first_open_set.max(first_open));
-        stored.map_err(|error| Error::new(Code::Disk, format!("cannot store a seal: {error}")))?;
-        let state = Arc::clone(state);
-        self.on_actor(move |actor| actor.update_acceptors(state)).await
+/// Starts, seals and ends this node's roles, if the directory's acceptors have changed.
+pub(in crate::node) async fn follow_acceptors(
+    node: &Shared,
+    directory: &LocalDirectory,
+    state: &Arc<Directory>,
+) -> Result {
+    let are_lost = confirm_lost_acceptors(node).await;
+    node.transactions.set_acceptors_lost(are_lost);
+    let followed = lock(&node.acceptors.sets).state.clone();
+    if followed.is_some_and(|followed| Arc::ptr_eq(&followed, state)) {
+        return Ok(());
     }
+    // The directory's records replace those of the ended sets, so they are written first.
+    node.records.flush().await;
+    let first_open = state.acceptors().first_open();
+    let stored =
+        directory.store.change(|file| file.first_open_set = file.first_open_set.max(first_open));
+    stored.map_err(|error| Error::new(Code::Disk, format!("cannot store a seal: {error}")))?;
+    let state = Arc::clone(state);
+    on_actor(node, move |actor| actor.update_acceptors(state)).await
+}
 
-    /// Returns the votes of this node in a set that it has sealed.
-    pub(in crate::node) async fn votes(&self, set: u64) -> Result<Votes> {
-        let stopping = || Error::stopping(Outcome::NotApplied);
-        let roles = lock(&self.acceptors.sets).roles.get(set as usize).cloned();
-        let Some(Roles { decisions: Some(decisions), commits }) = roles else {
-            return Err(stopping());
-        };
-        let mut decisions = decisions.seal().await.map_err(|_| stopping())?;
-        // Only the founders have the seed.
-        let seed = if set == 0 { self.seed.as_ref() } else { None };
-        let restored = seed.into_iter().flat_map(|seed| seed.decisions.clone());
-        decisions.extend(restored.map(|(name, value)| DecisionVote {
-            name,
-            rank: Rank::CHOSEN,
-            value,
-        }));
-        let commits = commits.visit(Transactions::seal).await.map_err(|_| stopping())?;
-        let is_fast = lock(&self.settings).get(&DECISIONS_PROTOCOL) == DecisionProtocol::FastPaxos;
-        Ok(Votes { is_fast, decisions, commits })
-    }
+/// Returns the votes of this node in a set that it has sealed.
+pub(in crate::node) async fn votes(node: &Shared, set: u64) -> Result<Votes> {
+    let stopping = || Error::stopping(Outcome::NotApplied);
+    let roles = lock(&node.acceptors.sets).roles.get(set as usize).cloned();
+    let Some(Roles { decisions: Some(decisions), commits }) = roles else {
+        return Err(stopping());
+    };
+    let mut decisions = decisions.seal().await.map_err(|_| stopping())?;
+    // Only the founders have the seed.
+    let seed = if set == 0 { node.seed.as_ref() } else { None };
+    let restored = seed.into_iter().flat_map(|seed| seed.decisions.clone());
+    decisions.extend(restored.map(|(name, value)| DecisionVote {
+        name,
+        rank: Rank::CHOSEN,
+        value,
+    }));
+    let commits = commits.visit(Transactions::seal).await.map_err(|_| stopping())?;
+    let is_fast = node.settings.lock().get(&DECISIONS_PROTOCOL) == DecisionProtocol::FastPaxos;
+    Ok(Votes { is_fast, decisions, commits })
 }

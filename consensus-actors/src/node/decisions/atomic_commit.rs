@@ -19,7 +19,7 @@ use crate::{
         role_slot::RoleSlot,
     },
     net::transport::{Arena, GroupReceiver},
-    node::hosting::group::NodeActor,
+    node::hosting::node_actor::NodeActor,
     transactions::atomic_commit::{
         BranchHost, CommitProtocol, CommitRoles, RoleEffectSink, RoleInput, RoleRequests,
     },

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::time::{sleep, timeout};
 
 use super::{
-    acceptor_sets::{Route, id_in_set},
+    acceptor_sets::{AcceptorSets, Route, id_in_set},
     roles::{
         DecisionEffectSink, DecisionInput, DecisionJournal, DecisionRole, DecisionWaiters,
         OtherProtocolInput,
@@ -35,8 +35,11 @@ use crate::{
     },
     net::transport::{Arena, GroupReceiver},
     node::{
-        Node, Shared, data_directory::open_journal::journal_config, hosting::group::NodeActor,
-        peer_questions::Question,
+        Node, Shared,
+        data_directory::open_journal::journal_config,
+        directory::upkeep::confirm_lost_acceptors,
+        hosting::node_actor::NodeActor,
+        peer_questions::{Question, answering_peers},
     },
 };
 
@@ -124,7 +127,7 @@ impl<T> Deciding<T> {
     async fn encoded(self) -> Result<Option<Bytes>> {
         let deadline = self.deadline.transpose()?;
         let (name, value) = self.request?;
-        self.shared.decide(name, value, deadline).await
+        decide(&self.shared, name, value, deadline).await
     }
 }
 
@@ -182,81 +185,81 @@ pub(crate) fn check_decision_name(name: &str) -> Result<Arc<str>> {
     Err(Error::new(Code::InvalidArgument, message))
 }
 
-impl Shared {
-    /// Proposes `value` if there is one, and returns the chosen value. Without `value`, only asks
-    /// for it.
-    pub(crate) async fn decide(
-        &self,
-        name: Arc<str>,
-        value: Option<Bytes>,
-        deadline: Option<Duration>,
-    ) -> Result<Option<Bytes>> {
-        if let Route::Decided(value) = self.acceptors.route(&name) {
-            return Ok(Some(value));
-        }
-        self.check_membership().inspect_err(|_| self.identity.peer_table.set_awaits_decision())?;
-        let deadline = deadline.unwrap_or_else(|| self.deadline());
-        let mut outcome = Outcome::NotApplied;
-        let decide = async {
-            loop {
-                let changed = self.acceptors.changed.notified();
-                if self.confirm_lost_acceptors().await
-                    && !matches!(self.acceptors.route(&name), Route::Decided(_))
-                {
-                    return Err(Error::acceptors_lost().with_outcome(outcome));
-                }
-                outcome = if value.is_some() { Outcome::Unknown } else { outcome };
-                let answer = tokio::select! {
-                    biased;
-                    answer = self.decide_anywhere(&name, &value) => answer,
-                    () = changed => continue,
-                };
-                match answer {
-                    Forwarded::Chosen(chosen) => return Ok(chosen),
-                    Forwarded::Busy(message) => return Err(Error::new(Code::Busy, message)),
-                    Forwarded::Unanswered if !self.actor.connected() => {
-                        return Err(Error::stopping(outcome));
-                    }
-                    Forwarded::Unanswered => sleep(FORWARD_PAUSE).await,
-                }
-            }
-        };
-        if let Ok(answer) = timeout(deadline, decide).await {
-            return answer;
-        }
-        let then = match value {
-            Some(_) => "the value may still be chosen; it is safe to call again",
-            None => "call again",
-        };
-        let mut message = format!(
-            "fewer than a majority of the acceptors answered about the decision {name:?} within \
-             {deadline:?}; {then}"
-        );
-        if let Route::Here(waiters) = self.acceptors.route(&name)
-            && let Some(mismatch) = waiters.protocol_mismatch()
-        {
-            message = format!("{message}. Also, {mismatch}");
-        }
-        Err(Error::new(Code::Deadline, message).with_outcome(outcome))
+/// Proposes `value` if there is one, and returns the chosen value. Without `value`, only asks
+/// for it.
+pub(crate) async fn decide(
+    node: &Shared,
+    name: Arc<str>,
+    value: Option<Bytes>,
+    deadline: Option<Duration>,
+) -> Result<Option<Bytes>> {
+    if let Route::Decided(value) = node.acceptors.route(&name) {
+        return Ok(Some(value));
     }
+    node.check_membership().inspect_err(|_| node.identity.peer_table.set_awaits_decision())?;
+    let deadline = deadline.unwrap_or_else(|| node.settings.deadline());
+    let mut outcome = Outcome::NotApplied;
+    let decide = async {
+        loop {
+            let changed = node.acceptors.changed.notified();
+            if confirm_lost_acceptors(node).await
+                && !matches!(node.acceptors.route(&name), Route::Decided(_))
+            {
+                return Err(Error::acceptors_lost().with_outcome(outcome));
+            }
+            outcome = if value.is_some() { Outcome::Unknown } else { outcome };
+            let answer = tokio::select! {
+                biased;
+                answer = decide_anywhere(node, &name, &value) => answer,
+                () = changed => continue,
+            };
+            match answer {
+                Forwarded::Chosen(chosen) => return Ok(chosen),
+                Forwarded::Busy(message) => return Err(Error::new(Code::Busy, message)),
+                Forwarded::Unanswered if !node.actor.connected() => {
+                    return Err(Error::stopping(outcome));
+                }
+                Forwarded::Unanswered => sleep(FORWARD_PAUSE).await,
+            }
+        }
+    };
+    if let Ok(answer) = timeout(deadline, decide).await {
+        return answer;
+    }
+    let then = match value {
+        Some(_) => "the value may still be chosen; it is safe to call again",
+        None => "call again",
+    };
+    let mut message = format!(
+        "fewer than a majority of the acceptors answered about the decision {name:?} within \
+         {deadline:?}; {then}"
+    );
+    if let Route::Here(waiters) = node.acceptors.route(&name)
+        && let Some(mismatch) = waiters.protocol_mismatch()
+    {
+        message = format!("{message}. Also, {mismatch}");
+    }
+    Err(Error::new(Code::Deadline, message).with_outcome(outcome))
+}
 
-    /// Makes one attempt with this node's roles, or else with those of each peer.
-    async fn decide_anywhere(&self, name: &Name, value: &Option<Bytes>) -> Forwarded {
-        let mut answer = self.decide_here(Arc::clone(name), value.clone()).await;
+/// Makes one attempt with this node's roles, or else with those of each peer.
+async fn decide_anywhere(node: &Shared, name: &Name, value: &Option<Bytes>) -> Forwarded {
+    let mut answer = node.acceptors.decide_here(Arc::clone(name), value.clone()).await;
+    if !matches!(answer, Forwarded::Unanswered) {
+        return answer;
+    }
+    let question = Question::Decide { name: Arc::clone(name), value: value.clone() };
+    for peer in answering_peers(node) {
+        let asked = timeout(FORWARD_TIMEOUT, node.questions.ask(peer, &question)).await;
+        answer = asked.ok().flatten().unwrap_or(Forwarded::Unanswered);
         if !matches!(answer, Forwarded::Unanswered) {
-            return answer;
+            break;
         }
-        let question = Question::Decide { name: Arc::clone(name), value: value.clone() };
-        for peer in self.answering_peers() {
-            let asked = timeout(FORWARD_TIMEOUT, self.questions.ask(peer, &question)).await;
-            answer = asked.ok().flatten().unwrap_or(Forwarded::Unanswered);
-            if !matches!(answer, Forwarded::Unanswered) {
-                break;
-            }
-        }
-        answer
     }
+    answer
+}
 
+impl AcceptorSets {
     pub(in crate::node) async fn decide_for_peer(
         &self,
         name: Name,
@@ -264,7 +267,7 @@ impl Shared {
     ) -> Forwarded {
         tokio::select! {
             biased;
-            () = self.acceptors.changed.notified() => Forwarded::Unanswered,
+            () = self.changed.notified() => Forwarded::Unanswered,
             answer = self.decide_here(name, value) => answer,
             () = sleep(FORWARD_TIMEOUT) => Forwarded::Unanswered,
         }
@@ -274,10 +277,10 @@ impl Shared {
         let busy = |error: SubmitError| {
             Forwarded::Busy(format!("the node cannot accept the decision {name:?} now: {error}"))
         };
-        let mut waiter = match (self.acceptors.route(&name), value) {
+        let mut waiter = match (self.route(&name), value) {
             (Route::Decided(value), _) => return Forwarded::Chosen(Some(value)),
             (Route::Elsewhere, _) => return Forwarded::Unanswered,
-            (Route::Here(_), _) if !self.acceptors.has_room_for(&name) => {
+            (Route::Here(_), _) if !self.has_room_for(&name) => {
                 return busy(SubmitError::Busy { limit: DECISIONS_MAX });
             }
             (Route::Here(waiters), Some(value)) => waiters.decide(Arc::clone(&name), value),

@@ -4,7 +4,8 @@
 //! known: from a peer that runs the group, or from the directory. `upkeep.rs` asks for origins, and
 //! sends this node's commands. A cluster with keys cannot change its members, and has no directory.
 
-mod upkeep;
+pub(crate) mod members;
+pub(crate) mod upkeep;
 mod waiting;
 
 use std::{
@@ -29,8 +30,8 @@ use crate::{
     group::hosted::Log,
     net::transport::{Feature, GroupReceiver, Identity, Item, Kind},
     node::{
-        data_directory::IdentityStore, hosting::group::first_membership, regions::Regions,
-        seed::Seed,
+        Shared, data_directory::IdentityStore, hosting::node_actor::first_membership,
+        regions::Regions, seed::Seed,
     },
     replicated::{Replicated, client::Client},
     surroundings::Surroundings,
@@ -257,4 +258,14 @@ impl GroupReceiver for WaitingInput {
     fn set_presence(&self, peer: NodeId, present: bool) {
         self.receiver.set_presence(peer, present);
     }
+}
+
+/// Returns why the settings of a new group do not fit the cluster's members, if they do not.
+pub(super) fn why_group_cannot_begin(node: &Shared, name: &str) -> Option<String> {
+    node.directory.as_ref()?.obstacle(GroupId::named(name))
+}
+
+/// Returns whether a group waits for its first members.
+pub(crate) fn is_waiting(node: &Shared, name: &str) -> bool {
+    node.directory.as_ref().is_some_and(|directory| directory.is_waiting(GroupId::named(name)))
 }

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
-    Change, ChangeError, GroupId, LogConfig, Members, Membership, NodeId, Outcome,
+    Change, ChangeError, GroupId, LogConfig, Membership, NodeId, Outcome,
     client::{Admin, Ask},
     directory::{Command, Directory, Founding, Origin, members_of_groups, without_witnesses},
     raft::Raft,
@@ -13,7 +13,7 @@ use consensus_core::{
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::LocalDirectory;
+use super::{LocalDirectory, members::known_members};
 use crate::{
     base::{
         error::{Code, Error, Result},
@@ -30,8 +30,12 @@ use crate::{
     net::transport::Feature,
     node::{
         Shared,
-        hosting::{group::NodeActor, start_group::NewGroup},
-        peer_questions::Question,
+        decisions::acceptor_sets::{self, follow_acceptors},
+        hosting::{
+            node_actor::{NodeActor, on_actor},
+            start_group::NewGroup,
+        },
+        peer_questions::{Question, ask_peers},
     },
     replicated::client::Client,
 };
@@ -80,11 +84,11 @@ pub(in crate::node) async fn run(node: Arc<Shared>, directory: Arc<LocalDirector
 async fn run_round(node: &Arc<Shared>, directory: &LocalDirectory) -> Result<bool> {
     let waiting_on_peers = find_origins(node, directory).await?;
     if directory.log.get().is_none() && directory.is_founded() {
-        node.on_actor(NodeActor::start_directory).await?;
+        on_actor(node, NodeActor::start_directory).await?;
     }
     let Some(log) = directory.log.get() else { return Ok(true) };
     let Some(state) = directory.state() else { return Ok(true) };
-    node.follow_acceptors(directory, &state).await?;
+    follow_acceptors(node, directory, &state).await?;
     let mut commands = due_commands(node, directory, &state).await?;
     let mut new_groups = Vec::new();
     for (id, group) in lock(&directory.waiting).iter_mut() {
@@ -147,11 +151,11 @@ async fn ask_for_origins(
     wanted: Vec<GroupId>,
     found: &mut SortedMap<GroupId, Origin>,
 ) -> WaitingOnPeers {
-    let limit = lock(&node.settings).get(&ELECTION_TIMEOUT);
-    let answers = node.ask_peers::<Origins>(&Question::Origins(wanted), limit).await;
+    let limit = node.settings.lock().get(&ELECTION_TIMEOUT);
+    let answers = ask_peers::<Origins>(node, &Question::Origins(wanted), limit).await;
     // Nothing is awaited until the caller has stored the origins, so this is the view with which
     // the node answers peers.
-    let founding = Founding::new(node.id, node.known_members());
+    let founding = Founding::new(node.id, known_members(node));
     let mut waiting_on_peers = SortedMap::new();
     let mut views = Vec::new();
     for (peer, Origins { known, waiting, view }) in answers {
@@ -173,7 +177,7 @@ async fn ask_for_origins(
         }
     }
     if let Some(first) = founding.found(&views)
-        && node.may_found(directory)
+        && may_found(node, directory)
     {
         tracing::debug!(node = %node.id, members = first.describe(), "founds the directory");
         found.insert(directory_id(), Origin::Members(first));
@@ -209,7 +213,7 @@ async fn due_commands(
         commands.push(command);
     }
     if state.acceptors().awaited().any(|acceptor| acceptor == node.id) {
-        let votes = node.votes(state.acceptors().number()).await?;
+        let votes = acceptor_sets::votes(node, state.acceptors().number()).await?;
         commands.extend(state.acceptors().report(node.id, &votes));
     }
     Ok(commands)
@@ -284,158 +288,138 @@ impl LocalDirectory {
     }
 }
 
-impl Shared {
-    /// Returns the members of the cluster as this node's groups have them, or else its peer table.
-    pub(crate) fn known_members(&self) -> Membership {
-        let table = &self.identity.peer_table;
-        let groups = table.memberships();
-        if !groups.is_empty() {
-            return members_of_groups(&groups).unwrap_or_default();
-        }
-        let (removed, peers): (Vec<_>, Vec<_>) =
-            table.peers().into_iter().partition(|(_, peer)| peer.removed);
-        let voters: Members = peers.iter().map(|(id, _)| *id).chain([self.id]).collect();
-        let mut members = Membership::from(voters).with_retired(removed.iter().map(|(id, _)| *id));
-        for (id, peer) in peers {
-            members = members.with_contact(id, peer.contact);
-        }
-        members
-    }
+/// Returns whether this node's view of the members counts for the founding.
+fn may_found(node: &Shared, directory: &LocalDirectory) -> bool {
+    // A replica that reads its log passes through old memberships.
+    let is_current = |group: &Arc<crate::group::hosted::Group>| {
+        let status = group.status().1;
+        group.log.status.has_caught_up()
+            || status.last.0 == 0
+            || !status.membership.is_member(node.id)
+    };
+    // A program may call its sharded family before it has hosted all groups.
+    let is_needed_early =
+        directory.regions.has_families() && (directory.is_new || node.seed.is_some());
+    !directory.is_founded()
+        && (!node.catalog.is_starting() || is_needed_early)
+        && node.check_membership().is_ok()
+        && node.groups.on_all_nodes().values().all(is_current)
+}
 
-    /// Returns whether this node's view of the members counts for the founding.
-    fn may_found(&self, directory: &LocalDirectory) -> bool {
-        // A replica that reads its log passes through old memberships.
-        let is_current = |group: &Arc<crate::group::hosted::Group>| {
-            let status = group.status().1;
-            group.log.status.has_caught_up()
-                || status.last.0 == 0
-                || !status.membership.is_member(self.id)
-        };
-        // A program may call its sharded family before it has hosted all groups.
-        let is_needed_early =
-            directory.regions.has_families() && (directory.is_new || self.seed.is_some());
-        !directory.is_founded()
-            && (!self.is_starting() || is_needed_early)
-            && self.check_membership().is_ok()
-            && self.groups.on_all_nodes().values().all(is_current)
-    }
-
-    /// Answers a peer's question for origins.
-    pub(in crate::node) fn origins(&self, groups: &[GroupId]) -> Origins {
-        let Some(directory) = &self.directory else { return Origins::default() };
-        // A later member may have copied from a removed node. A state proves that it has not.
-        let is_first = directory.own_first_members().is_some_and(|first| first.is_member(self.id));
-        let is_sure = is_first || directory.state().is_some();
-        let mut known = Vec::new();
-        for group in groups.iter().filter(|group| **group != directory_id() || is_sure) {
-            if let Some(origin) = lock(&directory.origins).get(group) {
-                known.push((*group, origin.clone()));
-            }
+/// Answers a peer's question for origins.
+pub(in crate::node) fn origins(node: &Shared, groups: &[GroupId]) -> Origins {
+    let Some(directory) = &node.directory else { return Origins::default() };
+    // A later member may have copied from a removed node. A state proves that it has not.
+    let is_first = directory.own_first_members().is_some_and(|first| first.is_member(node.id));
+    let is_sure = is_first || directory.state().is_some();
+    let mut known = Vec::new();
+    for group in groups.iter().filter(|group| **group != directory_id() || is_sure) {
+        if let Some(origin) = lock(&directory.origins).get(group) {
+            known.push((*group, origin.clone()));
         }
-        let waiting = lock(&directory.waiting).keys().copied().collect();
-        Origins { known, waiting, view: self.may_found(directory).then(|| self.known_members()) }
     }
+    let waiting = lock(&directory.waiting).keys().copied().collect();
+    Origins { known, waiting, view: may_found(node, directory).then(|| known_members(node)) }
+}
 
-    /// Waits until the directory has all nodes enrolled, if all are up and know of directories.
-    /// A member that leaves before that would take its votes as an acceptor with it.
-    pub(crate) async fn await_directory(&self, until: Instant) {
-        let Some(directory) = &self.directory else { return };
-        let can_enroll = |node: NodeId| {
-            let has_feature = self.identity.features.has(node, Feature::Directory) == Some(true);
-            node == self.id || (has_feature && self.identity.failure_detector.is_present(node))
-        };
-        while Instant::now() < until
-            && !directory.state().is_some_and(|state| state.is_complete())
-            && self.known_members().members().all(can_enroll)
+/// Waits until the directory has all nodes enrolled, if all are up and know of directories.
+/// A member that leaves before that would take its votes as an acceptor with it.
+pub(crate) async fn await_directory(node: &Shared, until: Instant) {
+    let Some(directory) = &node.directory else { return };
+    let can_enroll = |member: NodeId| {
+        let has_feature = node.identity.features.has(member, Feature::Directory) == Some(true);
+        member == node.id || (has_feature && node.identity.failure_detector.is_present(member))
+    };
+    while Instant::now() < until
+        && !directory.state().is_some_and(|state| state.is_complete())
+        && known_members(node).members().all(can_enroll)
+    {
+        sleep(BUSY_PAUSE).await;
+    }
+}
+
+/// Makes an operator's change in the directory. Returns whether its log and the acceptors have
+/// followed before `until`, and this node has started all groups that the directory has.
+pub(crate) async fn change_directory(node: &Shared, change: &Change, until: Instant) -> bool {
+    let Some(directory) = &node.directory else { return true };
+    if !directory.is_founded() {
+        return true;
+    }
+    while Instant::now() < until {
+        if let Some(state) = directory.state()
+            && !state.members().is_empty()
+            && let Some(status) = directory.status()
         {
-            sleep(BUSY_PAUSE).await;
-        }
-    }
-
-    /// Makes an operator's change in the directory. Returns whether its log and the acceptors have
-    /// followed before `until`, and this node has started all groups that the directory has.
-    pub(crate) async fn change_directory(&self, change: &Change, until: Instant) -> bool {
-        let Some(directory) = &self.directory else { return true };
-        if !directory.is_founded() {
-            return true;
-        }
-        while Instant::now() < until {
-            if let Some(state) = directory.state()
-                && !state.members().is_empty()
-                && let Some(status) = directory.status()
-            {
-                match state.change(change) {
-                    Ok(Some(command)) => {
-                        directory.send(&command).await.ok();
-                    }
-                    // Nothing is left to change in the state.
-                    Ok(None)
-                    | Err(ChangeError::NotAMember { .. } | ChangeError::Retired { .. }) => {
-                        if self.has_followed(directory, &state, &status.membership) {
-                            return true;
-                        }
-                    }
-                    Err(_) => {}
+            match state.change(change) {
+                Ok(Some(command)) => {
+                    directory.send(&command).await.ok();
                 }
+                // Nothing is left to change in the state.
+                Ok(None) | Err(ChangeError::NotAMember { .. } | ChangeError::Retired { .. }) => {
+                    if has_followed(node, directory, &state, &status.membership) {
+                        return true;
+                    }
+                }
+                Err(_) => {}
             }
-            sleep(BUSY_PAUSE).await;
         }
-        false
+        sleep(BUSY_PAUSE).await;
     }
+    false
+}
 
-    /// Returns whether the directory's log, this node's groups and the acceptors that are up have
-    /// followed `state`.
-    fn has_followed(
-        &self,
-        directory: &LocalDirectory,
-        state: &Directory,
-        log_members: &Membership,
-    ) -> bool {
-        if log_members.is_joint() {
-            return false;
-        }
-        let has_unstarted_group =
-            lock(&directory.waiting).keys().any(|group| state.origin(*group).is_some());
-        if has_unstarted_group || state.next_change(log_members).is_some() {
-            return false;
-        }
-        let awaits_acceptor = state.acceptors().is_closed() && self.hears_awaited_acceptor(state);
-        !awaits_acceptor
+/// Returns whether the directory's log, this node's groups and the acceptors that are up have
+/// followed `state`.
+fn has_followed(
+    node: &Shared,
+    directory: &LocalDirectory,
+    state: &Directory,
+    log_members: &Membership,
+) -> bool {
+    if log_members.is_joint() {
+        return false;
     }
+    let has_unstarted_group =
+        lock(&directory.waiting).keys().any(|group| state.origin(*group).is_some());
+    if has_unstarted_group || state.next_change(log_members).is_some() {
+        return false;
+    }
+    let awaits_acceptor = state.acceptors().is_closed() && hears_awaited_acceptor(node, state);
+    !awaits_acceptor
+}
 
-    fn hears_awaited_acceptor(&self, state: &Directory) -> bool {
-        state.acceptors().awaited().any(|node| self.identity.is_up(node))
-    }
+fn hears_awaited_acceptor(node: &Shared, state: &Directory) -> bool {
+    state.acceptors().awaited().any(|acceptor| node.identity.is_up(acceptor))
+}
 
-    /// Returns the number of the set of acceptors, if too few of them are left to replace it.
-    pub(crate) fn lost_acceptors(&self) -> Option<u64> {
-        let state = self.directory.as_ref()?.state()?;
-        let is_lost = state.lacks_acceptors() && !self.hears_awaited_acceptor(&state);
-        is_lost.then(|| state.acceptors().number())
-    }
+/// Returns the number of the set of acceptors, if too few of them are left to replace it.
+pub(crate) fn lost_acceptors(node: &Shared) -> Option<u64> {
+    let state = node.directory.as_ref()?.state()?;
+    let is_lost = state.lacks_acceptors() && !hears_awaited_acceptor(node, &state);
+    is_lost.then(|| state.acceptors().number())
+}
 
-    /// Returns whether calls must fail because too few acceptors are left.
-    ///
-    /// A replica that is behind passes through states in which an acceptor that has left since has
-    /// not reported yet. So the loss is confirmed with the directory's current state.
-    pub(crate) async fn confirm_lost_acceptors(&self) -> bool {
-        let Some(directory) = &self.directory else { return false };
-        if self.lost_acceptors().is_none() {
-            return false;
-        }
-        let current = timeout(ANSWER_TIMEOUT, directory.current_state()).await;
-        matches!(current, Ok(Ok(state)) if state.lacks_acceptors())
+/// Returns whether calls must fail because too few acceptors are left.
+///
+/// A replica that is behind passes through states in which an acceptor that has left since has
+/// not reported yet. So the loss is confirmed with the directory's current state.
+pub(crate) async fn confirm_lost_acceptors(node: &Shared) -> bool {
+    let Some(directory) = &node.directory else { return false };
+    if lost_acceptors(node).is_none() {
+        return false;
     }
+    let current = timeout(ANSWER_TIMEOUT, directory.current_state()).await;
+    matches!(current, Ok(Ok(state)) if state.lacks_acceptors())
+}
 
-    /// Replaces a set of acceptors with the votes of those that are left.
-    pub(crate) async fn accept_loss(&self, set: u64) -> Result {
-        let Some(directory) = &self.directory else { return Ok(()) };
-        directory.send(&Command::AcceptLoss(set)).await?;
-        tracing::warn!(node = %self.id, set, "an operator has accepted the loss of acceptors");
-        let until = Instant::now() + ANSWER_TIMEOUT;
-        while self.lost_acceptors() == Some(set) && Instant::now() < until {
-            sleep(BUSY_PAUSE).await;
-        }
-        Ok(())
+/// Replaces a set of acceptors with the votes of those that are left.
+pub(crate) async fn accept_loss(node: &Shared, set: u64) -> Result {
+    let Some(directory) = &node.directory else { return Ok(()) };
+    directory.send(&Command::AcceptLoss(set)).await?;
+    tracing::warn!(node = %node.id, set, "an operator has accepted the loss of acceptors");
+    let until = Instant::now() + ANSWER_TIMEOUT;
+    while lost_acceptors(node) == Some(set) && Instant::now() < until {
+        sleep(BUSY_PAUSE).await;
     }
+    Ok(())
 }

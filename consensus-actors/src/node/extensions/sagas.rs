@@ -1,9 +1,13 @@
-//! The last errors of sagas, for operators. Only the node that carries out the sagas knows them, so
-//! other nodes ask it.
+//! The sagas that a node hosts, and their last errors. Only the node that carries out the sagas
+//! knows these errors, so other nodes ask it.
 
-use std::{any::Any, sync::Arc, time::Duration};
+use std::{
+    any::Any,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
-use consensus_core::saga::SagaId;
+use consensus_core::{saga::SagaId, sorted::SortedMap};
 use tokio::{sync::oneshot, time::timeout};
 
 use crate::{
@@ -14,40 +18,56 @@ use crate::{
 
 const PEER_TIMEOUT: Duration = Duration::from_millis(700);
 
-/// The sagas of a group. Their type is in a module above this one.
+/// The sagas of a group. Their type belongs to `saga`, which this module cannot import.
 pub(crate) trait HostedSagas: Any + Send {
     /// Asks for the last error of each of these sagas. The answer is empty unless this node carries
     /// them out.
     fn last_errors(&self, sagas: Vec<SagaId>) -> oneshot::Receiver<Vec<Option<String>>>;
 }
 
-impl Shared {
-    /// Returns the last error of each of these sagas, or nothing if their leader does not answer.
-    pub(crate) async fn last_saga_errors(
-        self: &Arc<Self>,
-        group: &str,
-        sagas: Vec<SagaId>,
-    ) -> Vec<Option<String>> {
-        let leader = self.group(group).ok().and_then(|group| group.status().1.leader);
-        let knows_question =
-            |peer: &_| self.identity.features.has(*peer, Feature::SagaErrors) == Some(true);
-        let Some(peer) = leader.filter(|leader| *leader != self.id).filter(knows_question) else {
-            return self.own_saga_errors(group, sagas).await;
-        };
-        let question = Question::SagaErrors { group: group.to_owned(), sagas };
-        let answer = timeout(PEER_TIMEOUT, self.questions.ask(peer, &question)).await;
-        answer.ok().flatten().unwrap_or_default()
+/// The hosted sagas, by the names of the groups that keep their logs.
+#[derive(Default)]
+pub(crate) struct SagaRegistry(Mutex<SortedMap<String, Box<dyn HostedSagas>>>);
+
+impl SagaRegistry {
+    pub(crate) fn add(&self, group: &str, sagas: Box<dyn HostedSagas>) {
+        lock(&self.0).insert(group.to_owned(), sagas);
     }
 
-    pub(in crate::node) async fn own_saga_errors(
+    /// Returns the sagas of a group as the type with which they were added.
+    pub(crate) fn find<S: HostedSagas + Clone>(&self, group: &str) -> Option<S> {
+        let by_group = lock(&self.0);
+        let hosted: &dyn Any = &**by_group.get(group)?;
+        hosted.downcast_ref().cloned()
+    }
+
+    /// Returns the last error of each of these sagas, if this node carries them out.
+    pub(in crate::node) async fn last_errors(
         &self,
         group: &str,
         sagas: Vec<SagaId>,
     ) -> Vec<Option<String>> {
-        let asked = lock(&self.sagas).get(group).map(|hosted| hosted.last_errors(sagas));
+        let asked = lock(&self.0).get(group).map(|hosted| hosted.last_errors(sagas));
         match asked {
             Some(answer) => answer.await.unwrap_or_default(),
             None => Vec::new(),
         }
     }
+}
+
+/// Returns the last error of each of these sagas, or nothing if their leader does not answer.
+pub(crate) async fn last_saga_errors(
+    node: &Arc<Shared>,
+    group: &str,
+    sagas: Vec<SagaId>,
+) -> Vec<Option<String>> {
+    let leader = node.catalog.group(group).ok().and_then(|group| group.status().1.leader);
+    let knows_question =
+        |peer: &_| node.identity.features.has(*peer, Feature::SagaErrors) == Some(true);
+    let Some(peer) = leader.filter(|leader| *leader != node.id).filter(knows_question) else {
+        return node.sagas.last_errors(group, sagas).await;
+    };
+    let question = Question::SagaErrors { group: group.to_owned(), sagas };
+    let answer = timeout(PEER_TIMEOUT, node.questions.ask(peer, &question)).await;
+    answer.ok().flatten().unwrap_or_default()
 }

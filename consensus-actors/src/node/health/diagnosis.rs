@@ -7,7 +7,10 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::timeout;
 
-use super::status::{describe_node, describe_status};
+use super::{
+    readiness::{self, is_pending, unready_reason},
+    status::{describe_node, describe_status},
+};
 use crate::{
     answers::{Diagnoses, Diagnosis, NodeStatus, Peer, Probe, RegionList, numbers},
     base::runtime,
@@ -16,8 +19,10 @@ use crate::{
     net::transport::{Feature, PeerHealth},
     node::{
         Shared,
+        directory::why_group_cannot_begin,
         membership::{changes::unfit_to_join, list::describe_members},
-        peer_questions::Question,
+        peer_questions::{Question, ask_peers},
+        regions::summary::describe_regions,
     },
 };
 
@@ -30,7 +35,7 @@ const REGIONS_MAX: usize = 2_000;
 
 /// Returns the diagnoses of this node and of all peers that answer, this node's first.
 pub(crate) async fn of_cluster(node: &Arc<Shared>) -> Vec<NodeStatus> {
-    let peers = node.ask_peers::<String>(&Question::Diagnosis, PEER_TIMEOUT);
+    let peers = ask_peers::<String>(node, &Question::Diagnosis, PEER_TIMEOUT);
     let (own, peers) = tokio::join!(of_node(node), peers);
     let peers = peers.into_iter().filter_map(|(peer, text)| {
         NodeStatus::deserialize(&text.parse::<Value>().ok()?)
@@ -74,11 +79,11 @@ pub(in crate::node) async fn of_node(node: &Shared) -> NodeStatus {
         groups: probes,
         regions,
         peers,
-        unready: node.unready_reason(None),
+        unready: unready_reason(node, None),
         refused_callers: node.identity.peer_table.refused_callers(),
         join_refusal: node.identity.peer_table.join_refusal(),
         has_keys: node.identity.auth.is_some(),
-        clock_error_max_ms: node.settings().get(&CLOCK_ERROR_MAX).as_millis() as u64,
+        clock_error_max_ms: node.settings.current().get(&CLOCK_ERROR_MAX).as_millis() as u64,
         program_release: PROGRAM_RELEASE.get().map(|release| (*release).into()),
     });
     status
@@ -96,10 +101,10 @@ fn probe(
 ) -> impl Future<Output = (String, Probe)> + use<> {
     let status = group.status().1;
     let name = name.to_owned();
-    let is_pending = node.is_pending(&name, group);
+    let is_pending = is_pending(node, &name, group);
     let is_served = status.leader.is_some() && status.membership.is_member(node.id);
-    let unfit = node.why_group_cannot_begin(&name);
-    let obstacle = unfit.or_else(|| node.obstacle(&name, group, health));
+    let unfit = why_group_cannot_begin(node, &name);
+    let obstacle = unfit.or_else(|| readiness::obstacle(node, &name, group, health));
     // A leader of the first release does not know the query.
     let can_read = is_served
         && group.family.is_none()
@@ -132,6 +137,6 @@ pub(crate) async fn with_placement(node: &Arc<Shared>) -> Diagnoses {
     Diagnoses {
         nodes,
         unfit_to_join,
-        placement: RegionList { regions: Vec::new(), ..node.describe_regions(None) },
+        placement: RegionList { regions: Vec::new(), ..describe_regions(node, None) },
     }
 }

@@ -9,7 +9,11 @@ use consensus_core::{
 
 use crate::{
     answers::{Locks, OpenTransaction},
-    node::{Shared, peer_questions::Question},
+    node::{
+        Shared,
+        peer_questions::{Question, ask_peers},
+        regions::operations::has_placed_family,
+    },
 };
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -21,60 +25,57 @@ const SENT_MAX: usize = 1_000;
 const KEYS_MAX: usize = 10;
 const KEY_BYTES_MAX: usize = 128;
 
-impl Shared {
-    /// Returns a row for each group and transaction, or for each group of the transaction `only`.
-    pub(crate) async fn open_transactions(
-        self: &Arc<Self>,
-        only: Option<&str>,
-    ) -> Vec<OpenTransaction> {
-        let mut found = self.transactions_here(only, true).await;
-        if self.has_placed_family() {
-            let answers = self
-                .ask_peers::<Vec<OpenTransaction>>(
-                    &Question::Transactions(only.map(Into::into)),
-                    PEER_TIMEOUT,
-                )
-                .await;
-            found.extend(answers.into_iter().flat_map(|(_, rows)| rows));
-        }
-        found
+/// Returns a row for each group and transaction, or for each group of the transaction `only`.
+pub(crate) async fn open_transactions(
+    node: &Arc<Shared>,
+    only: Option<&str>,
+) -> Vec<OpenTransaction> {
+    let mut found = transactions_here(node, only, true).await;
+    if has_placed_family(node) {
+        let answers = ask_peers::<Vec<OpenTransaction>>(
+            node,
+            &Question::Transactions(only.map(Into::into)),
+            PEER_TIMEOUT,
+        )
+        .await;
+        found.extend(answers.into_iter().flat_map(|(_, rows)| rows));
     }
+    found
+}
 
-    pub(in crate::node) async fn transactions_for_peer(
-        &self,
-        only: Option<&str>,
-    ) -> Vec<OpenTransaction> {
-        let mut found = self.transactions_here(only, false).await;
-        found.sort_unstable_by_key(|transaction| std::cmp::Reverse(transaction.age_ms));
-        found.truncate(SENT_MAX);
-        found
-    }
+pub(in crate::node) async fn transactions_for_peer(
+    node: &Shared,
+    only: Option<&str>,
+) -> Vec<OpenTransaction> {
+    let mut found = transactions_here(node, only, false).await;
+    found.sort_unstable_by_key(|transaction| std::cmp::Reverse(transaction.age_ms));
+    found.truncate(SENT_MAX);
+    found
+}
 
-    async fn transactions_here(
-        &self,
-        only: Option<&str>,
-        with_unsharded: bool,
-    ) -> Vec<OpenTransaction> {
-        let mut found = Vec::new();
-        for (name, group) in self.groups.all() {
-            let is_listed = if group.is_placed() {
-                group.status().1.leader == Some(self.id)
-            } else {
-                with_unsharded
-            };
-            if is_listed && let Ok(report) = group.transactions().await {
-                let rows =
-                    report.unfinished.iter().zip(&report.locks).map(|(unfinished, locks)| {
-                        OpenTransaction {
-                            locks: locks.as_ref().map(describe_locks),
-                            ..describe(self, &name, unfinished, report.now.since(unfinished.since))
-                        }
-                    });
-                found.extend(rows.filter(|row| only.is_none_or(|id| row.id == id)));
-            }
+async fn transactions_here(
+    node: &Shared,
+    only: Option<&str>,
+    with_unsharded: bool,
+) -> Vec<OpenTransaction> {
+    let mut found = Vec::new();
+    for (name, group) in node.groups.all() {
+        let is_listed = if group.is_placed() {
+            group.status().1.leader == Some(node.id)
+        } else {
+            with_unsharded
+        };
+        if is_listed && let Ok(report) = group.transactions().await {
+            let rows = report.unfinished.iter().zip(&report.locks).map(|(unfinished, locks)| {
+                OpenTransaction {
+                    locks: locks.as_ref().map(describe_locks),
+                    ..describe(node, &name, unfinished, report.now.since(unfinished.since))
+                }
+            });
+            found.extend(rows.filter(|row| only.is_none_or(|id| row.id == id)));
         }
-        found
     }
+    found
 }
 
 fn describe_locks(parts: &Parts) -> Locks {

@@ -13,7 +13,7 @@ use crate::{
     config::Choice,
     group::{hosted::Group, status::ByzantineStatus},
     net::transport::external_client::CLIENTS_MAX,
-    node::Shared,
+    node::{Shared, directory::upkeep::lost_acceptors, regions::summary::describe_regions},
 };
 
 pub(crate) fn describe_node(node: &Shared) -> NodeStatus {
@@ -42,7 +42,7 @@ pub(crate) fn describe_node(node: &Shared) -> NodeStatus {
                 .map(|error| error.message().into()),
         }),
         groups,
-        families: node.describe_regions(None).families,
+        families: describe_regions(node, None).families,
         participants: node
             .transactions
             .in_doubt()
@@ -63,7 +63,7 @@ fn describe_directory(node: &Shared) -> Option<DirectoryStatus> {
         members: numbers(state.members().members()),
         acceptors: numbers(state.acceptors().members().voters()),
         awaited_acceptors: numbers(state.acceptors().awaited()),
-        acceptors_lost: node.lost_acceptors().is_some(),
+        acceptors_lost: lost_acceptors(node).is_some(),
     })
 }
 

@@ -4,12 +4,18 @@ use std::{future::IntoFuture, marker::PhantomData, pin::Pin, sync::Arc};
 
 use consensus_core::Keyed;
 
-use super::group::Hosting;
+use super::{family_size::found_family, group::Hosting};
 use crate::{
     base::error::{Code, Error, Result},
     config::sharding::{Sharding, group_name},
     group::hosted::Group,
-    node::{Node, regions::PlanGroup},
+    node::{
+        Node,
+        regions::{
+            PlanGroup,
+            hosting::{add_sharded_family, sharded_family, sharding_of},
+        },
+    },
     replicated::{KeyedState, client::Client, family::Family},
     transactions::{Home, Transaction},
 };
@@ -138,11 +144,12 @@ fn host_family(
         let protocol = whole.chosen_protocol()?;
         let unfit = |reason| Error::new(Code::Config, format!("family {name:?}: {reason}"));
         protocol.machine_of(whole.kind.name, whole.kind.merge).map_err(unfit)?;
-        let sharding = node.shared.sharding_of(&name, sharding, &whole)?;
+        let sharding = sharding_of(&node.shared, &name, sharding, &whole)?;
         let groups = if sharding == Sharding::Range { Some(1) } else { groups };
         let count =
-            node.shared.found_family(&name, groups, protocol, sharding != Sharding::Fixed).await?;
-        let family = node.shared.sharded_family(&name, sharding, count, &whole)?;
+            found_family(&node.shared, &name, groups, protocol, sharding != Sharding::Fixed)
+                .await?;
+        let family = sharded_family(&node.shared, &name, sharding, count, &whole)?;
         let mut hosted = Vec::with_capacity(count);
         for number in 0..count.max(1) {
             let mut group = plan(group_name(&name, number, count));
@@ -150,7 +157,7 @@ fn host_family(
             hosted.push(group.host().await?);
         }
         if let Some(family) = family {
-            node.shared.add_sharded_family(family, plan).await?;
+            add_sharded_family(&node.shared, family, plan).await?;
         }
         node.shared.groups.add_family(&name, count);
         Ok(hosted)

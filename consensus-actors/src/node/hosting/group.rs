@@ -1,54 +1,31 @@
-//! Hosts groups: starts their replicas and roles.
+//! The builder with which a program hosts one group.
 
-use std::{
-    collections::BTreeMap, future::IntoFuture, marker::PhantomData, pin::Pin, sync::Arc,
-    time::Duration,
+use std::{future::IntoFuture, marker::PhantomData, pin::Pin, sync::Arc, time::Duration};
+
+use actix::ArbiterHandle;
+
+use super::{
+    node_actor::{Host, Started},
+    start_group::NewGroup,
 };
-
-use actix::{Actor, Addr, ArbiterHandle, Context, Handler, Message};
-use consensus_core::{
-    GroupId, Index, LogConfig, LogProtocol, Members, Membership, NodeId, journal::Recovered,
-    pbft::ByzantineConfig,
-};
-use tokio::sync::oneshot;
-
-use super::{group_config, start_group::NewGroup};
 use crate::{
-    base::{
-        abort::AbortOnPanic,
-        clock::{Clock, NodeClock},
-        error::{Code, Error, Result},
-    },
+    base::error::{Code, Error, Result},
     config::{
         Layers, Setting, Settings, Typed,
         placement::Placement,
-        protocols::{Protocol, with_protocol},
+        protocols::Protocol,
         table::{
-            CLOCK_ERROR_MAX, DEADLINE, IDEMPOTENCY_KEY_LIFETIME, OWN_THREAD, PLACEMENT, PROTOCOL,
-            SNAPSHOT_EVERY, SNAPSHOT_STANDBY,
+            DEADLINE, IDEMPOTENCY_KEY_LIFETIME, OWN_THREAD, PLACEMENT, PROTOCOL, SNAPSHOT_EVERY,
+            SNAPSHOT_STANDBY,
         },
     },
     group::{
-        eventual::inbox::Inbox,
-        hosted::{Group, HostedType, Log},
+        hosted::{Group, HostedType},
         region::ShardedFamily,
-        registry::Groups,
-        threads::GroupThreads,
-        write_pause::WritePause,
     },
-    net::{
-        keys::Keys,
-        transport::{Dialer, Dispatch, FailureDetector, Features, Links, PeerTable, Reports},
-    },
-    node::{
-        Shared, SharedHandle, decisions::acceptor_sets::AcceptorSets, directory::LocalDirectory,
-        seed::Seed,
-    },
+    node::{SharedHandle, regions::hosting::add_region},
     replicated::{Replicated, client::Client},
-    storage::{journal::Records, snapshots::Archive},
-    surroundings::{DiskPath, Surroundings, Thread, Workers},
-    telemetry::recorder::Metrics,
-    transactions::{TransactionServices, atomic_commit::RoleRequests},
+    surroundings::Thread,
 };
 
 /// A group about to be hosted: `.await` hosts it and returns its typed client.
@@ -165,7 +142,7 @@ impl HostingPlan {
 
     /// Returns the settings with those that the group would add.
     pub(in crate::node) fn settings(&self) -> Result<Settings> {
-        let mut settings = self.shared.settings();
+        let mut settings = self.shared.settings.current();
         settings.add(&self.name, self.all_layers()?)?;
         Ok(settings)
     }
@@ -198,7 +175,7 @@ impl HostingPlan {
             let stopped = || Error::stopping(consensus_core::Outcome::NotApplied);
             let Started { protocol, log, eventual, thread } =
                 shared.actor.send(host).await.map_err(|_| stopped())??;
-            shared.configure(&name, layers)?;
+            shared.settings.configure(&name, layers)?;
             let (eventual, seeded) = eventual.unzip();
             if let Some(seeded) = seeded {
                 seeded.await.ok();
@@ -215,273 +192,9 @@ impl HostingPlan {
                 identity: shared.identity.clone(),
                 family,
             });
-            shared.add_region(&group, thread).await?;
+            add_region(&shared, &group, thread).await?;
             shared.groups.publish(Arc::clone(&group));
             Ok(group)
         })
     }
-}
-
-/// The actor that starts the actors of groups and connects them.
-pub(crate) struct NodeActor {
-    pub(in crate::node) settings: Settings,
-    pub(in crate::node) founders: BTreeMap<NodeId, String>,
-    pub(in crate::node) keys: Option<Keys>,
-    pub(in crate::node) seed: Option<Arc<Seed>>,
-    pub(in crate::node) data: Option<DiskPath>,
-    pub(in crate::node) surroundings: Surroundings,
-    pub(in crate::node) write_pause: Arc<WritePause>,
-    pub(in crate::node) metrics: Metrics,
-    pub(in crate::node) peer_table: PeerTable,
-    pub(in crate::node) recovered: Recovered,
-    pub(in crate::node) records: Records,
-    pub(in crate::node) archive: Addr<Archive>,
-    pub(in crate::node) workers: Workers,
-    pub(in crate::node) standby_workers: Workers,
-    pub(in crate::node) clock: Addr<Clock>,
-    pub(in crate::node) time: NodeClock,
-    pub(in crate::node) links: Links,
-    pub(in crate::node) dispatch: Dispatch,
-    pub(in crate::node) failure_detector: FailureDetector,
-    pub(in crate::node) features: Features,
-    pub(in crate::node) network: Arc<Dialer>,
-    pub(in crate::node) reports: Reports,
-    pub(in crate::node) threads: GroupThreads,
-    pub(in crate::node) groups: Arc<Groups>,
-    pub(in crate::node) acceptors: Arc<AcceptorSets>,
-    pub(in crate::node) directory: Option<Arc<LocalDirectory>>,
-    /// The groups of which the node had records when it started.
-    pub(in crate::node) earlier_groups: Vec<GroupId>,
-    pub(in crate::node) transactions: Arc<TransactionServices>,
-    /// The roles for transactions whose decisions are stored outside of groups.
-    pub(in crate::node) commit_roles: Vec<Arc<dyn RoleRequests>>,
-}
-
-struct Host {
-    new: NewGroup,
-    layers: Layers,
-}
-
-/// A group that has started.
-pub(in crate::node) struct Started {
-    pub(in crate::node) protocol: Protocol,
-    pub(in crate::node) log: Log,
-    /// The thread for the roles of a region.
-    pub(in crate::node) thread: Option<Thread>,
-    /// The data of an eventual group. The receiver is ready when it has what a restored cluster
-    /// begins with.
-    pub(in crate::node) eventual: Option<(Arc<Inbox>, oneshot::Receiver<()>)>,
-}
-
-impl Message for Host {
-    type Result = Result<Started>;
-}
-
-/// Ends the groups' actors.
-pub(in crate::node) struct Shutdown;
-
-impl Message for Shutdown {
-    type Result = ();
-}
-
-/// Work that starts or ends actors of the framework itself.
-struct Run(Work);
-
-type Work = Box<dyn FnOnce(&mut NodeActor) -> Result + Send>;
-
-impl Message for Run {
-    type Result = Result;
-}
-
-impl Handler<Run> for NodeActor {
-    type Result = Result;
-
-    fn handle(&mut self, Run(work): Run, _: &mut Self::Context) -> Result {
-        let _guard = AbortOnPanic("node");
-        work(self)
-    }
-}
-
-impl Shared {
-    pub(in crate::node) async fn on_actor(
-        &self,
-        work: impl FnOnce(&mut NodeActor) -> Result + Send + 'static,
-    ) -> Result {
-        let done = self.actor.send(Run(Box::new(work))).await;
-        done.map_err(|_| Error::stopping(consensus_core::Outcome::NotApplied))?
-    }
-}
-
-impl Actor for NodeActor {
-    type Context = Context<Self>;
-}
-
-impl Handler<Host> for NodeActor {
-    type Result = Result<Started>;
-
-    fn handle(&mut self, Host { new, layers }: Host, _: &mut Self::Context) -> Self::Result {
-        let _guard = AbortOnPanic("node");
-        let name = new.name.clone();
-        let group = GroupId::named(&new.name);
-        self.groups.check_free(&name)?;
-        self.settings.add(&name, layers)?;
-        if new.family.is_some() {
-            return self.start_region(new);
-        }
-        self.postpone_if_unfit(&name, group);
-        let mut config = self.log_config(
-            &name,
-            self.settings.id,
-            self.first_members(group).unwrap_or_default(),
-        )?;
-        let invalid =
-            |reason: String| Error::new(Code::Config, format!("group {name:?}: {reason}"));
-        config.byzantine = self.byzantine_config(new.kind, &name, group).map_err(invalid)?;
-        let protocol = self.settings.group(&name).get(&PROTOCOL);
-        let machine = protocol.machine_of(new.kind.name, new.kind.merge).map_err(invalid)?;
-        protocol.check_effects(new.kind.state.effects).map_err(invalid)?;
-        self.check_eventual_data(&name, group, protocol)?;
-        if let Some(machine) = machine {
-            return self.start_eventual(machine, config, new);
-        }
-        Ok(Started { protocol, log: self.start_log(config, new)?, eventual: None, thread: None })
-    }
-}
-
-impl Handler<Shutdown> for NodeActor {
-    type Result = ();
-
-    fn handle(&mut self, _: Shutdown, _: &mut Self::Context) {
-        let _guard = AbortOnPanic("node");
-        self.groups.stop_all();
-        self.acceptors.close();
-        for roles in &self.commit_roles {
-            roles.close();
-        }
-    }
-}
-
-impl NodeActor {
-    /// Starts a replica and the roles of its protocol.
-    pub(in crate::node) fn start_log(
-        &mut self,
-        mut config: LogConfig,
-        new: NewGroup,
-    ) -> Result<Log> {
-        let settings = self.settings.group(&new.name);
-        let placement = settings.get(&PLACEMENT);
-        let protocol = settings.get(&PROTOCOL);
-        with_protocol!(protocol, P => self.begin_at_seed::<P>(&mut config, &new)).map_err(
-            |reason| Error::new(Code::Config, format!("group {:?}: {reason}", new.name)),
-        )?;
-        match placement.parts() {
-            parts @ [_, ..] if protocol == Protocol::MultiPaxos => {
-                self.start_on_several_slots(config, parts, new)
-            }
-            _ => with_protocol!(protocol, P => self.start_on_one_slot::<P>(config, new)),
-        }
-    }
-
-    /// Lets a group wait if it has never run here, and its settings do not fit the first members that
-    /// the directory has chosen. An error would keep the node's other groups from starting.
-    fn postpone_if_unfit(&self, name: &str, group: GroupId) {
-        if let Some(directory) = &self.directory
-            && !self.recovered.records.contains_key(&group)
-        {
-            directory.forget_origin_if(group, |first| {
-                group_config::check_members(&self.settings, name, self.settings.id, first).is_err()
-            });
-        }
-    }
-
-    /// Returns the membership with which this node starts a group; `None` if it must wait for it.
-    pub(in crate::node) fn first_members(&self, group: GroupId) -> Option<Membership> {
-        match &self.directory {
-            Some(directory) => directory.first_members(group),
-            None => Some(first_membership(&self.founders)),
-        }
-    }
-
-    /// Returns the configuration of this node's part of a group.
-    pub(in crate::node) fn log_config(
-        &mut self,
-        name: &str,
-        member: NodeId,
-        first: Membership,
-    ) -> Result<LogConfig> {
-        let mut config = group_config::log_config(&self.settings, name, member, first);
-        config.reads_from = self.draw()? >> 1;
-        config.tail_bytes = self.surroundings.limits.tail_bytes;
-        #[cfg(test)]
-        {
-            let mutant = crate::base::known_bugs::KnownBug::of_core();
-            config.bug = mutant.map(consensus_core::mutants::Bug::Node);
-        }
-        Ok(config)
-    }
-
-    /// Returns the keys and checks of a group, if its protocol needs them.
-    fn byzantine_config(
-        &self,
-        kind: &HostedType,
-        name: &str,
-        group: GroupId,
-    ) -> Result<Option<ByzantineConfig>, String> {
-        let settings = self.settings.group(name);
-        let protocol = settings.get(&PROTOCOL);
-        if !protocol.is_byzantine() {
-            return Ok(None);
-        }
-        let keys = self.keys.as_ref().ok_or(group_config::KEYS_MISSING)?;
-        protocol.check_group(self.founders.len() as u64, kind.trusted_field)?;
-        let mut config =
-            ByzantineConfig::of_type(kind.state, keys.signer(&self.settings.cluster, group));
-        config.clock_error_max = settings.get(&CLOCK_ERROR_MAX);
-        config.key_lifetime = settings.get(&IDEMPOTENCY_KEY_LIFETIME);
-        Ok(Some(config))
-    }
-
-    pub(in crate::node) fn draw(&self) -> Result<u64> {
-        self.surroundings.platform.random().map_err(|error| {
-            Error::new(Code::Disk, format!("cannot draw a random number: {error}"))
-        })
-    }
-
-    /// Lets the log of a restored group begin at its seed.
-    pub(in crate::node) fn begin_at_seed<P: LogProtocol>(
-        &mut self,
-        config: &mut LogConfig,
-        new: &NewGroup,
-    ) -> Result<(), String> {
-        let Some(seed) = &self.seed else { return Ok(()) };
-        if P::BYZANTINE
-            && let Some((keys, old)) = self.keys.as_ref().zip(seed.key_epoch)
-            && keys.keyring.epoch() <= old
-        {
-            return Err(format!(
-                "the signatures of the old cluster would count here; set \"epoch\" in public.json \
-                 above {old} on all nodes and clients"
-            ));
-        }
-        if self.seed_of(new).is_some() {
-            config.restored_index = Index(seed.first_index);
-            seed.prepend_records::<P>(
-                config.membership.clone(),
-                self.recovered.records.entry(new.storage()).or_default(),
-            );
-        }
-        Ok(())
-    }
-}
-
-/// Returns the first membership of a group: the founders, or no members on a node that joins
-/// them.
-pub(crate) fn first_membership(addresses: &BTreeMap<NodeId, String>) -> Membership {
-    let Some(founders) = Members::new(addresses.keys().copied()) else {
-        return Membership::default();
-    };
-    let reached = addresses.iter().filter(|(_, address)| !address.is_empty());
-    reached.fold(founders.into(), |membership: Membership, (node, address)| {
-        membership.with_contact(*node, address)
-    })
 }

@@ -1,7 +1,9 @@
 //! Hosts groups and families: checks their settings, and starts their replicas and roles.
 
 pub(crate) mod family;
+pub(crate) mod family_size;
 pub(crate) mod group;
 pub(crate) mod group_config;
+pub(crate) mod node_actor;
 pub(crate) mod start_eventual;
 pub(crate) mod start_group;

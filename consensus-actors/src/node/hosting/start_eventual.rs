@@ -15,7 +15,7 @@ use consensus_core::{
 use tokio::{sync::oneshot, time::sleep};
 
 use super::{
-    group::{NodeActor, Started},
+    node_actor::{NodeActor, Started},
     start_group::{NewGroup, damaged_journal_error, other_protocol_error, version_max},
 };
 use crate::{

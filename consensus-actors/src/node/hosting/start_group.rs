@@ -10,7 +10,7 @@ use consensus_core::{
     server, snapshot::Cut,
 };
 
-use super::group::NodeActor;
+use super::node_actor::NodeActor;
 use crate::{
     base::error::{Code, Error, Result},
     config::{

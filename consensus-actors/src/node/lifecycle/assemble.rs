@@ -1,15 +1,12 @@
 //! Starts the actors of a node on the current thread, and connects them to each other.
 
-use std::{
-    collections::BTreeMap,
-    net::SocketAddr,
-    sync::{Arc, Mutex, atomic::AtomicBool},
-};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 use actix::{Actor, Addr};
-use consensus_core::{GroupId, NodeId, journal::Recovered, sorted::SortedMap};
-use tokio::{task::JoinHandle, time::Instant};
+use consensus_core::{GroupId, NodeId, journal::Recovered};
+use tokio::task::JoinHandle;
 
+use super::stop_switch::StopSwitch;
 use crate::{
     base::{
         clock::{self, Clock, NodeClock},
@@ -26,11 +23,15 @@ use crate::{
         Shared,
         access::security::Security,
         backup::peers::BackupPeers,
+        catalog::Catalog,
         decisions::acceptor_sets::AcceptorSets,
         directory::LocalDirectory,
-        hosting::group::NodeActor,
-        peer_questions::{self, QuestionInput},
+        extensions::{routes::RouteRegistry, sagas::SagaRegistry},
+        hosting::node_actor::NodeActor,
+        peer_questions,
         seed::Seed,
+        serving::peer_answers::QuestionInput,
+        settings::NodeSettings,
     },
     storage::{journal::Records, snapshots::Archive},
     surroundings::{DiskPath, Surroundings, Thread, Workers, network::Listener},
@@ -150,21 +151,19 @@ pub(crate) fn assemble(
         http,
         client_limit: ConnectionLimit::default(),
         records,
-        settings: Mutex::new(settings),
+        settings: NodeSettings::new(settings),
+        catalog: Catalog::new(id, Arc::clone(&groups)),
         groups,
-        sagas: Mutex::new(SortedMap::new()),
-        routes: Mutex::default(),
+        sagas: SagaRegistry::default(),
+        routes: RouteRegistry::default(),
         transactions,
-        all_hosted: AtomicBool::new(false),
-        started: Instant::now(),
         acceptors: Arc::clone(&actor.acceptors),
         directory: deps.directory,
         questions: Requests::new(peer_questions::address(), actor.links.clone(), first_number),
         actor: actor.start(),
         surroundings,
         thread: deps.thread,
-        stop: Mutex::new(None),
-        ended: Mutex::new(None),
+        stop_switch: StopSwitch::default(),
     });
     dispatch.add(peer_questions::address(), Arc::new(QuestionInput::new(&shared)));
     let acceptor = Arc::clone(&shared) as Arc<dyn ClientAcceptor>;

@@ -62,7 +62,6 @@ use crate::{
         descriptors,
         error::{Code, Error, Result},
         runtime,
-        sync::lock,
     },
     config::{
         Settings,
@@ -84,7 +83,7 @@ use crate::{
             peer_disk_file::PeerDiskFile,
         },
         directory::{self, LocalDirectory},
-        hosting::group::Shutdown,
+        hosting::node_actor::Shutdown,
         regions,
         seed::Seed,
     },
@@ -336,8 +335,7 @@ impl Start {
 
         let (stop, stopped) = oneshot::channel();
         let (end, ended) = oneshot::channel();
-        *lock(&shared.stop) = Some(stop);
-        *lock(&shared.ended) = Some(ended);
+        shared.stop_switch.connect(stop, ended);
         tracing::info!(node = %shared.id, cluster = %shared.cluster, "started");
         let running = Running { shared: Arc::clone(&shared), server, tasks, threads };
         runtime::spawn(async move {

@@ -5,3 +5,4 @@ pub(crate) mod launch;
 pub(crate) mod preflight;
 pub(crate) mod shutdown;
 pub(crate) mod signals;
+pub(crate) mod stop_switch;

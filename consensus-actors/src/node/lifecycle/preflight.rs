@@ -25,7 +25,7 @@ use crate::{
             read_only_disk::ReadOnlyDisk,
             region_file::RegionFile,
         },
-        hosting::{group::first_membership, group_config},
+        hosting::{group_config, node_actor::first_membership},
     },
     storage::group_files,
     surroundings::DiskPath,

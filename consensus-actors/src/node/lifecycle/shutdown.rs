@@ -2,71 +2,14 @@
 //! over the groups that it leads, answers requests in flight, and lets its journal write what is
 //! queued.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
-    },
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
-use tokio::{
-    sync::Notify,
-    time::{Instant, timeout_at},
-};
+use tokio::time::{Instant, timeout_at};
 
 use crate::{group::hosted::Group, node::Shared, storage::journal::Records};
 
 /// The pause before a group that could not hand over its leadership tries again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
-
-/// Counts the running HTTP requests, and refuses new ones when the node is about to end.
-#[derive(Debug, Default)]
-pub(crate) struct RequestGate {
-    closed: AtomicBool,
-    running: AtomicUsize,
-    idle: Notify,
-}
-
-/// A running request. It counts as running until this is dropped.
-#[derive(Debug)]
-pub(crate) struct RunningRequest(Arc<RequestGate>);
-
-impl RequestGate {
-    /// Admits a request, unless the node is about to end.
-    pub(crate) fn enter(self: &Arc<Self>) -> Option<RunningRequest> {
-        self.running.fetch_add(1, Ordering::SeqCst);
-        let running_request = RunningRequest(Arc::clone(self));
-        (!self.is_closed()).then_some(running_request)
-    }
-
-    /// Tells whether the node is about to end.
-    pub(crate) fn is_closed(&self) -> bool {
-        self.closed.load(Ordering::SeqCst)
-    }
-
-    fn close(&self) {
-        self.closed.store(true, Ordering::SeqCst);
-    }
-
-    async fn wait_until_idle(&self) {
-        loop {
-            let idle = self.idle.notified();
-            if self.running.load(Ordering::SeqCst) == 0 {
-                return;
-            }
-            idle.await;
-        }
-    }
-}
-
-impl Drop for RunningRequest {
-    fn drop(&mut self) {
-        if self.0.running.fetch_sub(1, Ordering::SeqCst) == 1 {
-            self.0.idle.notify_waiters();
-        }
-    }
-}
 
 /// Prepares the end of the node, for at most `grace`. Returns true if the journal has written
 /// everything that was queued.

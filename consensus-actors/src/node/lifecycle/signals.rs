@@ -80,8 +80,8 @@ async fn watch(mut terminate: Signal, node: Arc<OnceLock<Node>>) {
     TERMINATED.notify_one();
     let end_unless_running = async {
         // The program may be about to call `run`, or may handle the signal itself.
-        sleep(node.shared.settings().get(&SHUTDOWN_GRACE)).await;
-        if !node.shared.all_hosted.load(Ordering::Acquire) {
+        sleep(node.shared.settings.current().get(&SHUTDOWN_GRACE)).await;
+        if !node.shared.catalog.is_complete() {
             // The errors of calls that the shutdown ends are no failure of the program.
             IS_ENDING.store(true, Ordering::Release);
             node.shutdown().await;

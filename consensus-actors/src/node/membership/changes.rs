@@ -16,7 +16,19 @@ use crate::{
     config::constants::DIRECTORY,
     group::hosted::Group,
     net::transport::{Feature, NodeInfo, PeerRejection, Standing, query_address},
-    node::{Shared, regions::sharding_id},
+    node::{
+        Shared,
+        directory::{
+            is_waiting,
+            upkeep::{self, await_directory, change_directory, lost_acceptors},
+            why_group_cannot_begin,
+        },
+        health::readiness::is_pending,
+        regions::{
+            operations::{self, has_placed_family},
+            sharded_families, sharding_id,
+        },
+    },
 };
 
 /// How often a promotion is requested again while the learner catches up.
@@ -51,7 +63,8 @@ pub(crate) async fn preview(
     let mut effect = describe(change_request, &affected) + &warn_of_loss(change_request, &affected);
     if let Some(leaving) = member_to_drain(node, change_request)
         && change_request.new_node().is_none()
-        && let Change { done: false, effect: drain, .. } = node.drain(leaving, true, true).await?
+        && let Change { done: false, effect: drain, .. } =
+            operations::drain(node, leaving, true, true).await?
     {
         effect = format!("{effect}; first, {drain}");
     }
@@ -88,7 +101,7 @@ pub(crate) async fn carry_out(
                 return Ok(Change { effect, ..added });
             }
         }
-        let drained = node.drain(leaving, true, false).await?;
+        let drained = operations::drain(node, leaving, true, false).await?;
         if !drained.done {
             return Ok(drained);
         }
@@ -109,7 +122,7 @@ fn own_removal(node: &Shared, change_request: &MembershipRequest) -> Option<Chan
 /// Returns the member whose replicas of regions must move away before the change.
 fn member_to_drain(node: &Shared, change_request: &MembershipRequest) -> Option<NodeId> {
     let removed = change_request.removed_member()?;
-    node.has_placed_family().then_some(removed)
+    has_placed_family(node).then_some(removed)
 }
 
 /// Checks that this node can change the members. Returns the groups that the change concerns.
@@ -124,7 +137,7 @@ async fn check_request(
                        change; see docs/protocols/pbft.md";
         return Err(Error::new(Code::BadChange, message));
     }
-    node.await_directory(Instant::now() + FOUNDING_TIMEOUT).await;
+    await_directory(node, Instant::now() + FOUNDING_TIMEOUT).await;
     check_change(node, change_request, only).await
 }
 
@@ -162,7 +175,7 @@ async fn change_groups(
         return Err(error);
     }
     if all_done && is_whole {
-        all_done = node.change_directory(&change_request.change(), until).await;
+        all_done = change_directory(node, &change_request.change(), until).await;
         // A group may have begun meanwhile, with the former members. The next request changes it.
         let groups = match affected_groups(node, change_request, None) {
             Err(error) if error.code() == Code::Starting => {
@@ -217,7 +230,7 @@ async fn check_change(
     only: Option<&str>,
 ) -> Result<Vec<AffectedGroup>> {
     if matches!(change_request, MembershipRequest::Add { role: MemberRole::Witness, .. })
-        && !node.sharded_families().is_empty()
+        && !sharded_families(node).is_empty()
     {
         return Err(Error::new(
             Code::BadChange,
@@ -237,12 +250,13 @@ async fn check_change(
     }
     if groups.is_empty() {
         let state = node.directory.as_ref().and_then(|directory| directory.state());
-        let state = state.filter(|state| !state.members().is_empty() && !node.is_starting());
+        let state =
+            state.filter(|state| !state.members().is_empty() && !node.catalog.is_starting());
         let message = "this node runs no group yet, so there are no members to change; call again";
         let unfounded = "the cluster begins when all nodes in --peers have run once; start them, \
                          or found it anew with other --peers and empty data directories";
-        let is_unfounded = !node.is_starting()
-            && !node.sharded_families().is_empty()
+        let is_unfounded = !node.catalog.is_starting()
+            && !sharded_families(node).is_empty()
             && node.directory.as_ref().is_some_and(|directory| !directory.is_founded());
         let message = if is_unfounded { unfounded } else { message };
         let state = state.ok_or_else(|| Error::new(Code::Starting, message))?;
@@ -284,13 +298,13 @@ fn affected_groups(
     // A group that waits for its first members will begin with the changed ones, unless it has
     // already begun on other nodes.
     let directory = node.directory.as_ref().and_then(|directory| directory.state());
-    for (name, _) in all.iter().filter(|(name, _)| node.is_waiting(name)) {
+    for (name, _) in all.iter().filter(|(name, _)| is_waiting(node, name)) {
         let origin = directory.as_ref().and_then(|state| state.origin(GroupId::named(name)));
-        if origin.is_some() && node.why_group_cannot_begin(name).is_none() {
+        if origin.is_some() && why_group_cannot_begin(node, name).is_none() {
             return Err(members_unknown(name));
         }
     }
-    all.retain(|(name, _)| !node.is_waiting(name));
+    all.retain(|(name, _)| !is_waiting(node, name));
     let removed = change_request.removed_member();
     let has_removed = |group: &Arc<Group>| {
         removed.is_some_and(|node| group.status().1.membership.is_member(node))
@@ -304,7 +318,7 @@ fn affected_groups(
         if change_request.new_node().is_none() && all.iter().any(|(_, group)| knows(group)) {
             // A replica that is behind may only seem not to know the node.
             let is_behind = |name: &str, group: &Group| {
-                !group.log.status.has_caught_up() && !node.is_pending(name, group)
+                !group.log.status.has_caught_up() && !is_pending(node, name, group)
             };
             let unsure = all.iter().find(|(name, group)| !knows(group) && is_behind(name, group));
             if let Some((name, _)) = unsure {
@@ -314,7 +328,7 @@ fn affected_groups(
         }
         // A group with fixed members may have waited for this very change, and begun with its result.
         let can_change = |group: &Arc<Group>| group.protocol.has(Capability::MemberChanges);
-        if node.has_placed_family() || all.iter().any(|(_, group)| can_change(group)) {
+        if has_placed_family(node) || all.iter().any(|(_, group)| can_change(group)) {
             let change = change_request.change();
             all.retain(|(_, group)| {
                 can_change(group) || !change.is_done(&group.status().1.membership)
@@ -322,14 +336,16 @@ fn affected_groups(
         }
         return Ok(all);
     };
-    if node.group_or_family(only)?.is_placed() || removed.is_some() && node.has_placed_family() {
+    if node.catalog.group_or_family(only)?.is_placed()
+        || removed.is_some() && has_placed_family(node)
+    {
         return Err(Error::new(
             Code::BadChange,
             "the placement driver chooses the members of regions; leave out --group, or use \
              `regions move`",
         ));
     }
-    let group = node.group(only)?;
+    let group = node.catalog.group(only)?;
     if all.iter().any(|(name, group)| name != only && has_removed(group)) {
         let message = format!(
             "{change_request} in {only:?} alone would leave a node that cannot serve this group; \
@@ -470,7 +486,7 @@ fn has_directory(node: &Shared) -> bool {
 }
 
 fn check_sharding(node: &Shared, info: &NodeInfo) -> Result {
-    let mut placed = node.sharded_families().into_iter().filter(|family| family.is_placed());
+    let mut placed = sharded_families(node).into_iter().filter(|family| family.is_placed());
     let lacks = |name: &str, layout: &str| {
         info.protocols
             .get(&sharding_id(name))
@@ -542,8 +558,8 @@ async fn query_new_node(
 /// Replaces the acceptors, although too few of them are left.
 pub(crate) async fn accept_loss(node: &Shared, is_preview: bool) -> Result<Change> {
     node.check_membership()?;
-    node.await_directory(Instant::now() + FOUNDING_TIMEOUT).await;
-    let Some(set) = node.lost_acceptors() else {
+    await_directory(node, Instant::now() + FOUNDING_TIMEOUT).await;
+    let Some(set) = lost_acceptors(node) else {
         return Ok(Change {
             done: true,
             effect: "no acceptors are known to be lost".into(),
@@ -551,7 +567,7 @@ pub(crate) async fn accept_loss(node: &Shared, is_preview: bool) -> Result<Chang
         });
     };
     if !is_preview {
-        node.accept_loss(set).await?;
+        upkeep::accept_loss(node, set).await?;
     }
     let effect = format!(
         "{ACCEPTORS_LOST}; its name can then get another value, and an open transaction may end \

@@ -20,7 +20,7 @@ use crate::{
 };
 
 pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
-    let settings = node.settings();
+    let settings = node.settings.current();
     let limits = Limits {
         dead_after: settings.get(&REGIONS_DEAD_AFTER),
         copies_max: settings.get(&REGIONS_COPIES_MAX) as usize,
@@ -49,7 +49,7 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
             directory.state()
         };
         let Some(state) = state else { continue };
-        let now = Time::ZERO + node.started.elapsed();
+        let now = Time::ZERO + node.catalog.uptime();
         let reports = directory.regions.reports(&node);
         let mut commands = Vec::new();
         for action in driver.plan(now, state.regions(), state.members(), &reports) {

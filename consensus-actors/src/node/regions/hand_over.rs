@@ -103,7 +103,7 @@ async fn run(
     directory: &LocalDirectory,
     plan: &Plan,
 ) -> Option<Result<(), String>> {
-    let freeze_max = node.settings().get(&REGIONS_FREEZE_MAX);
+    let freeze_max = node.settings.current().get(&REGIONS_FREEZE_MAX);
     let mut process = HandOver::new(plan.clone(), region.family.layout, freeze_max)
         .with_page_bytes(node.surroundings.limits.page_bytes);
     let mut reply = Progress::Done;

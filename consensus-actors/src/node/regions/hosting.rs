@@ -20,7 +20,7 @@ use crate::{
     },
     config::{
         Choice, Layers,
-        sharding::{Sharding, family_of, is_split_off},
+        sharding::{Sharding, family_of, group_name, is_split_off},
         table::{DEADLINE, IDEMPOTENCY_KEY_LIFETIME, PROTOCOL, REGIONS_REPLICAS, SHARDING},
     },
     group::{
@@ -33,10 +33,11 @@ use crate::{
     node::{
         Shared,
         data_directory::{family_file::read_families, region_file::Splits},
-        directory::LocalDirectory,
+        directory::{LocalDirectory, members::known_members},
         hosting::{
-            group::{HostingPlan, NodeActor, Started},
+            group::HostingPlan,
             group_config,
+            node_actor::{NodeActor, Started, on_actor},
             start_group::NewGroup,
         },
     },
@@ -61,174 +62,167 @@ fn refusal(family: &str, reason: &str) -> Error {
     )
 }
 
-impl Shared {
-    /// Returns the sharding of a family that is about to be hosted. `in_code` is the sharding that
-    /// the program has set, if any.
-    pub(in crate::node) fn sharding_of(
-        &self,
-        name: &str,
-        in_code: Option<Sharding>,
-        plan: &HostingPlan,
-    ) -> Result<Sharding> {
-        if let Some(sharding) = in_code {
-            let mut layers = Layers::default();
-            layers.set_for_group(name, &SHARDING, sharding)?;
-            self.configure(name, layers)?;
-        }
-        let node_settings = plan.settings()?;
-        let settings = node_settings.group(name);
-        let placed = self.placed_sharding(name);
-        let sharding = match (settings.get(&SHARDING), placed) {
-            (Sharding::Fixed, None) => return Ok(Sharding::Fixed),
-            (Sharding::Range, None) if self.was_founded_unsharded(name) => {
-                return Err(refusal(
-                    name,
-                    "only a new family can use range; set `sharding` to hash",
-                ));
-            }
-            (configured, Some(placed))
-                if configured != placed && !settings.is_default(&SHARDING) =>
-            {
-                let message = format!(
-                    "family {name:?} is sharded, which cannot be undone or changed; set `sharding` \
-                     to {}",
-                    placed.name()
-                );
-                return Err(Error::new(Code::Config, message));
-            }
-            (_, Some(placed)) => placed,
-            (configured, None) => configured,
-        };
-        group_config::check_sharding(&node_settings, name, self.identity.auth.is_some())
-            .map_err(|reason| refusal(name, reason))?;
-        Ok(sharding)
+/// Returns the sharding of a family that is about to be hosted. `in_code` is the sharding that
+/// the program has set, if any.
+pub(in crate::node) fn sharding_of(
+    node: &Shared,
+    name: &str,
+    in_code: Option<Sharding>,
+    plan: &HostingPlan,
+) -> Result<Sharding> {
+    if let Some(sharding) = in_code {
+        let mut layers = Layers::default();
+        layers.set_for_group(name, &SHARDING, sharding)?;
+        node.settings.configure(name, layers)?;
     }
+    let node_settings = plan.settings()?;
+    let settings = node_settings.group(name);
+    let placed = placed_sharding(node, name);
+    let sharding = match (settings.get(&SHARDING), placed) {
+        (Sharding::Fixed, None) => return Ok(Sharding::Fixed),
+        (Sharding::Range, None) if was_founded_unsharded(node, name) => {
+            return Err(refusal(name, "only a new family can use range; set `sharding` to hash"));
+        }
+        (configured, Some(placed)) if configured != placed && !settings.is_default(&SHARDING) => {
+            let message = format!(
+                "family {name:?} is sharded, which cannot be undone or changed; set `sharding` \
+                 to {}",
+                placed.name()
+            );
+            return Err(Error::new(Code::Config, message));
+        }
+        (_, Some(placed)) => placed,
+        (configured, None) => configured,
+    };
+    group_config::check_sharding(&node_settings, name, node.identity.auth.is_some())
+        .map_err(|reason| refusal(name, reason))?;
+    Ok(sharding)
+}
 
-    /// Returns the sharding that `regions.json` has for a family.
-    fn placed_sharding(&self, family: &str) -> Option<Sharding> {
-        let file = self.directory.as_ref()?.regions.file();
-        match file.families.get(family)? {
-            Layout::Range => Some(Sharding::Range),
-            Layout::Hash => Some(Sharding::Hash),
-        }
+/// Returns the sharding that `regions.json` has for a family.
+fn placed_sharding(node: &Shared, family: &str) -> Option<Sharding> {
+    let file = node.directory.as_ref()?.regions.file();
+    match file.families.get(family)? {
+        Layout::Range => Some(Sharding::Range),
+        Layout::Hash => Some(Sharding::Hash),
     }
+}
 
-    fn was_founded_unsharded(&self, family: &str) -> bool {
-        let Some(directory) = &self.directory else { return false };
-        let Ok(group_counts) = read_families(&directory.regions.data) else {
-            return false;
-        };
-        group_counts.get(family).is_some_and(|count| self.has_begun(family, *count as usize))
-    }
+fn was_founded_unsharded(node: &Shared, family: &str) -> bool {
+    let Some(directory) = &node.directory else { return false };
+    let Ok(group_counts) = read_families(&directory.regions.data) else {
+        return false;
+    };
+    group_counts.get(family).is_some_and(|count| has_begun(node, family, *count as usize))
+}
 
-    /// Returns what the regions of a family share. A cluster in memory has no regions.
-    pub(in crate::node) fn sharded_family(
-        &self,
-        name: &str,
-        sharding: Sharding,
-        groups: usize,
-        plan: &HostingPlan,
-    ) -> Result<Option<Arc<ShardedFamily>>> {
-        let Some(directory) = &self.directory else { return Ok(None) };
-        if sharding == Sharding::Fixed {
-            return Ok(None);
-        }
-        let node_settings = plan.settings()?;
-        let settings = node_settings.group(name);
-        let state = plan.kind.state;
-        let release = Release::of_type(state, state.program)
-            .with_key_lifetime(settings.get(&IDEMPOTENCY_KEY_LIFETIME))
-            .with_framework(self.surroundings.limits.framework_version);
-        let report = HostedFamily {
-            layout: format!(
-                "--sharding {} --groups {groups} --protocol {}",
-                sharding.name(),
-                settings.get(&PROTOCOL).name()
-            ),
-            replicas: settings.get(&REGIONS_REPLICAS) as usize,
-            versions: release.versions(),
-            release: release.encoded().into(),
-        };
-        let is_placed = directory.regions.file().families.contains_key(name).into();
-        let layout = if sharding == Sharding::Range { Layout::Range } else { Layout::Hash };
-        Ok(Some(Arc::new(ShardedFamily { name: name.to_owned(), report, layout, is_placed })))
+/// Returns what the regions of a family share. A cluster in memory has no regions.
+pub(in crate::node) fn sharded_family(
+    node: &Shared,
+    name: &str,
+    sharding: Sharding,
+    groups: usize,
+    plan: &HostingPlan,
+) -> Result<Option<Arc<ShardedFamily>>> {
+    let Some(directory) = &node.directory else { return Ok(None) };
+    if sharding == Sharding::Fixed {
+        return Ok(None);
     }
+    let node_settings = plan.settings()?;
+    let settings = node_settings.group(name);
+    let state = plan.kind.state;
+    let release = Release::of_type(state, state.program)
+        .with_key_lifetime(settings.get(&IDEMPOTENCY_KEY_LIFETIME))
+        .with_framework(node.surroundings.limits.framework_version);
+    let report = HostedFamily {
+        layout: format!(
+            "--sharding {} --groups {groups} --protocol {}",
+            sharding.name(),
+            settings.get(&PROTOCOL).name()
+        ),
+        replicas: settings.get(&REGIONS_REPLICAS) as usize,
+        versions: release.versions(),
+        release: release.encoded().into(),
+    };
+    let is_placed = directory.regions.file().families.contains_key(name).into();
+    let layout = if sharding == Sharding::Range { Layout::Range } else { Layout::Hash };
+    Ok(Some(Arc::new(ShardedFamily { name: name.to_owned(), report, layout, is_placed })))
+}
 
-    /// Takes a group that was just hosted, and starts its replica if this node has one.
-    pub(in crate::node) async fn add_region(
-        &self,
-        group: &Arc<Group>,
-        thread: Option<Thread>,
-    ) -> Result {
-        let Some(directory) = &self.directory else { return Ok(()) };
-        let Some(family) = group.family.clone() else { return Ok(()) };
-        let id = GroupId::named(&group.name);
-        if !is_split_off(&group.name) {
-            self.identity.peer_table.update_membership(id, &Membership::default());
-        }
-        if family.is_placed() {
-            self.identity.peer_table.add_region(id);
-        }
-        let region = Arc::new(HostedRegion {
-            id,
-            group: Arc::clone(group),
-            family,
-            thread,
-            changes: directory.regions.changes.clone(),
-            state: Mutex::default(),
-        });
-        lock(&directory.regions.hosted).insert(id, Arc::clone(&region));
-        self.on_actor(move |actor| actor.update_replica(&region)).await
+/// Takes a group that was just hosted, and starts its replica if this node has one.
+pub(in crate::node) async fn add_region(
+    node: &Shared,
+    group: &Arc<Group>,
+    thread: Option<Thread>,
+) -> Result {
+    let Some(directory) = &node.directory else { return Ok(()) };
+    let Some(family) = group.family.clone() else { return Ok(()) };
+    let id = GroupId::named(&group.name);
+    if !is_split_off(&group.name) {
+        node.identity.peer_table.update_membership(id, &Membership::default());
     }
+    if family.is_placed() {
+        node.identity.peer_table.add_region(id);
+    }
+    let region = Arc::new(HostedRegion {
+        id,
+        group: Arc::clone(group),
+        family,
+        thread,
+        changes: directory.regions.changes.clone(),
+        state: Mutex::default(),
+    });
+    lock(&directory.regions.hosted).insert(id, Arc::clone(&region));
+    on_actor(node, move |actor| actor.update_replica(&region)).await
+}
 
-    /// Hosts the regions that were split off in a family, as `splits` lists them.
-    pub(super) async fn host_new_regions(
-        &self,
-        directory: &LocalDirectory,
-        family: &Arc<ShardedFamily>,
-        splits: &Splits,
-    ) -> Result {
-        for name in splits.regions.keys() {
-            let is_new = family_of(name) == Some(&family.name)
-                && self.groups.name(GroupId::named(name)).is_none();
-            if !is_new {
-                continue;
-            }
-            let plan = lock(&directory.regions.plans)
-                .get(&family.name)
-                .map(|plan_group| plan_group(name.clone()));
-            if let Some(mut plan) = plan {
-                plan.family = Some(Arc::clone(family));
-                plan.host().await?;
-            }
+/// Hosts the regions that were split off in a family, as `splits` lists them.
+pub(super) async fn host_new_regions(
+    node: &Shared,
+    directory: &LocalDirectory,
+    family: &Arc<ShardedFamily>,
+    splits: &Splits,
+) -> Result {
+    for name in splits.regions.keys() {
+        let is_new = family_of(name) == Some(&family.name)
+            && node.groups.name(GroupId::named(name)).is_none();
+        if !is_new {
+            continue;
         }
-        Ok(())
+        let plan = lock(&directory.regions.plans)
+            .get(&family.name)
+            .map(|plan_group| plan_group(name.clone()));
+        if let Some(mut plan) = plan {
+            plan.family = Some(Arc::clone(family));
+            plan.host().await?;
+        }
     }
+    Ok(())
+}
 
-    /// Hosts the rest of a family whose roots are hosted, and tells the cluster.
-    pub(in crate::node) async fn add_sharded_family(
-        &self,
-        family: Arc<ShardedFamily>,
-        plan: super::PlanGroup,
-    ) -> Result {
-        let members = self.known_members();
-        if let Some(witness) = members.members().find(|member| members.is_witness(*member))
-            && !family.is_placed()
-        {
-            return Err(refusal(
-                &family.name,
-                &format!("{witness} is a witness, which holds no replicas; remove it first"),
-            ));
-        }
-        self.identity.peer_table.record_protocol(sharding_id(&family.name), &family.report.layout);
-        if let Some(directory) = &self.directory {
-            lock(&directory.regions.plans).insert(family.name.clone(), plan);
-            self.host_new_regions(directory, &family, &directory.regions.file().splits).await?;
-            lock(&directory.regions.families).push(family);
-            directory.regions.wake();
-        }
-        Ok(())
+/// Hosts the rest of a family whose roots are hosted, and tells the cluster.
+pub(in crate::node) async fn add_sharded_family(
+    node: &Shared,
+    family: Arc<ShardedFamily>,
+    plan: super::PlanGroup,
+) -> Result {
+    let members = known_members(node);
+    if let Some(witness) = members.members().find(|member| members.is_witness(*member))
+        && !family.is_placed()
+    {
+        return Err(refusal(
+            &family.name,
+            &format!("{witness} is a witness, which holds no replicas; remove it first"),
+        ));
     }
+    node.identity.peer_table.record_protocol(sharding_id(&family.name), &family.report.layout);
+    if let Some(directory) = &node.directory {
+        lock(&directory.regions.plans).insert(family.name.clone(), plan);
+        host_new_regions(node, directory, &family, &directory.regions.file().splits).await?;
+        lock(&directory.regions.families).push(family);
+        directory.regions.wake();
+    }
+    Ok(())
 }
 
 /// The replica of a region that must run on this node.
@@ -368,4 +362,12 @@ impl NodeActor {
         directory.regions.wake();
         Ok(())
     }
+}
+
+pub(in crate::node) fn has_begun(node: &Shared, family: &str, groups: usize) -> bool {
+    let mut ids = (0..groups).map(|index| GroupId::named(&group_name(family, index, groups)));
+    node.directory.as_ref().is_none_or(|directory| {
+        directory.regions.file().families.contains_key(family)
+            || ids.any(|id| directory.known_first_members(id).is_some())
+    })
 }

@@ -9,7 +9,7 @@ use consensus_core::{
 };
 use serde::Serialize;
 
-use super::HostedRegion;
+use super::{HostedRegion, sharded_families};
 use crate::{
     base::{error::Result, known_bugs::KnownBug},
     config::table::ZONE,
@@ -61,12 +61,12 @@ pub(super) fn registrations(
     hosted: &[Arc<HostedRegion>],
 ) -> Vec<Command> {
     let map = state.regions();
-    let mut families = node.sharded_families();
+    let mut families = sharded_families(node);
     families.retain(|family| family.is_placed());
     if families.is_empty() || !state.members().is_member(node.id) {
         return Vec::new();
     }
-    let zone = node.settings().find(&ZONE).unwrap_or_else(|| node.id.to_string());
+    let zone = node.settings.current().find(&ZONE).unwrap_or_else(|| node.id.to_string());
     let mut record = NodeRecord { zone, ..map.nodes.get(&node.id).cloned().unwrap_or_default() };
     for family in &families {
         let has_seed =

@@ -5,15 +5,15 @@
 
 mod driver;
 mod hand_over;
-mod hosting;
+pub(crate) mod hosting;
 mod map_changes;
 mod map_copy;
-mod operations;
+pub(crate) mod operations;
 mod replicas;
 mod routing;
 mod sizes;
-mod splitting;
-mod summary;
+pub(crate) mod splitting;
+pub(crate) mod summary;
 
 use std::{
     sync::{Arc, Mutex, OnceLock, atomic::AtomicBool},
@@ -177,12 +177,10 @@ impl Regions {
     }
 }
 
-impl Shared {
-    /// Returns the sharded families of which all regions are hosted.
-    pub(crate) fn sharded_families(&self) -> Vec<Arc<ShardedFamily>> {
-        let Some(directory) = &self.directory else { return Vec::new() };
-        lock(&directory.regions.families).clone()
-    }
+/// Returns the sharded families of which all regions are hosted.
+pub(crate) fn sharded_families(node: &Shared) -> Vec<Arc<ShardedFamily>> {
+    let Some(directory) = &node.directory else { return Vec::new() };
+    lock(&directory.regions.families).clone()
 }
 
 pub(super) fn spawn_tasks(

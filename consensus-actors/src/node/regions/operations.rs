@@ -6,6 +6,7 @@ use consensus_core::{
     regions::{Command, Move, Reason, RegionMap, Reports},
 };
 
+use super::{sharded_families, summary::describe_regions};
 use crate::{
     answers::{Change, RegionList, RegionNode, RegionRow},
     base::error::{Code, Error, Result},
@@ -86,150 +87,146 @@ fn check_room(list: &RegionList, drained: u64, wanted: usize) -> Result {
     Ok(())
 }
 
-impl Shared {
-    /// Returns the directory, and its state with all that was committed before the call.
-    pub(super) async fn current_map(&self) -> Result<(&LocalDirectory, Directory)> {
-        self.check_membership()?;
-        match &self.directory {
-            Some(directory) if self.has_placed_family() => {
-                Ok((directory, directory.current_state().await?))
-            }
-            Some(_) | None => {
-                Err(refusal("no family is sharded on all nodes; see docs/sharding.md".to_owned()))
-            }
+/// Returns the directory, and its state with all that was committed before the call.
+pub(super) async fn current_map(node: &Shared) -> Result<(&LocalDirectory, Directory)> {
+    node.check_membership()?;
+    match &node.directory {
+        Some(directory) if has_placed_family(node) => {
+            Ok((directory, directory.current_state().await?))
+        }
+        Some(_) | None => {
+            Err(refusal("no family is sharded on all nodes; see docs/sharding.md".to_owned()))
         }
     }
+}
 
-    pub(crate) fn has_placed_family(&self) -> bool {
-        self.directory
-            .as_ref()
-            .is_some_and(|directory| !directory.regions.file().families.is_empty())
-    }
+pub(crate) fn has_placed_family(node: &Shared) -> bool {
+    node.directory.as_ref().is_some_and(|directory| !directory.regions.file().families.is_empty())
+}
 
-    pub(crate) async fn pause_driver(&self, is_on: bool) -> Result {
-        let (directory, _) = self.current_map().await?;
-        directory.change_regions(vec![Command::Pause(is_on)]).await
-    }
+pub(crate) async fn pause_driver(node: &Shared, is_on: bool) -> Result {
+    let (directory, _) = current_map(node).await?;
+    directory.change_regions(vec![Command::Pause(is_on)]).await
+}
 
-    /// Begins to move a region's replica, or tells how far that move is. A preview only checks.
-    pub(crate) async fn move_replica(
-        &self,
-        name: &str,
-        from: NodeId,
-        to: NodeId,
-        is_preview: bool,
-    ) -> Result<Change> {
-        let (directory, state) = self.current_map().await?;
-        let map = state.regions();
-        let group = GroupId::named(name);
-        let region = map.regions.get(&group).ok_or_else(|| super::unknown_region(name))?;
-        let effect = format!("{name} moves from {from} to {to}");
-        if region.moving.is_some_and(|moving| moving.from == Some(from) && moving.to == Some(to)) {
-            return Ok(under_way(effect));
-        }
-        if region.replica_on(from).is_none() && region.replica_on(to).is_some() {
-            return Ok(done(format!("{name} is on {to}, and not on {from}")));
-        }
-        let change = Move { from: Some(from), to: Some(to), reason: Reason::Manual };
-        map.check_move(region, change, state.members()).map_err(refusal)?;
-        check_target(&self.describe_regions(None), name, to)?;
-        if !is_preview {
-            directory.change_regions(vec![Command::Move(group, region.generation, change)]).await?;
-        }
-        Ok(under_way(effect))
+/// Begins to move a region's replica, or tells how far that move is. A preview only checks.
+pub(crate) async fn move_replica(
+    node: &Shared,
+    name: &str,
+    from: NodeId,
+    to: NodeId,
+    is_preview: bool,
+) -> Result<Change> {
+    let (directory, state) = current_map(node).await?;
+    let map = state.regions();
+    let group = GroupId::named(name);
+    let region = map.regions.get(&group).ok_or_else(|| super::unknown_region(name))?;
+    let effect = format!("{name} moves from {from} to {to}");
+    if region.moving.is_some_and(|moving| moving.from == Some(from) && moving.to == Some(to)) {
+        return Ok(under_way(effect));
     }
+    if region.replica_on(from).is_none() && region.replica_on(to).is_some() {
+        return Ok(done(format!("{name} is on {to}, and not on {from}")));
+    }
+    let change = Move { from: Some(from), to: Some(to), reason: Reason::Manual };
+    map.check_move(region, change, state.members()).map_err(refusal)?;
+    check_target(&describe_regions(node, None), name, to)?;
+    if !is_preview {
+        directory.change_regions(vec![Command::Move(group, region.generation, change)]).await?;
+    }
+    Ok(under_way(effect))
+}
 
-    /// Moves all replicas off a node. Only with `may_shrink` can regions end up with fewer replicas.
-    pub(crate) async fn drain(
-        &self,
-        node: NodeId,
-        may_shrink: bool,
-        is_preview: bool,
-    ) -> Result<Change> {
-        let (directory, mut state) = self.current_map().await?;
-        if !state.members().is_member(node) {
-            let message = format!("{node} is not a member; see `members`");
-            return if may_shrink { Ok(done(message)) } else { Err(refusal(message)) };
-        }
-        let families = self.sharded_families();
-        let stays = |voter: &NodeId| *voter != node && !state.regions().draining.contains(voter);
-        let others = state.members().voters().voters().filter(stays).count();
-        let wanted = families.iter().map(|family| family.report.replicas).max().unwrap_or(1);
-        let others_min = match (may_shrink, is_preview) {
-            (false, _) => wanted,
-            (true, false) => 1,
-            (true, true) => 0,
-        };
-        if others < others_min {
-            return Err(refusal(format!(
-                "regions need {wanted} nodes, and without {node} there are {others}; `add` a node first"
-            )));
-        }
-        let is_new = !state.regions().draining.contains(&node);
-        // A node that is down can be removed in any case.
-        if is_new && self.identity.is_up(node) {
-            check_room(&self.describe_regions(None), node.number(), wanted)?;
-        }
-        if is_new && !is_preview {
-            directory.change_regions(vec![Command::Drain(node, true)]).await?;
-            state = directory.current_state().await?;
-        }
-        let map = state.regions();
-        let reports = directory.regions.reports(self);
-        let is_converting = |name| !map.has_family(name) && map.registration(node, name).is_some();
-        if let Some(family) = families.iter().find(|family| is_converting(&family.name))
-            && self.identity.is_up(node)
-        {
-            return Err(refusal(format!(
-                "{} is about to be sharded; see `doctor`, and call again",
-                family.name
-            )));
-        }
-        let Remaining { replicas, leaderless, moving } = self.remaining_on(node, map, &reports);
-        if replicas == 0 {
-            return Ok(done(format!("{node} has no replicas")));
-        }
-        let note = if map.is_paused {
-            ", after `regions resume`".to_owned()
-        } else if leaderless > 0 {
-            format!(", and {leaderless} of them wait for a leader")
-        } else if others < wanted {
-            format!(", and {others} nodes are left for each region")
-        } else if moving == 0 && !is_preview {
-            "; if none moves, see `doctor`".to_owned()
-        } else {
-            String::new()
-        };
-        Ok(under_way(format!("{replicas} replicas must leave {node}{note}")))
+/// Moves all replicas off a node. Only with `may_shrink` can regions end up with fewer replicas.
+pub(crate) async fn drain(
+    node: &Shared,
+    drained: NodeId,
+    may_shrink: bool,
+    is_preview: bool,
+) -> Result<Change> {
+    let (directory, mut state) = current_map(node).await?;
+    if !state.members().is_member(drained) {
+        let message = format!("{drained} is not a member; see `members`");
+        return if may_shrink { Ok(done(message)) } else { Err(refusal(message)) };
     }
+    let families = sharded_families(node);
+    let stays = |voter: &NodeId| *voter != drained && !state.regions().draining.contains(voter);
+    let others = state.members().voters().voters().filter(stays).count();
+    let wanted = families.iter().map(|family| family.report.replicas).max().unwrap_or(1);
+    let others_min = match (may_shrink, is_preview) {
+        (false, _) => wanted,
+        (true, false) => 1,
+        (true, true) => 0,
+    };
+    if others < others_min {
+        return Err(refusal(format!(
+            "regions need {wanted} nodes, and without {drained} there are {others}; `add` a node first"
+        )));
+    }
+    let is_new = !state.regions().draining.contains(&drained);
+    // A node that is down can be removed in any case.
+    if is_new && node.identity.is_up(drained) {
+        check_room(&describe_regions(node, None), drained.number(), wanted)?;
+    }
+    if is_new && !is_preview {
+        directory.change_regions(vec![Command::Drain(drained, true)]).await?;
+        state = directory.current_state().await?;
+    }
+    let map = state.regions();
+    let reports = directory.regions.reports(node);
+    let is_converting = |name| !map.has_family(name) && map.registration(drained, name).is_some();
+    if let Some(family) = families.iter().find(|family| is_converting(&family.name))
+        && node.identity.is_up(drained)
+    {
+        return Err(refusal(format!(
+            "{} is about to be sharded; see `doctor`, and call again",
+            family.name
+        )));
+    }
+    let Remaining { replicas, leaderless, moving } = remaining_on(node, drained, map, &reports);
+    if replicas == 0 {
+        return Ok(done(format!("{drained} has no replicas")));
+    }
+    let note = if map.is_paused {
+        ", after `regions resume`".to_owned()
+    } else if leaderless > 0 {
+        format!(", and {leaderless} of them wait for a leader")
+    } else if others < wanted {
+        format!(", and {others} nodes are left for each region")
+    } else if moving == 0 && !is_preview {
+        "; if none moves, see `doctor`".to_owned()
+    } else {
+        String::new()
+    };
+    Ok(under_way(format!("{replicas} replicas must leave {drained}{note}")))
+}
 
-    /// Counts the replicas that must still leave a node that is drained.
-    fn remaining_on(&self, node: NodeId, map: &RegionMap, reports: &Reports) -> Remaining {
-        // Nothing moves the regions of a family that the program no longer has.
-        let is_hosted = |family| {
-            self.is_starting()
-                || reports.values().any(|report| report.families.contains_key(family))
-        };
-        let mut remaining = Remaining::default();
-        for (group, region) in &map.regions {
-            if region.replica_on(node).is_none() || !is_hosted(&region.family) {
-                continue;
-            }
-            let has_leader = reports.values().any(|report| report.led.contains_key(group));
-            remaining.replicas += 1;
-            remaining.leaderless += usize::from(!has_leader);
-            remaining.moving += usize::from(region.moving.is_some());
+/// Counts the replicas that must still leave a node that is drained.
+fn remaining_on(node: &Shared, drained: NodeId, map: &RegionMap, reports: &Reports) -> Remaining {
+    // Nothing moves the regions of a family that the program no longer has.
+    let is_hosted = |family| {
+        node.catalog.is_starting()
+            || reports.values().any(|report| report.families.contains_key(family))
+    };
+    let mut remaining = Remaining::default();
+    for (group, region) in &map.regions {
+        if region.replica_on(drained).is_none() || !is_hosted(&region.family) {
+            continue;
         }
-        remaining
+        let has_leader = reports.values().any(|report| report.led.contains_key(group));
+        remaining.replicas += 1;
+        remaining.leaderless += usize::from(!has_leader);
+        remaining.moving += usize::from(region.moving.is_some());
     }
+    remaining
+}
 
-    pub(crate) async fn end_drain(&self, node: NodeId) -> Result<Change> {
-        let (directory, state) = self.current_map().await?;
-        if !state.members().is_member(node) {
-            return Err(refusal(format!("{node} is not a member; see `members`")));
-        }
-        directory.change_regions(vec![Command::Drain(node, false)]).await?;
-        let note = if state.members().is_voter(node) { "" } else { ", after `promote`" };
-        Ok(done(format!("{node} takes replicas again{note}")))
+pub(crate) async fn end_drain(node: &Shared, drained: NodeId) -> Result<Change> {
+    let (directory, state) = current_map(node).await?;
+    if !state.members().is_member(drained) {
+        return Err(refusal(format!("{drained} is not a member; see `members`")));
     }
+    directory.change_regions(vec![Command::Drain(drained, false)]).await?;
+    let note = if state.members().is_voter(drained) { "" } else { ", after `promote`" };
+    Ok(done(format!("{drained} takes replicas again{note}")))
 }

@@ -14,7 +14,10 @@ use consensus_core::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::{BUSY_PAUSE, HostedRegion, IDLE_PAUSE, hand_over, map_changes::registrations};
+use super::{
+    BUSY_PAUSE, HostedRegion, IDLE_PAUSE, hand_over, hosting::host_new_regions,
+    map_changes::registrations, sharded_families,
+};
 use crate::{
     base::{
         error::{Code, Error, Result},
@@ -29,6 +32,7 @@ use crate::{
         Shared,
         data_directory::region_file::{RegionFile, Splits},
         directory::LocalDirectory,
+        hosting::node_actor::on_actor,
     },
 };
 
@@ -80,8 +84,8 @@ async fn run_round(node: &Arc<Shared>, directory: &Arc<LocalDirectory>) -> Resul
     };
     let has_changed = matches!(stored, Ok(true));
     let mut result = stored.map(drop);
-    for family in node.sharded_families() {
-        result = result.and(node.host_new_regions(directory, &family, &splits).await);
+    for family in sharded_families(node) {
+        result = result.and(host_new_regions(node, directory, &family, &splits).await);
     }
     let file = directory.regions.file();
     for region in &hosted {
@@ -89,7 +93,7 @@ async fn run_round(node: &Arc<Shared>, directory: &Arc<LocalDirectory>) -> Resul
         let running_generation = region.replica().map(|replica| replica.id.generation);
         if wanted_generation != running_generation {
             let region = Arc::clone(region);
-            result = result.and(node.on_actor(move |actor| actor.update_replica(&region)).await);
+            result = result.and(on_actor(node, move |actor| actor.update_replica(&region)).await);
         }
         if file.splits.deleted.contains(&region.id) {
             lock(&directory.regions.hosted).remove(&region.id);
@@ -185,7 +189,7 @@ async fn update_file(
 ) -> Result<bool> {
     let regions = &directory.regions;
     let mut file = RegionFile::clone(&regions.file());
-    let families = node.sharded_families();
+    let families = sharded_families(node);
     file.splits.clone_from(splits);
     let have_replicas_changed = file.replicas.follow(node.id, state.regions());
     let mut has_changed = have_replicas_changed || file.splits != regions.file().splits;

@@ -19,7 +19,7 @@ use consensus_core::{
 use tokio::time::Instant;
 use twox_hash::XxHash3_64;
 
-use super::{BUSY_PAUSE, HostedRegion, IDLE_PAUSE, RegionState, Regions};
+use super::{BUSY_PAUSE, HostedRegion, IDLE_PAUSE, RegionState, Regions, sharded_families};
 use crate::{
     base::sync::lock,
     config::table::{BALANCE_LEADERS, PRIORITY},
@@ -28,7 +28,10 @@ use crate::{
         region::{NO_ROLE, ShardedFamily, node_of},
     },
     net::transport::{Feature, GroupReceiver, Item, Kind},
-    node::{Shared, directory::LocalDirectory, health::diagnosis::PROGRAM_RELEASE},
+    node::{
+        Shared, directory::LocalDirectory, health::diagnosis::PROGRAM_RELEASE,
+        peer_questions::answering_peers,
+    },
 };
 
 /// When an unchanged report is sent again, since it may have been lost.
@@ -96,7 +99,7 @@ impl Regions {
     /// Sends this node's report to the peers that understand reports and do not have it yet.
     fn send_report(&self, node: &Shared, report: &Report) {
         let mut encoded = None;
-        for peer in node.answering_peers() {
+        for peer in answering_peers(node) {
             if let Some(links) = self.links.get()
                 && node.identity.features.has(peer, Feature::Regions) == Some(true)
                 && lock(&self.exchange).informed.insert(peer)
@@ -160,8 +163,7 @@ fn has_new_span(report: &Report, former: &Report) -> bool {
 
 /// Returns this node's report without its regions.
 fn report_of_node(node: &Shared, regions: &Regions) -> Report {
-    let families: SortedMap<_, _> = node
-        .sharded_families()
+    let families: SortedMap<_, _> = sharded_families(node)
         .iter()
         .map(|family| (family.name.clone(), family.report.clone()))
         .collect();
@@ -177,7 +179,7 @@ fn report_of_node(node: &Shared, regions: &Regions) -> Report {
         families,
         ..Report::default()
     };
-    let settings = node.settings();
+    let settings = node.settings.current();
     let balances = settings.find(&BALANCE_LEADERS).unwrap_or(!report.families.is_empty());
     if !balances {
         return Report { keeps_leaders: true, ..report };

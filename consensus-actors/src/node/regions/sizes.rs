@@ -45,7 +45,7 @@ impl Activity {
 }
 
 pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
-    let segment_bytes = node.settings().get(&JOURNAL_SEGMENT).0;
+    let segment_bytes = node.settings.current().get(&JOURNAL_SEGMENT).0;
     let mut measured_regions = SortedSet::new();
     loop {
         let mut snapshot_bytes = 0;

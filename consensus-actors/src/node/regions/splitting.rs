@@ -9,7 +9,11 @@ use consensus_core::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::{BUSY_PAUSE, operations::refusal, unknown_region};
+use super::{
+    BUSY_PAUSE,
+    operations::{current_map, refusal},
+    unknown_region,
+};
 use crate::{answers::HandOverState, base::error::Result, node::Shared};
 
 /// How long a request waits for the end of its hand-over.
@@ -88,141 +92,138 @@ fn effect_of_ended(map: &RegionMap, source: &Region, id: u64) -> Result<String> 
     Err(refusal(format!("{name} has no split or merge {id}; see `regions show`")))
 }
 
-impl Shared {
-    /// Returns the name of the region of a family that has a key.
-    pub(crate) async fn region_of(&self, family: &str, key: &str) -> Result<String> {
-        let root = self.group_of(family, Some(key))?;
-        let Some(router) = &root.router else { return Ok(root.name.clone()) };
-        // The router may not know of the latest split or merge.
-        router.refresh(Some(router.owner(key.as_bytes())?.name()), 0).await;
-        Ok(router.owner(key.as_bytes())?.name().to_owned())
-    }
+/// Returns the name of the region of a family that has a key.
+pub(crate) async fn region_of(node: &Shared, family: &str, key: &str) -> Result<String> {
+    let root = node.catalog.group_of(family, Some(key))?;
+    let Some(router) = &root.router else { return Ok(root.name.clone()) };
+    // The router may not know of the latest split or merge.
+    router.refresh(Some(router.owner(key.as_bytes())?.name()), 0).await;
+    Ok(router.owner(key.as_bytes())?.name().to_owned())
+}
 
-    /// Splits a region in its middle or before a key. With a key, `name` may be the family.
-    pub(crate) async fn split_region(
-        &self,
-        name: &str,
-        key: Option<&str>,
-    ) -> Result<HandOverState> {
-        if key.is_some_and(|key| key.len() > STATE_KEY_BYTES_MAX) {
-            return Err(refusal(format!("a key has {STATE_KEY_BYTES_MAX} bytes at most")));
-        }
-        let (directory, state) = self.current_map().await?;
-        let name = match key {
-            Some(key) if self.is_family(name) => self.region_of(name, key).await?,
-            Some(_) | None => name.to_owned(),
-        };
+/// Splits a region in its middle or before a key. With a key, `name` may be the family.
+pub(crate) async fn split_region(
+    node: &Shared,
+    name: &str,
+    key: Option<&str>,
+) -> Result<HandOverState> {
+    if key.is_some_and(|key| key.len() > STATE_KEY_BYTES_MAX) {
+        return Err(refusal(format!("a key has {STATE_KEY_BYTES_MAX} bytes at most")));
+    }
+    let (directory, state) = current_map(node).await?;
+    let name = match key {
+        Some(key) if node.catalog.is_family(name) => region_of(node, name, key).await?,
+        Some(_) | None => name.to_owned(),
+    };
+    let map = state.regions();
+    let reports = directory.regions.reports(node);
+    let (region, span) = free_region(map, &name)?;
+    let Some(layout) = directory.regions.file().families.get(&region.family).copied() else {
+        return Err(unknown_region(&name));
+    };
+    let at = match (key, layout) {
+        (Some(key), _) => Some(layout.position(key.as_bytes())),
+        (None, Layout::Hash) => middle_hash(span),
+        (None, Layout::Range) => measured_middle(region, &reports),
+    };
+    let at = at.ok_or_else(|| {
+        refusal(format!("{name} has no known middle yet; name a key with `--at`"))
+    })?;
+    if at == span.start {
+        return Ok(HandOverState {
+            effect: format!("{name} begins at {at:?} already"),
+            region: name,
+            id: 0,
+            done: true,
+        });
+    }
+    if !span.contains(at.as_bytes()) {
+        return Err(refusal(format!(
+            "{name} has {span}, and not {at:?}; name the family {}",
+            region.family
+        )));
+    }
+    // The new region begins on the nodes of its source.
+    let nodes = Vec::from_iter(region.wanted().map(|replica| replica.node));
+    let must_leave = |holder| map.draining.contains(&holder) || !state.members().is_voter(holder);
+    if let Some(holder) = nodes.iter().find(|holder| must_leave(**holder)) {
+        return Err(refusal(format!("{name} must first leave {holder}; call again later")));
+    }
+    let source = (GroupId::named(&name), region.keys.epoch);
+    let split = Command::Split { source, at, nodes, is_pinned: true };
+    begin_hand_over(node, map, &[&name], split).await
+}
+
+/// Merges a region into the one before it.
+pub(crate) async fn merge_region(node: &Shared, name: &str) -> Result<HandOverState> {
+    let (_, state) = current_map(node).await?;
+    let map = state.regions();
+    let (region, _) = free_region(map, name)?;
+    let below = map.below(region).ok_or_else(|| {
+        refusal(format!(
+            "{name} has founded the family, and stays; name a region that was split off"
+        ))
+    })?;
+    free_region(map, &below.name)?;
+    let merge = Command::Merge(GroupId::named(name), region.keys.epoch);
+    begin_hand_over(node, map, &[name, &below.name], merge).await
+}
+
+/// Sends a split or a merge to the map, and waits some time for its end. `regions` take part in
+/// it, the source first. `before` is the map from which the command was made.
+async fn begin_hand_over(
+    node: &Shared,
+    before: &RegionMap,
+    regions: &[&str],
+    command: Command,
+) -> Result<HandOverState> {
+    let (directory, _) = current_map(node).await?;
+    let name = regions[0];
+    // If a region has no leader, this fails before the map is changed.
+    for group in regions.iter().filter_map(|region| node.groups.find(region)) {
+        group.read_index().await?;
+    }
+    directory.change_regions(vec![command.clone()]).await?;
+    let after = directory.current_state().await?;
+    let Some(source) = after.regions().regions.get(&GroupId::named(name)) else {
+        return Err(unknown_region(name));
+    };
+    let split_at = if let Command::Split { at, .. } = &command { Some(at) } else { None };
+    // Another request or the driver may have come first. This one may also have ended already.
+    let Some(id) = requested_hand_over(source, split_at).filter(|id| *id > before.last_id) else {
+        return Err(refusal(format!("{name} has just changed; call again")));
+    };
+    await_hand_over(node, name, id).await
+}
+
+/// Waits some time for the end of a region's hand-over.
+pub(crate) async fn await_hand_over(node: &Shared, name: &str, id: u64) -> Result<HandOverState> {
+    let until = Instant::now() + WAIT_MAX;
+    let group = GroupId::named(name);
+    let answer = |done, effect| Ok(HandOverState { region: name.to_owned(), id, done, effect });
+    loop {
+        let (directory, state) = current_map(node).await?;
         let map = state.regions();
-        let reports = directory.regions.reports(self);
-        let (region, span) = free_region(map, &name)?;
-        let Some(layout) = directory.regions.file().families.get(&region.family).copied() else {
-            return Err(unknown_region(&name));
-        };
-        let at = match (key, layout) {
-            (Some(key), _) => Some(layout.position(key.as_bytes())),
-            (None, Layout::Hash) => middle_hash(span),
-            (None, Layout::Range) => measured_middle(region, &reports),
-        };
-        let at = at.ok_or_else(|| {
-            refusal(format!("{name} has no known middle yet; name a key with `--at`"))
-        })?;
-        if at == span.start {
-            return Ok(HandOverState {
-                effect: format!("{name} begins at {at:?} already"),
-                region: name,
-                id: 0,
-                done: true,
-            });
-        }
-        if !span.contains(at.as_bytes()) {
-            return Err(refusal(format!(
-                "{name} has {span}, and not {at:?}; name the family {}",
-                region.family
-            )));
-        }
-        // The new region begins on the nodes of its source.
-        let nodes = Vec::from_iter(region.wanted().map(|replica| replica.node));
-        let must_leave = |node| map.draining.contains(&node) || !state.members().is_voter(node);
-        if let Some(node) = nodes.iter().find(|node| must_leave(**node)) {
-            return Err(refusal(format!("{name} must first leave {node}; call again later")));
-        }
-        let source = (GroupId::named(&name), region.keys.epoch);
-        let split = Command::Split { source, at, nodes, is_pinned: true };
-        self.begin_hand_over(map, &[&name], split).await
-    }
-
-    /// Merges a region into the one before it.
-    pub(crate) async fn merge_region(&self, name: &str) -> Result<HandOverState> {
-        let (_, state) = self.current_map().await?;
-        let map = state.regions();
-        let (region, _) = free_region(map, name)?;
-        let below = map.below(region).ok_or_else(|| {
-            refusal(format!(
-                "{name} has founded the family, and stays; name a region that was split off"
-            ))
-        })?;
-        free_region(map, &below.name)?;
-        let merge = Command::Merge(GroupId::named(name), region.keys.epoch);
-        self.begin_hand_over(map, &[name, &below.name], merge).await
-    }
-
-    /// Sends a split or a merge to the map, and waits some time for its end. `regions` take part in
-    /// it, the source first. `before` is the map from which the command was made.
-    async fn begin_hand_over(
-        &self,
-        before: &RegionMap,
-        regions: &[&str],
-        command: Command,
-    ) -> Result<HandOverState> {
-        let (directory, _) = self.current_map().await?;
-        let name = regions[0];
-        // If a region has no leader, this fails before the map is changed.
-        for group in regions.iter().filter_map(|region| self.groups.find(region)) {
-            group.read_index().await?;
-        }
-        directory.change_regions(vec![command.clone()]).await?;
-        let after = directory.current_state().await?;
-        let Some(source) = after.regions().regions.get(&GroupId::named(name)) else {
+        let Some(region) = map.regions.get(&group) else {
+            if map.deleted.contains(&group) {
+                return answer(true, format!("{name} is merged"));
+            }
             return Err(unknown_region(name));
         };
-        let split_at = if let Command::Split { at, .. } = &command { Some(at) } else { None };
-        // Another request or the driver may have come first. This one may also have ended already.
-        let Some(id) = requested_hand_over(source, split_at).filter(|id| *id > before.last_id)
-        else {
-            return Err(refusal(format!("{name} has just changed; call again")));
-        };
-        self.await_hand_over(name, id).await
-    }
-
-    /// Waits some time for the end of a region's hand-over.
-    pub(crate) async fn await_hand_over(&self, name: &str, id: u64) -> Result<HandOverState> {
-        let until = Instant::now() + WAIT_MAX;
-        let group = GroupId::named(name);
-        let answer = |done, effect| Ok(HandOverState { region: name.to_owned(), id, done, effect });
-        loop {
-            let (directory, state) = self.current_map().await?;
-            let map = state.regions();
-            let Some(region) = map.regions.get(&group) else {
-                if map.deleted.contains(&group) {
-                    return answer(true, format!("{name} is merged"));
-                }
-                return Err(unknown_region(name));
-            };
-            // The next request to this node must see the result.
-            let is_known_here = directory
-                .state()
-                .is_some_and(|local| local.regions().regions.get(&group) == Some(region));
-            let is_time_up = Instant::now() >= until;
-            let running = region.hand_over.as_ref().filter(|plan| plan.id == id);
-            match running {
-                Some(plan) if is_time_up => {
-                    return answer(false, format!("{name} gives {} to {}", plan.span, plan.target));
-                }
-                None if is_known_here || is_time_up => {
-                    return answer(true, effect_of_ended(map, region, id)?);
-                }
-                Some(_) | None => sleep(BUSY_PAUSE).await,
+        // The next request to this node must see the result.
+        let is_known_here = directory
+            .state()
+            .is_some_and(|local| local.regions().regions.get(&group) == Some(region));
+        let is_time_up = Instant::now() >= until;
+        let running = region.hand_over.as_ref().filter(|plan| plan.id == id);
+        match running {
+            Some(plan) if is_time_up => {
+                return answer(false, format!("{name} gives {} to {}", plan.span, plan.target));
             }
+            None if is_known_here || is_time_up => {
+                return answer(true, effect_of_ended(map, region, id)?);
+            }
+            Some(_) | None => sleep(BUSY_PAUSE).await,
         }
     }
 }

@@ -8,7 +8,7 @@ use consensus_core::{
     regions::{Reports, Size, leaders, root_of},
 };
 
-use super::HostedRegion;
+use super::{HostedRegion, sharded_families};
 use crate::{
     answers::{FamilyStatus, RegionList, RegionMove, RegionNode, RegionRow, numbers},
     base::{
@@ -17,7 +17,11 @@ use crate::{
     },
     config::table::{REGIONS_SPLIT_BYTES, REGIONS_SPLIT_CALLS},
     group::region::{ShardedFamily, node_of},
-    node::Shared,
+    node::{
+        Shared,
+        directory::members::{hears_majority, known_members},
+        peer_questions::answering_peers,
+    },
 };
 
 /// The status of a family has the warnings of so many regions.
@@ -65,174 +69,166 @@ pub(crate) fn unknown_region(name: &str) -> Error {
     )
 }
 
-impl Shared {
-    /// Describes the regions of one family, or of all.
-    pub(crate) fn describe_regions(&self, only: Option<&str>) -> RegionList {
-        let Some(directory) = &self.directory else { return RegionList::default() };
-        let state = directory.newest_state().unwrap_or_default();
-        let reports = directory.regions.reports(self);
-        let leaders = leaders(&reports);
-        let settings = self.settings();
-        let limits = SplitLimits {
-            bytes: settings.get(&REGIONS_SPLIT_BYTES).0,
-            calls: settings.get(&REGIONS_SPLIT_CALLS),
-        };
-        let is_wanted = |family: &ShardedFamily| only.is_none_or(|name| name == family.name);
+/// Describes the regions of one family, or of all.
+pub(crate) fn describe_regions(node: &Shared, only: Option<&str>) -> RegionList {
+    let Some(directory) = &node.directory else { return RegionList::default() };
+    let state = directory.newest_state().unwrap_or_default();
+    let reports = directory.regions.reports(node);
+    let leaders = leaders(&reports);
+    let settings = node.settings.current();
+    let limits = SplitLimits {
+        bytes: settings.get(&REGIONS_SPLIT_BYTES).0,
+        calls: settings.get(&REGIONS_SPLIT_CALLS),
+    };
+    let is_wanted = |family: &ShardedFamily| only.is_none_or(|name| name == family.name);
 
-        let mut regions = Vec::new();
-        for region in directory.regions.all().iter().filter(|region| is_wanted(&region.family)) {
-            let leader = leaders.get(&region.id).map(|(node, _)| *node);
-            regions.push(region.describe(&state, limits, leader));
+    let mut regions = Vec::new();
+    for region in directory.regions.all().iter().filter(|region| is_wanted(&region.family)) {
+        let leader = leaders.get(&region.id).map(|(leader, _)| *leader);
+        regions.push(region.describe(&state, limits, leader));
+    }
+    regions.sort_by_cached_key(|row| {
+        // Shorter names come first, so that the roots are in the order of their numbers.
+        let (root, _) = root_of(&row.name);
+        (row.family.clone(), root.len(), root.to_owned(), !row.serves, row.span.clone())
+    });
+    let nodes = describe_region_nodes(node, &regions, &state, &reports);
+    let mut list = RegionList {
+        paused: state.regions().is_paused,
+        lacks_directory: !directory.is_founded(),
+        lacks_directory_leader: directory.status().is_some_and(|status| status.leader.is_none())
+            || !hears_majority(node),
+        families: Vec::new(),
+        nodes,
+        regions,
+    };
+    let families = sharded_families(node).into_iter().filter(|family| is_wanted(family));
+    list.families = families.map(|family| sum_up(node, &family, &list, &state, &reports)).collect();
+    list
+}
+
+/// Describes each member of the cluster, with its share of `regions`.
+fn describe_region_nodes(
+    node: &Shared,
+    regions: &[RegionRow],
+    state: &Directory,
+    reports: &Reports,
+) -> Vec<RegionNode> {
+    let map = state.regions();
+    let members =
+        if state.members().is_empty() { known_members(node) } else { state.members().clone() };
+    Vec::from_iter(members.members().map(|member| {
+        let held = regions.iter().filter(|row| row.nodes.contains(&member.number()));
+        RegionNode {
+            id: member.number(),
+            zone: map.nodes.get(&member).map(|record| record.zone.clone()),
+            up: node.identity.is_up(member),
+            draining: map.draining.contains(&member) || !members.is_voter(member),
+            replicas: held.clone().count(),
+            leaders: held.clone().filter(|row| row.leader == Some(member.number())).count(),
+            bytes: held.map(|row| row.bytes).sum(),
+            capacity: reports.get(&member).map_or(0, |report| report.capacity),
         }
-        regions.sort_by_cached_key(|row| {
-            // Shorter names come first, so that the roots are in the order of their numbers.
-            let (root, _) = root_of(&row.name);
-            (row.family.clone(), root.len(), root.to_owned(), !row.serves, row.span.clone())
-        });
-        let nodes = self.describe_region_nodes(&regions, &state, &reports);
-        let mut list = RegionList {
-            paused: state.regions().is_paused,
-            lacks_directory: !directory.is_founded(),
-            lacks_directory_leader: directory
-                .status()
-                .is_some_and(|status| status.leader.is_none())
-                || !self.hears_majority(),
-            families: Vec::new(),
-            nodes,
-            regions,
-        };
-        let families = self.sharded_families().into_iter().filter(|family| is_wanted(family));
-        list.families =
-            families.map(|family| self.sum_up(&family, &list, &state, &reports)).collect();
-        list
+    }))
+}
+
+/// Sums up those regions of a family that have keys.
+fn sum_up(
+    node: &Shared,
+    family: &ShardedFamily,
+    list: &RegionList,
+    state: &Directory,
+    reports: &Reports,
+) -> FamilyStatus {
+    let here = node.id.number();
+    let rows = list.regions.iter().filter(|row| row.family == family.name && row.serves);
+    let count = |test: &dyn Fn(&RegionRow) -> bool| rows.clone().filter(|row| test(row)).count();
+
+    // While this node has no state of the directory, it goes by what it knows of the regions.
+    let seems_placed = family.is_placed() && rows.clone().any(|row| !row.nodes.is_empty());
+    let is_placed =
+        state.regions().has_family(&family.name) || (state.members().is_empty() && seems_placed);
+
+    // Only a node that is up and hosts the family reports a layout.
+    let layout_on =
+        |id: u64| Some(&reports.get(&NodeId::new(id)?)?.families.get(&family.name)?.layout);
+    let is_awaited = |member: &&RegionNode| {
+        (member.up || !is_placed) && layout_on(member.id) != Some(&family.report.layout)
+    };
+    let is_live =
+        |id: u64| list.nodes.iter().any(|member| member.id == id) && layout_on(id).is_some();
+    let live_replicas = |row: &RegionRow| row.nodes.iter().filter(|id| is_live(**id)).count();
+    let usable_nodes = list.nodes.iter().filter(|member| !member.draining).count();
+    let wanted_replicas = family.report.replicas.min(usable_nodes);
+    FamilyStatus {
+        name: family.name.clone(),
+        layout: family.report.layout.clone(),
+        is_placed,
+        awaited_nodes: list.nodes.iter().filter(is_awaited).map(|member| member.id).collect(),
+        regions: rows.clone().count(),
+        leaderless: count(&|row| row.leader.is_none()),
+        under_replicated: count(&|row| live_replicas(row) < wanted_replicas),
+        in_one_zone: count(&|row| depends_on_one_zone(row, &list.nodes)),
+        moving: count(&|row| row.moving.is_some() || row.hand_over.is_some()),
+        warnings: rows
+            .clone()
+            .filter_map(|row| Some((row.name.clone(), row.warning.clone()?)))
+            .take(WARNINGS_MAX)
+            .collect(),
+        replicas_here: count(&|row| row.nodes.contains(&here)),
+        leaders_here: count(&|row| row.leader == Some(here)),
+        keys: rows.clone().map(|row| row.keys).sum(),
+        bytes: rows.clone().map(|row| row.bytes).sum(),
+    }
+}
+
+/// Returns why this node does not serve its sharded families, or the family or region `only`.
+/// Without `only`, a region that has lost its majority does not count.
+pub(in crate::node) fn unready_region(node: &Shared, only: Option<&str>) -> Option<String> {
+    let directory = node.directory.as_ref()?;
+    let mut needed = directory.regions.all();
+    let reports = directory.regions.reports(node);
+    if let Some(name) = only {
+        needed.retain(|region| name == region.family.name || name == region.group.name);
+    }
+    needed.retain(|region| region.group.is_routed());
+    // A family that is new to a running cluster begins when all nodes are updated.
+    let is_new_cluster = directory.is_new && !directory.founders.is_empty();
+    let awaits_new_families = is_new_cluster || only.is_some();
+    needed.retain(|region| {
+        region.family.is_placed() || (!region.group.has_replica() && awaits_new_families)
+    });
+
+    let leaders = leaders(&reports);
+    let leaderless = needed.iter().filter(|region| !leaders.contains_key(&region.id)).count();
+    if leaderless > 0 && (leaderless == needed.len() || only.is_some()) {
+        return Some(format!("no leader known for {leaderless} of {} regions", needed.len()));
+    }
+    if !needed.is_empty() && answering_peers(node).iter().any(|peer| !reports.contains_key(peer)) {
+        return Some("not all peers have reported their regions".to_owned());
     }
 
-    /// Describes each member of the cluster, with its share of `regions`.
-    fn describe_region_nodes(
-        &self,
-        regions: &[RegionRow],
-        state: &Directory,
-        reports: &Reports,
-    ) -> Vec<RegionNode> {
-        let map = state.regions();
-        let members =
-            if state.members().is_empty() { self.known_members() } else { state.members().clone() };
-        Vec::from_iter(members.members().map(|node| {
-            let held = regions.iter().filter(|row| row.nodes.contains(&node.number()));
-            RegionNode {
-                id: node.number(),
-                zone: map.nodes.get(&node).map(|record| record.zone.clone()),
-                up: self.identity.is_up(node),
-                draining: map.draining.contains(&node) || !members.is_voter(node),
-                replicas: held.clone().count(),
-                leaders: held.clone().filter(|row| row.leader == Some(node.number())).count(),
-                bytes: held.map(|row| row.bytes).sum(),
-                capacity: reports.get(&node).map_or(0, |report| report.capacity),
-            }
-        }))
+    let mut behind = needed.iter().filter(|region| {
+        let Some(replica) = region.replica() else { return false };
+        let Some((_, led)) = leaders.get(&region.id) else { return false };
+        led.voters.contains(&replica.id.member()) && !region.group.log.status.has_caught_up()
+    });
+    // Elections come and go in single regions. They must not take a node out of service.
+    let must_catch_up = only.is_some() || !directory.regions.was_ready.load(Relaxed);
+    if let Some(first) = behind.next()
+        && must_catch_up
+    {
+        return Some(format!(
+            "the state is behind that of the leader: {} and {} more regions",
+            first.group.name,
+            behind.count()
+        ));
     }
-
-    /// Sums up those regions of a family that have keys.
-    fn sum_up(
-        &self,
-        family: &ShardedFamily,
-        list: &RegionList,
-        state: &Directory,
-        reports: &Reports,
-    ) -> FamilyStatus {
-        let here = self.id.number();
-        let rows = list.regions.iter().filter(|row| row.family == family.name && row.serves);
-        let count =
-            |test: &dyn Fn(&RegionRow) -> bool| rows.clone().filter(|row| test(row)).count();
-
-        // While this node has no state of the directory, it goes by what it knows of the regions.
-        let seems_placed = family.is_placed() && rows.clone().any(|row| !row.nodes.is_empty());
-        let is_placed = state.regions().has_family(&family.name)
-            || (state.members().is_empty() && seems_placed);
-
-        // Only a node that is up and hosts the family reports a layout.
-        let layout_on =
-            |id: u64| Some(&reports.get(&NodeId::new(id)?)?.families.get(&family.name)?.layout);
-        let is_awaited = |node: &&RegionNode| {
-            (node.up || !is_placed) && layout_on(node.id) != Some(&family.report.layout)
-        };
-        let is_live =
-            |id: u64| list.nodes.iter().any(|node| node.id == id) && layout_on(id).is_some();
-        let live_replicas = |row: &RegionRow| row.nodes.iter().filter(|id| is_live(**id)).count();
-        let usable_nodes = list.nodes.iter().filter(|node| !node.draining).count();
-        let wanted_replicas = family.report.replicas.min(usable_nodes);
-        FamilyStatus {
-            name: family.name.clone(),
-            layout: family.report.layout.clone(),
-            is_placed,
-            awaited_nodes: list.nodes.iter().filter(is_awaited).map(|node| node.id).collect(),
-            regions: rows.clone().count(),
-            leaderless: count(&|row| row.leader.is_none()),
-            under_replicated: count(&|row| live_replicas(row) < wanted_replicas),
-            in_one_zone: count(&|row| depends_on_one_zone(row, &list.nodes)),
-            moving: count(&|row| row.moving.is_some() || row.hand_over.is_some()),
-            warnings: rows
-                .clone()
-                .filter_map(|row| Some((row.name.clone(), row.warning.clone()?)))
-                .take(WARNINGS_MAX)
-                .collect(),
-            replicas_here: count(&|row| row.nodes.contains(&here)),
-            leaders_here: count(&|row| row.leader == Some(here)),
-            keys: rows.clone().map(|row| row.keys).sum(),
-            bytes: rows.clone().map(|row| row.bytes).sum(),
-        }
+    let has_checked_all = only.is_none() && !needed.is_empty() && !node.catalog.is_starting();
+    if has_checked_all {
+        directory.regions.was_ready.store(true, Relaxed);
     }
-
-    /// Returns why this node does not serve its sharded families, or the family or region `only`.
-    /// Without `only`, a region that has lost its majority does not count.
-    pub(in crate::node) fn unready_region(&self, only: Option<&str>) -> Option<String> {
-        let directory = self.directory.as_ref()?;
-        let mut needed = directory.regions.all();
-        let reports = directory.regions.reports(self);
-        if let Some(name) = only {
-            needed.retain(|region| name == region.family.name || name == region.group.name);
-        }
-        needed.retain(|region| region.group.is_routed());
-        // A family that is new to a running cluster begins when all nodes are updated.
-        let is_new_cluster = directory.is_new && !directory.founders.is_empty();
-        let awaits_new_families = is_new_cluster || only.is_some();
-        needed.retain(|region| {
-            region.family.is_placed() || (!region.group.has_replica() && awaits_new_families)
-        });
-
-        let leaders = leaders(&reports);
-        let leaderless = needed.iter().filter(|region| !leaders.contains_key(&region.id)).count();
-        if leaderless > 0 && (leaderless == needed.len() || only.is_some()) {
-            return Some(format!("no leader known for {leaderless} of {} regions", needed.len()));
-        }
-        if !needed.is_empty()
-            && self.answering_peers().iter().any(|peer| !reports.contains_key(peer))
-        {
-            return Some("not all peers have reported their regions".to_owned());
-        }
-
-        let mut behind = needed.iter().filter(|region| {
-            let Some(replica) = region.replica() else { return false };
-            let Some((_, led)) = leaders.get(&region.id) else { return false };
-            led.voters.contains(&replica.id.member()) && !region.group.log.status.has_caught_up()
-        });
-        // Elections come and go in single regions. They must not take a node out of service.
-        let must_catch_up = only.is_some() || !directory.regions.was_ready.load(Relaxed);
-        if let Some(first) = behind.next()
-            && must_catch_up
-        {
-            return Some(format!(
-                "the state is behind that of the leader: {} and {} more regions",
-                first.group.name,
-                behind.count()
-            ));
-        }
-        let has_checked_all = only.is_none() && !needed.is_empty() && !self.is_starting();
-        if has_checked_all {
-            directory.regions.was_ready.store(true, Relaxed);
-        }
-        None
-    }
+    None
 }
 
 impl HostedRegion {

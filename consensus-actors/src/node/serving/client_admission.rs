@@ -24,7 +24,10 @@ use crate::{
             external_client::{ClientAcceptor, ClientEndpoint, ConnectionLimit, ExternalClient},
         },
     },
-    node::Shared,
+    node::{
+        Shared,
+        access::authorization::{authenticate, authorize_request},
+    },
 };
 
 impl ClientAcceptor for Shared {
@@ -41,7 +44,7 @@ impl ClientAcceptor for Shared {
         greeting: &Greeting,
         certificate: Option<&PeerCertificate>,
     ) -> Result<Arc<dyn ClientEndpoint>, Refusal> {
-        if let Some(Err(error)) = certificate.map(|certificate| self.authenticate(certificate)) {
+        if let Some(Err(error)) = certificate.map(|certificate| authenticate(&self, certificate)) {
             return Err(Refusal { ground: Ground::Forbidden, reason: error.message().to_owned() });
         }
         if let Standing::OldDisk(reason) = self.identity.peer_table.standing() {
@@ -52,7 +55,7 @@ impl ClientAcceptor for Shared {
             let reason = format!("{:?} has a state for each key; add `.family()`", greeting.group);
             return Err(Refusal { ground: Ground::UnknownGroup, reason });
         }
-        let group = self.group_or_family(&greeting.group).map_err(|error| {
+        let group = self.catalog.group_or_family(&greeting.group).map_err(|error| {
             let ground = match error.code() {
                 Code::Starting => Ground::Starting,
                 _ => Ground::UnknownGroup,
@@ -104,7 +107,7 @@ impl ClientEndpoint for AuthorizedEndpoint {
         let principal = self
             .certificate
             .as_ref()
-            .map_or(Ok(Principal::LOCAL), |certificate| self.node.authenticate(certificate));
+            .map_or(Ok(Principal::LOCAL), |certificate| authenticate(&self.node, certificate));
         requests.retain(|Attempted { attempt, request }| {
             if let Request::Query { query, .. } = request
                 && NodeRequest::is_in(query)
@@ -121,7 +124,7 @@ impl ClientEndpoint for AuthorizedEndpoint {
             }
             let is_allowed = self.family_size == 0
                 && principal.as_ref().is_ok_and(|principal| {
-                    self.node.authorize_request(principal, &self.name, request).is_ok()
+                    authorize_request(&self.node, principal, &self.name, request).is_ok()
                 });
             if !is_allowed && self.is_eventual() {
                 client.answer(inbox::response(*attempt, Err(eventual::Failure::Forbidden)));

@@ -23,7 +23,10 @@ use crate::{
         streams::{Topic, reader::Reader},
     },
     net::{access::Principal, transport::external_client::ExternalClient},
-    node::{Shared, access::request_roles},
+    node::{
+        Shared,
+        access::{authorization, request_roles},
+    },
     transactions::{Home, PlannedCall, run},
 };
 
@@ -36,7 +39,7 @@ pub(in crate::node) fn start(
     client: ExternalClient,
     attempt: Attempt,
 ) {
-    let group = node.group(name);
+    let group = node.catalog.group(name);
     let request = NodeRequest::read(query).ok_or_else(unknown);
     runtime::spawn(async move {
         let running = node.request_gate.enter().ok_or_else(|| Error::stopping(Outcome::NotApplied));
@@ -75,7 +78,7 @@ fn authorize(
     let name = operation
         .map_or(Some("events"), |operation| request_roles::find(known, operation))
         .ok_or_else(unknown)?;
-    node.authorize(caller, &group.name, name, is_command)
+    authorization::authorize(node, caller, &group.name, name, is_command)
 }
 
 /// Checks that a caller may follow a topic. Returns what a reader on this node must read for it.
@@ -121,7 +124,7 @@ async fn answer(
         }
         NodeRequest::Transaction { calls, key, timeout } => {
             let plan = |RemoteCall { group, is_command, operation }| {
-                let group = node.group(&group)?;
+                let group = node.catalog.group(&group)?;
                 authorize(node, caller, &group, Some(&operation), is_command)?;
                 let ask = match is_command {
                     true => Ask::Command(operation),

@@ -2,3 +2,4 @@
 
 pub(crate) mod client_admission;
 pub(crate) mod client_requests;
+pub(crate) mod peer_answers;

@@ -232,14 +232,14 @@ impl World {
     /// Returns the status of the group on a node, if the node is running.
     pub(super) fn status(&self, node: u64) -> Option<Status> {
         let running = self.running_node(node)?;
-        let group = running.node.shared.group(self.watched_group.get()).ok()?;
+        let group = running.node.shared.catalog.group(self.watched_group.get()).ok()?;
         Some(group.status().1)
     }
 
     /// Informs the group on a running node that the node is about to end. Returns true once the
     /// node no longer leads.
     pub(super) async fn resign(&self, node: u64) -> bool {
-        let group = self.running_node(node).and_then(|it| it.node.shared.group(GROUP).ok());
+        let group = self.running_node(node).and_then(|it| it.node.shared.catalog.group(GROUP).ok());
         group.expect("the node is running").resign().await.unwrap_or_default()
     }
 

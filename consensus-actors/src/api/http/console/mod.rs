@@ -34,12 +34,14 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 
 /// Returns the answer, if a request is for the console.
 pub(super) fn answer(node: &Shared, request: &HttpRequest) -> Option<HttpResponse> {
-    if !matches!(*request.method(), Method::GET | Method::HEAD) || !node.settings().get(&CONSOLE) {
+    if !matches!(*request.method(), Method::GET | Method::HEAD)
+        || !node.settings.current().get(&CONSOLE)
+    {
         return None;
     }
     let name = match request.path() {
         // The program may be about to add a route of its own.
-        "/" if node.is_starting() => return None,
+        "/" if node.catalog.is_starting() => return None,
         "/" => return Some(HttpResponse::Found().insert_header(("Location", "/console")).finish()),
         "/console" | "/console/" => "index.html",
         path => path.strip_prefix("/console/")?,

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use super::{callers, operator::Operator, rest::await_service, service::Service};
 use crate::{
-    node::membership::request::MemberRole,
+    node::{membership::request::MemberRole, regions::summary::describe_regions},
     testing::virtual_time::{
         faults::{Cluster, end_all_faults},
         random::Random,
@@ -102,7 +102,7 @@ async fn lose_directory_during_split(
     let pause = if is_interrupted { random.between(10, 400) } else { 8_000 };
     sleep(Duration::from_millis(pause)).await;
     let host = service.any_host(random).expect("the other nodes run");
-    let regions = host.shared().describe_regions(None).regions;
+    let regions = describe_regions(&host.shared(), None).regions;
     let newest = regions.into_iter().max_by_key(|region| root_of(&region.name).1);
     let mut kept = newest.map(|region| region.nodes).unwrap_or_default();
     kept.retain(|node| *node != absent && service.nodes().contains(node));

@@ -20,9 +20,16 @@ use crate::{
     config::{protocols::Protocol, sharding::Sharding},
     node::{
         self, Shared,
+        backup::save,
+        health::{open_transactions::open_transactions, overview::overview},
         membership::{
             changes,
             request::{MemberRole, MembershipRequest},
+        },
+        regions::{
+            operations::{self, end_drain, move_replica, pause_driver},
+            splitting::{merge_region, split_region},
+            summary::describe_regions,
         },
     },
     testing::virtual_time::{faults::Cluster, network::address, platform::spawn, random::Random},
@@ -168,12 +175,12 @@ impl Operator {
     async fn inspect(&mut self, other: u64) {
         let request = async move |shared: Arc<Shared>| {
             node::membership::list::describe_members(&shared).await;
-            shared.overview(LEDGER, true).await;
-            shared.open_transactions(None).await;
+            overview(&shared, LEDGER, true).await;
+            open_transactions(&shared, None).await;
             node::health::diagnosis::with_placement(&shared).await;
             let removal = MembershipRequest::Remove { node: node_id(other) };
             changes::preview(&shared, &removal, None).await.ok();
-            shared.group(LEDGER)?.take_snapshot().await
+            shared.catalog.group(LEDGER)?.take_snapshot().await
         };
         if self.request("status, and a snapshot".to_owned(), request).await.is_ok() {
             self.service.machines.count("inspection");
@@ -311,26 +318,27 @@ impl Operator {
 
     /// Returns whether the node has no replicas any more.
     pub(super) async fn drain(&mut self, node: u64) -> Result<bool> {
-        let request =
-            async move |shared: Arc<Shared>| shared.drain(node_id(node), false, false).await;
+        let request = async move |shared: Arc<Shared>| {
+            operations::drain(&shared, node_id(node), false, false).await
+        };
         let progress = self.request(format!("drain {node}"), request).await?;
         self.service.machines.count("drain");
         Ok(progress.done)
     }
 
     async fn end_drain(&mut self, node: u64) -> Result {
-        let request = async move |shared: Arc<Shared>| shared.end_drain(node_id(node)).await;
+        let request = async move |shared: Arc<Shared>| end_drain(&shared, node_id(node)).await;
         self.request(format!("drain {node} --cancel"), request).await.map(drop)
     }
 
     pub(super) async fn pause_driver(&mut self, is_on: bool) -> Result {
-        let request = async move |shared: Arc<Shared>| shared.pause_driver(is_on).await;
+        let request = async move |shared: Arc<Shared>| pause_driver(&shared, is_on).await;
         self.request(format!("regions pause: {is_on}"), request).await
     }
 
     async fn change_region(&mut self, action: Action, to: u64) {
         let Some(host) = self.service.any_host(&mut self.random) else { return };
-        let mut regions = host.shared().describe_regions(None).regions;
+        let mut regions = describe_regions(&host.shared(), None).regions;
         regions.retain(|region| region.serves && !region.nodes.is_empty());
         self.random.shuffle(&mut regions);
         let Some(RegionRow { name, nodes, .. }) = regions.pop() else { return };
@@ -339,14 +347,14 @@ impl Operator {
                 let key = self.random.pick(&self.service.keys());
                 let text = self.service.text_of(key);
                 let request = async move |shared: Arc<Shared>| {
-                    shared.split_region(FAMILIES[key.family], Some(&text)).await
+                    split_region(&shared, FAMILIES[key.family], Some(&text)).await
                 };
                 let state = self.request(format!("split at {key:?}"), request).await;
                 ("split by the operator", state.is_ok_and(|state| state.done && state.id > 0))
             }
             Action::Merge => {
                 let what = format!("merge {name}");
-                let request = async move |shared: Arc<Shared>| shared.merge_region(&name).await;
+                let request = async move |shared: Arc<Shared>| merge_region(&shared, &name).await;
                 (
                     "merge by the operator",
                     self.request(what, request).await.is_ok_and(|state| state.done),
@@ -356,7 +364,7 @@ impl Operator {
                 let from = self.random.pick(&nodes);
                 let what = format!("move {name} from {from} to {to}");
                 let request = async move |shared: Arc<Shared>| {
-                    shared.move_replica(&name, node_id(from), node_id(to), false).await
+                    move_replica(&shared, &name, node_id(from), node_id(to), false).await
                 };
                 ("move by the operator", self.request(what, request).await.is_ok())
             }
@@ -406,7 +414,7 @@ impl Operator {
         let lengths = self.service.model.borrow().lengths();
         let mut decisions = self.service.model.borrow().decisions();
         let request = async |shared: Arc<Shared>| {
-            let backup = shared.backup(Duration::from_secs(2)).await?;
+            let backup = save::backup(shared, Duration::from_secs(2)).await?;
             let has_warnings = backup.has_warnings();
             let (sender, mut pieces) = mpsc::channel(1 << 20);
             backup.write(sender).await?;
@@ -468,7 +476,7 @@ pub(super) async fn split_at(service: &Service, host: &Host, key: Key) {
     eventually("a split", async || {
         let shared = host.shared();
         let text = service.text_of(key);
-        let split = async move { shared.split_region(FAMILIES[key.family], Some(&text)).await };
+        let split = async move { split_region(&shared, FAMILIES[key.family], Some(&text)).await };
         let state = host.process.run(split).await.expect("the node runs");
         state.map(drop).map_err(|error| error.to_string())
     })

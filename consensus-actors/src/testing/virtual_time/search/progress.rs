@@ -24,6 +24,7 @@ use super::{
 use crate::{
     base::runtime::join_all,
     config::protocols::Protocol,
+    node::{health::readiness::unready_reason, regions::operations::has_placed_family},
     testing::virtual_time::{
         faults::{Cluster, end_all_faults},
         platform::spawn,
@@ -344,8 +345,7 @@ impl Frozen {
                 &format!("the readiness of node {} behind a slow link", host.id),
                 // Splits may add groups meanwhile.
                 async || {
-                    host.shared()
-                        .unready_reason(None)
+                    unready_reason(&host.shared(), None)
                         .filter(|_| !is_too_slow())
                         .map_or(Ok(()), Err)
                 },
@@ -363,7 +363,7 @@ impl Frozen {
         };
         let full = service.hosts().into_iter().find(|host| {
             service.machines.disk(host.id).is_full()
-                && host.shared().has_placed_family()
+                && has_placed_family(&host.shared())
                 && self.is_member(host)
                 && is_connected(host)
         });

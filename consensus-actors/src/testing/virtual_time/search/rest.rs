@@ -16,7 +16,12 @@ use crate::{
     api::findings::{Findings, cluster::Cluster as Diagnosed},
     base::sync::lock,
     config::sharding::Sharding,
-    node::{decisions::acceptor_sets::id_in_set, health::diagnosis},
+    node::{
+        decisions::acceptor_sets::id_in_set,
+        directory::members::known_members,
+        health::{diagnosis, readiness::unready_reason},
+        regions::{operations::has_placed_family, summary::describe_regions},
+    },
     testing::virtual_time::{faults::Cluster, machines::DATA, random::Random},
     transactions::atomic_commit::with_voter,
 };
@@ -55,7 +60,7 @@ pub(super) async fn await_service(service: &Rc<Service>) {
     for node in service.nodes() {
         eventually(&format!("the start of node {node}"), async || {
             let host = service.host(node).ok_or("its program has not hosted everything")?;
-            host.shared().unready_reason(None).map_or(Ok(()), Err)?;
+            unready_reason(&host.shared(), None).map_or(Ok(()), Err)?;
             read_statements(service, &host).await.map(drop)
         })
         .await;
@@ -102,7 +107,7 @@ async fn read_statements(service: &Service, host: &Host) -> Result<Statements, S
 
 /// A sharded family must make room for more idempotency keys, since no state has many of them.
 async fn check_idempotency_keys(service: &Rc<Service>, host: &Host) {
-    if !host.shared().has_placed_family() {
+    if !has_placed_family(&host.shared()) {
         return;
     }
     for key in service.keys() {
@@ -137,7 +142,7 @@ async fn check_transactions(service: &Rc<Service>, random: &mut Random) {
 
 /// No branch may stay in doubt at a service, apart from the cases that the manual names.
 fn check_desks(service: &Service, host: &Host) -> Result<(), String> {
-    let members = host.shared().known_members();
+    let members = known_members(&host.shared());
     let has_removed_nodes = members.retired().next().is_some();
     let all_nodes = || members.members().chain(members.retired());
     let directory =
@@ -194,7 +199,7 @@ async fn check_visits(service: &Service) {
 
 /// No region may move, each node must be within its capacity, and deleted replicas must be gone.
 fn check_placement(service: &Service, host: &Host) -> Result<(), String> {
-    let list = host.shared().describe_regions(None);
+    let list = describe_regions(&host.shared(), None);
     if let Some(region) =
         list.regions.iter().find(|region| region.moving.is_some() || region.hand_over.is_some())
     {
@@ -205,7 +210,7 @@ fn check_placement(service: &Service, host: &Host) -> Result<(), String> {
     }
     // Only one node is small, so the regions fit if three other voters are left.
     if let Some(node) = list.nodes.iter().find(|node| node.bytes > node.capacity)
-        && host.shared().known_members().voters().voters().len() > 3
+        && known_members(&host.shared()).voters().voters().len() > 3
     {
         return Err(format!(
             "node {} has {} bytes, and room for {}",
@@ -251,7 +256,7 @@ async fn check_doctor(service: &Service, host: &Host) -> Result<(), String> {
     let mut findings = Findings::default();
     Diagnosed::new(&diagnoses).check(&mut findings);
     // The operator may have removed the last voter of a zone.
-    let members = host.shared().known_members();
+    let members = known_members(&host.shared());
     let zones = BTreeSet::from_iter(members.voters().voters().map(|voter| zone_of(voter.number())));
     let lacks_zone = service.plan.has_zones && zones.len() < 3;
     // `check_desks` has accepted these branches.

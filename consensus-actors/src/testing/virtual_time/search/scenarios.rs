@@ -18,9 +18,12 @@ use super::{
 use crate::{
     answers::RegionList,
     config::{protocols::Protocol, sharding::Sharding},
-    node::membership::{
-        changes,
-        request::{MemberRole, MembershipRequest},
+    node::{
+        membership::{
+            changes,
+            request::{MemberRole, MembershipRequest},
+        },
+        regions::summary::describe_regions,
     },
     testing::virtual_time::{
         faults::Cluster,
@@ -79,7 +82,7 @@ impl Stage {
     async fn await_regions(&self, is_wanted: impl Fn(&RegionList) -> bool) {
         eventually("the placement of regions", async || {
             let host = self.service.hosts().pop().ok_or("no node runs")?;
-            let list = host.shared().describe_regions(None);
+            let list = describe_regions(&host.shared(), None);
             let are_whole = list.regions.iter().all(|region| {
                 let all_run = region.nodes.iter().all(|node| self.service.host(*node).is_some());
                 all_run
@@ -210,7 +213,8 @@ fn new_group_waits_for_members_that_suit_it() {
         stage.operator.last_backup().await;
         stage.operator.change_members(MembershipRequest::Promote { node: node_id(4) }).await;
         eventually("the new group", async || {
-            let group = service.hosts()[3].shared().group(EPAXOS_GROUP).expect("it is hosted");
+            let group =
+                service.hosts()[3].shared().catalog.group(EPAXOS_GROUP).expect("it is hosted");
             let (_, status, ..) = group.status();
             status.leader.map(drop).ok_or_else(|| format!("{status:?}"))
         })
@@ -232,7 +236,7 @@ fn stalling_pbft_group_settles_in_a_view() {
         service.machines.crash(1, false);
         service.machines.network.set_odds(Odds { loss: 0, delay: 10, delay_max: 2_500 });
         sleep(Duration::from_secs(90)).await;
-        let group = service.hosts()[0].shared().group("left.1-of-1").expect("it is hosted");
+        let group = service.hosts()[0].shared().catalog.group("left.1-of-1").expect("it is hosted");
         let view = group.status().1.term;
         assert!(view < 15, "the group has reached view {view}");
         service.machines.network.set_odds(Odds::default());

@@ -20,7 +20,7 @@ use crate::{
     api::builder::NodeBuilder,
     config::{Size, placement::Placement, protocols::Protocol, sharding::Sharding, table},
     net::keys::Keys,
-    node::{Node, Shared},
+    node::{Node, Shared, health::readiness::unready_reason},
     testing::virtual_time::{
         faults::{CLOCK_ERROR_MAX, Cluster},
         machines::{Machines, Process},
@@ -58,7 +58,7 @@ impl Host {
     }
 
     pub(super) fn is_ready(&self) -> bool {
-        self.shared().unready_reason(None).is_none()
+        unready_reason(&self.shared(), None).is_none()
     }
 }
 

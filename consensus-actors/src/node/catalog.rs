@@ -1,0 +1,136 @@
+//! Finds the hosted group that a caller names, or explains why there is none.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use consensus_core::NodeId;
+use tokio::time::Instant;
+
+use crate::{
+    base::error::{Code, Error, Result},
+    config::sharding::{group_name, group_of},
+    group::{hosted::Group, registry::Groups},
+    node::settings::NodeSettings,
+};
+
+/// For how long after its start a node may still host more groups, if it does not report that all
+/// are hosted.
+const STARTING_PERIOD: Duration = Duration::from_secs(10);
+
+/// The node's groups as callers name them.
+pub(crate) struct Catalog {
+    id: NodeId,
+    groups: Arc<Groups>,
+    /// Whether all groups are hosted. Until then, an unknown group may still be added.
+    all_hosted: AtomicBool,
+    started: Instant,
+}
+
+impl Catalog {
+    pub(super) fn new(id: NodeId, groups: Arc<Groups>) -> Self {
+        Self { id, groups, all_hosted: AtomicBool::new(false), started: Instant::now() }
+    }
+
+    /// Records that the program has hosted all its groups.
+    pub(super) fn set_complete(&self) {
+        self.all_hosted.store(true, Ordering::Release);
+    }
+
+    /// Returns whether the program has reported that it has hosted all its groups.
+    pub(super) fn is_complete(&self) -> bool {
+        self.all_hosted.load(Ordering::Acquire)
+    }
+
+    /// Returns the time since the node's start.
+    pub(super) fn uptime(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    /// Returns whether more groups may be hosted soon.
+    pub(crate) fn is_starting(&self) -> bool {
+        !self.is_complete() && self.uptime() <= STARTING_PERIOD
+    }
+
+    /// Returns whether the node hosts a family of this name.
+    pub(crate) fn is_family(&self, name: &str) -> bool {
+        self.groups.family_size(name).is_some()
+    }
+
+    /// Returns the group that has the state with a key. Without a key, returns the group of this
+    /// name.
+    pub(crate) fn group_of(&self, name: &str, key: Option<&str>) -> Result<Arc<Group>> {
+        match (self.groups.family_size(name), key) {
+            (Some(groups), Some(key)) => {
+                self.group(&group_name(name, group_of(key, groups), groups))
+            }
+            (Some(_), None) => {
+                let message = format!(
+                    "{name:?} has a state for each key, and the key is missing; use \
+                     /v1/groups/{name}/keys/KEY/commands/COMMAND, or `--key`"
+                );
+                Err(Error::new(Code::InvalidArgument, message))
+            }
+            (None, Some(_)) if self.groups.find(name).is_none() => self.group(name),
+            (None, Some(_)) => {
+                let message = match self.group(name)?.kind.has_keys {
+                    true => format!("{name:?} is one group of a family; name the family"),
+                    false => format!("{name:?} has a single state, so leave out the key"),
+                };
+                Err(Error::new(Code::InvalidArgument, message))
+            }
+            (None, None) => self.group(name),
+        }
+    }
+
+    /// Returns a hosted group, or the first group of a family.
+    pub(crate) fn group_or_family(&self, name: &str) -> Result<Arc<Group>> {
+        match self.groups.family_size(name) {
+            Some(groups) => self.group(&group_name(name, 0, groups)),
+            None => self.group(name),
+        }
+    }
+
+    /// Returns a hosted group.
+    pub(crate) fn group(&self, name: &str) -> Result<Arc<Group>> {
+        self.groups.find(name).ok_or_else(|| {
+            let groups = self.groups.all();
+            let names = groups.iter().map(|(name, group)| {
+                group.family.as_ref().map_or(name, |family| &family.name).as_str()
+            });
+            let names = std::collections::BTreeSet::from_iter(names);
+            let names = names.iter().copied().filter(|hosted| *hosted != name);
+            let known = crate::base::suggest::listed(names.clone());
+            let meant = crate::base::suggest::did_you_mean(name, names);
+            let node = self.id.number();
+            if !self.is_starting() {
+                let message =
+                    format!("node {node} hosts no group {name:?}{meant}; it hosts {known}");
+                return Error::new(Code::UnknownGroup, message);
+            }
+            let message = format!(
+                "node {node} has just started and hosts no group {name:?} yet{meant}; it hosts \
+                 {known}; call again"
+            );
+            Error::new(Code::Starting, message)
+        })
+    }
+
+    /// Warns about settings for groups that are not hosted here. A name may be misspelled, or the
+    /// group may be on another node.
+    pub(super) fn warn_of_unhosted(&self, settings: &NodeSettings) {
+        let groups = self.groups.all();
+        let known: Vec<&str> = groups.keys().map(String::as_str).collect();
+        for (name, origin) in settings.lock().unknown_groups(&known) {
+            let meant = crate::base::suggest::did_you_mean(&name, known.iter().copied());
+            tracing::warn!(
+                node = %self.id, "{origin}: this node hosts no group {name:?}{meant}; its settings \
+                 have no effect here"
+            );
+        }
+    }
+}

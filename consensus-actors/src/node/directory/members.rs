@@ -1,0 +1,28 @@
+//! The cluster's members as this node knows them, with or without a directory.
+
+use consensus_core::{Members, Membership, NodeId, directory::members_of_groups};
+
+use crate::node::Shared;
+
+/// Returns the members of the cluster as this node's groups have them, or else its peer table.
+pub(crate) fn known_members(node: &Shared) -> Membership {
+    let table = &node.identity.peer_table;
+    let groups = table.memberships();
+    if !groups.is_empty() {
+        return members_of_groups(&groups).unwrap_or_default();
+    }
+    let (removed, peers): (Vec<_>, Vec<_>) =
+        table.peers().into_iter().partition(|(_, peer)| peer.removed);
+    let voters: Members = peers.iter().map(|(id, _)| *id).chain([node.id]).collect();
+    let mut members = Membership::from(voters).with_retired(removed.iter().map(|(id, _)| *id));
+    for (id, peer) in peers {
+        members = members.with_contact(id, peer.contact);
+    }
+    members
+}
+
+pub(in crate::node) fn hears_majority(node: &Shared) -> bool {
+    let members = known_members(node);
+    let is_up = |voter: &NodeId| node.identity.is_up(*voter);
+    members.voters().voters().filter(is_up).count() >= members.voters().majority()
+}
