@@ -1,21 +1,56 @@
 //! A node: the actors of one process, their journal, their links, and their ports.
+//!
+//! [`Shared`] holds the services. An operation that needs several of them is a function that takes
+//! the node. Each module below imports from those above it; `.ci/check-imports` lists the
+//! exceptions, with their reasons.
 
-pub(crate) mod access;
-pub(crate) mod backup;
-pub(crate) mod catalog;
-pub(crate) mod data_directory;
-pub(crate) mod decisions;
-pub(crate) mod directory;
-pub(crate) mod extensions;
-pub(crate) mod health;
-pub(crate) mod hosting;
-pub(crate) mod lifecycle;
-pub(crate) mod membership;
-pub(crate) mod peer_questions;
-pub(crate) mod regions;
-pub(crate) mod seed;
-pub(crate) mod serving;
+// The settings in use.
 pub(crate) mod settings;
+
+// Finds a hosted group by the name that a caller gives.
+pub(crate) mod catalog;
+
+// What a node asks its peers.
+mod peer_questions;
+
+// The node's own files, and the lock on them.
+mod data_directory;
+
+// The first state of a restored cluster, and the format of backups.
+pub(crate) mod seed;
+
+// Certificates, roles, and the check of each call.
+pub(crate) mod access;
+
+// This node's part of the group that records the cluster's members and groups.
+pub(crate) mod directory;
+
+// Starts the actors of groups and families.
+pub(crate) mod hosting;
+
+// Places, splits, merges and reaches the regions of sharded families.
+pub(crate) mod regions;
+
+// Named decisions, atomic commits, and their acceptors.
+pub(crate) mod decisions;
+
+// The program's sinks, singletons, participants, sagas and routes.
+pub(crate) mod extensions;
+
+// Lists and changes the members.
+pub(crate) mod membership;
+
+// Saves, restores and recovers a cluster.
+pub(crate) mod backup;
+
+// Readiness, status and diagnosis.
+pub(crate) mod health;
+
+// Answers remote clients and the questions of peers.
+pub(crate) mod serving;
+
+// Starts and ends the node.
+pub(crate) mod lifecycle;
 
 use std::{net::SocketAddr, sync::Arc};
 

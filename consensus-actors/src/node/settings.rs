@@ -1,7 +1,7 @@
-//! The settings of a running node.
+//! The settings of a running node, and the release of its program.
 
 use std::{
-    sync::{Mutex, MutexGuard},
+    sync::{Mutex, MutexGuard, OnceLock},
     time::Duration,
 };
 
@@ -12,6 +12,9 @@ use crate::{
         table::{DEADLINE, HTTP_HOSTS},
     },
 };
+
+/// The version of the program's package, if it uses the framework's command line.
+pub(crate) static PROGRAM_RELEASE: OnceLock<&str> = OnceLock::new();
 
 /// All settings, including those that code sets for hosted groups.
 pub(crate) struct NodeSettings(Mutex<Settings>);

@@ -40,7 +40,7 @@ use clap::{CommandFactory, FromArgMatches};
 use self::options::{Dev, OperatorVerb, Options, Verb};
 use crate::{
     base::error::{Error, Result},
-    node::{Node, health::diagnosis::PROGRAM_RELEASE},
+    node::{Node, settings::PROGRAM_RELEASE},
 };
 
 /// The name and version of an application, for help texts and defaults.

@@ -38,7 +38,7 @@ pub(crate) struct Security {
     /// The path of the access list, and whether the file must exist.
     access_file: Option<(PathBuf, bool)>,
     pub(crate) access_list: Mutex<AccessList>,
-    pub(in crate::node) rule: Mutex<Option<Rule>>,
+    pub(super) rule: Mutex<Option<Rule>>,
     /// Why the files on disk are not the ones in use.
     pub(crate) reload_error: Mutex<Option<Error>>,
 }

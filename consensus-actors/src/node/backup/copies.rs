@@ -93,7 +93,7 @@ pub(in crate::node) enum PendingState {
 
 impl PendingState {
     /// Returns the length of the whole state, and its next piece.
-    pub(in crate::node) async fn next_piece(&mut self) -> io::Result<Piece> {
+    pub(super) async fn next_piece(&mut self) -> io::Result<Piece> {
         match self {
             Self::Local(copy) => copy.next_piece().await,
             Self::Remote { copies, name } => {
@@ -203,7 +203,7 @@ impl Drop for LocalCopy {
 
 /// Copies each group at its index. Returns `None` if a transaction is in doubt, or a group has
 /// gone on.
-pub(in crate::node) async fn copy_everywhere(
+pub(super) async fn copy_everywhere(
     node: &Arc<Shared>,
     groups: impl Iterator<Item = (&Arc<Group>, Index)>,
 ) -> Option<Vec<CopiedGroup>> {

@@ -41,7 +41,7 @@ use crate::{
             region_file::{RegionFile, Splits},
         },
         decisions::{acceptor_sets::id_in_set, roles::DecisionRole},
-        hosting::node_actor::first_membership,
+        directory::members::first_membership,
         seed::{
             FileWriter, Seed,
             format::{Header, Part},

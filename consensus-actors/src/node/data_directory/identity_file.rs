@@ -106,13 +106,13 @@ impl IdentityFile {
     }
 
     /// Records why the node may not take part again.
-    pub(in crate::node) fn retire(&mut self, reason: &str) {
+    pub(super) fn retire(&mut self, reason: &str) {
         self.require_newer_release();
         self.retired = Some(reason.to_owned());
     }
 
     /// Records that the node cannot go back to the first release.
-    pub(in crate::node) fn require_newer_release(&mut self) {
+    pub(super) fn require_newer_release(&mut self) {
         self.format = self.format.max(NOT_FOR_FIRST_RELEASE);
     }
 
@@ -124,7 +124,7 @@ impl IdentityFile {
         self.format >= WITH_REGIONS
     }
 
-    pub(in crate::node) fn set_seed(&mut self, id: u64) {
+    pub(super) fn set_seed(&mut self, id: u64) {
         self.format = self.format.max(SEEDED);
         self.seed = Some(id);
     }
@@ -229,7 +229,7 @@ impl SavedPeer {
     }
 
     /// Tells whether this node and the peer have met.
-    pub(in crate::node) fn has_been_met(&self) -> bool {
+    pub(super) fn has_been_met(&self) -> bool {
         self.incarnation.is_some()
     }
 
@@ -258,7 +258,7 @@ impl From<Peer> for SavedPeer {
 mod hex {
     use serde::{Deserialize, Deserializer, Serializer, de::Error};
 
-    pub(in crate::node) fn serialize<S: Serializer>(
+    pub(super) fn serialize<S: Serializer>(
         number: &u128,
         serializer: S,
     ) -> Result<S::Ok, S::Error> {

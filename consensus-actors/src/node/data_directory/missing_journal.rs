@@ -20,7 +20,7 @@ pub(crate) fn is_empty_directory(directory: &DiskPath) -> io::Result<bool> {
 }
 
 /// Says what to do about lost data, if the settings show that `replace` would be refused.
-pub(in crate::node) fn remedy_with_fixed_members(settings: &Settings) -> Option<String> {
+pub(super) fn remedy_with_fixed_members(settings: &Settings) -> Option<String> {
     let protocol = settings.protocol_with_fixed_members()?.name();
     Some(format!(
         "run `backup save` on another node and restore the whole cluster, since {protocol} cannot \
@@ -57,7 +57,7 @@ pub(in crate::node) fn create_error(
 /// A node that has met its peers votes or follows a moment later. A node that founded a cluster
 /// alone votes as soon as it hosts a group, and creates a directory for the snapshots of that
 /// group.
-pub(in crate::node) fn has_written_journal(
+pub(super) fn has_written_journal(
     path: &DiskPath,
     identity_file: &IdentityFile,
 ) -> io::Result<bool> {

@@ -104,7 +104,7 @@ impl AcceptorSets {
             .then(|| lock(&self.names).iter().cloned().collect())
     }
 
-    pub(in crate::node) fn has_room_for(&self, name: &str) -> bool {
+    pub(super) fn has_room_for(&self, name: &str) -> bool {
         let names = lock(&self.names);
         names.len() < DECISIONS_MAX || names.contains(name)
     }

@@ -32,7 +32,7 @@ impl NodeActor {
         self.start_commit_roles::<three_phase::Role>(home, &Members::default()).map(drop)
     }
 
-    pub(in crate::node) fn start_commit_roles<R: CommitRoles>(
+    pub(super) fn start_commit_roles<R: CommitRoles>(
         &mut self,
         home: GroupId,
         acceptors: &Members,

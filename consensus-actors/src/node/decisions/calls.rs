@@ -293,7 +293,7 @@ impl AcceptorSets {
 
 impl NodeActor {
     /// Checks that a set of acceptors has no records of the other protocol.
-    pub(in crate::node) fn check_decision_protocol(&self, set: u64) -> Result {
+    pub(super) fn check_decision_protocol(&self, set: u64) -> Result {
         let own = self.settings.get(&DECISIONS_PROTOCOL);
         let records = self.recovered.records.get(&id_in_set(own.other().group(), set));
         if records.is_none_or(Vec::is_empty) {
@@ -309,7 +309,7 @@ impl NodeActor {
     }
 
     /// Starts this node's roles for decisions in a set of acceptors.
-    pub(in crate::node) fn start_decisions(
+    pub(super) fn start_decisions(
         &mut self,
         set: u64,
         acceptors: &Members,

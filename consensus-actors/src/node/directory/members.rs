@@ -1,5 +1,7 @@
 //! The cluster's members as this node knows them, with or without a directory.
 
+use std::collections::BTreeMap;
+
 use consensus_core::{Members, Membership, NodeId, directory::members_of_groups};
 
 use crate::node::Shared;
@@ -25,4 +27,16 @@ pub(in crate::node) fn hears_majority(node: &Shared) -> bool {
     let members = known_members(node);
     let is_up = |voter: &NodeId| node.identity.is_up(*voter);
     members.voters().voters().filter(is_up).count() >= members.voters().majority()
+}
+
+/// Returns the first membership of a group: the founders, or no members on a node that joins
+/// them.
+pub(crate) fn first_membership(addresses: &BTreeMap<NodeId, String>) -> Membership {
+    let Some(founders) = Members::new(addresses.keys().copied()) else {
+        return Membership::default();
+    };
+    let reached = addresses.iter().filter(|(_, address)| !address.is_empty());
+    reached.fold(founders.into(), |membership: Membership, (node, address)| {
+        membership.with_contact(*node, address)
+    })
 }

@@ -27,15 +27,13 @@ use waiting::WaitingGroup;
 use crate::{
     base::{error::Result, sync::lock},
     config::{Settings, constants::directory_id},
-    group::hosted::Log,
+    group::hosted::{Group, Log},
     net::transport::{Feature, GroupReceiver, Identity, Item, Kind},
-    node::{
-        Shared, data_directory::IdentityStore, hosting::node_actor::first_membership,
-        regions::Regions, seed::Seed,
-    },
+    node::{Shared, data_directory::IdentityStore, regions::Regions, seed::Seed},
     replicated::{Replicated, client::Client},
     surroundings::Surroundings,
 };
+use members::first_membership;
 
 #[diagnostic::do_not_recommend]
 impl Replicated for Directory {
@@ -268,4 +266,13 @@ pub(super) fn why_group_cannot_begin(node: &Shared, name: &str) -> Option<String
 /// Returns whether a group waits for its first members.
 pub(crate) fn is_waiting(node: &Shared, name: &str) -> bool {
     node.directory.as_ref().is_some_and(|directory| directory.is_waiting(GroupId::named(name)))
+}
+
+/// Returns whether a group was added to a running cluster, and has not begun.
+pub(crate) fn is_pending(node: &Shared, name: &str, group: &Group) -> bool {
+    let status = group.status().1;
+    let is_member = status.membership.is_member(node.id);
+    let has_begun =
+        status.last.0 > 0 || status.leader.is_some() && group.log.status.has_caught_up();
+    !has_begun && group.log.status.is_added_later() && (is_member || is_waiting(node, name))
 }

@@ -8,7 +8,7 @@ use serde_json::Value;
 use tokio::time::timeout;
 
 use super::{
-    readiness::{self, is_pending, unready_reason},
+    readiness::{self, unready_reason},
     status::{describe_node, describe_status},
 };
 use crate::{
@@ -19,10 +19,11 @@ use crate::{
     net::transport::{Feature, PeerHealth},
     node::{
         Shared,
-        directory::why_group_cannot_begin,
+        directory::{is_pending, why_group_cannot_begin},
         membership::{changes::unfit_to_join, list::describe_members},
         peer_questions::{Question, ask_peers},
         regions::summary::describe_regions,
+        settings::PROGRAM_RELEASE,
     },
 };
 
@@ -88,9 +89,6 @@ pub(in crate::node) async fn of_node(node: &Shared) -> NodeStatus {
     });
     status
 }
-
-/// The version of the program's package, if it uses the framework's command line.
-pub(crate) static PROGRAM_RELEASE: std::sync::OnceLock<&str> = std::sync::OnceLock::new();
 
 /// Finds out whether a group can commit: its voters can write, and confirm a linearizable read.
 fn probe(

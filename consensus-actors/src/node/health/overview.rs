@@ -9,7 +9,6 @@ use std::{
 use consensus_core::sorted::SortedMap;
 
 use super::{
-    diagnosis::PROGRAM_RELEASE,
     readiness::unready_reason,
     status::{describe_snapshot, describe_status},
 };
@@ -19,6 +18,7 @@ use crate::{
     node::{
         Shared,
         peer_questions::{Question, ask_peers},
+        settings::PROGRAM_RELEASE,
     },
 };
 

@@ -14,7 +14,7 @@ use crate::{
     net::transport::{PeerHealth, REMOVED, Standing},
     node::{
         Shared,
-        directory::{is_waiting, members::hears_majority, why_group_cannot_begin},
+        directory::{is_pending, members::hears_majority, why_group_cannot_begin},
         regions::{operations::has_placed_family, summary::unready_region},
     },
 };
@@ -104,15 +104,6 @@ fn why_groups_do_not_serve(
         return None;
     }
     Some(format!("the state is behind that of the leader: {}", behind.join(", ")))
-}
-
-/// Returns whether a group was added to a running cluster, and has not begun.
-pub(crate) fn is_pending(node: &Shared, name: &str, group: &Group) -> bool {
-    let status = group.status().1;
-    let is_member = status.membership.is_member(node.id);
-    let has_begun =
-        status.last.0 > 0 || status.leader.is_some() && group.log.status.has_caught_up();
-    !has_begun && group.log.status.is_added_later() && (is_member || is_waiting(node, name))
 }
 
 fn lacks_data(node: &Shared, group: &Group) -> bool {

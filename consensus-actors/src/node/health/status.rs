@@ -67,7 +67,7 @@ fn describe_directory(node: &Shared) -> Option<DirectoryStatus> {
     })
 }
 
-pub(in crate::node) fn describe_status(node: NodeId, name: &str, group: &Group) -> GroupState {
+pub(super) fn describe_status(node: NodeId, name: &str, group: &Group) -> GroupState {
     let (protocol, status, applied) = group.status();
     let release = group.log.status.release();
     let known = |(node, versions): (&NodeId, &Option<Versions>)| {

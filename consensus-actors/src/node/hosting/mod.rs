@@ -5,5 +5,5 @@ pub(crate) mod family_size;
 pub(crate) mod group;
 pub(crate) mod group_config;
 pub(crate) mod node_actor;
-pub(crate) mod start_eventual;
+mod start_eventual;
 pub(crate) mod start_group;

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use actix::{Actor, Addr, Context, Handler, Message};
 use consensus_core::{
-    GroupId, Index, LogConfig, LogProtocol, Members, Membership, NodeId, journal::Recovered,
+    GroupId, Index, LogConfig, LogProtocol, Membership, NodeId, journal::Recovered,
     pbft::ByzantineConfig,
 };
 use tokio::sync::oneshot;
@@ -32,7 +32,12 @@ use crate::{
         keys::Keys,
         transport::{Dialer, Dispatch, FailureDetector, Features, Links, PeerTable, Reports},
     },
-    node::{Shared, decisions::acceptor_sets::AcceptorSets, directory::LocalDirectory, seed::Seed},
+    node::{
+        Shared,
+        decisions::acceptor_sets::AcceptorSets,
+        directory::{LocalDirectory, members::first_membership},
+        seed::Seed,
+    },
     storage::{journal::Records, snapshots::Archive},
     surroundings::{DiskPath, Surroundings, Thread, Workers},
     telemetry::recorder::Metrics,
@@ -265,7 +270,7 @@ impl NodeActor {
     }
 
     /// Lets the log of a restored group begin at its seed.
-    pub(in crate::node) fn begin_at_seed<P: LogProtocol>(
+    pub(super) fn begin_at_seed<P: LogProtocol>(
         &mut self,
         config: &mut LogConfig,
         new: &NewGroup,
@@ -289,16 +294,4 @@ impl NodeActor {
         }
         Ok(())
     }
-}
-
-/// Returns the first membership of a group: the founders, or no members on a node that joins
-/// them.
-pub(crate) fn first_membership(addresses: &BTreeMap<NodeId, String>) -> Membership {
-    let Some(founders) = Members::new(addresses.keys().copied()) else {
-        return Membership::default();
-    };
-    let reached = addresses.iter().filter(|(_, address)| !address.is_empty());
-    reached.fold(founders.into(), |membership: Membership, (node, address)| {
-        membership.with_contact(*node, address)
-    })
 }

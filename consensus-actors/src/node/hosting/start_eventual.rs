@@ -45,7 +45,7 @@ use crate::{
 
 impl NodeActor {
     /// Checks that a group's data is that of an eventual group if, and only if, its protocol is.
-    pub(in crate::node) fn check_eventual_data(
+    pub(super) fn check_eventual_data(
         &self,
         name: &str,
         group: GroupId,
@@ -61,7 +61,7 @@ impl NodeActor {
     }
 
     /// Starts an eventual group.
-    pub(in crate::node) fn start_eventual(
+    pub(super) fn start_eventual(
         &mut self,
         machine: Machine,
         mut config: LogConfig,

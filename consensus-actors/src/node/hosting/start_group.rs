@@ -73,7 +73,7 @@ impl NewGroup {
 }
 
 /// Returns the highest version of the program that the group may be raised to.
-pub(in crate::node) fn version_max(set: Option<u64>) -> u32 {
+pub(super) fn version_max(set: Option<u64>) -> u32 {
     set.map_or(u32::MAX, |version| u32::try_from(version).unwrap_or(u32::MAX))
 }
 
@@ -84,7 +84,7 @@ fn has_digest(kind: &HostedType) -> bool {
 }
 
 /// Returns the error for a group whose records in the journal are damaged.
-pub(in crate::node) fn damaged_journal_error(group: &str, reason: impl std::fmt::Display) -> Error {
+pub(super) fn damaged_journal_error(group: &str, reason: impl std::fmt::Display) -> Error {
     let message = format!(
         "the journal's records of group {group:?} are damaged: {reason}; keep the data directory, \
          and replace this node with a new one (under epaxos or pbft, restore a backup)"
@@ -93,7 +93,7 @@ pub(in crate::node) fn damaged_journal_error(group: &str, reason: impl std::fmt:
 }
 
 /// Returns the error for a group whose data does not belong to its protocol.
-pub(in crate::node) fn other_protocol_error(name: &str, protocol: Protocol) -> Error {
+pub(super) fn other_protocol_error(name: &str, protocol: Protocol) -> Error {
     let message = format!(
         "the data of group {name:?} was written by another protocol than {}; set `protocol` to its \
          previous value, since a group with data keeps its protocol, or host the state under \
@@ -214,7 +214,7 @@ impl NodeActor {
     }
 
     /// Starts a group of Multi-Paxos whose roles have several slots on this node.
-    pub(in crate::node) fn start_on_several_slots(
+    pub(super) fn start_on_several_slots(
         &mut self,
         log_config: LogConfig,
         parts: &'static [Part],
@@ -281,7 +281,7 @@ impl NodeActor {
     }
 
     /// Returns the seed, if the replica begins with its state.
-    pub(in crate::node) fn seed_of(&self, new: &NewGroup) -> Option<&Arc<Seed>> {
+    pub(super) fn seed_of(&self, new: &NewGroup) -> Option<&Arc<Seed>> {
         let is_founder =
             new.region.as_ref().map_or_else(|| new.family.is_none(), |(_, id)| id.generation <= 1);
         self.seed

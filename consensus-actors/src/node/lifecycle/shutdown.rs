@@ -13,7 +13,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// Prepares the end of the node, for at most `grace`. Returns true if the journal has written
 /// everything that was queued.
-pub(in crate::node) async fn prepare(shared: &Shared, records: &Records, grace: Duration) -> bool {
+pub(super) async fn prepare(shared: &Shared, records: &Records, grace: Duration) -> bool {
     let until = Instant::now() + crate::base::duration::bounded(grace);
     shared.request_gate.close();
     let groups: Vec<Arc<Group>> = shared.groups.all().values().cloned().collect();

@@ -19,11 +19,10 @@ use crate::{
     node::{
         Shared,
         directory::{
-            is_waiting,
+            is_pending, is_waiting,
             upkeep::{self, await_directory, change_directory, lost_acceptors},
             why_group_cannot_begin,
         },
-        health::readiness::is_pending,
         regions::{
             operations::{self, has_placed_family},
             sharded_families, sharding_id,

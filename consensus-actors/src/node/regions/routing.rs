@@ -29,8 +29,8 @@ use crate::{
     },
     net::transport::{Feature, GroupReceiver, Item, Kind},
     node::{
-        Shared, directory::LocalDirectory, health::diagnosis::PROGRAM_RELEASE,
-        peer_questions::answering_peers,
+        Shared, directory::LocalDirectory, peer_questions::answering_peers,
+        settings::PROGRAM_RELEASE,
     },
 };
 

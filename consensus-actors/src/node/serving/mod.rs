@@ -1,5 +1,5 @@
 //! Serves the requests that arrive at the peer port and concern the whole node.
 
-pub(crate) mod client_admission;
-pub(crate) mod client_requests;
+mod client_admission;
+mod client_requests;
 pub(crate) mod peer_answers;
