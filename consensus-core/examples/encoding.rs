@@ -98,7 +98,9 @@ fn compare<T: Serialize + DeserializeOwned>(name: &str, value: &T) {
 fn timed(mut act: impl FnMut()) -> f64 {
     const TIMES: u32 = 50_000;
     let began = Instant::now();
-    (0..TIMES).for_each(|_| act());
+    for _ in 0..TIMES {
+        act();
+    }
     began.elapsed().as_nanos() as f64 / f64::from(TIMES)
 }
 
@@ -135,10 +137,8 @@ fn snapshots() {
             let members: Members = NodeId::new(1).into_iter().collect();
             let cut = Cut { index: replica.applied(), term: 1, membership: members.into() };
             let draft = Draft::begin(MemoryDisk::new(), GROUP, cut, 1 << 20).expect("it begins");
-            let draft = match is_read_back {
-                true => draft,
-                false => draft.with_mutant(Mutant::SnapshotNotReadBack),
-            };
+            let draft =
+                if is_read_back { draft } else { draft.with_mutant(Mutant::SnapshotNotReadBack) };
             let copy = replica.clone();
             let began = Instant::now();
             draft.save_and_drop(copy).expect("it is saved");

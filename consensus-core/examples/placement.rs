@@ -26,8 +26,9 @@ use consensus_core::{
 
 fn main() {
     let members = Membership::from((1..=50).filter_map(NodeId::new).collect::<Members>());
-    let (mut map, mut reports, versions) =
-        (RegionMap::default(), Reports::new(), Versions::known(1));
+    let mut map = RegionMap::default();
+    let mut reports = Reports::new();
+    let versions = Versions::known(1);
     let family =
         HostedFamily { layout: String::new(), replicas: 3, versions, release: Default::default() };
     let report = Arc::new(Report {
@@ -40,7 +41,8 @@ fn main() {
             zone: (node.number() % 3).to_string(),
             families: [("f".into(), false)].into(),
         };
-        let regions = (0..10_000).map(|it| (format!("f.{it}"), RegionKeys::all())).collect();
+        let regions =
+            (0..10_000).map(|number| (format!("f.{number}"), RegionKeys::all())).collect();
         map.execute(Command::Register(node, record), &members, &|_| false);
         map.execute(
             Command::AddFamily { by: node, family: "f".into(), regions, replicas: 3 },
@@ -51,9 +53,9 @@ fn main() {
     }
     reports.pop_first();
     for (group, region) in &map.regions {
-        let leader = region.wanted().find(|it| reports.contains_key(&it.node));
+        let leader = region.wanted().find(|member| reports.contains_key(&member.node));
         let led = Led::new(1, Vec::new(), versions);
-        if let Some(report) = leader.and_then(|it| reports.get_mut(&it.node)) {
+        if let Some(report) = leader.and_then(|member| reports.get_mut(&member.node)) {
             Arc::make_mut(report).led.insert(*group, led);
         }
     }

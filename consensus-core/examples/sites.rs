@@ -40,9 +40,11 @@ fn sites(percent: u32) -> Sites {
         )
     };
     Sites {
-        delays: TRIPS.map(|row| row.map(|it| Duration::from_millis(it) / 2).to_vec()).to_vec(),
+        delays: TRIPS
+            .map(|row| row.map(|round_trip| Duration::from_millis(round_trip) / 2).to_vec())
+            .to_vec(),
         leader: (0..5)
-            .min_by_key(|it| TRIPS[*it].iter().sum::<u64>() + 5 * to_quorum(*it))
+            .min_by_key(|site| TRIPS[*site].iter().sum::<u64>() + 5 * to_quorum(*site))
             .unwrap_or(0),
         puts: (0..PUTS).map(put).collect(),
         ..Sites::default()
@@ -55,14 +57,17 @@ fn measure<P: LogProtocol>(sites: &Sites) -> Result<[Vec<u128>; 5], String> {
     for ((_, site, _), time) in sites.puts.iter().zip(sites.run::<P>()?) {
         all[*site].push(time.unwrap_or(Duration::MAX).as_millis());
     }
-    all.iter_mut().for_each(|it| it.sort_unstable());
+    for latencies in &mut all {
+        latencies.sort_unstable();
+    }
     Ok(all)
 }
 
 /// Prints the median and the 99th percentile of each site.
 fn print<P: LogProtocol>(name: &str, sites: &Sites) -> Result<(), String> {
-    let cells = measure::<P>(sites)?
-        .map(|it| format!("{} ({})", it[it.len() / 2], it[it.len() * 99 / 100]));
+    let cells = measure::<P>(sites)?.map(|latencies| {
+        format!("{} ({})", latencies[latencies.len() / 2], latencies[latencies.len() * 99 / 100])
+    });
     println!("| {name} | {} |", cells.join(" | "));
     Ok(())
 }
@@ -71,7 +76,7 @@ fn print<P: LogProtocol>(name: &str, sites: &Sites) -> Result<(), String> {
 /// crashes at another time within a second from `first` on.
 fn print_crash<P: LogProtocol>(name: &str, sites: &Sites, first: Duration) -> Result<(), String> {
     let mut slowest = 0;
-    for at in (0..10).map(|it| first + Duration::from_millis(107) * it) {
+    for at in (0..10).map(|trial| first + Duration::from_millis(107) * trial) {
         let mut run = Sites { crash: Some((at, sites.leader)), ..sites.clone() };
         let end = |site| at + Duration::from_secs(if site == sites.leader { 0 } else { 3 });
         run.puts.retain(|(time, site, _)| *time < end(*site));
@@ -93,7 +98,8 @@ fn main() -> Result<(), String> {
     }
     print::<EPaxos>("epaxos, all commands interfere", &Sites { all_interfere: true, ..sites(0) })?;
     // The first barrier is proposed within a second after 4,096 puts were called.
-    let (early, barrier) = (Duration::from_secs(1), RUN * 4_096 / PUTS as u32);
+    let early = Duration::from_secs(1);
+    let barrier = RUN * 4_096 / PUTS as u32;
     print_crash::<Raft>("raft", &sites(0), early)?;
     print_crash::<EPaxos>("epaxos, other keys", &sites(0), early)?;
     print_crash::<EPaxos>("epaxos, other keys behind a barrier", &sites(0), barrier)?;

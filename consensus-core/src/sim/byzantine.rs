@@ -45,7 +45,7 @@ impl ByzantineScript {
         let mut random = Random::new(plan.seed(), FAULTY_REPLICAS);
         let mut faulty: Vec<NodeId> = (1..=plan.nodes()).filter_map(NodeId::new).collect();
         let keyring =
-            Keyring::new(1, faulty.iter().map(|it| (*it, key(*it).public())).collect(), &[]);
+            Keyring::new(1, faulty.iter().map(|node| (*node, key(*node).public())).collect(), &[]);
         let keyring = keyring.expect("a plan has few nodes, each with its own key");
 
         let all = plan.faults().within(Faults::lies());
@@ -53,8 +53,8 @@ impl ByzantineScript {
             .incidents()
             .filter(|_| random.happens(300_000))
             .fold(Faults::NONE, Faults::with_incident);
-        let loses_disks =
-            DISK_LOSSES.iter().any(|it| environment.faults.has(*it)) && random.happens(600_000);
+        let loses_disks = DISK_LOSSES.iter().any(|fault| environment.faults.has(*fault))
+            && random.happens(600_000);
         let tolerated = keyring.faulty_max().saturating_sub(usize::from(loses_disks));
         let count = plan.faulty().map_or(tolerated, |count| count.min(plan.nodes() - 1) as usize);
         // In a third of the runs, the first primaries are faulty.
@@ -87,8 +87,8 @@ impl ByzantineScript {
     pub(super) fn config(&self, state: &StateType, node: NodeId) -> ByzantineConfig {
         let mut config =
             ByzantineConfig::of_type(state, Signer::new(key(node), self.verifier.clone()));
-        (config.watermark_every, config.clock_error_max) =
-            (self.watermark_every, self.clock_error_max);
+        config.watermark_every = self.watermark_every;
+        config.clock_error_max = self.clock_error_max;
         config
     }
 }

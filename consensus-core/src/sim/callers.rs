@@ -168,7 +168,8 @@ impl<P: LogProtocol> World<'_, P> {
         self.engine.operations.set_may_be_in_log(operation);
         let Some(asked) = self.engine.operations.get(operation) else { return };
         let again = asked.deadline > self.engine.now && asked.returned.is_none();
-        let (keyed, is_query) = (asked.key.is_some(), matches!(asked.body, Body::Query(_)));
+        let keyed = asked.key.is_some();
+        let is_query = matches!(asked.body, Body::Query(_));
         let nodes = self.responsive_nodes();
         let next = nodes.get(operation % nodes.len().max(1)).copied();
         match next {

@@ -53,7 +53,11 @@ impl<P: LogProtocol> World<'_, P> {
         if host.is_none_or(|host| !host.is_checked() || host.edition == Edition::First) {
             return;
         }
-        if !self.possible_memberships().iter().all(|it| self.keeps_correct_clocks(Some(node), it)) {
+        if !self
+            .possible_memberships()
+            .iter()
+            .all(|membership| self.keeps_correct_clocks(Some(node), membership))
+        {
             return;
         }
         let hours = 25 + (planned.pick % 200) as i64;
@@ -77,10 +81,11 @@ impl<P: LogProtocol> World<'_, P> {
             return true;
         }
         // A node that began with the first release may not have reported its clock yet.
-        let reported = wrong.and_then(|it| self.hosts.get(&it)?.peer_clocks.as_ref());
+        let reported =
+            wrong.and_then(|wrong_node| self.hosts.get(&wrong_node)?.peer_clocks.as_ref());
         let is_unreported = |node: &NodeId| {
             self.initial_edition(*node) == Edition::First
-                && reported.is_some_and(|it| it.get(node).is_none())
+                && reported.is_some_and(|clocks| clocks.get(node).is_none())
         };
         let is_wrong = |node: &NodeId| {
             let says_wrong =

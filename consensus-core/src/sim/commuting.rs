@@ -29,9 +29,13 @@ impl<P: LogProtocol> World<'_, P> {
     /// Returns the last index of that log at which a key has the state that it has on this node.
     pub(super) fn seen_in_log(&mut self, node: NodeId, key: Option<u64>) -> Index {
         let server = &self.host(node).server;
-        let (applied, key) =
-            (server.replica().applied(), key.filter(|_| server.config().interferes_by_key));
-        key.map_or(applied, |key| Index(self.next_place(node, applied, key) as u64))
+        let applied = server.replica().applied();
+        match key {
+            Some(key) if server.config().interferes_by_key => {
+                Index(self.next_place(node, applied, key) as u64)
+            }
+            _ => applied,
+        }
     }
 
     /// Returns the first place that concerns a key, and that the node has not applied.
@@ -40,7 +44,11 @@ impl<P: LogProtocol> World<'_, P> {
         let mut later = self.decided.iter().enumerate().skip(applied.0 as usize - unsettled.len());
         let next = later.find(|(place, entry)| {
             !unsettled.contains(place)
-                && entry.command.as_deref().and_then(commuting_key).is_none_or(|it| it == key)
+                && entry
+                    .command
+                    .as_deref()
+                    .and_then(commuting_key)
+                    .is_none_or(|entry_key| entry_key == key)
         });
         next.map_or(self.decided.len(), |(place, _)| place)
     }

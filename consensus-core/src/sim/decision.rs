@@ -128,7 +128,8 @@ impl<'a, P: Deciding> DecisionWorld<'a, P> {
             let drift = drift(id).copied().unwrap_or_default();
             (*id, MultiRoleHost::new(script.seed, id.number(), P::SEATS, drift))
         };
-        let (hosts, began) = (ids.iter().map(node).collect(), engine.now);
+        let hosts = ids.iter().map(node).collect();
+        let began = engine.now;
         engine.begin_group(script.seed, &ids);
         for _ in script.environment.drift.iter().filter(|drift| **drift != 0) {
             engine.counts.count(Fault::Drift);
@@ -383,7 +384,8 @@ impl<P: Deciding> Group for DecisionWorld<'_, P> {
     fn node_states(&self) -> Vec<String> {
         let told = self.hosts.iter().map(|(node, host)| {
             let (standing, clock) = host.standing;
-            let (up, knows) = (host.machine.is_up(), host.applied.is_some());
+            let up = host.machine.is_up();
+            let knows = host.applied.is_some();
             format!("{node} up: {up}, knows the value: {knows}, {standing} in round {clock}")
         });
         told.collect()
@@ -442,11 +444,13 @@ pub fn shrink_decisions<P: Deciding>(plan: &Plan) -> Option<Shrunk> {
         |script| script.environment.loss = 0,
         |script| script.environment.duplication = 0,
         |script| script.environment.reordering = 0,
-        |script| script.environment.drift.iter_mut().for_each(|drift| *drift = 0),
+        |script| script.environment.drift.fill(0),
     ];
     for simplify in simplifications {
         let mut script = shrinking.script.clone();
-        script.iter_mut().for_each(simplify);
+        for decision in &mut script {
+            simplify(decision);
+        }
         shrinking.try_script(script);
     }
     let last =
@@ -463,7 +467,8 @@ pub fn shrink_decisions<P: Deciding>(plan: &Plan) -> Option<Shrunk> {
     let Shrinking { script, runs, .. } = shrinking;
     let after = sizes(&script);
     let report = run::<P>(&plan.recording(true), &script);
-    let (faults, operations) = ((before.0, after.0), (before.1, after.1));
+    let faults = (before.0, after.0);
+    let operations = (before.1, after.1);
     Some(Shrunk { report, faults, operations, runs })
 }
 

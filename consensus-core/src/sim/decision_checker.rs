@@ -95,7 +95,8 @@ impl<P: Deciding> DecisionWorld<'_, P> {
 
 /// Describes an operation and its answer, for people.
 fn line(asked: &Asked) -> String {
-    let (process, begin) = (asked.process, milliseconds(asked.invoked_at));
+    let process = asked.process;
+    let begin = milliseconds(asked.invoked_at);
     let end = asked.returned.as_ref().map(|(_, at, _)| milliseconds(*at)).unwrap_or_default();
     let came = answer(asked).map(|(_, value)| describe_answer(value)).unwrap_or_default();
     format!("process {process}, {begin} to {end}: {} -> {came}", describe_operation(&asked.body))

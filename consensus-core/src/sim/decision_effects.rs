@@ -138,7 +138,8 @@ impl<P: Deciding> DecisionWorld<'_, P> {
 
     /// Starts to write the records that a role handed over, unless a write is in progress.
     fn begin_commit(&mut self, node: NodeId, seat: RoleId) {
-        let ((shortest, longest), now) = (self.script.environment.sync, self.engine.now);
+        let (shortest, longest) = self.script.environment.sync;
+        let now = self.engine.now;
         let host = self.host(node);
         if mem::replace(&mut host.role(seat).is_committing, true) {
             return;
@@ -155,7 +156,8 @@ impl<P: Deciding> DecisionWorld<'_, P> {
         seat: RoleId,
         generation: u64,
     ) -> Result<(), Failure> {
-        let (now, timeout) = (self.engine.now, self.script.environment.election_timeout);
+        let now = self.engine.now;
+        let timeout = self.script.environment.election_timeout;
         let host = self.host(node);
         if !host.machine.is_running(generation) {
             return Ok(());
@@ -231,7 +233,8 @@ impl<P: Deciding> DecisionWorld<'_, P> {
             Some(value) => Body::Command(value.clone()),
             None => Body::Query(Bytes::new()),
         };
-        let (now, text) = (self.engine.now, super::decision_checker::describe_operation(&body));
+        let now = self.engine.now;
+        let text = super::decision_checker::describe_operation(&body);
         let deadline = now + planned_call.time_limit;
         let operation = self.engine.operations.begin(now, body, None, deadline);
         let process = self.engine.operations.get(operation).map_or(0, |asked| asked.process);

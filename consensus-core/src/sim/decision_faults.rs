@@ -50,7 +50,10 @@ impl<P: Deciding> DecisionWorld<'_, P> {
             }
             Fault::CrashAll => {
                 self.engine.count_fault(fault_event, node, "all machines lose power");
-                return nodes.into_iter().try_for_each(|node| self.crash(node));
+                for node in nodes {
+                    self.crash(node)?;
+                }
+                return Ok(());
             }
             Fault::Pause => self.pause(fault_event, node),
             Fault::WipedDisk => return self.wipe(fault_event, node),
@@ -111,7 +114,8 @@ impl<P: Deciding> DecisionWorld<'_, P> {
         if !host.machine.is_up() {
             return Ok(());
         }
-        (host.machine.state, host.machine.paused_events) = (ProcessState::Down, None);
+        host.machine.state = ProcessState::Down;
+        host.machine.paused_events = None;
         host.applied = None;
         host.machine.planned_crash = None;
         host.ready.clear();
@@ -139,7 +143,8 @@ impl<P: Deciding> DecisionWorld<'_, P> {
             text: "its process ends".to_owned(),
         });
         self.note_role(node);
-        let (retry, longest) = (self.script.retry, self.script.retry * 8);
+        let retry = self.script.retry;
+        let longest = self.script.retry * 8;
         let pause = self.host(node).machine.random.between(retry / 4, longest);
         self.engine.schedule_in(pause, Event::Restart(node, generation));
         Ok(())
@@ -175,7 +180,9 @@ impl<P: Deciding> DecisionWorld<'_, P> {
         self.crash(node)?;
         let host = self.host(node);
         host.machine.is_excluded = true;
-        host.roles.values_mut().for_each(|role| role.wipe());
+        for role in host.roles.values_mut() {
+            role.wipe();
+        }
         Ok(())
     }
 

@@ -97,7 +97,7 @@ impl DecisionScript {
     fn draw(plan: &Plan, number: u64, lasts: Duration, calls: std::ops::Range<usize>) -> Self {
         let seed = Random::new(plan.seed(), DECISIONS + number).any();
         let supported: Faults = DECISION_FAULTS.into_iter().collect();
-        let faults: Faults = plan.faults().iter().filter(|it| supported.has(*it)).collect();
+        let faults: Faults = plan.faults().iter().filter(|fault| supported.has(*fault)).collect();
         let mut environment = Environment::draw(&plan.with_seed(seed).with_faults(faults), false);
         let mut random = Random::new(seed, SURROUNDINGS);
         let is_calm = faults == Faults::NONE;
@@ -110,8 +110,8 @@ impl DecisionScript {
             let drawn = random.below(most) + 1;
             if environment.faults.has(fault) { drawn } else { 0 }
         };
-        (environment.loss, environment.duplication) =
-            (odds(Fault::Loss, 300_000), odds(Fault::Duplication, 300_000));
+        environment.loss = odds(Fault::Loss, 300_000);
+        environment.duplication = odds(Fault::Duplication, 300_000);
         environment.reordering = odds(Fault::Reordering, 600_000);
         let quorums = quorums(plan.nodes() as usize, &mut random);
         let losses_max = plan.nodes() as usize - quorums.0.max(quorums.1);
@@ -191,7 +191,10 @@ fn draw_planned_calls(
         let reads = random.happens(odds) && !(is_calm && place == 0);
         let proposes = (!reads).then_some(number);
         let time_limit = random.between(lasts / 4, lasts * 4);
-        let node = audience.filter(|_| reads).unwrap_or_else(|| random.below(plan.nodes()));
+        let node = match audience {
+            Some(node) if reads => node,
+            _ => random.below(plan.nodes()),
+        };
         planned_calls.push(PlannedCall { at, proposes, node, time_limit });
     }
     planned_calls.sort_by_key(|planned_call| planned_call.at);

@@ -57,7 +57,10 @@ impl<P: LogProtocol> Host<P> {
         #[cfg(feature = "mutants")]
         let bug = self.settings.bug;
         let remembers = self.edition != Edition::First;
-        let Some(disks) = self.peer_disks.as_mut().filter(|_| remembers) else { return true };
+        if !remembers {
+            return true;
+        }
+        let Some(disks) = self.peer_disks.as_mut() else { return true };
         let record = disks.records.entry(from).or_default();
         #[cfg(feature = "mutants")]
         if let Some(Bug::Identity(mutant)) = bug {
@@ -123,7 +126,10 @@ impl<P: LogProtocol> World<'_, P> {
     /// copy cannot be detected. Then the newer disk is put back, and false is returned.
     pub(super) fn check_disk_identity(&mut self, node: NodeId) -> Result<bool, Failure> {
         let host = self.host(node);
-        let Some(disks) = host.peer_disks.as_mut().filter(|_| !host.machine.is_excluded) else {
+        if host.machine.is_excluded {
+            return Ok(true);
+        }
+        let Some(disks) = host.peer_disks.as_mut() else {
             return Ok(true);
         };
         let newer = disks.newer.take();
@@ -154,8 +160,9 @@ impl<P: LogProtocol> World<'_, P> {
             self.note_incident(Incident::OldDisk, node, text);
         }
         // Every peer must check the greeting, even if one has refused it: each records it.
-        let refuses =
-            |peer: &&NodeId| self.hosts.get_mut(peer).is_some_and(|it| !it.accepts(node, greeting));
+        let refuses = |peer: &&NodeId| {
+            self.hosts.get_mut(peer).is_some_and(|peer_host| !peer_host.accepts(node, greeting))
+        };
         if peers.iter().filter(refuses).count() == 0 {
             return Ok(true);
         }
@@ -164,7 +171,8 @@ impl<P: LogProtocol> World<'_, P> {
             let what = format!("{node} is refused by its peers, but no fault has damaged its disk");
             return Err(self.engine.failure(Flaw::Liveness, what));
         }
-        (host.machine.is_excluded, host.durable) = (true, Token::default());
+        host.machine.is_excluded = true;
+        host.durable = Token::default();
         Ok(true)
     }
 

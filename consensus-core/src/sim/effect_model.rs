@@ -29,11 +29,14 @@ impl EffectModel {
         self.counter = counter;
         for item in effects.items {
             self.counter += 1;
-            let (item, kind) = (item.clone().with_revision(self.counter), item.kind());
-            let is_named =
-                |it: &Item| matches!(kind, Kind::Timer | Kind::Cancel) && it.name() == item.name();
-            self.timers
-                .retain(|it| it.key() != item.key() || kind != Kind::Deletion && !is_named(it));
+            let kind = item.kind();
+            let item = item.clone().with_revision(self.counter);
+            let is_named = |pending: &Item| {
+                matches!(kind, Kind::Timer | Kind::Cancel) && pending.name() == item.name()
+            };
+            self.timers.retain(|pending| {
+                pending.key() != item.key() || kind != Kind::Deletion && !is_named(pending)
+            });
             match kind {
                 Kind::Timer => self.schedule(item),
                 Kind::Event | Kind::Deletion => self.events.push(item),
@@ -45,9 +48,9 @@ impl EffectModel {
 
     #[inline]
     fn schedule(&mut self, timer: Item) {
-        let place = self
-            .timers
-            .partition_point(|it| (it.time(), it.revision()) < (timer.time(), timer.revision()));
+        let place = self.timers.partition_point(|pending| {
+            (pending.time(), pending.revision()) < (timer.time(), timer.revision())
+        });
         self.timers.insert(place, timer);
     }
 
@@ -57,14 +60,17 @@ impl EffectModel {
 
     #[inline]
     pub(super) fn due(&self, now: WallTime) -> Vec<Item> {
-        ENTRY_LIMIT.take(&mut self.timers.iter().filter(|it| it.time() <= now))
+        ENTRY_LIMIT.take(&mut self.timers.iter().filter(|pending| pending.time() <= now))
     }
 
     /// Returns whether a timer that was due is still there, and so fires.
     #[inline]
     pub(super) fn fire(&mut self, timer: &Item, now: WallTime) -> bool {
-        let Some(place) = self.timers.iter().position(|it| it == timer) else { return false };
-        let (timer, at) = (self.timers.remove(place), timer.time().0);
+        let Some(place) = self.timers.iter().position(|pending| pending == timer) else {
+            return false;
+        };
+        let at = timer.time().0;
+        let timer = self.timers.remove(place);
         if let Some(period) = timer.period() {
             let periods = (now.0 - at) / period + 1;
             self.schedule(
@@ -85,28 +91,32 @@ impl EffectModel {
         observed: &Observed,
         has_events: bool,
     ) -> Result<(), String> {
-        for (key, page) in observed.pages.iter().filter(|_| has_events) {
-            let covered = self
-                .events
-                .iter()
-                .filter(|it| page.after < it.revision() && it.revision() <= page.upto);
-            if !covered
-                .filter(|it| key.as_ref().is_none_or(|key| key.as_bytes() == it.key()))
-                .eq(&page.items)
-            {
-                return Err(format!(
-                    "after revision {}, a subscriber gets other events than were emitted",
-                    page.after
-                ));
+        if has_events {
+            for (key, page) in &observed.pages {
+                let covered = self
+                    .events
+                    .iter()
+                    .filter(|event| page.after < event.revision() && event.revision() <= page.upto);
+                let expected = covered
+                    .filter(|event| key.as_ref().is_none_or(|key| key.as_bytes() == event.key()));
+                if !expected.eq(&page.items) {
+                    return Err(format!(
+                        "after revision {}, a subscriber gets other events than were emitted",
+                        page.after
+                    ));
+                }
             }
         }
         let mut waiting = BTreeMap::new();
-        waiting.extend(
-            self.messages.iter().map(|it| ((it.kind(), it.name(), it.key(), it.revision()), it)),
-        );
+        waiting.extend(self.messages.iter().map(|message| {
+            ((message.kind(), message.name(), message.key(), message.revision()), message)
+        }));
         let mut arrived = BTreeSet::new();
-        for message in
-            observed.arrived.iter().chain(&self.applied).filter(|it| arrived.insert(it.revision()))
+        for message in observed
+            .arrived
+            .iter()
+            .chain(&self.applied)
+            .filter(|message| arrived.insert(message.revision()))
         {
             let mut oldest = waiting
                 .extract_if((message.kind(), message.name(), message.key(), 0).., |_, _| true);
@@ -123,7 +133,8 @@ impl EffectModel {
     /// Returns whether a replica has these timers and messages.
     #[inline]
     pub(super) fn is_in(&self, tables: &Tables) -> bool {
-        let outbox = self.messages.iter().filter(|it| !self.acknowledged.contains(&it.revision()));
+        let outbox =
+            self.messages.iter().filter(|message| !self.acknowledged.contains(&message.revision()));
         (tables.counter(), tables.dead_letters().len()) == (self.counter, self.dead_letters)
             && tables.timers().iter().eq(&self.timers)
             && tables.outbox().iter().eq(outbox)

@@ -76,8 +76,8 @@ impl<P: LogProtocol> World<'_, P> {
         let are_calls_over =
             self.engine.mended && self.engine.operations.all_ended() && self.serves_everywhere();
         let Some(replica) = self.hosts.get(&node).map(|host| host.server.replica()) else { return };
-        let (Observed { subscribers, pages, owed, is_settled, .. }, tables) =
-            (&mut self.observed, replica.effects());
+        let Observed { subscribers, pages, owed, is_settled, .. } = &mut self.observed;
+        let tables = replica.effects();
         if let ([_], Some(event)) = (&subscribers[..], tables.events().first()) {
             subscribers.push((Some(event.key_text().into_owned()), 0));
         }
@@ -94,7 +94,7 @@ impl<P: LogProtocol> World<'_, P> {
                 .timers()
                 .iter()
                 .chain(tables.outbox().iter())
-                .all(|it| it.revision() > counter || it.time() > time);
+                .all(|pending| pending.revision() > counter || pending.time() > time);
             pages.push((None, tables.read_events(None, Start::After(0))));
             if *is_settled {
                 // Timers that repeat would keep the replicas from reaching the same index.
@@ -120,10 +120,13 @@ impl<P: LogProtocol> World<'_, P> {
             },
             Receiver::Sink => vec![last.clone()],
         };
-        // With 0 the request is lost, and with 1 the answer.
         let loss = if self.engine.mended { 2 } else { self.observed.random.below(10) };
-        self.observed.arrived.extend(messages.into_iter().filter(|_| loss > 0));
-        self.answer_delivery(node, id, if loss > 1 { last.revision() } else { 0 });
+        let is_request_lost = loss == 0;
+        let is_answered = loss > 1;
+        if !is_request_lost {
+            self.observed.arrived.extend(messages);
+        }
+        self.answer_delivery(node, id, if is_answered { last.revision() } else { 0 });
     }
 
     pub(super) fn answer_delivery(&mut self, node: NodeId, id: u64, upto: u64) {

@@ -79,7 +79,8 @@ impl<E> Engine<E> {
         self.mended = false;
         self.cuts.clear();
         self.queue.clear();
-        (self.scheduled, self.messages) = (0, 0);
+        self.scheduled = 0;
+        self.messages = 0;
     }
 
     // Events.
@@ -106,7 +107,8 @@ impl<E> Engine<E> {
     pub(super) fn send(&mut self, from: NodeId, to: NodeId, environment: &Environment) -> Transit {
         self.messages += 1;
         let arrival = self.arrival(from, to, environment);
-        let (network, counts) = (&mut self.network, &mut self.counts);
+        let network = &mut self.network;
+        let counts = &mut self.counts;
         let copy = arrival.and_then(|at| network.send_again(from, to, at, environment, counts));
         Transit { number: self.messages, arrival, copy }
     }
@@ -178,7 +180,8 @@ impl<E> Engine<E> {
         node: NodeId,
         text: impl Into<String>,
     ) {
-        let (fault, lasts) = (fault_event.fault.name(), fault_event.lasts.as_nanos() as u64);
+        let fault = fault_event.fault.name();
+        let lasts = fault_event.lasts.as_nanos() as u64;
         let digest = twox_hash::XxHash3_64::oneshot(fault.as_bytes());
         self.note(Some(node), [10, digest, lasts], || {
             let text = text.into();

@@ -65,7 +65,8 @@ impl<P: LogProtocol> World<'_, P> {
                 let host = self.host(node);
                 host.machine.planned_crash = CrashPoint::of(fault_event);
                 // Records that are queued while the disk is slow make a long write.
-                (host.machine.slow_until, host.is_disk_stalled) = (until, false);
+                host.machine.slow_until = until;
+                host.is_disk_stalled = false;
             }
             Fault::CrashAll => return self.crash_all(fault_event, node),
             Fault::Pause => self.pause(fault_event, node),
@@ -99,8 +100,8 @@ impl<P: LogProtocol> World<'_, P> {
             Fault::SlowDisk => {
                 self.engine.count_fault(fault_event, node, "its disk is slow");
                 let host = self.host(node);
-                (host.machine.slow_until, host.is_disk_stalled) =
-                    (until, fault_event.pick & 1 == 0);
+                host.machine.slow_until = until;
+                host.is_disk_stalled = fault_event.pick & 1 == 0;
             }
             // Counted each time a completion is late.
             Fault::LateCompletion => self.host(node).machine.late_until = until,
@@ -127,7 +128,9 @@ impl<P: LogProtocol> World<'_, P> {
 
     pub(super) fn on_cut_off(&mut self, number: usize, node: NodeId) {
         let fault_event = self.script.fault_events.get(number).copied();
-        if let Some(fault_event) = fault_event.filter(|_| !self.engine.mended) {
+        if let Some(fault_event) = fault_event
+            && !self.engine.mended
+        {
             self.cut_off(number, fault_event, node);
         }
     }
@@ -192,7 +195,8 @@ impl<P: LogProtocol> World<'_, P> {
     }
 
     fn split(&mut self, number: usize, fault_event: FaultEvent, node: NodeId) {
-        let (position, nodes) = (self.ring_positions(fault_event), self.hosts.len() as u64);
+        let position = self.ring_positions(fault_event);
+        let nodes = self.hosts.len() as u64;
         let half = 1 + (fault_event.pick >> 16) % nodes.max(2).saturating_sub(1);
         let inside = |node| position(node) < half;
         let text = format!("{} cannot reach the other nodes", self.list_nodes(inside));
@@ -203,7 +207,8 @@ impl<P: LogProtocol> World<'_, P> {
         // The other nodes, in the order of the ring. The first half is one side, the rest the
         // other.
         let position = self.ring_positions(fault_event);
-        let mut others: Vec<NodeId> = self.hosts.keys().copied().filter(|it| *it != node).collect();
+        let mut others: Vec<NodeId> =
+            self.hosts.keys().copied().filter(|peer| *peer != node).collect();
         others.sort_by_key(|other| position(*other));
         let half = others.len() / 2;
         let left: Vec<NodeId> = others.into_iter().take(half).collect();
@@ -217,7 +222,8 @@ impl<P: LogProtocol> World<'_, P> {
         if !self.host(node).leads() {
             return;
         }
-        let (position, nodes) = (self.ring_positions(fault_event), self.hosts.len() as u64);
+        let position = self.ring_positions(fault_event);
+        let nodes = self.hosts.len() as u64;
         let minority = (nodes - 1) / 2;
         let others = if minority > 1 { (fault_event.pick >> 24) % minority } else { 0 };
         let inside = |other: NodeId| (position(other) + nodes - position(node)) % nodes <= others;
@@ -296,7 +302,8 @@ impl<P: LogProtocol> World<'_, P> {
         let what = if of_snapshots { "of its snapshots" } else { "on its disk" };
         self.engine.count_fault(fault_event, node, format!("a bit {what} changes"));
         let host = self.host(node);
-        (host.may_lose_disk, host.is_disk_damaged) = (true, true);
+        host.may_lose_disk = true;
+        host.is_disk_damaged = true;
         self.crash(node, CrashKind::Process)
     }
 
@@ -333,7 +340,8 @@ impl<P: LogProtocol> World<'_, P> {
             host.snapshot_disk.disk().mend();
             host.machine.clear_faults();
             host.behind_until = Time::ZERO;
-            let (generation, state) = (host.machine.generation, host.machine.state.clone());
+            let generation = host.machine.generation;
+            let state = host.machine.state.clone();
             if host.machine.paused_events.is_some() {
                 self.engine.schedule_in(Duration::ZERO, Event::Resume(node, generation));
             }

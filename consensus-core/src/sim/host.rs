@@ -269,7 +269,9 @@ impl<P: LogProtocol> Host<P> {
         self.is_restored = false;
         self.is_applying = false;
         self.machine.clock.begin(now);
-        self.peer_clocks.iter_mut().for_each(PeerClocks::clear);
+        if let Some(peer_clocks) = &mut self.peer_clocks {
+            peer_clocks.clear();
+        }
     }
 
     /// Clears what a process loses when it ends. Returns the operations of its callers.

@@ -336,11 +336,17 @@ impl JournalDisk {
         if let Some(journal) = self.journal.take() {
             self.idle_disk = journal.into_disk();
         }
-        let (random, torn) = (&mut self.random, self.faults.has(Fault::TornWrite));
-        let (mut kept, mut lost) = (0_u32, 0_u32);
+        let random = &mut self.random;
+        let torn = self.faults.has(Fault::TornWrite);
+        let mut kept = 0_u32;
+        let mut lost = 0_u32;
         self.idle_disk.end(kind == CrashKind::Power, || {
             let keeps = torn && random.below(2) == 0;
-            (kept, lost) = (kept + u32::from(keeps), lost + u32::from(!keeps));
+            if keeps {
+                kept += 1;
+            } else {
+                lost += 1;
+            }
             keeps
         });
         if kept > 0 && lost > 0 {

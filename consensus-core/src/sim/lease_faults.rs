@@ -34,8 +34,10 @@ impl<P: LogProtocol> World<'_, P> {
 
     /// Causes an election while the leader holds a lease, in one of several ways.
     pub(super) fn attack_lease(&mut self, number: usize, fault_event: FaultEvent) {
-        let leader = self.leader().filter(|_| self.script.environment.leases.is_on());
-        let Some(leader) = leader else { return };
+        if !self.script.environment.leases.is_on() {
+            return;
+        }
+        let Some(leader) = self.leader() else { return };
         let position = self.ring_positions(fault_event);
         let mut others: Vec<NodeId> = self.judge.membership().members().collect();
         others.retain(|node| *node != leader);
@@ -116,7 +118,8 @@ impl<P: LogProtocol> World<'_, P> {
             return;
         }
         let timeout = environment.election_timeout;
-        let others: Vec<NodeId> = self.hosts.keys().copied().filter(|it| *it != leader).collect();
+        let others: Vec<NodeId> =
+            self.hosts.keys().copied().filter(|peer| *peer != leader).collect();
         for node in others {
             let random = &mut self.host(node).machine.random;
             if random.happens(200_000) {

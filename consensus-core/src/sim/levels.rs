@@ -89,7 +89,8 @@ pub fn check_until<M: Model>(
     is_over: &dyn Fn() -> bool,
 ) -> Result<Verdict, LevelError> {
     if levels.len() != history.len() {
-        let (levels, operations) = (levels.len(), history.len());
+        let levels = levels.len();
+        let operations = history.len();
         return Err(LevelError::Count { levels, operations });
     }
     let wrong = history.iter().zip(levels).position(|(operation, level)| {

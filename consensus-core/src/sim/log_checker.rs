@@ -196,14 +196,13 @@ impl<'a> Replay<'a> {
         if let Err(rejection) = reply
             && is_refusal(*rejection)
         {
-            return match self.may_refuse(*rejection, is_alive, &identity, &command) {
-                true => Ok(()),
-                false => {
-                    let what = format!(
-                        "the command at {index} was refused without a valid reason: {rejection}"
-                    );
-                    Err(Contradiction::new(Flaw::ExactlyOnce, what, involved))
-                }
+            return if self.may_refuse(*rejection, is_alive, &identity, &command) {
+                Ok(())
+            } else {
+                let what = format!(
+                    "the command at {index} was refused without a valid reason: {rejection}"
+                );
+                Err(Contradiction::new(Flaw::ExactlyOnce, what, involved))
             };
         }
         if !is_alive {
@@ -220,7 +219,8 @@ impl<'a> Replay<'a> {
         {
             let own =
                 key.map_or_else(|| identity.at(place), |key| Identity::Key(command.slice_ref(key)));
-            let (single, reply) = (command.slice_ref(single), reply.map(Bytes::copy_from_slice));
+            let single = command.slice_ref(single);
+            let reply = reply.map(Bytes::copy_from_slice);
             if reply != Err(Rejection::KeyReused)
                 || !self.may_refuse(Rejection::KeyReused, true, &own, &single)
             {
@@ -270,10 +270,13 @@ impl<'a> Replay<'a> {
     /// Takes the times and the acknowledgements of the entries before a barrier.
     #[inline]
     fn settle(&mut self) {
-        self.now = self.unsettled.iter().map(|it| it.at).fold(self.now, WallTime::max);
+        self.now = self.unsettled.iter().map(|envelope| envelope.at).fold(self.now, WallTime::max);
         for envelope in self.unsettled.drain(..) {
             if let Stamped::InSession { session, low, .. } = envelope.body {
-                self.sessions.entry(session).and_modify(|it| *it = (self.now, it.1.max(low)));
+                self.sessions.entry(session).and_modify(|(heard, known_low)| {
+                    *heard = self.now;
+                    *known_low = (*known_low).max(low);
+                });
             }
         }
     }
@@ -347,8 +350,9 @@ impl<'a> Replay<'a> {
             Ok(command) if calls.is_none() => return Ok(self.apply_to_group(index, command)),
             Ok(_) | Err(_) => None,
         };
-        let now = self.unsettled.last().map_or(self.now, |it| it.at.max(self.now));
-        let (group, Versions { framework, program }) = (self.group, self.versions);
+        let now = self.unsettled.last().map_or(self.now, |envelope| envelope.at.max(self.now));
+        let group = self.group;
+        let Versions { framework, program } = self.versions;
         let counter = (framework >= EFFECTS_FROM).then_some(self.effects.counter);
         let position = Position { group, index, now, version: program, counter };
         let kept_fields = self.kept.as_deref();
@@ -359,7 +363,8 @@ impl<'a> Replay<'a> {
                     return transactional::execute(state, Site { position, kept_fields }, calls);
                 }
                 (None, Some(key)) => {
-                    (cx.collected.key, cx.collected.deletes) = (key.clone(), true);
+                    cx.collected.key = key.clone();
+                    cx.collected.deletes = true;
                     encode_reply(&mut Vec::new(), &(), true)
                 }
                 (None, None) => {
@@ -410,21 +415,22 @@ impl<'a> Replay<'a> {
     fn apply_effect_command(&mut self, index: Index, command: EffectCommand) -> CheckResult<Reply> {
         let number = match command {
             EffectCommand::Fire { .. } => self.fire(index)?,
-            EffectCommand::Acknowledge(all) => {
-                all.into_iter().filter(|it| self.effects.acknowledge(*it)).count() as u64
-            }
+            EffectCommand::Acknowledge(all) => all
+                .into_iter()
+                .filter(|acknowledged| self.effects.acknowledge(*acknowledged))
+                .count() as u64,
             EffectCommand::Deliver { messages, .. } => {
                 for message in messages {
                     if !self.effects.applied.contains(&message) {
                         let reply = self.apply(index, message.value(), &[])?;
-                        if !reply.is_ok_and(|it| operation_name(&it) != Some("Err")) {
+                        if !reply.is_ok_and(|encoded| operation_name(&encoded) != Some("Err")) {
                             self.effects.counter += 1;
                             self.effects.dead_letters += 1;
                         }
                         self.effects.applied.push(message);
                     }
                 }
-                self.effects.applied.last().map_or(0, |it| it.revision())
+                self.effects.applied.last().map_or(0, |message| message.revision())
             }
             _ => return Ok(Err(Rejection::Malformed)),
         };
@@ -457,9 +463,9 @@ impl<'a> Replay<'a> {
             && let Some(time) = self.effects.next_time()
         {
             self.now = self.now.max(time);
-            fired += self.fire(index).map_err(|it| Contradiction {
-                what: format!("when timers fire after the end of the run: {}", it.what),
-                ..it
+            fired += self.fire(index).map_err(|contradiction| Contradiction {
+                what: format!("when timers fire after the end of the run: {}", contradiction.what),
+                ..contradiction
             })?;
         }
         self.end().map(drop)
@@ -475,7 +481,9 @@ impl<'a> Replay<'a> {
             }
             GroupCommand::Advance { to } => {
                 let by = to.0.saturating_sub(self.now.0);
-                self.sessions.values_mut().for_each(|(heard, _)| heard.0 += by);
+                for (heard, _) in self.sessions.values_mut() {
+                    heard.0 += by;
+                }
                 self.now = WallTime(self.now.0 + by);
                 return encode_reply(&mut Vec::new(), &self.now.0, true);
             }
@@ -595,7 +603,8 @@ pub(super) fn find_execution<'a>(
     let mine = |executed: &&Executed| executed.command == *asked.body.bytes();
     let places = asked.identities.iter().filter_map(|identity| executed.get(identity));
     let mut places = places.filter(mine);
-    let (first, second) = (places.next(), places.next());
+    let first = places.next();
+    let second = places.next();
     if let (Some(first), Some(second)) = (first, second) {
         let what =
             format!("a command was executed twice, at {} and at {}", first.index, second.index);

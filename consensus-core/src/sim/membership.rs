@@ -117,7 +117,8 @@ impl<P: LogProtocol> World<'_, P> {
         let mut possible = self.judge.pending();
         possible.push(self.judge.membership().clone());
         for requested in &self.requested_changes {
-            let changed = possible.iter().filter_map(|it| requested.change.apply(it).ok());
+            let changed =
+                possible.iter().filter_map(|membership| requested.change.apply(membership).ok());
             let changed: Vec<_> = changed.collect();
             possible.extend(changed);
         }
@@ -127,12 +128,15 @@ impl<P: LogProtocol> World<'_, P> {
     /// Tells whether a node may be lost for good. The group must continue without it and the nodes
     /// that are lost already, whatever the outcome of the changes in progress.
     pub(super) fn can_lose(&self, node: NodeId) -> bool {
-        let is_lost = |it: &NodeId| {
-            self.hosts.get(it).is_some_and(|host| !host.is_healthy() || host.may_lose_disk)
+        let is_lost = |member: &NodeId| {
+            self.hosts.get(member).is_some_and(|host| !host.is_healthy() || host.may_lose_disk)
         };
         let lost = self.judge.membership().members().filter(is_lost).count();
         lost < self.script.environment.losses_max
-            && self.possible_memberships().iter().all(|it| self.keeps_majority(Some(node), it))
+            && self
+                .possible_memberships()
+                .iter()
+                .all(|membership| self.keeps_majority(Some(node), membership))
     }
 
     /// Asks a node to change the membership. The change is counted when it succeeds.
@@ -150,10 +154,13 @@ impl<P: LogProtocol> World<'_, P> {
         let Some(change) = self.draw_change(fault_event) else { return Ok(()) };
         // A change that no possible membership allows has no targets. It is requested all the same,
         // and refused.
-        let targets: Vec<Membership> =
-            self.possible_memberships().iter().filter_map(|it| change.apply(it).ok()).collect();
-        let is_sound = |it: &Membership| {
-            it.automatic_successors().iter().all(|grown| {
+        let targets: Vec<Membership> = self
+            .possible_memberships()
+            .iter()
+            .filter_map(|membership| change.apply(membership).ok())
+            .collect();
+        let is_sound = |target: &Membership| {
+            target.automatic_successors().iter().all(|grown| {
                 self.keeps_majority(None, grown) && self.keeps_correct_clocks(None, grown)
             })
         };
@@ -250,7 +257,8 @@ impl<P: LogProtocol> World<'_, P> {
         let newcomer = self.newcomer();
         let contact = || String::from("somewhere");
         // In half of the cases the leader is chosen, since that has more consequences.
-        let leader = self.leader().filter(|_| fault_event.pick >> 8 & 1 == 0);
+        let prefers_leader = fault_event.pick >> 8 & 1 == 0;
+        let leader = if prefers_leader { self.leader() } else { None };
         let member = leader.or_else(|| pick(16, &members))?;
         let crowded = members.len() as u64 > self.plan.nodes();
         let remove = Change::Remove { node: member };
@@ -279,8 +287,8 @@ impl<P: LogProtocol> World<'_, P> {
     /// Returns the id of a new node, if the run may have another.
     fn newcomer(&self) -> Option<NodeId> {
         let last = self.hosts.keys().next_back().map_or(0, |node| node.number());
-        let may = last < self.plan.nodes() + NEWCOMERS_MAX;
-        NodeId::new(last + 1).filter(|_| may)
+        let has_room = last < self.plan.nodes() + NEWCOMERS_MAX;
+        if has_room { NodeId::new(last + 1) } else { None }
     }
 }
 

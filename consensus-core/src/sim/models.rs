@@ -113,7 +113,11 @@ impl Model for Cell {
             Value::Absent => put(0, &[]),
             Value::Text(text) => put(1, text.as_bytes()),
             Value::Number(number) => put(2, &number.to_le_bytes()),
-            Value::List(items) => items.iter().for_each(|item| put(3, item.as_bytes())),
+            Value::List(items) => {
+                for item in items {
+                    put(3, item.as_bytes());
+                }
+            }
         }
         twox_hash::XxHash3_128::oneshot(&bytes)
     }

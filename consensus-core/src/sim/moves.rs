@@ -45,7 +45,7 @@ pub fn move_keys<S: StateMachine>(
     workload: &dyn Workload<S>,
 ) -> Result<u64, String> {
     let check = |family: &dyn AnyState| {
-        family.typed::<Keyed<S>>().states().values().try_for_each(|it| workload.check(it))
+        family.typed::<Keyed<S>>().states().values().try_for_each(|state| workload.check(state))
     };
     run(StateType::of::<Keyed<S>>(), &workload, &check, seed, operations)
 }
@@ -65,17 +65,19 @@ fn run(
     seed: u64,
     operations: usize,
 ) -> Result<u64, String> {
-    let (mut random, mut commands, mut id) = (Random::new(seed, 0), Vec::new(), 0);
+    let mut random = Random::new(seed, 0);
+    let mut commands = Vec::new();
+    let mut id = 0;
     let mut family = Family {
-        groups: [ROOT, ""].map(|it| state.replica(GroupId::named(it))),
+        groups: [ROOT, ""].map(|name| state.replica(GroupId::named(name))),
         now: WallTime(1_700_000_000_000),
         check,
         queries: Vec::new(),
     };
     for (body, _) in bodies(workload, &mut random, operations)? {
         match body {
-            Body::Command(it) => commands.push(it),
-            Body::Query(it) => family.queries.push(it),
+            Body::Command(command) => commands.push(command),
+            Body::Query(query) => family.queries.push(query),
         }
     }
     let raise =
@@ -111,7 +113,8 @@ impl Family<'_> {
 
     fn commit(&mut self, group: usize, body: replica::Body) -> Result<Reply, String> {
         self.now = self.now + STEP;
-        let (check, command) = (self.check, Some(Envelope { at: self.now, body }.encoded().into()));
+        let check = self.check;
+        let command = Some(Envelope { at: self.now, body }.encoded().into());
         let replica = self.group(group);
         let reply =
             replica.apply(&Decided { index: replica.applied().next(), command, ticket: None });
@@ -121,7 +124,8 @@ impl Family<'_> {
 
     fn apply(&mut self, group: usize, command: Bytes) -> Result<Reply, String> {
         self.commit(group, replica::Body::Open)?.ok();
-        let (session, request) = (SessionId(self.group(group).applied().0), RequestId(1));
+        let session = SessionId(self.group(group).applied().0);
+        let request = RequestId(1);
         self.commit(group, replica::Body::InSession { session, request, low: request, command })
     }
 
@@ -129,7 +133,7 @@ impl Family<'_> {
         let queries = Vec::from_iter(
             self.queries.iter().flat_map(|query| KEYS[1..].iter().map(|key| with_key(key, query))),
         );
-        queries.iter().map(|it| self.group(group).query(it)).collect()
+        queries.iter().map(|query| self.group(group).query(query)).collect()
     }
 
     fn hand_over(
@@ -138,9 +142,10 @@ impl Family<'_> {
         commands: &mut Vec<Bytes>,
         random: &mut Random,
     ) -> Result<(), String> {
-        let (mut process, source) =
-            (HandOver::new(plan.clone(), Layout::Range, STEP), usize::from(plan.is_merge));
-        let (mut reply, mut before) = (Progress::Done, Vec::new());
+        let mut process = HandOver::new(plan.clone(), Layout::Range, STEP);
+        let source = usize::from(plan.is_merge);
+        let mut reply = Progress::Done;
+        let mut before = Vec::new();
         loop {
             let (group, step) = match process.step(Time::ZERO, self.group(source), reply) {
                 Next::Send(to, step, _) => {
@@ -152,8 +157,9 @@ impl Family<'_> {
             if step.action == Action::Release {
                 before = self.answers(source);
             }
-            let encoded = self.apply(group, step.to_request())?.map_err(|it| it.to_string())?;
-            reply = from_compact(&encoded, "reply").map_err(|it| it.to_string())?;
+            let encoded =
+                self.apply(group, step.to_request())?.map_err(|error| error.to_string())?;
+            reply = from_compact(&encoded, "reply").map_err(|error| error.to_string())?;
             if matches!(step.action, Action::Activate(_)) && self.answers(group) != before {
                 return Err(
                     "a query has another answer after its key has moved; encode all fields \
@@ -163,8 +169,10 @@ impl Family<'_> {
             }
             for _ in 0..random.below(6) {
                 let key = random.pick(&KEYS).expect("there are keys");
-                let owner = self.groups.iter().position(|it| {
-                    it.ownership().is_some_and(|it| it.check(key.as_bytes(), true).is_ok())
+                let owner = self.groups.iter().position(|replica| {
+                    replica
+                        .ownership()
+                        .is_some_and(|ownership| ownership.check(key.as_bytes(), true).is_ok())
                 });
                 if let Some(owner) = owner
                     && let Some(command) = commands.pop()

@@ -117,7 +117,8 @@ impl<P: Process<Record: Encode + Decode>> HostedRole<P> {
 
     /// Empties the disk.
     pub(super) fn wipe(&mut self) {
-        (self.written, self.upto) = (Vec::new(), Token::default());
+        self.written = Vec::new();
+        self.upto = Token::default();
     }
 
     /// Reads the records back.

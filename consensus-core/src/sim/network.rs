@@ -68,8 +68,10 @@ impl Network {
         }
         let (shortest, longest) = environment.transit;
         let delays = environment.delays.get(from.number() as usize - 1);
-        let delay =
-            delays.and_then(|it| it.get(to.number() as usize - 1)).copied().unwrap_or_default();
+        let delay = delays
+            .and_then(|from_sender| from_sender.get(to.number() as usize - 1))
+            .copied()
+            .unwrap_or_default();
         let mut at = now + delay + link.random.between(shortest, longest);
         if self.calm {
             link.last_arrival = link.last_arrival.max(at);
@@ -103,7 +105,10 @@ impl Network {
         environment: &Environment,
         counts: &mut Counts,
     ) -> Option<Time> {
-        let link = self.links.get_mut(&(from, to)).filter(|_| !self.calm)?;
+        if self.calm {
+            return None;
+        }
+        let link = self.links.get_mut(&(from, to))?;
         if !link.random.happens(environment.duplication) {
             return None;
         }
@@ -154,6 +159,8 @@ impl Network {
     /// Repairs all links, and ends all faults of the network.
     pub(super) fn calm(&mut self) {
         self.calm = true;
-        self.links.values_mut().for_each(|link| link.cuts = 0);
+        for link in self.links.values_mut() {
+            link.cuts = 0;
+        }
     }
 }

@@ -60,8 +60,11 @@ impl<P: LogProtocol> World<'_, P> {
         config.tail_entries = environment.snapshots.tail_entries;
         config.tail_bytes = environment.snapshots.tail_bytes;
         config.fed_bytes = environment.snapshots.fed_bytes;
-        config.byzantine =
-            self.script.byzantine.as_ref().map(|it| it.config(self.workload.state_type(), node));
+        config.byzantine = self
+            .script
+            .byzantine
+            .as_ref()
+            .map(|byzantine| byzantine.config(self.workload.state_type(), node));
         #[cfg(feature = "mutants")]
         {
             config.bug = self.plan.bug();
@@ -122,7 +125,8 @@ impl<P: LogProtocol> World<'_, P> {
         })?;
         let local = self.host(node).machine.clock.now(now);
         let config = P::configure(&config).expect("the simulator draws valid settings");
-        if let Some(script) = self.script.byzantine.as_ref().filter(|it| it.faulty.contains(&node))
+        if let Some(script) =
+            self.script.byzantine.as_ref().filter(|byzantine| byzantine.faulty.contains(&node))
         {
             self.host(node).liar = P::faulty_replica(&config, &script.faulty, script.lies);
         }
@@ -139,8 +143,10 @@ impl<P: LogProtocol> World<'_, P> {
             text: format!("term {}, log up to {}", status.term, status.last),
         });
         let host = self.host(node);
-        (host.membership, host.covered) = (status.membership, status.snapshot);
-        (host.process, host.durable) = (Some(process), upto);
+        host.membership = status.membership;
+        host.covered = status.snapshot;
+        host.process = Some(process);
+        host.durable = upto;
         self.note_role(node);
         self.start_server(node)?;
         self.find_snapshots(node)?;
@@ -196,8 +202,9 @@ impl<P: LogProtocol> World<'_, P> {
         let now = self.engine.now;
         let mut out = Effects::default();
         let host = self.host(node);
-        let (local, is_checked, planned_crash) =
-            (host.machine.clock.now(now), host.is_checked(), host.machine.planned_crash);
+        let local = host.machine.clock.now(now);
+        let is_checked = host.is_checked();
+        let planned_crash = host.machine.planned_crash;
         let Some(process) = host.process.as_mut() else { return Ok(()) };
         process.step(local, input, &mut out);
         if is_checked {
@@ -219,7 +226,11 @@ impl<P: LogProtocol> World<'_, P> {
             planned_crash.or_else(|| self.crash_leader_on_write(node, out.as_slice()));
         let is_reconfigured = self.host(node).update_membership();
         let planned_crash = planned_crash.or_else(|| {
-            is_reconfigured.then(|| self.split_on_reconfigure(node, out.as_slice().len()))?
+            if is_reconfigured {
+                self.split_on_reconfigure(node, out.as_slice().len())
+            } else {
+                None
+            }
         });
         if planned_crash == Some(CrashPoint::Before) {
             self.engine.counts.count(Fault::CrashBefore);
@@ -307,8 +318,8 @@ impl<P: LogProtocol> World<'_, P> {
             return;
         }
         host.is_applying = true;
-        let (generation, pause) =
-            (host.machine.generation, host.machine.random.between(shortest, longest));
+        let generation = host.machine.generation;
+        let pause = host.machine.random.between(shortest, longest);
         self.engine.schedule_in(pause, Event::Apply(node, generation));
     }
 
@@ -390,8 +401,11 @@ impl<P: LogProtocol> World<'_, P> {
             return Ok(());
         }
         let calls = host.clear_process();
-        let (generation, happened) = (host.machine.generation, host.journal_disk.stop(kind));
-        if let Some(disks) = host.peer_disks.as_mut().filter(|_| kind == CrashKind::Power) {
+        let generation = host.machine.generation;
+        let happened = host.journal_disk.stop(kind);
+        if let Some(disks) = host.peer_disks.as_mut()
+            && kind == CrashKind::Power
+        {
             disks.clear_memory();
         }
         let ended = self.check_lease(node);
@@ -401,14 +415,18 @@ impl<P: LogProtocol> World<'_, P> {
         let longest = [timeout / 100, timeout / 4, timeout * 2, timeout * 10];
         let longest = host.machine.random.pick(&longest).copied().unwrap_or(timeout);
         let pause = host.machine.random.between(Duration::from_micros(10), longest);
-        happened.iter().for_each(|fault| self.engine.counts.count(fault));
+        for fault in happened.iter() {
+            self.engine.counts.count(fault);
+        }
         let text = match kind {
             CrashKind::Process => "its process ends",
             CrashKind::Power => "its machine loses power",
         };
         self.engine.note(Some(node), [9, generation, 0], || What::Down { text: text.to_owned() });
         self.engine.schedule_in(pause, Event::Restart(node, generation));
-        calls.into_iter().for_each(|operation| self.interrupt(operation));
+        for operation in calls {
+            self.interrupt(operation);
+        }
         ended
     }
 

@@ -202,7 +202,8 @@ impl Operations {
         after: Option<usize>,
     ) {
         if let Some(asked) = self.list.get_mut(operation) {
-            (asked.level, asked.after) = (level, after);
+            asked.level = level;
+            asked.after = after;
         }
     }
 

@@ -19,7 +19,8 @@ impl<P: LogProtocol> World<'_, P> {
     pub(super) fn ask_for_transfer(&mut self, fault_event: FaultEvent, node: NodeId) {
         let members: Vec<NodeId> = self.judge.membership().members().collect();
         let chosen = members.get(fault_event.pick as usize % members.len().max(1)).copied();
-        let to = chosen.filter(|_| fault_event.pick >> 16 & 3 > 0);
+        let names_target = fault_event.pick >> 16 & 3 > 0;
+        let to = if names_target { chosen } else { None };
         let asked = to.map_or_else(|| "any member".to_owned(), |to| to.to_string());
         let text = format!("it is asked to transfer the leadership to {asked}");
         self.engine.note_fault(fault_event, node, text);

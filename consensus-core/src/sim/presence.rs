@@ -46,12 +46,14 @@ impl Presence {
 impl<P: LogProtocol> World<'_, P> {
     /// Sends heartbeats if they are due, and reports peers that have become silent to the process.
     pub(super) fn update_presence(&mut self, node: NodeId) -> Result<(), Failure> {
-        let is_reported = self.script.byzantine.as_ref().is_some_and(|it| it.reports_presence);
+        let is_reported =
+            self.script.byzantine.as_ref().is_some_and(|byzantine| byzantine.reports_presence);
         if !self.script.environment.may_quiesce && !is_reported {
             return Ok(());
         }
-        let (now, heartbeat) = (self.engine.now, self.script.environment.heartbeat);
-        let others: Vec<NodeId> = self.hosts.keys().copied().filter(|it| *it != node).collect();
+        let now = self.engine.now;
+        let heartbeat = self.script.environment.heartbeat;
+        let others: Vec<NodeId> = self.hosts.keys().copied().filter(|peer| *peer != node).collect();
         let host = self.host(node);
         let generation = host.machine.generation;
         if now >= host.presence.due {

@@ -65,7 +65,8 @@ impl<P: LogProtocol> World<'_, P> {
             return;
         }
         host.release_reports.sent += 1;
-        let (generation, number) = (host.machine.generation, host.release_reports.sent);
+        let generation = host.machine.generation;
+        let number = host.release_reports.sent;
         let bytes = Bytes::from(host.server.releases().own().encoded());
         if let Some(at) = self.arrival(node, to) {
             return self.engine.schedule(
@@ -139,13 +140,14 @@ impl<P: LogProtocol> World<'_, P> {
         let Some(Stopped { index, reason }) = host.server.replica().stopped().cloned() else {
             return Ok(());
         };
-        let (is_former, is_checked) = (host.edition != Edition::Later, host.is_checked());
-        let rollout = self.script.rollout.filter(|_| is_former);
-        let may_stop = rollout.is_some_and(|rollout| match &reason {
-            StopReason::OlderProgram { .. } | StopReason::OlderFramework { .. } => true,
-            StopReason::UnreadableCommand { .. } => rollout.is_version_forgotten,
-            StopReason::UnreadableEntry(_) | StopReason::PassedOver { .. } => false,
-        });
+        let is_former = host.edition != Edition::Later;
+        let is_checked = host.is_checked();
+        let may_stop = is_former
+            && self.script.rollout.is_some_and(|rollout| match &reason {
+                StopReason::OlderProgram { .. } | StopReason::OlderFramework { .. } => true,
+                StopReason::UnreadableCommand { .. } => rollout.is_version_forgotten,
+                StopReason::UnreadableEntry(_) | StopReason::PassedOver { .. } => false,
+            });
         if is_checked && !may_stop {
             let what = format!("{node} stops at entry {index} without a valid reason: {reason}");
             return Err(self.engine.failure(Flaw::Divergence, what));

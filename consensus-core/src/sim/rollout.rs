@@ -50,7 +50,8 @@ impl Rollout {
         let has_first = faults.has_incident(Incident::FirstRelease) && random.happens(400_000);
         let first = has_first.then(|| 1 + random.below(plan.nodes()));
         let is_version_forgotten = random.happens(if has_first { 400_000 } else { 150_000 });
-        let (mut former, mut later) = (former, state.program);
+        let mut former = former;
+        let mut later = state.program;
         if random.happens(500_000) {
             // The later release encodes the state differently, and adds no field.
             later = later.with_form(later.version());

@@ -236,7 +236,8 @@ impl<P: LogProtocol> World<'_, P> {
                 (milliseconds(*at), text)
             }
         };
-        let (process, begin) = (asked.process, milliseconds(asked.invoked_at));
+        let process = asked.process;
+        let begin = milliseconds(asked.invoked_at);
         format!("process {process}, {begin} to {end}: {call} -> {text}")
     }
 }

@@ -49,7 +49,9 @@ impl Reads {
 
     /// Adds the counts of another run.
     pub fn add(&mut self, other: &Self) {
-        self.0.iter_mut().zip(other.0).for_each(|(mine, theirs)| *mine += theirs);
+        for (mine, theirs) in self.0.iter_mut().zip(other.0) {
+            *mine += theirs;
+        }
     }
 
     /// Returns the ways that were used less than once in ten runs, and so were hardly tested.

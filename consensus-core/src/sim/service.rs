@@ -103,7 +103,8 @@ impl NodeView for View<'_> {
 /// Inputs.
 impl<P: LogProtocol> World<'_, P> {
     pub(super) fn start_server(&mut self, node: NodeId) -> Result<(), Failure> {
-        let (environment, serving) = (&self.script.environment, self.script.serving);
+        let environment = &self.script.environment;
+        let serving = self.script.serving;
         let mut config = server::Config::new(node, self.group, environment.election_timeout);
         config.heartbeat = environment.heartbeat;
         config.keys_max = serving.keys_max.unwrap_or(config.keys_max);
@@ -114,7 +115,7 @@ impl<P: LogProtocol> World<'_, P> {
         config.is_leaderless = Capability::Leader.check(P::LACKS).is_err();
         config.interferes_by_key =
             config.is_leaderless && self.workload.state_type().is_family && !serving.all_interfere;
-        config.faulty_max = self.script.byzantine.as_ref().map(|it| it.faulty_max());
+        config.faulty_max = self.script.byzantine.as_ref().map(|byzantine| byzantine.faulty_max());
         let host = self.host(node);
         config.first_attempt = Attempt(1 | host.machine.generation << 32);
         config.is_restoring = host.process.as_ref().and_then(P::snapshot).is_some();
@@ -123,7 +124,8 @@ impl<P: LogProtocol> World<'_, P> {
         if let Some(crate::protocols::mutants::Bug::Client(mutant)) = host.settings.bug {
             config.client_bug = Some(mutant);
         }
-        let (mut replica, mut out) = (host.settings.replica(), Vec::new());
+        let mut replica = host.settings.replica();
+        let mut out = Vec::new();
         replica.set_versions(host.settings.versions);
         host.settings.add_known_bug(&mut replica);
         host.server = Server::new(config, replica, &mut out);
@@ -147,7 +149,8 @@ impl<P: LogProtocol> World<'_, P> {
         input: ServerInput,
         seen: Option<Index>,
     ) -> Result<(), Failure> {
-        let (true_time, timeout) = (self.engine.now, self.script.environment.election_timeout);
+        let true_time = self.engine.now;
+        let timeout = self.script.environment.election_timeout;
         let is_paused = true_time < self.paused_until;
         let Host {
             process: Some(process),
@@ -163,8 +166,9 @@ impl<P: LogProtocol> World<'_, P> {
             return Ok(());
         };
         // The first release stamps commands with its own clock alone.
-        let peer_clocks = peer_clocks.as_ref().filter(|_| *edition != Edition::First);
-        let (clock, mut out) = (&machine.clock, Vec::new());
+        let peer_clocks = if *edition == Edition::First { None } else { peer_clocks.as_ref() };
+        let clock = &machine.clock;
+        let mut out = Vec::new();
         let is_named_leader = &|| process.status().leader == Some(node);
         let view = View {
             true_time,
@@ -186,7 +190,8 @@ impl<P: LogProtocol> World<'_, P> {
     }
 
     pub(super) fn tick_server(&mut self, node: NodeId) -> Result<(), Failure> {
-        let (now, every) = (self.engine.now, self.script.serving.digest_every);
+        let now = self.engine.now;
+        let every = self.script.serving.digest_every;
         if !every.is_zero() && now >= self.host(node).digest_at {
             self.host(node).digest_at = now + every;
             self.serve(node, Input::DigestTimer)?;
@@ -221,8 +226,8 @@ impl<P: LogProtocol> World<'_, P> {
 
     fn schedule_delivery(&mut self, node: NodeId, event: fn(NodeId, u64) -> Event) {
         let machine = &mut self.host(node).machine;
-        let (pause, generation) =
-            (machine.random.between(Duration::ZERO, MAILBOX_DELAY), machine.generation);
+        let pause = machine.random.between(Duration::ZERO, MAILBOX_DELAY);
+        let generation = machine.generation;
         self.engine.schedule_in(pause, event(node, generation));
     }
 
@@ -252,10 +257,15 @@ impl<P: LogProtocol> World<'_, P> {
         })?;
         let key = match &request {
             Request::Query { query, .. } => key_hash(query),
-            Request::Propose(entry) => EnvelopeRef::command(entry).and_then(|it| key_hash(&it)),
+            Request::Propose(entry) => {
+                EnvelopeRef::command(entry).and_then(|command| key_hash(&command))
+            }
             Request::Admin(_) => None,
         };
-        self.host(to).queried.extend(key.map(|it| ((from, attempt.0), it)));
+        let host = self.host(to);
+        if let Some(hash) = key {
+            host.queried.insert((from, attempt.0), hash);
+        }
         self.serve(to, Input::Request(from, Attempted { attempt, request }))
     }
 
@@ -316,12 +326,12 @@ impl<P: LogProtocol> World<'_, P> {
     ) -> Result<(), Failure> {
         match effect {
             Effect::Finish { caller, result, .. } => {
-                let asked = if let Caller::Operation(it) = caller {
-                    self.engine.operations.get(it)
+                let asked = if let Caller::Operation(operation) = caller {
+                    self.engine.operations.get(operation)
                 } else {
                     None
                 };
-                let key = asked.and_then(|it| key_hash(it.body.bytes()));
+                let key = asked.and_then(|asked| key_hash(asked.body.bytes()));
                 let seen = seen.or_else(|| Some(self.seen_in_log(node, key)));
                 self.on_finish(node, caller, result, seen)
             }
@@ -347,15 +357,14 @@ impl<P: LogProtocol> World<'_, P> {
             }
             Effect::SendRelease(Some(peer)) => self.announce_to(node, peer),
             Effect::SendRelease(None) => {
-                self.peers(node).into_iter().for_each(|to| self.announce_to(node, to))
+                for to in self.peers(node) {
+                    self.announce_to(node, to);
+                }
             }
             Effect::SendDigest(report) => {
                 for to in self.peers(node) {
-                    self.send_event(
-                        node,
-                        to,
-                        Event::Digest { from: node, to, report: report.clone() },
-                    );
+                    let digest = Event::Digest { from: node, to, report: report.clone() };
+                    self.send_event(node, to, digest);
                 }
             }
             Effect::Deliver(delivery) => self.deliver(node, *delivery),
@@ -401,7 +410,7 @@ impl<P: LogProtocol> World<'_, P> {
             Caller::Delivery(id) => self.answer_delivery(
                 node,
                 id,
-                result.ok().and_then(|it| read_value(&it.reply).ok()).unwrap_or(0),
+                result.ok().and_then(|answer| read_value(&answer.reply).ok()).unwrap_or(0),
             ),
             Caller::Operator(admin) => self.on_admin_result(&admin, &result),
             Caller::Operation(operation) => {
@@ -444,9 +453,11 @@ impl<P: LogProtocol> World<'_, P> {
         let workload = self.workload;
         let host = self.host(node);
         let replica = host.server.replica();
-        let (index, schema) = (replica.applied().0, host.edition as u64);
-        let digest = workload.digest(replica.machine()).filter(|_| host.is_checked());
-        let digest = digest.map(|it| it.with_effects(replica.effects().digest()));
+        let index = replica.applied().0;
+        let schema = host.edition as u64;
+        let digest = workload.digest(replica.machine());
+        let digest = if host.is_checked() { digest } else { None };
+        let digest = digest.map(|digest| digest.with_effects(replica.effects().digest()));
         let report = digest.map(|digest| Box::new(Report { index, schema, digest }));
         self.step_server(node, Input::DigestComputed(report), None)
     }
@@ -497,11 +508,13 @@ impl<P: LogProtocol> World<'_, P> {
     }
 
     fn record_identities(&mut self, node: NodeId, call: CallId, entry: Bytes) {
-        let identity = Envelope::of_entry(entry).ok().and_then(|it| Identity::of(&it.body));
+        let identity =
+            Envelope::of_entry(entry).ok().and_then(|envelope| Identity::of(&envelope.body));
         let (Some(identity), Some(host)) = (identity, self.hosts.get(&node)) else { return };
         for (place, caller) in host.server.callers(call).enumerate() {
             if let Caller::Operation(operation) = caller {
-                let key = self.engine.operations.get(*operation).and_then(|it| it.key.clone());
+                let key =
+                    self.engine.operations.get(*operation).and_then(|asked| asked.key.clone());
                 self.engine
                     .operations
                     .identify(*operation, key.map_or_else(|| identity.at(place), Identity::Key));
@@ -514,7 +527,11 @@ impl<P: LogProtocol> World<'_, P> {
             self.engine.counts.count_incident(Incident::KeyLimit);
         }
         let host = self.host(node);
-        match host.read_levels.remove(&ticket).filter(|_| failure.is_none()) {
+        let level = host.read_levels.remove(&ticket);
+        if failure.is_some() {
+            return;
+        }
+        match level {
             Some(ReadLevel::Linearizable) if !host.leads() => self.reads.count(Served::Follower),
             Some(ReadLevel::Lease) => self.reads.count(Served::Lease),
             Some(ReadLevel::Stale { .. }) => self.reads.count(Served::Stale),
@@ -554,7 +571,8 @@ impl<P: LogProtocol> World<'_, P> {
         if place == self.decided.len() {
             self.check_raise(decided)?;
             self.check_entry_time(decided)?;
-            let (command, reply) = (decided.command.clone(), reply.cloned());
+            let command = decided.command.clone();
+            let reply = reply.cloned();
             self.decided.push(Entry { command, reply });
             return Ok(());
         }
@@ -565,7 +583,8 @@ impl<P: LogProtocol> World<'_, P> {
             return Err(self.engine.failure(Flaw::Invariant, what));
         }
         if known.and_then(|entry| entry.reply.as_ref()) != reply {
-            let (index, snapshot_remark) = (decided.index, self.host(node).snapshot_remark());
+            let index = decided.index;
+            let snapshot_remark = self.host(node).snapshot_remark();
             let known = self.decided.get(place);
             let what = format!(
                 "{node}{snapshot_remark} answers the command at {index} differently from the others"
@@ -592,7 +611,8 @@ impl<P: LogProtocol> World<'_, P> {
             return Vec::new();
         };
         let (place, command, replies) = first_difference(command, replies);
-        let operation = identity.and_then(|it| self.engine.operations.identified(&it.at(place)));
+        let operation =
+            identity.and_then(|identity| self.engine.operations.identified(&identity.at(place)));
         let body = Body::Command(command);
         let line = |(who, reply): (&str, Option<Reply>)| {
             let text = reply.map(|reply| log_checker::describe_reply(self.workload, &body, &reply));

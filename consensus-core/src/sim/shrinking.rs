@@ -34,7 +34,8 @@ pub(super) fn shrink_operations(
     run: impl Fn(&Plan, usize) -> Report,
 ) -> Option<Shrunk> {
     let all = plan.operations();
-    let (mut count, mut runs) = (all, 1);
+    let mut count = all;
+    let mut runs = 1;
     run(plan, count).failure?;
     let mut step = count / 2;
     while step > 0 {
@@ -101,7 +102,8 @@ fn shrink_any<P: LogProtocol>(
         last = report();
     }
     let report = last;
-    let (faults, operations) = ((before.0, after.0), (before.1, after.1));
+    let faults = (before.0, after.0);
+    let operations = (before.1, after.1);
     Ok(Some(Shrunk { report, faults, operations, runs }))
 }
 
@@ -124,7 +126,8 @@ impl<T: Clone, R: Fn(&T) -> Option<Failure>> Shrinking<T, R> {
         if failure.flaw != self.failure.flaw {
             return false;
         }
-        (self.failure, self.script) = (failure, script);
+        self.failure = failure;
+        self.script = script;
         true
     }
 
@@ -158,7 +161,7 @@ impl<R: Fn(&Script) -> Option<Failure>> Shrinking<Script, R> {
             |script| script.environment.loss = 0,
             |script| script.environment.duplication = 0,
             |script| script.environment.reordering = 0,
-            |script| script.environment.drift.iter_mut().for_each(|drift| *drift = 0),
+            |script| script.environment.drift.fill(0),
         ];
         for simplify in simplifications {
             let mut script = self.script.clone();

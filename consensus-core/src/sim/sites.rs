@@ -43,44 +43,60 @@ impl Sites {
     /// # Errors
     /// The invariant that does not hold, or why there cannot be so many sites.
     pub fn run<P: LogProtocol>(&self) -> Result<Vec<Option<Duration>>, String> {
-        let end = START * 2 + self.puts.iter().map(|it| it.0).max().unwrap_or_default();
+        let end = START * 2 + self.puts.iter().map(|(at, ..)| *at).max().unwrap_or_default();
         let plan = Plan::builder().nodes(self.delays.len() as u64).faults(Faults::NONE);
-        let plan = plan.duration(end).build().map_err(|it| it.to_string())?;
+        let plan = plan.duration(end).build().map_err(|error| error.to_string())?;
         let workload: &dyn Workload<_> = &StoreFamily;
         let mut script = draw_script::<P>(&plan, &workload)?;
         self.adjust(&mut script);
-        let bodies = Vec::from_iter(script.calls.iter().map(|it| it.body.clone()));
-        let mut world =
-            World::<P>::new(&plan, script, &workload, Default::default()).map_err(|it| it.what)?;
+        let bodies = Vec::from_iter(script.calls.iter().map(|call| call.body.clone()));
+        let mut world = World::<P>::new(&plan, script, &workload, Default::default())
+            .map_err(|failure| failure.what)?;
         let mut crash = self.crash;
-        while !world.engine.mended && world.advance().map_err(|it| it.what)? {
+        while !world.engine.mended && world.advance().map_err(|failure| failure.what)? {
             let due = crash.take_if(|(at, _)| world.engine.now >= Time::ZERO + START + *at);
             if let Some(node) = due.and_then(|(_, site)| NodeId::new(site as u64 + 1)) {
-                world.crash(node, CrashKind::Power).map_err(|it| it.what)?;
+                world.crash(node, CrashKind::Power).map_err(|failure| failure.what)?;
                 world.host(node).machine.generation += 1;
             }
         }
-        world.check_log().map_err(|it| it.what)?;
-        let took = world.engine.operations.all().iter().filter_map(|it| match it.returned {
-            Some((_, at, Ended::Ok(_))) => Some((it.body.bytes(), at.since(it.invoked_at))),
-            Some(_) | None => None,
-        });
+        world.check_log().map_err(|failure| failure.what)?;
+        let took =
+            world.engine.operations.all().iter().filter_map(|operation| match operation.returned {
+                Some((_, at, Ended::Ok(_))) => {
+                    Some((operation.body.bytes(), at.since(operation.invoked_at)))
+                }
+                Some(_) | None => None,
+            });
         let took = std::collections::BTreeMap::from_iter(took);
-        Ok(bodies.iter().take(self.puts.len()).map(|it| took.get(it.bytes()).copied()).collect())
+        Ok(bodies
+            .iter()
+            .take(self.puts.len())
+            .map(|body| took.get(body.bytes()).copied())
+            .collect())
     }
 
     fn adjust(&self, script: &mut Script) {
-        let (it, sites) = (&mut script.environment, 0..self.delays.len());
+        let environment = &mut script.environment;
+        let sites = 0..self.delays.len();
         let exactly = |microseconds| {
             (Duration::from_micros(microseconds), Duration::from_micros(microseconds))
         };
-        (it.election_timeout, it.heartbeat) = (Duration::from_secs(1), Duration::from_millis(100));
-        (it.transit, it.sync, it.apply) = (exactly(1), exactly(500), exactly(10));
-        (it.append_bytes_max, it.append_window, it.append_window_bytes) =
-            (1 << 16, 1 << 10, 1 << 24);
-        (it.segment_bytes, it.snapshots.entries, it.snapshots.bytes) = (1 << 20, 100_000, 64 << 20);
-        (it.pre_vote, it.check_quorum, it.first_candidate) = (true, true, self.leader as u64 + 1);
-        it.delays.clone_from(&self.delays);
+        environment.election_timeout = Duration::from_secs(1);
+        environment.heartbeat = Duration::from_millis(100);
+        environment.transit = exactly(1);
+        environment.sync = exactly(500);
+        environment.apply = exactly(10);
+        environment.append_bytes_max = 1 << 16;
+        environment.append_window = 1 << 10;
+        environment.append_window_bytes = 1 << 24;
+        environment.segment_bytes = 1 << 20;
+        environment.snapshots.entries = 100_000;
+        environment.snapshots.bytes = 64 << 20;
+        environment.pre_vote = true;
+        environment.check_quorum = true;
+        environment.first_candidate = self.leader as u64 + 1;
+        environment.delays.clone_from(&self.delays);
         script.serving.all_interfere = self.all_interfere;
         let first = sites.map(|site| (START / 2, site, String::new()));
         let puts = self.puts.iter().map(|(at, site, key)| (START + *at, *site, key.clone()));

@@ -103,7 +103,8 @@ impl SnapshotDisk {
         cut: Cut,
         replica: &AnyReplica,
     ) -> Result<Manifest, SnapshotError> {
-        let (group, chunk_bytes) = (self.group, self.snapshots.chunk_bytes);
+        let group = self.group;
+        let chunk_bytes = self.snapshots.chunk_bytes;
         #[cfg(feature = "mutants")]
         let bug = self.bug;
         let store = self.store();

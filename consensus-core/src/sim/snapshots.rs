@@ -37,11 +37,12 @@ impl<P: LogProtocol> World<'_, P> {
         let generation = self.host(node).machine.generation;
         if let Some(Cut { index, term, .. }) = &cut {
             let mine = manifests.iter().map(Saved::from);
-            let mine = mine.filter(|it| it.id.index == *index && it.id.term == *term);
+            let mine = mine.filter(|saved| saved.id.index == *index && saved.id.term == *term);
             let host = self.host(node);
 
-            let mut read =
-                mine.rev().map(|it| host.snapshot_disk.restore(host.settings.replica(), it.id));
+            let mut read = mine
+                .rev()
+                .map(|saved| host.snapshot_disk.restore(host.settings.replica(), saved.id));
             let restored = read.find(|read| !matches!(read, Err(SnapshotReadError::Damaged(_))));
             match restored {
                 Some(Ok(replica)) => self.install(node, replica)?,
@@ -59,7 +60,7 @@ impl<P: LogProtocol> World<'_, P> {
             }
         }
         let covered = cut.map(|cut| cut.index).unwrap_or_default();
-        for saved in manifests.iter().map(Saved::from).filter(|it| it.id.index >= covered) {
+        for saved in manifests.iter().map(Saved::from).filter(|saved| saved.id.index >= covered) {
             let sound = self.host(node).machine.is_running(generation)
                 && self.host(node).is_snapshot_intact(saved.id);
             if sound {
@@ -96,12 +97,11 @@ impl<P: LogProtocol> World<'_, P> {
 
     /// Copies or borrows the state, and writes it a little later.
     pub(super) fn take_snapshot(&mut self, node: NodeId, cut: Cut) {
-        let replica = match self.script.serving.lends_state {
-            true => {
-                self.engine.counts.count_incident(Incident::LentState);
-                self.host(node).server.lend()
-            }
-            false => self.host(node).server.replica().copy(),
+        let replica = if self.script.serving.lends_state {
+            self.engine.counts.count_incident(Incident::LentState);
+            self.host(node).server.lend()
+        } else {
+            self.host(node).server.replica().copy()
         };
         self.queue_snapshot_job(node, SnapshotJob::Save(cut, replica));
     }
@@ -137,7 +137,8 @@ impl<P: LogProtocol> World<'_, P> {
     }
 
     fn note_snapshot(&mut self, node: NodeId, snapshot: SnapshotId, what: &str) {
-        let (index, text) = (snapshot.index.0, format!("{what} {snapshot}"));
+        let index = snapshot.index.0;
+        let text = format!("{what} {snapshot}");
         let numbers = [16, index, snapshot.digest];
         self.engine.note(Some(node), numbers, || What::Snapshot { index, text });
     }
@@ -149,8 +150,8 @@ impl<P: LogProtocol> World<'_, P> {
         if host.snapshot_jobs.len() > 1 {
             return;
         }
-        let (generation, pause) =
-            (host.machine.generation, host.machine.random.between(shortest, longest));
+        let generation = host.machine.generation;
+        let pause = host.machine.random.between(shortest, longest);
         self.engine.schedule_in(pause, Event::SnapshotJob(node, generation));
     }
 
@@ -183,7 +184,8 @@ impl<P: LogProtocol> World<'_, P> {
                 .with_planned_crash(node, |world| {
                     let received = world.host(node).snapshot_disk.receive(snapshot, part, &bytes);
                     let report = received.map(|received| {
-                        let (next, whole) = (received.next, received.whole);
+                        let next = received.next;
+                        let whole = received.whole;
                         Report::Stored { from, snapshot, next, whole }
                     });
                     world.report(node, report)

@@ -117,9 +117,10 @@ impl StateMachine for Store {
                 let changes = self.changes.get(&key).copied().unwrap_or_default();
                 let text = self.texts.entry(key).or_default();
                 text.push_str(&value);
-                Some(match cx.version() >= Self::VERSION {
-                    true => format!("{changes}:{text}"),
-                    false => text.clone(),
+                Some(if cx.version() >= Self::VERSION {
+                    format!("{changes}:{text}")
+                } else {
+                    text.clone()
                 })
             }
             Change::Delete { key } => self.texts.remove(&key),
@@ -223,8 +224,8 @@ impl StoreFamily {
     /// Returns an operation without the key of its state. Any other one is returned as it is.
     pub fn inner(body: &Body) -> Body {
         match body {
-            Body::Command(it) => Body::Command(it.slice_ref(without_key(it))),
-            Body::Query(it) => Body::Query(it.slice_ref(without_key(it))),
+            Body::Command(command) => Body::Command(command.slice_ref(without_key(command))),
+            Body::Query(query) => Body::Query(query.slice_ref(without_key(query))),
         }
     }
 }

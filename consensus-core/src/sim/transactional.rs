@@ -100,9 +100,10 @@ fn to_body(call: &Call) -> Body {
 pub(super) fn describe(workload: &dyn AnyWorkload, body: &Body) -> String {
     match calls_in(body.bytes()) {
         None => EffectCommand::in_request(body.bytes())
-            .map_or_else(|| workload.describe(body), |it| format!("{it:?}")),
+            .map_or_else(|| workload.describe(body), |command| format!("{command:?}")),
         Some(calls) => {
-            let calls: Vec<_> = calls.iter().map(|it| workload.describe(&to_body(it))).collect();
+            let calls: Vec<_> =
+                calls.iter().map(|call| workload.describe(&to_body(call))).collect();
             format!("transaction: {}", calls.join("; "))
         }
     }

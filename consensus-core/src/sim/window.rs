@@ -68,7 +68,8 @@ pub(super) fn find<M: Model>(problem: &Problem<'_, M>, steps_max: u64) -> Window
     let (mut kept, mut minimal) = unorderable.shrink();
     let around = unorderable.around();
     if !minimal && kept.len() > around.len() {
-        (kept, minimal) = (around.clone(), false);
+        kept = around.clone();
+        minimal = false;
     }
     let mut context = if minimal { unorderable.context(&kept) } else { BTreeSet::new() };
     if context.is_empty() {
@@ -112,7 +113,8 @@ fn prefix<'a, M: Model>(
     };
     // A history has an order only if every prefix has one. So the longest prefix with an order is
     // found by bisection. A prefix whose search takes too many steps counts as one with an order.
-    let (mut orderable, mut length) = (0, ends.len());
+    let mut orderable = 0;
+    let mut length = ends.len();
     while length - orderable > 1 {
         let middle = orderable + (length - orderable) / 2;
         match problem.search(|place| strength(place, middle)).run(&mut { steps_max }) {
@@ -164,7 +166,8 @@ impl<M: Model> UnorderablePrefix<'_, M> {
     /// Finds a small set of operations without an order, and whether each of them is needed.
     fn shrink(&mut self) -> (BTreeSet<usize>, bool) {
         // The operations that contradict the last one are usually near to it.
-        let (mut kept, mut nearest) = (self.droppable.clone(), 1);
+        let mut kept = self.droppable.clone();
+        let mut nearest = 1;
         while nearest < self.droppable.len() {
             let near = self.ended.iter().rev().take(nearest).copied().collect();
             if self.search(&near, None) == Found::NoOrder {
@@ -181,9 +184,9 @@ impl<M: Model> UnorderablePrefix<'_, M> {
             let before: Vec<usize> = kept.iter().copied().collect();
             for part in before.chunks(size) {
                 let mut fewer = kept.clone();
-                part.iter().for_each(|place| {
+                for place in part {
                     fewer.remove(place);
-                });
+                }
                 match self.search(&fewer, None) {
                     Found::NoOrder => kept = fewer,
                     Found::Order => {}

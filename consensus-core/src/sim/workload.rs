@@ -113,7 +113,7 @@ impl<S: StateMachine> AnyWorkload for &dyn Workload<S> {
     }
 
     fn may_batch(&self, command: &[u8]) -> bool {
-        std::panic::catch_unwind(|| read_value(command).is_ok_and(|it| S::may_batch(&it)))
+        std::panic::catch_unwind(|| read_value(command).is_ok_and(|decoded| S::may_batch(&decoded)))
             .unwrap_or(false)
     }
 

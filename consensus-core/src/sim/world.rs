@@ -96,7 +96,13 @@ const LATE_COPIES_MAX: usize = 32;
 /// The most events of a run: for each second of virtual time, for each operation, and in addition.
 /// No run that makes progress has more. If a protocol answers each message with another, and some
 /// are duplicated, events grow without limit.
-const EVENTS_MAX: (u64, u64, u64) = (10_000, 500, 100_000);
+const EVENTS_MAX: EventsMax = EventsMax { per_second: 10_000, per_operation: 500, base: 100_000 };
+
+struct EventsMax {
+    per_second: u64,
+    per_operation: u64,
+    base: u64,
+}
 
 impl<'a, P: LogProtocol> World<'a, P> {
     /// Starts the nodes with empty disks.
@@ -109,7 +115,9 @@ impl<'a, P: LogProtocol> World<'a, P> {
         let nodes: Vec<NodeId> = (1..=plan.nodes()).filter_map(NodeId::new).collect();
         let members = Members::new(nodes.iter().copied()).expect("a plan has nodes");
         let mut membership = Membership::from(members);
-        if let Some(last) = nodes.last().filter(|_| script.environment.witness) {
+        if let Some(last) = nodes.last()
+            && script.environment.witness
+        {
             membership = membership.with_witness(*last);
         }
         let mut world = Self {
@@ -222,11 +230,14 @@ impl<'a, P: LogProtocol> World<'a, P> {
             }
             let stalled = self.engine.now.since(self.last_progress);
             if self.engine.now > deadlines.settled && stalled > stall_max {
-                return Err(self.liveness_failure(match self.observed.is_settled {
-                    _ if self.is_changing_members() => "a membership change does not end",
-                    true => "the replicas do not converge",
-                    false => "timers do not fire, or messages are not delivered",
-                }));
+                let reason = if self.is_changing_members() {
+                    "a membership change does not end"
+                } else if self.observed.is_settled {
+                    "the replicas do not converge"
+                } else {
+                    "timers do not fire, or messages are not delivered"
+                };
+                return Err(self.liveness_failure(reason));
             }
         }
     }
@@ -236,12 +247,12 @@ impl<'a, P: LogProtocol> World<'a, P> {
         let environment = &self.script.environment;
         let serving = self.plan.duration() + environment.by_slowest_clock(self.service_within());
         let settled = serving + environment.by_slowest_clock(environment.election_timeout * 40);
-        let (a_second, an_operation, at_all) = EVENTS_MAX;
-        let events = a_second * settled.as_secs() + an_operation * self.plan.operations() as u64;
+        let EventsMax { per_second, per_operation, base } = EVENTS_MAX;
+        let events = per_second * settled.as_secs() + per_operation * self.plan.operations() as u64;
         Deadlines {
             serving: Time::ZERO + serving,
             settled: Time::ZERO + settled,
-            events_max: events + at_all,
+            events_max: events + base,
         }
     }
 
@@ -267,9 +278,10 @@ impl<'a, P: LogProtocol> World<'a, P> {
         }
         let bytes = Bytes::from(message.encoded());
         let report = self.peer_report(from);
-        let Transit { number, arrival, copy } = match self.is_refused(from, to) {
-            true => self.engine.refuse(),
-            false => self.engine.send(from, to, &self.script.environment),
+        let Transit { number, arrival, copy } = if self.is_refused(from, to) {
+            self.engine.refuse()
+        } else {
+            self.engine.send(from, to, &self.script.environment)
         };
         let digest = twox_hash::XxHash3_64::oneshot(&bytes);
         let arrives = arrival.map(nanoseconds);
@@ -323,7 +335,8 @@ impl<'a, P: LogProtocol> World<'a, P> {
         // Some arrive at once, before the new leader has sent a message, and some later.
         let latest =
             [self.script.environment.transit.1, self.script.environment.election_timeout * 2];
-        let (mended, is_excluded) = (self.engine.mended, self.host(node).machine.is_excluded);
+        let mended = self.engine.mended;
+        let is_excluded = self.host(node).machine.is_excluded;
         for (from, number, bytes) in std::mem::take(&mut self.host(node).late_copies) {
             if mended || is_excluded || self.host(from).machine.is_excluded {
                 continue;
@@ -430,9 +443,10 @@ impl<P: LogProtocol> Group for World<'_, P> {
             }
             Event::Incident(number) => self.on_incident(number),
             Event::Delivered { node, generation, id, upto } => {
-                match self.host(node).machine.is_running(generation) {
-                    true => self.serve(node, server::Input::Delivered { id, upto }),
-                    false => Ok(()),
+                if self.host(node).machine.is_running(generation) {
+                    self.serve(node, server::Input::Delivered { id, upto })
+                } else {
+                    Ok(())
                 }
             }
             Event::Mend => self.on_mend(),

@@ -84,8 +84,8 @@ impl<P: LogProtocol> World<'_, P> {
                 }
                 let host = self.host(node);
                 host.is_committing = true;
-                let (generation, pause) =
-                    (host.machine.generation, self.script.environment.election_timeout / 4);
+                let generation = host.machine.generation;
+                let pause = self.script.environment.election_timeout / 4;
                 self.engine.schedule_in(pause, Event::Commit(node, generation));
                 if told { Ok(()) } else { self.step(node, P::storage_full(true)) }
             }
@@ -113,12 +113,14 @@ impl<P: LogProtocol> World<'_, P> {
             self.engine.counts.count(Fault::CrashAfter);
             return self.crash(node, CrashKind::Power);
         }
-        let (timeout, now) = (self.script.environment.election_timeout, self.engine.now);
+        let timeout = self.script.environment.election_timeout;
+        let now = self.engine.now;
         let host = self.host(node);
         let is_late = host.machine.is_late(now);
         let longest = if is_late { timeout } else { Duration::from_micros(200) };
         let pause = host.machine.random.between(Duration::ZERO, longest);
-        let (generation, was_full) = (host.machine.generation, std::mem::take(&mut host.is_full));
+        let generation = host.machine.generation;
+        let was_full = std::mem::take(&mut host.is_full);
         if is_late {
             self.engine.counts.count(Fault::LateCompletion);
         }

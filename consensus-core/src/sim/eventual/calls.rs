@@ -47,15 +47,18 @@ pub(super) struct Call {
 
 impl<const LAZY: bool> World<'_, LAZY> {
     pub(super) fn plan_calls(&mut self, plan: &Plan, count: usize) {
-        let (mut operations, mut random) =
-            (Random::new(plan.seed(), OPERATIONS), Random::new(plan.seed(), 2));
+        let mut operations = Random::new(plan.seed(), OPERATIONS);
+        let mut random = Random::new(plan.seed(), 2);
         let mut times: Vec<Duration> = Vec::new();
         for _ in 0..plan.operations() {
             // Half of the calls follow the previous one closely.
             let near =
                 times.last().map(|last| *last + random.between(Duration::ZERO, TIMEOUT / 20));
-            let at = near.filter(|_| random.below(2) == 0);
-            times.push(at.unwrap_or_else(|| random.between(Duration::ZERO, plan.duration())));
+            let at = match near {
+                Some(near) if random.below(2) == 0 => near,
+                _ => random.between(Duration::ZERO, plan.duration()),
+            };
+            times.push(at);
         }
         times.sort_unstable();
         for (number, at) in times.into_iter().take(count).enumerate() {
@@ -93,9 +96,10 @@ impl<const LAZY: bool> World<'_, LAZY> {
             self.replica(*id).is_some() && (call.repeats.is_none() || is_complete)
         };
         let fit: Vec<NodeId> = self.ids().into_iter().filter(is_fit).collect();
-        let Some(id) = self.random.pick(&fit).copied().filter(|_| !has_forgotten) else {
+        let Some(id) = self.random.pick(&fit).copied() else { return Ok(()) };
+        if has_forgotten {
             return Ok(());
-        };
+        }
         let action = match call.body.clone() {
             Some(Body::Command(command)) => Action::Command(command),
             Some(Body::Query(query)) => Action::Query(query),
@@ -107,17 +111,20 @@ impl<const LAZY: bool> World<'_, LAZY> {
             let pause = self.random.between(Duration::ZERO, 3 * TIMEOUT);
             self.engine.schedule_in(pause, Event::Call(Box::new(repeat)));
         }
-        let has_token = |it: &&Call| call.uses_token && it.key == call.key && it.token.is_some();
+        let has_token =
+            |earlier: &&Call| call.uses_token && earlier.key == call.key && earlier.token.is_some();
         let earlier = self.calls.iter().skip(self.calls_before_loss).rfind(has_token);
-        let removes = matches!(
-            call.command().filter(|_| self.subject.is_none()),
-            Some(Command::Remove(_) | Command::ResetVisits | Command::RemoveStock(_))
-        );
+        let removes = self.subject.is_none()
+            && matches!(
+                call.command(),
+                Some(Command::Remove(_) | Command::ResetVisits | Command::RemoveStock(_))
+            );
         let reads = is_query || removes || call.body.is_none();
         let [by_level, by_token] = &mut call.needs;
         earlier.inspect(|earlier| by_token.add(&earlier.saw));
-        if let Some(history) =
-            self.history.get(call.key).filter(|_| reads && call.level > Level::One)
+        if let Some(history) = self.history.get(call.key)
+            && reads
+            && call.level > Level::One
         {
             by_level.add(&history.at_quorum);
         }
@@ -130,12 +137,13 @@ impl<const LAZY: bool> World<'_, LAZY> {
             idempotency_key: (call.is_keyed && !is_query).then(|| name.into()),
             timeout: TIMEOUT,
         };
-        let (subject, operation) = (self.subject, number as u64);
+        let subject = self.subject;
+        let operation = number as u64;
         self.engine.note(Some(id), [5, operation, 0], || {
             let body = call.body.as_ref().map(|body| match (subject, call.command()) {
                 (Some(subject), _) => subject.describe(body),
                 (None, command) => {
-                    command.map_or_else(|| "read".to_owned(), |it| format!("{it:?}"))
+                    command.map_or_else(|| "read".to_owned(), |command| format!("{command:?}"))
                 }
             });
             let text = format!(

@@ -20,7 +20,7 @@ fn seen_by(replica: &Replica, name: &str, history: &KeyHistory) -> Changes {
         .changes
         .iter()
         .enumerate()
-        .filter(|(_, it)| is_seen(it))
+        .filter(|(_, change)| is_seen(change))
         .map(|(number, _)| number)
         .collect()
 }
@@ -29,7 +29,8 @@ impl<const LAZY: bool> World<'_, LAZY> {
     /// Returns the changes that a node would have after a restart.
     pub(super) fn on_disk(&self, id: NodeId) -> PerKey {
         let replica = self.recover(id, Writer(0), &mut Vec::new());
-        let mut each = KEYS.iter().zip(&self.history).map(|(name, it)| seen_by(&replica, name, it));
+        let mut each =
+            KEYS.iter().zip(&self.history).map(|(name, history)| seen_by(&replica, name, history));
         std::array::from_fn(|_| each.next().unwrap_or_default())
     }
 
@@ -57,7 +58,7 @@ impl<const LAZY: bool> World<'_, LAZY> {
             self.nodes.get(member).is_some_and(|node| node.is_complete)
                 && self
                     .replica(*member)
-                    .is_some_and(|it| it.finished_rounds() > 0 && !it.view().has(id))
+                    .is_some_and(|replica| replica.finished_rounds() > 0 && !replica.view().has(id))
         };
         let is_foreign = !members.contains(&id) && members.iter().all(has_left);
         let (Some(node), Some(call)) = (self.nodes.get(&id), self.calls.get_mut(number)) else {
@@ -72,14 +73,15 @@ impl<const LAZY: bool> World<'_, LAZY> {
         // Until its first round, a replica cannot know of stable changes that have left no mark.
         let is_unmarked = |number: usize| !node.is_complete && history.settled.has(number);
         let is_lost = |number: usize| {
-            history.changes.get(number).is_some_and(|it| it.is_lost) || is_unmarked(number)
+            history.changes.get(number).is_some_and(|change| change.is_lost) || is_unmarked(number)
         };
         let missed = call
             .needs
             .each_ref()
-            .map(|it| it.iter().find(|it| !call.saw.has(*it) && !is_lost(*it)));
+            .map(|needed| needed.iter().find(|change| !call.saw.has(*change) && !is_lost(*change)));
         let call_of = |number: usize| history.changes.get(number).map_or(0, |change| change.call);
-        let missed = missed.map(|missed| missed.map(call_of).filter(|_| !call.meets_image));
+        let missed =
+            if call.meets_image { [None, None] } else { missed.map(|change| change.map(call_of)) };
         if let Some(dot) = dot {
             call.change = Some(history.changes.len());
             history.changes.push(Change {
@@ -124,9 +126,12 @@ impl<const LAZY: bool> World<'_, LAZY> {
         let seen = seen_by(replica, name, history);
         let before = std::mem::replace(before, seen.clone());
         let changes = || history.changes.iter().enumerate();
-        let forgotten = changes().find(|(at, it)| before.has(*at) && !seen.has(*at) && !it.is_lost);
-        let is_member = self.log.last().is_some_and(|(_, it)| it.voters.contains(&id));
-        let foreign = changes().find(|(at, it)| it.is_foreign && seen.has(*at) && is_member);
+        let forgotten =
+            changes().find(|(at, change)| before.has(*at) && !seen.has(*at) && !change.is_lost);
+        let is_member =
+            self.log.last().is_some_and(|(_, membership)| membership.voters.contains(&id));
+        let foreign =
+            changes().find(|(at, change)| change.is_foreign && seen.has(*at) && is_member);
         let (flaw, what) = if let Some((_, change)) = forgotten {
             (Flaw::Durability, format!("it has forgotten call {}", change.call))
         } else if let Some((_, change)) = foreign {
@@ -143,16 +148,17 @@ impl<const LAZY: bool> World<'_, LAZY> {
     }
 
     fn check_state(&mut self, id: NodeId, key: usize, seen: Changes) -> Result<(), (Flaw, String)> {
-        let record = KEYS.get(key).zip(self.replica(id)).map(|(name, it)| it.record_of(name));
+        let record =
+            KEYS.get(key).zip(self.replica(id)).map(|(name, replica)| replica.record_of(name));
         let (Some(record), Some(history)) = (record, self.history.get_mut(key)) else {
             return Ok(());
         };
         let state =
-            (self.machine.state)(&record).map_err(|it| (Flaw::Invariant, it.to_string()))?;
+            (self.machine.state)(&record).map_err(|error| (Flaw::Invariant, error.to_string()))?;
         let hash = twox_hash::XxHash3_64::oneshot(&state);
         // Whether a delete on an old image removes a sum depends on when the sum was made.
         let is_open =
-            seen.iter().any(|at| history.changes.get(at).is_some_and(|it| it.is_on_image));
+            seen.iter().any(|at| history.changes.get(at).is_some_and(|change| change.is_on_image));
         match history.states.insert(seen.clone(), hash) {
             Some(known) if known == hash => return Ok(()),
             Some(_) if !is_open => {
@@ -173,17 +179,19 @@ impl<const LAZY: bool> World<'_, LAZY> {
             return Ok(());
         };
         let Some(change) = call.change else { return Ok(()) };
-        let (key, level, voters) = (call.key, call.level, replica.view().voters.len());
+        let key = call.key;
+        let level = call.level;
+        let voters = replica.view().voters.len();
         let has = |seen: &PerKey| seen.get(key).is_some_and(|seen| seen.has(change));
         let stored = self.nodes.values().filter(|node| has(&node.durable)).count();
         let members = self.members();
         let is_kept =
-            members.iter().any(|id| self.nodes.get(id).is_some_and(|it| has(&it.durable)));
+            members.iter().any(|id| self.nodes.get(id).is_some_and(|node| has(&node.durable)));
         let is_lost = self
             .history
             .get(key)
-            .and_then(|it| it.changes.get(change))
-            .is_some_and(|it| it.is_lost);
+            .and_then(|history| history.changes.get(change))
+            .is_some_and(|change| change.is_lost);
         let is_certain = number >= self.calls_before_loss
             && !call.meets_image
             && !(is_lost && level == Level::One);
@@ -198,8 +206,12 @@ impl<const LAZY: bool> World<'_, LAZY> {
         }
         let is_at_quorum = level > Level::One && !call.meets_image;
         if let Some(history) = self.history.get_mut(key) {
-            is_kept.then(|| history.acknowledged.insert(change));
-            is_at_quorum.then(|| history.at_quorum.insert(change));
+            if is_kept {
+                history.acknowledged.insert(change);
+            }
+            if is_at_quorum {
+                history.at_quorum.insert(change);
+            }
         }
         Ok(())
     }
@@ -208,20 +220,27 @@ impl<const LAZY: bool> World<'_, LAZY> {
     pub(super) fn on_disk_loss(&mut self) {
         self.calls_before_loss = self.calls.len();
         let is_image = self.on_image.is_some();
-        self.calls.iter_mut().filter(|it| !it.is_over).for_each(|it| it.meets_image |= is_image);
+        for call in self.calls.iter_mut().filter(|call| !call.is_over) {
+            call.meets_image |= is_image;
+        }
         let members = self.members();
         for (key, history) in self.history.iter_mut().enumerate() {
             let mut left = Changes::default();
             let nodes = members.iter().filter_map(|id| self.nodes.get(id));
-            nodes.filter_map(|node| node.durable.get(key)).for_each(|it| left.add(it));
-            history.acknowledged = history.acknowledged.iter().filter(|it| left.has(*it)).collect();
+            for durable in nodes.filter_map(|node| node.durable.get(key)) {
+                left.add(durable);
+            }
+            history.acknowledged =
+                history.acknowledged.iter().filter(|change| left.has(*change)).collect();
         }
     }
 
     /// Finds the changes that no member has when their dots become stable. They are lost for good.
     pub(super) fn check_stable(&mut self) -> Checked {
         let rounds = &self.latest().0.rounds;
-        let (stable, closed, members) = (rounds.stable(), rounds.closed.clone(), self.members());
+        let stable = rounds.stable();
+        let closed = rounds.closed.clone();
+        let members = self.members();
         let mut vanished = None;
         for (key, history) in self.history.iter_mut().enumerate() {
             for (number, change) in history.changes.iter_mut().enumerate() {
@@ -247,7 +266,8 @@ impl<const LAZY: bool> World<'_, LAZY> {
         if let Some(number) = self.calls.iter().position(|call| !call.is_over) {
             return Some(format!("call {number} has no answer"));
         }
-        let (members, voters) = (self.members(), &self.latest().1.voters);
+        let members = self.members();
+        let voters = &self.latest().1.voters;
         let writers: Vec<Writer> =
             members.iter().filter_map(|id| Some(self.nodes.get(id)?.writer)).collect();
         let mut digest = None;

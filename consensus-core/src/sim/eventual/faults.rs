@@ -43,13 +43,15 @@ impl<const LAZY: bool> World<'_, LAZY> {
         let faults = self.faults;
         match self.random.below(16) {
             0..=2 if faults.has(Fault::Partition) => {
-                let (ids, sides) = (self.ids(), self.random.any());
+                let ids = self.ids();
+                let sides = self.random.any();
                 let side = |node: NodeId| sides >> (node.number() % 64) & 1;
                 self.cut_links(Fault::Partition, ids, id, lasts, |a, b| side(a) != side(b));
             }
             3 if faults.has(Fault::OneWay) => {
-                let (ids, other) = (self.ids(), self.random.below(2) == 0);
-                let is_cut = |from, to| id == if other { from } else { to };
+                let ids = self.ids();
+                let cuts_outgoing = self.random.below(2) == 0;
+                let is_cut = |from, to| id == if cuts_outgoing { from } else { to };
                 self.cut_links(Fault::OneWay, ids, id, lasts, is_cut);
             }
             4..=6 if faults.has(Fault::CrashBetween) => {
@@ -102,16 +104,19 @@ impl<const LAZY: bool> World<'_, LAZY> {
         self.note_fault(fault, id, lasts);
         let all = ids.iter().flat_map(|from| ids.iter().map(|to| (*from, *to)));
         let links: Vec<_> = all.filter(|(from, to)| from != to && is_cut(*from, *to)).collect();
-        links.iter().for_each(|link| *self.cut.entry(*link).or_default() += 1);
+        for link in &links {
+            *self.cut.entry(*link).or_default() += 1;
+        }
         self.engine.schedule_in(lasts, Event::Mend(links));
     }
 
     /// Ends a process. Its disk keeps some of the records that were not synced.
     fn crash(&mut self, id: NodeId) {
         let unsynced = self.node(id).unsynced.len();
-        let kept = match self.faults.has(Fault::LostSuffix) {
-            true => self.random.place(unsynced + 1),
-            false => unsynced,
+        let kept = if self.faults.has(Fault::LostSuffix) {
+            self.random.place(unsynced + 1)
+        } else {
+            unsynced
         };
         if kept < unsynced {
             self.engine.counts.count(Fault::LostSuffix);
@@ -121,7 +126,9 @@ impl<const LAZY: bool> World<'_, LAZY> {
         let last = kept.checked_sub(1).and_then(|place| node.unsynced.get(place));
         node.sync(last.map_or(Token(0), |(token, _)| *token));
         (node.replica, node.unsynced, node.syncing) = Default::default();
-        self.calls.iter_mut().filter(|call| call.node == Some(id)).for_each(|it| it.is_over = true);
+        for call in self.calls.iter_mut().filter(|call| call.node == Some(id)) {
+            call.is_over = true;
+        }
     }
 
     pub(super) fn set_disk_full(&mut self, id: NodeId, is_full: bool) -> Checked {
@@ -139,11 +146,11 @@ impl<const LAZY: bool> World<'_, LAZY> {
         let (metadata, Members { voters, .. }) = self.latest();
         let view = metadata.view.as_ref().map_or(0, |view| view.number);
         let is_ready = |id: NodeId| {
-            self.replica(id).is_some_and(|it| {
-                it.view().number == view
-                    && it.view().voters.keys().eq(voters)
-                    && it.is_counted() == voters.contains(&id)
-                    && it.finished_rounds() > 0
+            self.replica(id).is_some_and(|replica| {
+                replica.view().number == view
+                    && replica.view().voters.keys().eq(voters)
+                    && replica.is_counted() == voters.contains(&id)
+                    && replica.finished_rounds() > 0
             })
         };
         self.on_image.is_none() && self.members().into_iter().all(is_ready)
@@ -153,8 +160,9 @@ impl<const LAZY: bool> World<'_, LAZY> {
     fn use_images(&mut self, id: NodeId) -> Checked {
         let members = self.members();
         let has_image = |id: &NodeId| self.nodes.get(id).is_some_and(|node| node.image.is_some());
-        let imaged = members.iter().copied().find(has_image);
-        let Some(id) = imaged.filter(|_| self.is_healthy() && members.len() >= 3) else {
+        let may_restore = self.is_healthy() && members.len() >= 3;
+        let imaged = if may_restore { members.iter().copied().find(has_image) } else { None };
+        let Some(id) = imaged else {
             let node = self.node(id);
             node.image.get_or_insert_with(|| node.disk.clone());
             return Ok(());
@@ -163,13 +171,14 @@ impl<const LAZY: bool> World<'_, LAZY> {
         self.note(Incident::OldDisk.name(), id, Duration::ZERO);
         self.crash(id);
         let node = self.node(id);
-        (node.disk, node.is_complete) = (node.image.take().unwrap_or_default(), false);
+        node.disk = node.image.take().unwrap_or_default();
+        node.is_complete = false;
         self.node(id).durable = self.on_disk(id);
         self.on_image = Some(id);
         self.on_disk_loss();
         if self.random.below(2) == 0 {
-            let (ids, lasts) =
-                (self.ids(), self.random.between(Duration::ZERO, Duration::from_secs(1)));
+            let ids = self.ids();
+            let lasts = self.random.between(Duration::ZERO, Duration::from_secs(1));
             self.cut_links(Fault::Partition, ids, id, lasts, |from, to| from == id || to == id);
         }
         self.start(id)
@@ -223,7 +232,10 @@ impl<const LAZY: bool> World<'_, LAZY> {
     }
 
     fn add_node(&mut self) -> Result<NodeId, super::Failure> {
-        let known = self.log.iter().flat_map(|(_, it)| it.voters.union(&it.learners));
+        let known = self
+            .log
+            .iter()
+            .flat_map(|(_, membership)| membership.voters.union(&membership.learners));
         let highest =
             known.chain(self.nodes.keys()).map(|id| id.number()).max().unwrap_or_default();
         let id = NodeId::new(highest + 1).expect("it is above zero");
@@ -265,7 +277,12 @@ impl<const LAZY: bool> World<'_, LAZY> {
         self.engine.note(None, [14, 0, 0], || What::Mended);
         self.cut.clear();
         let members = self.members();
-        members.iter().try_for_each(|id| self.start(*id))?;
-        members.iter().try_for_each(|id| self.set_disk_full(*id, false))
+        for id in &members {
+            self.start(*id)?;
+        }
+        for id in &members {
+            self.set_disk_full(*id, false)?;
+        }
+        Ok(())
     }
 }

@@ -19,12 +19,16 @@ impl Changes {
 
     pub(super) fn insert(&mut self, number: usize) {
         self.0.resize(self.0.len().max(number / 64 + 1), 0);
-        self.0.iter_mut().skip(number / 64).take(1).for_each(|word| *word |= 1 << (number % 64));
+        if let Some(word) = self.0.get_mut(number / 64) {
+            *word |= 1 << (number % 64);
+        }
     }
 
     pub(super) fn add(&mut self, other: &Self) {
         self.0.resize(self.0.len().max(other.0.len()), 0);
-        self.0.iter_mut().zip(&other.0).for_each(|(word, more)| *word |= more);
+        for (word, more) in self.0.iter_mut().zip(&other.0) {
+            *word |= more;
+        }
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = usize> {
@@ -40,7 +44,9 @@ impl Changes {
 impl FromIterator<usize> for Changes {
     fn from_iter<I: IntoIterator<Item = usize>>(numbers: I) -> Self {
         let mut all = Self::default();
-        numbers.into_iter().for_each(|number| all.insert(number));
+        for number in numbers {
+            all.insert(number);
+        }
         all
     }
 }

@@ -89,7 +89,9 @@ pub fn eventual_faults() -> Faults {
 pub fn eventual(plan: &Plan, subject: Option<&dyn Subject>) -> Result<Report, String> {
     if let Some(subject) = subject {
         let mut random = Random::new(plan.seed(), world::OPERATIONS);
-        (0..plan.operations()).try_for_each(|_| subject.draw(&mut random).map(drop))?;
+        for _ in 0..plan.operations() {
+            subject.draw(&mut random)?;
+        }
     }
     Ok(run::<true>(plan, subject, plan.operations()))
 }
@@ -111,6 +113,7 @@ pub(super) fn run<const LAZY: bool>(
         Ok(ended) => ended.err(),
         Err(panic) => Some(Failure::of_panic(panic.as_ref(), world.engine.now)),
     };
-    let (operations, answered) = (world.calls.len(), world.answered);
+    let operations = world.calls.len();
+    let answered = world.answered;
     Report { operations, answered, ..world.engine.into_report(plan, failure, Default::default()) }
 }

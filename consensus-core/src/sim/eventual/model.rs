@@ -107,7 +107,9 @@ impl Mergeable for Basket {
 
 /// Draws the operation of a call.
 pub(super) fn draw(call: usize, random: &mut Random) -> Body {
-    let (item, by, value) = (random.below(3) as u8, random.in_range(1..=1_000), call as u64);
+    let item = random.below(3) as u8;
+    let by = random.in_range(1..=1_000);
+    let value = call as u64;
     let command = match random.below(20) {
         0 | 1 => Command::Insert(item),
         2 => Command::Remove(item),
@@ -148,9 +150,11 @@ impl Seen<'_> {
     /// Returns whether an attempt added nothing, because the counter still had the other one.
     fn is_absorbed(&self, repeat: &Change, undoes: impl Fn(Command) -> bool) -> bool {
         let past = || self.0.iter().filter(|(number, _)| repeat.past.has(*number));
-        let is_undone =
-            |first| past().any(|(_, it)| it.command.is_none_or(&undoes) && it.past.has(first));
-        past().any(|(number, it)| it.first_call == repeat.first_call && !is_undone(*number))
+        let is_undone = |first| {
+            past().any(|(_, later)| later.command.is_none_or(&undoes) && later.past.has(first))
+        };
+        past()
+            .any(|(number, earlier)| earlier.first_call == repeat.first_call && !is_undone(*number))
     }
 
     /// Checks a counter. Repeats of a call count once.
@@ -161,9 +165,9 @@ impl Seen<'_> {
         undoes: impl Fn(Command) -> bool,
     ) -> Result<(), String> {
         let [least, most] = [true, false].map(|trusts_images| {
-            let all = self.surviving(|it| amount(it).is_some(), &undoes, trusts_images);
-            let all = all.iter().filter(|(_, it)| !self.is_absorbed(it, &undoes));
-            let each = all.map(|(_, it)| (it.first_call, it.command.and_then(&amount)));
+            let all = self.surviving(|command| amount(command).is_some(), &undoes, trusts_images);
+            let all = all.iter().filter(|(_, change)| !self.is_absorbed(change, &undoes));
+            let each = all.map(|(_, change)| (change.first_call, change.command.and_then(&amount)));
             each.collect::<BTreeMap<_, _>>().into_values().flatten().sum::<i64>()
         });
         let wrong = || format!("a counter has {found}, and must have {least} to {most}");
@@ -183,18 +187,22 @@ pub(super) fn check(state: &Bytes, changes: &[Change], seen: &Changes) -> Result
     use Command::{Draft, Insert, Note, Remove, RemoveStock, ResetVisits, Stock, Tag, Visit};
     let state: Basket = read_value(state).map_err(|error| error.to_string())?;
     let seen = Seen(changes.iter().enumerate().filter(|(number, _)| seen.has(*number)).collect());
-    let visit = |it| if let Visit(by) = it { Some(by) } else { None };
-    seen.check_count(state.visits.value(), visit, |it| it == ResetVisits)?;
+    let visit = |command| if let Visit(by) = command { Some(by) } else { None };
+    seen.check_count(state.visits.value(), visit, |command| command == ResetVisits)?;
     for item in 0..3 {
-        let inserts = seen.surviving(|it| it == Insert(item), |it| it == Remove(item), true);
+        let inserts = seen.surviving(
+            |command| command == Insert(item),
+            |command| command == Remove(item),
+            true,
+        );
         if inserts.is_empty() == state.items.contains(&item) {
             return Err(format!(
                 "the set is {:?}, which is wrong for {item}",
                 Vec::from_iter(&state.items)
             ));
         }
-        let amount = |it| {
-            if let Stock(of, by) = it
+        let amount = |command| {
+            if let Stock(of, by) = command
                 && of == item
             {
                 Some(by)
@@ -203,23 +211,24 @@ pub(super) fn check(state: &Bytes, changes: &[Change], seen: &Changes) -> Result
             }
         };
         let found = state.stock.get(&item).map_or(0, Counter::value);
-        seen.check_count(found, amount, |it| it == RemoveStock(item))?;
+        seen.check_count(found, amount, |command| command == RemoveStock(item))?;
     }
-    let notes = seen.siblings(|it| if let Note(note) = it { Some(note) } else { None });
+    let notes = seen.siblings(|command| if let Note(note) = command { Some(note) } else { None });
     if !state.note.get().map_or(notes.is_empty(), |note| notes.contains(note)) {
         return Err(format!(
             "the last write is {:?}, and must be one of {notes:?}",
             state.note.get()
         ));
     }
-    let drafts = seen.siblings(|it| if let Draft(draft) = it { Some(draft) } else { None });
+    let drafts =
+        seen.siblings(|command| if let Draft(draft) = command { Some(draft) } else { None });
     if drafts != state.drafts.values().copied().collect() {
         return Err(format!(
             "the versions are {:?}, and must be {drafts:?}",
             state.drafts.read().values
         ));
     }
-    let tags = seen.siblings(|it| if let Tag(tag) = it { Some(tag) } else { None });
+    let tags = seen.siblings(|command| if let Tag(tag) = command { Some(tag) } else { None });
     let is_right = state.tags.0.is_superset(&tags) && tags.is_empty() == state.tags.0.is_empty();
     is_right.then_some(()).ok_or_else(|| format!("{:?} must include {tags:?}", state.tags))
 }

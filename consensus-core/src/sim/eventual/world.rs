@@ -138,7 +138,8 @@ impl<'a, const LAZY: bool> World<'a, LAZY> {
         };
         #[cfg(not(feature = "mutants"))]
         let bugs = Bugs::default();
-        let (mut random, faults) = (Random::new(plan.seed(), 0), plan.faults());
+        let mut random = Random::new(plan.seed(), 0);
+        let faults = plan.faults();
         let voters: BTreeSet<NodeId> = (1..=plan.nodes()).filter_map(NodeId::new).collect();
         let founder = || Node { is_founder: true, is_complete: true, ..Node::default() };
         let mut world = Self {
@@ -170,7 +171,9 @@ impl<'a, const LAZY: bool> World<'a, LAZY> {
     }
 
     pub(super) fn run(&mut self) -> Checked {
-        self.ids().into_iter().try_for_each(|id| self.start(id))?;
+        for id in self.ids() {
+            self.start(id)?;
+        }
         self.engine.schedule_in(TICK, Event::Tick);
         while let Some(event) = self.engine.next() {
             let is_tick = matches!(event, Event::Tick);
@@ -216,7 +219,11 @@ impl<'a, const LAZY: bool> World<'a, LAZY> {
             Event::LoseDisk(id, behind) => self.lose_disk(id, &behind),
             Event::Restart(id) => self.start(id),
             Event::Mend(links) => {
-                links.iter().for_each(|link| _ = self.cut.get_mut(link).map(|cuts| *cuts -= 1));
+                for link in &links {
+                    if let Some(cuts) = self.cut.get_mut(link) {
+                        *cuts -= 1;
+                    }
+                }
                 Ok(())
             }
             Event::DiskFreed(id) => self.set_disk_full(id, false),
@@ -257,12 +264,14 @@ impl<'a, const LAZY: bool> World<'a, LAZY> {
     pub(super) fn recover(&self, id: NodeId, writer: Writer, out: &mut Vec<Effect>) -> Replica {
         let mut config = Config::new(id, GroupId(1), writer, self.machine);
         let node = self.nodes.get(&id);
-        if let Some((_, first)) = self.log.first().filter(|_| node.is_some_and(|it| it.is_founder))
-        {
+        let is_founder = node.is_some_and(|node| node.is_founder);
+        if is_founder && let Some((_, first)) = self.log.first() {
             config.founders.clone_from(&first.voters);
         }
-        (config.retry_after, config.sync_every) = (3 * TICK, 5 * TICK);
-        (config.checkpoint_bytes, config.bugs) = (8 << 10, self.bugs);
+        config.retry_after = 3 * TICK;
+        config.sync_every = 5 * TICK;
+        config.checkpoint_bytes = 8 << 10;
+        config.bugs = self.bugs;
         let disk = node.map(|node| node.disk.clone()).unwrap_or_default();
         Replica::recover(config, self.clocks(id), disk, out)
     }
@@ -271,12 +280,15 @@ impl<'a, const LAZY: bool> World<'a, LAZY> {
         if self.nodes.get(&id).is_none_or(|node| node.replica.is_some()) {
             return Ok(());
         }
-        let (writer, mut out) = (Writer(self.random.any()), Vec::new());
+        let writer = Writer(self.random.any());
+        let mut out = Vec::new();
         let mut replica = self.recover(id, writer, &mut out);
         replica.raise(crate::state::replica::FRAMEWORK_VERSION, &mut out);
         self.engine.note(Some(id), [3, 0, 0], || What::Up { text: "starts".to_owned() });
         let node = self.node(id);
-        (node.replica, node.writer, node.log_read) = (Some(replica), writer, 0);
+        node.replica = Some(replica);
+        node.writer = writer;
+        node.log_read = 0;
         (node.suspected, node.versions, node.is_disk_full) = Default::default();
         node.seen = node.durable.clone();
         self.carry_out(id, out)?;
@@ -286,8 +298,9 @@ impl<'a, const LAZY: bool> World<'a, LAZY> {
     }
 
     pub(super) fn step(&mut self, id: NodeId, input: Input) -> Checked {
-        let (clocks, mut out) = (self.clocks(id), Vec::new());
-        let Some(replica) = self.nodes.get_mut(&id).and_then(|it| it.replica.as_mut()) else {
+        let clocks = self.clocks(id);
+        let mut out = Vec::new();
+        let Some(replica) = self.nodes.get_mut(&id).and_then(|node| node.replica.as_mut()) else {
             return Ok(());
         };
         replica.step(clocks, input, &mut out);
@@ -323,8 +336,8 @@ impl<'a, const LAZY: bool> World<'a, LAZY> {
     }
 
     pub(super) fn schedule_sync(&mut self, id: NodeId, upto: Token) {
-        let (delay, writer) =
-            (self.random.between(Duration::ZERO, self.sync_max), self.node(id).writer);
+        let delay = self.random.between(Duration::ZERO, self.sync_max);
+        let writer = self.node(id).writer;
         self.engine.schedule_in(delay, Event::Synced(id, writer, upto));
     }
 
@@ -342,7 +355,8 @@ impl<'a, const LAZY: bool> World<'a, LAZY> {
 
     pub(super) fn reaches_log(&self, id: NodeId) -> bool {
         let voters = &self.latest().1.voters;
-        let reached = voters.iter().filter(|it| self.reaches(id, **it) && self.reaches(**it, id));
+        let reached =
+            voters.iter().filter(|voter| self.reaches(id, **voter) && self.reaches(**voter, id));
         2 * reached.count() > voters.len() && self.members().contains(&id)
     }
 
@@ -391,8 +405,8 @@ impl<'a, const LAZY: bool> World<'a, LAZY> {
             if self.lost_once.as_mut().is_some_and(is_first) { 1_000_000 } else { self.loss };
         let is_lost = !self.reaches(from, to) || self.happens(Fault::Loss, odds);
         self.messages += 1;
-        let (number, mut at) =
-            (self.messages, self.engine.now + self.random.between(TICK / 100, TICK / 4));
+        let number = self.messages;
+        let mut at = self.engine.now + self.random.between(TICK / 100, TICK / 4);
         if self.happens(Fault::Delay, 10_000) {
             at = at + self.random.between(TICK, 100 * TICK);
         } else if !self.happens(Fault::Reordering, 100_000) {

@@ -60,7 +60,8 @@ impl Clock {
 
     /// Restarts the monotonic clock, for a process that starts.
     pub(in crate::sim) fn begin(&mut self, now: Time) {
-        (self.started, self.began) = (now, self.wall(now));
+        self.began = self.wall(now);
+        self.started = now;
     }
 
     /// Reads both clocks.
@@ -76,7 +77,8 @@ impl Clock {
 
     /// Sets the wall clock ahead by this many hours.
     pub(in crate::sim) fn set_ahead(&mut self, hours: i64) {
-        (self.offset, self.was_ahead) = (hours * HOUR, true);
+        self.offset = hours * HOUR;
+        self.was_ahead = true;
     }
 
     pub(in crate::sim) fn set(&mut self, offset: i64) {
@@ -84,6 +86,7 @@ impl Clock {
     }
 
     pub(in crate::sim) fn replace(&mut self, drift: i64, offset: i64) {
-        (self.drift, self.offset) = (drift, offset);
+        self.drift = drift;
+        self.offset = offset;
     }
 }

@@ -107,6 +107,7 @@ impl<E> Machine<E> {
     /// Ends the faults that wait for it.
     pub(super) fn clear_faults(&mut self) {
         self.planned_crash = None;
-        (self.slow_until, self.late_until) = (Time::ZERO, Time::ZERO);
+        self.slow_until = Time::ZERO;
+        self.late_until = Time::ZERO;
     }
 }

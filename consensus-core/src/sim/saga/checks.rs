@@ -44,7 +44,7 @@ impl<const LAZY: bool> World<LAZY> {
         let key = EffectKey { saga, step, op: Op::Action, round: 0 };
         self.participants
             .get(Self::participant_of(key))
-            .map(|it| it.effect(key))
+            .map(|participant| participant.effect(key))
             .unwrap_or_default()
     }
 
@@ -62,7 +62,7 @@ impl<const LAZY: bool> World<LAZY> {
 
     /// Checks that a saga that is being undone requests no new step.
     pub(super) fn check_direction(&self, executor: usize, key: EffectKey) -> Result<(), Failure> {
-        let saga = self.executors.get(executor).and_then(|it| it.sagas.get(&key.saga));
+        let saga = self.executors.get(executor).and_then(|process| process.sagas.get(&key.saga));
         let is_back = saga.is_some_and(|saga| matches!(saga.state().course, Direction::Back(_)));
         if !self.checks_invariants || !is_back || key.op == Op::Undo {
             return Ok(());
@@ -75,7 +75,8 @@ impl<const LAZY: bool> World<LAZY> {
     pub(super) fn check_effect(&self, key: EffectKey) -> Result<(), Failure> {
         let effect = self.effect(key.saga, key.step);
         if effect.done > 1 || effect.undone > effect.done {
-            let (done, undone) = (effect.done, effect.undone);
+            let done = effect.done;
+            let undone = effect.undone;
             let what = format!("{key}: done {done} times, undone {undone} times");
             return self.fail(Flaw::ExactlyOnce, what);
         }
@@ -83,7 +84,10 @@ impl<const LAZY: bool> World<LAZY> {
             return Ok(());
         }
         let log = self.ledger.log(key.saga);
-        let Some(definition) = self.definitions.get(&key.saga).filter(|_| !log.is_empty()) else {
+        if log.is_empty() {
+            return Ok(());
+        }
+        let Some(definition) = self.definitions.get(&key.saga) else {
             return Ok(());
         };
         let graph = &definition.graph;

@@ -44,8 +44,8 @@ impl<const LAZY: bool> World<LAZY> {
             return Ok(());
         }
         let epoch = self.ledger.claim();
-        if let Some(it) = self.executors.get_mut(executor) {
-            it.epoch = Some(epoch);
+        if let Some(process) = self.executors.get_mut(executor) {
+            process.epoch = Some(epoch);
         }
         let found = self.ledger.behind(Place::default()).collect();
         self.resume_sagas(executor, epoch, found)?;
@@ -55,9 +55,9 @@ impl<const LAZY: bool> World<LAZY> {
 
     /// Lets an executor resume the sagas that have begun since it last read the ledger.
     pub(super) fn on_new_sagas(&mut self, executor: usize) -> Result<(), Failure> {
-        let Some(it) = self.executors.get(executor) else { return Ok(()) };
-        let Some(epoch) = it.epoch else { return Ok(()) };
-        let found = self.ledger.behind(it.last_loaded).collect();
+        let Some(process) = self.executors.get(executor) else { return Ok(()) };
+        let Some(epoch) = process.epoch else { return Ok(()) };
+        let found = self.ledger.behind(process.last_loaded).collect();
         self.resume_sagas(executor, epoch, found)
     }
 
@@ -74,20 +74,21 @@ impl<const LAZY: bool> World<LAZY> {
         for (place, id) in found {
             let mut out = Vec::new();
             let definition = self.definitions.get(&id).expect("each saga has a definition");
-            let of = ((id, Arc::clone(&definition.graph)), (epoch, self.bugs));
-            let saga =
-                match Saga::open(of.0, of.1, self.ledger.log(id), Bytes::new(), self.now, &mut out)
-                {
-                    Ok(saga) => saga,
-                    Err(error) => {
-                        let what = format!("saga {} cannot be resumed: {error}", id.0);
-                        return self.fail(Flaw::Durability, what);
-                    }
-                };
-            if let Some(it) = self.executors.get_mut(executor) {
-                it.last_loaded = it.last_loaded.max(place);
-                it.sagas.insert(id, saga);
-                it.places.insert(id, place);
+            let graph = Arc::clone(&definition.graph);
+            let log = self.ledger.log(id);
+            let opened =
+                Saga::open((id, graph), (epoch, self.bugs), log, Bytes::new(), self.now, &mut out);
+            let saga = match opened {
+                Ok(saga) => saga,
+                Err(error) => {
+                    let what = format!("saga {} cannot be resumed: {error}", id.0);
+                    return self.fail(Flaw::Durability, what);
+                }
+            };
+            if let Some(process) = self.executors.get_mut(executor) {
+                process.last_loaded = process.last_loaded.max(place);
+                process.sagas.insert(id, saga);
+                process.places.insert(id, place);
                 effects.push((id, out));
             }
         }
@@ -95,11 +96,12 @@ impl<const LAZY: bool> World<LAZY> {
     }
 
     pub(super) fn on_tick(&mut self, executor: usize) -> Result<(), Failure> {
-        let Some(it) = self.executors.get(executor).filter(|it| it.epoch.is_some()) else {
+        let Some(process) = self.executors.get(executor).filter(|process| process.epoch.is_some())
+        else {
             return Ok(());
         };
         let now = self.now;
-        let due = it.sagas.iter().filter(|(_, saga)| saga.due().is_some_and(|due| due <= now));
+        let due = process.sagas.iter().filter(|(_, saga)| saga.due().is_some_and(|due| due <= now));
         for id in due.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.step(executor, id, Event::Tick)?;
         }
@@ -110,10 +112,13 @@ impl<const LAZY: bool> World<LAZY> {
     /// Passes an order of an operator or a caller to the current executor.
     pub(super) fn order(&mut self, id: SagaId, order: Order) -> Result<(), Failure> {
         let last = self.executors.len() - 1;
-        let (now, mut out) = (self.now, Vec::new());
-        let saga = self.executors.get_mut(last).and_then(|it| it.sagas.get_mut(&id));
+        let now = self.now;
+        let mut out = Vec::new();
+        let saga = self.executors.get_mut(last).and_then(|process| process.sagas.get_mut(&id));
         if saga.is_some_and(|saga| saga.order(now, order, "for a test", &mut out).is_ok()) {
-            self.executors.last_mut().map(|it| it.ended_nested.remove(&id));
+            if let Some(process) = self.executors.last_mut() {
+                process.ended_nested.remove(&id);
+            }
             self.carry_out_effects(last, id, out)?;
         }
         Ok(())
@@ -123,7 +128,7 @@ impl<const LAZY: bool> World<LAZY> {
     pub(super) fn on_retry_stuck(&mut self) -> Result<(), Failure> {
         let open: Vec<SagaId> = self.ledger.sagas().map(|(id, _)| id).collect();
         for id in open {
-            let last = self.executors.last().and_then(|it| it.sagas.get(&id));
+            let last = self.executors.last().and_then(|process| process.sagas.get(&id));
             let needs_help = |saga: &Saga| {
                 !saga.state().stuck(saga.graph()).is_empty() || saga.state().is_quarantined()
             };
@@ -142,7 +147,8 @@ impl<const LAZY: bool> World<LAZY> {
         saga: SagaId,
         entry: Entry,
     ) -> Result<(), Failure> {
-        let (seq, before) = (entry.seq, self.ledger.log(saga).len());
+        let seq = entry.seq;
+        let before = self.ledger.log(saga).len();
         let revokes = matches!(entry.record, Record::Ordered { order: Order::Revoke, .. });
         let result = self.nested_sagas.append(&mut self.ledger, saga, entry).map(|()| seq);
         if revokes && self.ledger.log(saga).len() > before {
@@ -167,11 +173,14 @@ impl<const LAZY: bool> World<LAZY> {
                 Ok(())
             }
             Err(error @ AppendError::OutOfPlace(_)) => {
-                let is_out =
-                    self.executors.get(executor).is_none_or(|it| !it.sagas.contains_key(&saga));
-                match is_out {
-                    true => Ok(()),
-                    false => self.fail(Flaw::Invariant, format!("saga {}: {error}", saga.0)),
+                let is_out = self
+                    .executors
+                    .get(executor)
+                    .is_none_or(|process| !process.sagas.contains_key(&saga));
+                if is_out {
+                    Ok(())
+                } else {
+                    self.fail(Flaw::Invariant, format!("saga {}: {error}", saga.0))
                 }
             }
         }
@@ -183,8 +192,9 @@ impl<const LAZY: bool> World<LAZY> {
         id: SagaId,
         event: Event,
     ) -> Result<(), Failure> {
-        let (now, mut out) = (self.now, Vec::new());
-        let saga = self.executors.get_mut(executor).and_then(|it| it.sagas.get_mut(&id));
+        let now = self.now;
+        let mut out = Vec::new();
+        let saga = self.executors.get_mut(executor).and_then(|process| process.sagas.get_mut(&id));
         if let Some(saga) = saga {
             saga.step(now, event, &mut out);
         }
@@ -202,9 +212,9 @@ impl<const LAZY: bool> World<LAZY> {
             match effect {
                 Effect::Append(entry) => {
                     let delay = Duration::from_micros(100 + below(&mut self.random, 8_000));
-                    let Some(it) = self.executors.get_mut(executor) else { continue };
-                    it.appends = it.appends.max(self.now + delay);
-                    let at = it.appends;
+                    let Some(process) = self.executors.get_mut(executor) else { continue };
+                    process.appends = process.appends.max(self.now + delay);
+                    let at = process.appends;
                     // An executor that receives no answer to an append sends it again.
                     if self.fault_happens(Fault::Duplication, 30) {
                         let entry = entry.clone();
@@ -229,19 +239,20 @@ impl<const LAZY: bool> World<LAZY> {
     /// the executor. A nested saga stays as long as its parent does, since the parent may still
     /// undo it.
     fn remove_ended(&mut self, executor: usize, saga: SagaId) {
-        let Some(it) = self.executors.get_mut(executor) else { return };
-        let Some(epoch) = it.epoch else { return };
-        let (at, parent) = (it.appends.max(self.now), self.states.parents.get(&saga));
-        if parent.is_some_and(|step| it.sagas.contains_key(&step.saga)) {
-            it.ended_nested.insert(saga);
+        let Some(process) = self.executors.get_mut(executor) else { return };
+        let Some(epoch) = process.epoch else { return };
+        let at = process.appends.max(self.now);
+        let parent = self.states.parents.get(&saga);
+        if parent.is_some_and(|step| process.sagas.contains_key(&step.saga)) {
+            process.ended_nested.insert(saga);
         } else {
             let mut next = vec![saga];
             while let Some(gone) = next.pop() {
-                it.sagas.remove(&gone);
-                it.ended_nested.remove(&gone);
+                process.sagas.remove(&gone);
+                process.ended_nested.remove(&gone);
                 let steps = (gone, StepId(0))..=(gone, StepId(u16::MAX));
                 let children = self.states.children.range(steps).flat_map(|(_, children)| children);
-                next.extend(children.filter(|child| it.ended_nested.contains(child)));
+                next.extend(children.filter(|child| process.ended_nested.contains(child)));
             }
         }
         self.schedule(at, SimEvent::Ended { saga, epoch });
@@ -250,7 +261,7 @@ impl<const LAZY: bool> World<LAZY> {
     /// Returns the place of a saga among all sagas of the coordinator, and the place of the oldest
     /// one that has not ended.
     fn age(&self, executor: usize, saga: SagaId) -> Age {
-        let place = self.executors.get(executor).and_then(|it| it.places.get(&saga));
+        let place = self.executors.get(executor).and_then(|process| process.places.get(&saga));
         let oldest = self.ledger.behind(Place::default()).next();
         let oldest = oldest.map(|(place, _)| place).unwrap_or_default();
         Age { place: place.copied().unwrap_or_default(), oldest }
@@ -260,7 +271,8 @@ impl<const LAZY: bool> World<LAZY> {
     fn send(&mut self, executor: usize, call: &Call) {
         let Call { key, epoch, attempt, .. } = *call;
         let definition = self.definitions.get(&key.saga);
-        let is_saga = definition.is_some_and(|it| it.nested.contains_key(&key.step));
+        let is_saga =
+            definition.is_some_and(|definition| definition.nested.contains_key(&key.step));
         let age = self.age(executor, key.saga);
         let copies = 1 + u64::from(self.fault_happens(Fault::Duplication, 60));
         for _ in 0..copies {

@@ -53,9 +53,11 @@ impl<const LAZY: bool> World<LAZY> {
     }
 
     fn share_key(&self, saga: SagaId, other: SagaId) -> bool {
-        let keys = |saga| self.definitions.get(&saga).map(|it| it.keys.as_slice());
-        let (own, others) = (keys(saga).unwrap_or_default(), keys(other).unwrap_or_default());
-        own.iter().any(|key| others.contains(key)) && self.root(saga) != self.root(other)
+        let keys = |saga| self.definitions.get(&saga).map(|definition| definition.keys.as_slice());
+        let saga_keys = keys(saga).unwrap_or_default();
+        let other_keys = keys(other).unwrap_or_default();
+        let has_common_key = saga_keys.iter().any(|key| other_keys.contains(key));
+        has_common_key && self.root(saga) != self.root(other)
     }
 
     /// Returns the outermost parent of a saga, which is the saga itself if it is not nested.
@@ -75,7 +77,7 @@ impl<const LAZY: bool> World<LAZY> {
         if !self.checks_invariants {
             return Ok(());
         }
-        let graph = self.definitions.get(&key.saga).map(|it| Arc::clone(&it.graph));
+        let graph = self.definitions.get(&key.saga).map(|definition| Arc::clone(&definition.graph));
         let of = (key.saga, graph.expect("each saga has a definition"));
         let log = self.ledger.log(key.saga);
         let mut out = Vec::new();
@@ -98,7 +100,9 @@ impl<const LAZY: bool> World<LAZY> {
             let free = |saga: &SagaId| !waits.contains_key(saga);
             let next = waits.iter().find(|(_, ahead)| ahead.iter().all(free));
             match next.map(|(saga, _)| *saga) {
-                Some(saga) => drop(waits.remove(&saga)),
+                Some(saga) => {
+                    waits.remove(&saga);
+                }
                 None if waits.is_empty() => return Ok(()),
                 None => {
                     let cycle: Vec<u128> = waits.keys().map(|saga| saga.0).collect();
@@ -130,7 +134,7 @@ impl<const LAZY: bool> World<LAZY> {
     /// saga must be completed.
     pub(super) fn is_in_effect(&self, saga: SagaId, step: StepId) -> bool {
         let definition = self.definitions.get(&saga);
-        if !definition.is_some_and(|it| it.nested.contains_key(&step)) {
+        if !definition.is_some_and(|definition| definition.nested.contains_key(&step)) {
             return self.effect(saga, step).is_in_effect();
         }
         self.completed(saga, step) == 1

@@ -55,7 +55,7 @@ pub(super) struct SagaStates {
 impl SagaStates {
     /// Tells whether a saga has begun, or never will.
     pub(super) fn knows(&self, saga: SagaId) -> bool {
-        [&self.begun, &self.cancelled, &self.denied].iter().any(|it| it.contains(&saga))
+        [&self.begun, &self.cancelled, &self.denied].iter().any(|sagas| sagas.contains(&saga))
     }
 }
 
@@ -74,7 +74,8 @@ impl<const LAZY: bool> World<LAZY> {
     fn start(&mut self, saga: SagaId, parent: Option<Parent>) -> Result<(), StartError> {
         let definition = self.definitions.get(&saga).expect("each saga has a definition");
         let Definition { graph, keys, refuses, .. } = &**definition;
-        let (digest, input) = (graph.digest(), Bytes::from_static(b"input"));
+        let digest = graph.digest();
+        let input = Bytes::from_static(b"input");
         let start = Start { digest, input, keys: keys.clone(), refuses: *refuses, parent };
         let is_new = !self.nested_sagas.contains(saga);
         self.nested_sagas.start(&mut self.ledger, saga, start)?;
@@ -101,7 +102,7 @@ impl<const LAZY: bool> World<LAZY> {
             self.tally.waited += u64::from(self.states.late.remove(&saga));
         }
         for executor in 0..self.executors.len() {
-            if self.executors.get(executor).is_some_and(|it| it.epoch.is_some()) {
+            if self.executors.get(executor).is_some_and(|process| process.epoch.is_some()) {
                 self.schedule_soon(5, SimEvent::NewSagas { executor });
             }
         }
@@ -119,7 +120,8 @@ impl<const LAZY: bool> World<LAZY> {
 
     fn on_action(&mut self, request: StepRequest, child: SagaId) -> Result<(), Failure> {
         let StepRequest { key, epoch, .. } = request;
-        let of = self.definitions.get(&key.saga).and_then(|it| it.nested.get(&key.step));
+        let of =
+            self.definitions.get(&key.saga).and_then(|definition| definition.nested.get(&key.step));
         let definition = Arc::clone(of.expect("the step is a saga"));
         self.definitions.entry(child).or_insert(definition);
         let was_there = self.nested_sagas.contains(child);
@@ -209,7 +211,7 @@ impl<const LAZY: bool> World<LAZY> {
     /// that end.
     fn await_end(&mut self, request: StepRequest, child: SagaId) {
         let is_over = self.nested_sagas.rests(child) || !self.nested_sagas.contains(child);
-        let ended = self.ended.get(&child).filter(|_| is_over);
+        let ended = if is_over { self.ended.get(&child) } else { None };
         let is_undone = matches!(ended, Some(Verdict::Compensated(_)))
             || (is_over && self.states.cancelled.contains(&child));
         match (request.key.op, ended) {

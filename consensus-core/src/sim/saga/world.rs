@@ -205,9 +205,10 @@ impl<const LAZY: bool> World<LAZY> {
         // In half of the runs, sagas have no keys and are not nested.
         let related = happens(&mut self.random, 500);
         for number in 1..=self.count {
-            let definition = match related {
-                true => graphs::draw_related_saga(&mut self.random, has_faults),
-                false => graphs::draw_independent_saga(&mut self.random, has_faults),
+            let definition = if related {
+                graphs::draw_related_saga(&mut self.random, has_faults)
+            } else {
+                graphs::draw_independent_saga(&mut self.random, has_faults)
             };
             let saga = SagaId(number.into());
             self.definitions.insert(saga, Arc::new(definition));
@@ -400,7 +401,8 @@ impl<const LAZY: bool> World<LAZY> {
         attempt: u32,
     ) -> Result<(), Failure> {
         let key = request.key;
-        let (calm, refuses) = (self.is_calm(), self.faults != Faults::NONE);
+        let calm = self.is_calm();
+        let refuses = self.faults != Faults::NONE;
         let Some(participant) = self.participants.get_mut(Self::participant_of(key)) else {
             return Ok(());
         };

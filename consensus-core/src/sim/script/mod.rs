@@ -184,7 +184,8 @@ impl Script {
         environment.segment_bytes = environment.segment_bytes.max(needed.next_multiple_of(512));
         let fault_events = draw_fault_events(plan, &environment);
         let calls = calls(plan, &environment, bodies, &fault_events);
-        let (rollout, planned_incidents) = (None, Vec::new());
+        let rollout = None;
+        let planned_incidents = Vec::new();
         Self {
             environment,
             fault_events,
@@ -223,7 +224,8 @@ impl Script {
             }
             for _ in 0..1 + random.below(4) {
                 let at = Time::ZERO + random.between(Duration::ZERO, plan.duration());
-                let (node, pick) = (1 + random.below(plan.nodes()), random.any());
+                let node = 1 + random.below(plan.nodes());
+                let pick = random.any();
                 self.planned_incidents.push(PlannedIncident { at, incident, node, pick });
             }
         }
@@ -234,7 +236,7 @@ impl Script {
         let mut random = Random::new(plan.seed(), SERVING);
         let [has_bursts, has_key_limit, has_digests, lends_state] =
             [Incident::Batch, Incident::KeyLimit, Incident::Digest, Incident::LentState]
-                .map(|it| random.happens(300_000) && plan.faults().has_incident(it));
+                .map(|incident| random.happens(300_000) && plan.faults().has_incident(incident));
         let keys = self.calls.iter().filter(|call| call.key.is_some()).count();
         self.serving = Serving {
             keys_max: has_key_limit.then_some(1 + keys / 2),
@@ -242,12 +244,16 @@ impl Script {
             lends_state,
             all_interfere: false,
         };
-        for burst in
-            self.calls.chunks_mut(BURST_MAX).filter(|_| has_bursts && random.happens(500_000))
-        {
+        for burst in self.calls.chunks_mut(BURST_MAX) {
+            let is_burst = has_bursts && random.happens(500_000);
+            if !is_burst {
+                continue;
+            }
             let Some((first, others)) = burst.split_first_mut() else { continue };
             for call in others {
-                (call.at, call.pick, call.time_limit) = (first.at, first.pick, first.time_limit);
+                call.at = first.at;
+                call.pick = first.pick;
+                call.time_limit = first.time_limit;
             }
         }
     }
@@ -489,7 +495,8 @@ fn draw_times(
     if has_excess_drift {
         // The calls begin while another leader may be elected and the old one still relies on its
         // lease.
-        let elects = |it: &&FaultEvent| matches!(it.fault, Fault::Temptation | Fault::LeaderCutOff);
+        let elects =
+            |event: &&FaultEvent| matches!(event.fault, Fault::Temptation | Fault::LeaderCutOff);
         let struck =
             fault_events.iter().filter(elects).map(|fault_event| fault_event.at.since(Time::ZERO));
         bursts = struck.map(|at| at + environment.election_timeout / 2).collect();

@@ -149,10 +149,12 @@ impl<'a, M: Model> Problem<'a, M> {
 
     /// Prepares the search for an order. `strength` returns how strictly each operation is checked.
     pub(super) fn search(&self, strength: impl Fn(usize) -> Strength) -> Search<'a, M> {
-        let (mut required, mut optional) = (Vec::new(), Vec::new());
+        let mut required = Vec::new();
+        let mut optional = Vec::new();
         for &place in &self.places {
             let Some(operation) = self.history.get(place) else { continue };
-            let (invoked, is_read) = (operation.invoked, self.model.is_read(&operation.call));
+            let invoked = operation.invoked;
+            let is_read = self.model.is_read(&operation.call);
             let hash = twox_hash::XxHash3_128::oneshot(&(place as u64).to_le_bytes());
             let (from, until) = match (strength(place), operation.ended()) {
                 (Strength::Absent, _) => continue,
@@ -162,7 +164,8 @@ impl<'a, M: Model> Problem<'a, M> {
                         Level::Session | Level::Stale { since: None } => Moment(0),
                         Level::Stale { since: Some(since) } => since.min(invoked),
                     };
-                    let (after, is_invisible) = (Vec::new(), false);
+                    let after = Vec::new();
+                    let is_invisible = false;
                     required.push(Required {
                         place,
                         from,
@@ -207,13 +210,14 @@ impl<'a, M: Model> Problem<'a, M> {
         if required.len() + optional.len() > OBSERVERS_MAX {
             return;
         }
-        let others = required.iter().map(|it| (it.place, true));
-        let others: Vec<_> = others.chain(optional.iter().map(|it| (it.place, false))).collect();
-        for it in required.iter_mut().filter(|it| !it.is_read) {
-            let Some(operation) = self.history.get(it.place) else { continue };
-            it.is_invisible = !others.iter().any(|(place, is_known)| {
+        let others = required.iter().map(|candidate| (candidate.place, true));
+        let others: Vec<_> =
+            others.chain(optional.iter().map(|candidate| (candidate.place, false))).collect();
+        for write in required.iter_mut().filter(|write| !write.is_read) {
+            let Some(operation) = self.history.get(write.place) else { continue };
+            write.is_invisible = !others.iter().any(|(place, is_known)| {
                 self.history.get(*place).is_some_and(|other| {
-                    let returned = other.returned.as_ref().filter(|_| *is_known);
+                    let returned = if *is_known { other.returned.as_ref() } else { None };
                     let returned = returned.map(|(_, result)| result);
                     self.model.may_show(&operation.call, &other.call, returned)
                 })
@@ -267,7 +271,8 @@ impl<'a, M: Model> Problem<'a, M> {
 impl<M: Model> Search<'_, M> {
     /// Searches until an order is found, no order is left to try, or `left` steps are used.
     pub(super) fn run(mut self, left: &mut u64) -> Found {
-        let (mut seen, mut steps) = (Seen::default(), 0_u64);
+        let mut seen = Seen::default();
+        let mut steps = 0_u64;
         let initial = Rc::new(self.model.initial());
         let mut path = vec![self.point(initial, true, Moment(0), None)];
         while let Some((point, before)) = path.split_last_mut() {
@@ -375,14 +380,15 @@ impl<M: Model> Search<'_, M> {
         }
         let tells = |place: usize, is_known: bool| {
             self.history.get(place).is_some_and(|operation| {
-                let returned = operation.returned.as_ref().filter(|_| is_known);
+                let returned = if is_known { operation.returned.as_ref() } else { None };
                 self.model.may_tell(state, &operation.call, returned.map(|(_, result)| result))
             })
         };
         let mut required = self.open.iter().filter_map(|at| self.required.get(*at));
         let mut optional = self.optional.iter().enumerate();
         required.any(|required| tells(required.place, true))
-            || optional.any(|(at, it)| !self.taken.contains(&at) && tells(it.place, false))
+            || optional
+                .any(|(at, candidate)| !self.taken.contains(&at) && tells(candidate.place, false))
     }
 
     /// Undoes [`Search::place`].
@@ -444,7 +450,8 @@ impl<M: Model> Search<'_, M> {
         latest: Moment,
         placed: Option<Candidate>,
     ) -> Point<M::State> {
-        let (mut open, mut first_end) = (Vec::new(), None::<Moment>);
+        let mut open = Vec::new();
+        let mut first_end = None::<Moment>;
         for &at in &self.open {
             let Some(required) = self.required.get(at) else { continue };
             if first_end.is_some_and(|end| required.from > end) {

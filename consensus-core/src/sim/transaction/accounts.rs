@@ -64,7 +64,8 @@ impl StateMachine for Account {
     };
 
     fn apply(&mut self, cx: &mut Cx, command: Command) -> Reply {
-        (self.version, self.changed_at) = (self.version + 1, cx.index());
+        self.version += 1;
+        self.changed_at = cx.index();
         let balance = match command {
             Command::Deposit { amount } | Command::Credit { amount } => {
                 self.balance.checked_add(amount)

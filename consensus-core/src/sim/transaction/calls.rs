@@ -124,7 +124,8 @@ pub(super) fn draw(random: &mut Random, number: u64, has_faults: bool) -> Ask {
             1 => Act::Change(Command::Withdraw { amount }),
             _ => Act::Read,
         };
-        let (group, account) = (random.place(GROUPS + 1), draw_account(random));
+        let group = random.place(GROUPS + 1);
+        let account = draw_account(random);
         let is_keyed = act != Act::Read && random.happens(500_000);
         return Ask::Single { group, step: Step { account, act }, is_keyed };
     }
@@ -152,7 +153,8 @@ fn draw_transaction(random: &mut Random, amount: u64, key: Option<u64>) -> Trans
             _ => Role::Group,
         };
         let first = draw_account(random);
-        let reads = (0..ACCOUNTS).filter(|it| is_read && *it == first || random.happens(150_000));
+        let reads =
+            (0..ACCOUNTS).filter(|account| is_read && *account == first || random.happens(150_000));
         let steps = reads.map(|account| Step { account, act: Act::Read }).collect();
         parts.push(Part { group, role, steps });
         if !is_read && let Some(part) = parts.last_mut() {
@@ -174,8 +176,11 @@ fn draw_transaction(random: &mut Random, amount: u64, key: Option<u64>) -> Trans
 
 /// Makes the first changed account pay what the others get, so that the total stays the same.
 fn balance(parts: &mut [Part], amount: u64) {
-    let mut changed: Vec<&mut Vec<Step>> =
-        parts.iter_mut().filter(|part| part.role != Role::Reader).map(|it| &mut it.steps).collect();
+    let mut changed: Vec<&mut Vec<Step>> = parts
+        .iter_mut()
+        .filter(|part| part.role != Role::Reader)
+        .map(|part| &mut part.steps)
+        .collect();
     let others = changed.len().saturating_sub(1) as u64;
     let Some(steps) = changed.first_mut() else { return };
     let Some(last) = steps.last_mut() else { return };
@@ -190,8 +195,9 @@ fn balance(parts: &mut [Part], amount: u64) {
 
 /// Draws how long a caller waits.
 pub(super) fn draw_time_limit(random: &mut Random, has_faults: bool) -> Duration {
-    match has_faults {
-        true => random.between(Duration::from_millis(200), Duration::from_secs(4)),
-        false => Duration::from_secs(20),
+    if has_faults {
+        random.between(Duration::from_millis(200), Duration::from_secs(4))
+    } else {
+        Duration::from_secs(20)
     }
 }

@@ -40,9 +40,9 @@ impl<const LAZY: bool> World<LAZY> {
         entry: &Bytes,
         reply: Option<&Reply>,
     ) -> Result<(), Failure> {
-        let Some(it) = self.groups.get(group) else { return Ok(()) };
-        let site =
-            Site { group, index: it.server.replica().applied(), now: it.server.replica().now() };
+        let Some(simulated) = self.groups.get(group) else { return Ok(()) };
+        let replica = simulated.server.replica();
+        let site = Site { group, index: replica.applied(), now: replica.now() };
         let Some((reply, envelope)) = reply.zip(Envelope::of_entry(entry.clone()).ok()) else {
             let what = format!("group {group} cannot read entry {}", site.index);
             return Err(self.failure(Flaw::Divergence, what));
@@ -87,7 +87,8 @@ impl<const LAZY: bool> World<LAZY> {
         self.model.replies.insert((site.group, request), reply.clone());
         if GroupCommand::is_encoded_in(&command) {
             let command = GroupCommand::decode_all(command).ok();
-            let answer = reply.as_ref().ok().and_then(|it| Answer::decode_all(it.clone()).ok());
+            let answer =
+                reply.as_ref().ok().and_then(|encoded| Answer::decode_all(encoded.clone()).ok());
             return match command.zip(answer) {
                 Some((GroupCommand::Transaction(command), answer)) => {
                     self.check_transaction(site, command, answer)
@@ -152,11 +153,12 @@ impl<const LAZY: bool> World<LAZY> {
             return Ok(());
         };
         self.model.wait(id, group);
-        let (mut next, mut seen) = (vec![id], BTreeSet::new());
+        let mut next = vec![id];
+        let mut seen = BTreeSet::new();
         while let Some(waiting) = next.pop() {
             for (group, account) in self.model.waits_for(waiting) {
                 let group = self.groups.get(group);
-                let lock = group.and_then(|it| Some((it, it.parts.get(account)?)));
+                let lock = group.and_then(|group| Some((group, group.parts.get(account)?)));
                 let holder =
                     lock.and_then(|(group, part)| group.server.replica().lock_holder(part));
                 if holder == Some(id) && waiting != id && self.checks_invariants {
@@ -176,9 +178,9 @@ impl<const LAZY: bool> World<LAZY> {
         query: &Bytes,
         reply: &Reply,
     ) -> Result<(), Failure> {
-        let Some(it) = self.groups.get(group) else { return Ok(()) };
-        let site =
-            Site { group, index: it.server.replica().applied(), now: it.server.replica().now() };
+        let Some(simulated) = self.groups.get(group) else { return Ok(()) };
+        let replica = simulated.server.replica();
+        let site = Site { group, index: replica.applied(), now: replica.now() };
         let (queries, replies) = match (query.split_first(), reply) {
             (_, Err(_)) | (None, _) => return Ok(()),
             (Some((mark, rest)), Ok(answer)) if GroupCommand::is_encoded_in(&[*mark]) => {
@@ -208,7 +210,10 @@ impl<const LAZY: bool> World<LAZY> {
     /// Checks that the state of a group equals the model, apart from accounts that are locked by a
     /// committed transaction.
     pub(super) fn check_state(&self, at: usize) -> Result<(), Failure> {
-        let Some(group) = self.groups.get(at).filter(|_| self.checks_invariants) else {
+        if !self.checks_invariants {
+            return Ok(());
+        }
+        let Some(group) = self.groups.get(at) else {
             return Ok(());
         };
         let nothing = Account::default();

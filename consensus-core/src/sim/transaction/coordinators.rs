@@ -85,7 +85,8 @@ impl<const LAZY: bool> World<LAZY> {
         let now = self.now;
         let Some(call) = self.calls.get_mut(number) else { return Ok(()) };
         call.deadline = now + call.time_limit;
-        let (ask, deadline) = (call.ask.clone(), call.deadline);
+        let ask = call.ask.clone();
+        let deadline = call.deadline;
         self.note(None, [2, number as u64, 0], || What::Call {
             operation: number as u64,
             process: number as u64,
@@ -139,12 +140,14 @@ impl<const LAZY: bool> World<LAZY> {
     ) -> Result<(), Failure> {
         let Some(call) = self.calls.get(number) else { return Ok(()) };
         let Ask::Transaction(transaction) = &call.ask else { return Ok(()) };
-        let (transaction, deadline) = (Arc::clone(transaction), call.deadline);
+        let transaction = Arc::clone(transaction);
+        let deadline = call.deadline;
         let id = u128::from(self.random.any()) << 64 | u128::from(self.random.any());
         let id = TransactionId(id);
-        let lifetime = match self.has_faults() {
-            true => self.random.between(Duration::from_millis(100), Duration::from_secs(4)),
-            false => Duration::from_secs(60),
+        let lifetime = if self.has_faults() {
+            self.random.between(Duration::from_millis(100), Duration::from_secs(4))
+        } else {
+            Duration::from_secs(60)
         };
         let ahead = self.clients.get(number % COORDINATORS).map_or(0, |client| client.ahead);
         let mut out = Vec::new();
@@ -177,9 +180,10 @@ impl<const LAZY: bool> World<LAZY> {
             self.crash(id);
             return Ok(());
         }
-        let pause = match self.fault_happens(Fault::Pause, 4) {
-            true => self.random.between(Duration::from_millis(50), Duration::from_secs(4)),
-            false => Duration::ZERO,
+        let pause = if self.fault_happens(Fault::Pause, 4) {
+            self.random.between(Duration::from_millis(50), Duration::from_secs(4))
+        } else {
+            Duration::ZERO
         };
         let Some(attempt) = self.attempts.get_mut(&id) else { return Ok(()) };
         attempt.paused_until = attempt.paused_until.max(self.now + pause);
@@ -296,7 +300,8 @@ impl<const LAZY: bool> World<LAZY> {
         }
         let Some(attempt) = self.attempts.get_mut(&id) else { return Ok(()) };
         attempt.is_told = true;
-        let (number, outcome_of_key) = (attempt.call, attempt.outcome_of_key);
+        let number = attempt.call;
+        let outcome_of_key = attempt.outcome_of_key;
         let tally = &mut self.tally;
         let (count, is_applied) = match verdict {
             Verdict::Committed | Verdict::CommittedWithoutReplies => {
@@ -337,7 +342,8 @@ impl Attempt {
         now: Time,
         deadline: Time,
     ) -> Option<(usize, Content, Time)> {
-        let (home, expires) = (self.transaction.home, self.expires);
+        let home = self.transaction.home;
+        let expires = self.expires;
         let part = |at: usize| self.transaction.parts.get(at);
         let group = |at: usize| part(at).map_or(home, |part| part.group);
         let (to, command, until) = match effect {
@@ -347,12 +353,14 @@ impl Attempt {
                 return Some((group(at), Content::Query(query), deadline));
             }
             Effect::Check(at) => {
-                let (queries, since) = (part(at)?.queries(), self.replies.get(at)?.1);
+                let queries = part(at)?.queries();
+                let since = self.replies.get(at)?.1;
                 let query = TransactionQuery::IsUnchanged { since, queries }.to_request();
                 return Some((group(at), Content::Query(query), deadline));
             }
             Effect::Prepare { participant, waits } => {
-                let (calls, to) = (part(participant)?.calls(), group(participant));
+                let calls = part(participant)?.calls();
+                let to = group(participant);
                 self.is_home_prepared |= to == home;
                 let home = id_of(home);
                 (to, TransactionCommand::Prepare { id, home, expires, waits, calls }, deadline)
@@ -379,7 +387,7 @@ impl Attempt {
     fn commit(&self, id: TransactionId) -> TransactionCommand {
         let parts = &self.transaction.parts;
         let home = parts.iter().find(|part| part.role == Role::Home);
-        let calls = home.filter(|_| !self.is_home_prepared).map(|home| home.calls());
+        let calls = if self.is_home_prepared { None } else { home.map(|home| home.calls()) };
         let others = parts.iter().filter(|part| matches!(part.role, Role::Group | Role::Service));
         let replies: Vec<&Vec<Bytes>> = self.replies.iter().map(|(replies, _)| replies).collect();
         TransactionCommand::Commit {

@@ -161,8 +161,8 @@ impl<const LAZY: bool> World<LAZY> {
     }
 
     fn new_leader(group: usize, replica: Box<AnyReplica>) -> Server {
-        let (now, out) =
-            (Now { time: Time::ZERO, node: &OwnClock(WallTime(START)) }, &mut Vec::new());
+        let now = Now { time: Time::ZERO, node: &OwnClock(WallTime(START)) };
+        let out = &mut Vec::new();
         let mut server =
             Server::new(server::Config::new(NODE, id_of(group), TIMEOUT), replica, out);
         server.step(now, Input::Protocol(vec![ProtocolOutput::Route { leader: Some(NODE) }]), out);
@@ -192,7 +192,8 @@ impl<const LAZY: bool> World<LAZY> {
         }
         self.open_sessions();
         for at in 0..(GROUPS + 1) * ACCOUNTS {
-            let (group, account) = (at / ACCOUNTS, at % ACCOUNTS);
+            let group = at / ACCOUNTS;
+            let account = at % ACCOUNTS;
             let step = Step { account, act: Act::Change(Command::Credit { amount }) };
             self.request(
                 COORDINATORS + group,
@@ -238,7 +239,8 @@ impl<const LAZY: bool> World<LAZY> {
     /// Passes an input to the server of a group's leader, and carries out the effects.
     fn serve(&mut self, at: usize, input: ServerInput) -> Result<(), Failure> {
         let clock = OwnClock(self.wall(self.groups.get(at).map_or(0, |group| group.ahead)));
-        let (now, mut out) = (Now { time: self.now, node: &clock }, Vec::new());
+        let now = Now { time: self.now, node: &clock };
+        let mut out = Vec::new();
         let Some(group) = self.groups.get_mut(at) else { return Ok(()) };
         for input in [input, Input::Work { commands: 1 }, Input::Flush] {
             group.server.step(now, input, &mut out);
@@ -247,12 +249,14 @@ impl<const LAZY: bool> World<LAZY> {
         for effect in out {
             match effect {
                 Effect::Protocol(ProtocolInput::Submit(all)) => {
-                    all.into_iter().for_each(|it| self.propose(at, it))
+                    for proposal in all {
+                        self.propose(at, proposal);
+                    }
                 }
                 Effect::Protocol(ProtocolInput::Read(reads)) => {
                     let ready = reads
                         .iter()
-                        .map(|it| ProtocolOutput::ReadReady { ticket: it.ticket, at: index });
+                        .map(|read| ProtocolOutput::ReadReady { ticket: read.ticket, at: index });
                     self.serve(at, Input::Protocol(ready.collect()))?;
                 }
                 Effect::Respond(_, response) => self.respond(at, response, index)?,
@@ -273,7 +277,8 @@ impl<const LAZY: bool> World<LAZY> {
     }
 
     fn respond(&mut self, at: usize, response: Response, index: Index) -> Result<(), Failure> {
-        let asked = self.groups.get_mut(at).and_then(|it| it.requests.remove(&response.attempt));
+        let asked =
+            self.groups.get_mut(at).and_then(|group| group.requests.remove(&response.attempt));
         let Some((request, query)) = asked else { return Ok(()) };
         let reply = match response.result {
             Ok(answered) => Ok(answered.reply),
@@ -330,19 +335,24 @@ impl<const LAZY: bool> World<LAZY> {
         }
         self.note_fault(Fault::CrashBefore, at);
         let pause = self.random.between(Duration::ZERO, Duration::from_millis(600));
-        let (leads_from, ahead) = (self.now + pause, self.draw_ahead());
+        let leads_from = self.now + pause;
+        let ahead = self.draw_ahead();
         let committed =
             leads_from + self.random.between(Duration::ZERO, Duration::from_millis(100));
         let kept = self.groups.get(at).map_or(0, |group| group.log.len() + 1);
         let kept = self.random.place(kept);
         let Some(group) = self.groups.get_mut(at) else { return };
         group.log.truncate(kept);
-        group.log.iter_mut().for_each(|(at, _, ticket)| (*at, *ticket) = (committed, None));
+        for (at, _, ticket) in &mut group.log {
+            *at = committed;
+            *ticket = None;
+        }
         group.server = Self::new_leader(at, group.server.lend());
         group.requests.clear();
         group.finishing.clear();
         group.term += 1;
-        (group.leads_from, group.ahead) = (leads_from, ahead);
+        group.leads_from = leads_from;
+        group.ahead = ahead;
         self.schedule(committed, SimEvent::Apply { group: at });
         self.forget_requests(|waiter| matches!(waiter, Waiter::Leader(duty) if duty.group == at));
     }
@@ -355,7 +365,7 @@ impl<const LAZY: bool> World<LAZY> {
         let mut restored = StateType::of::<Accounts>().replica(id_of(at));
         let result = group.server.replica().save(&mut saved).map_err(|error| error.to_string());
         match result
-            .and_then(|()| restored.load(&mut saved.as_slice()).map_err(|it| it.to_string()))
+            .and_then(|()| restored.load(&mut saved.as_slice()).map_err(|error| error.to_string()))
         {
             Ok(()) => {
                 restored.set_transaction_bugs(bugs);
@@ -380,7 +390,8 @@ impl<const LAZY: bool> World<LAZY> {
 
     fn recover(&mut self, at: usize, action: Action) {
         let Some(group) = self.groups.get_mut(at) else { return };
-        let (term, client) = (group.term, COORDINATORS + at);
+        let term = group.term;
+        let client = COORDINATORS + at;
         let until = self.now + Duration::from_secs(1);
         let (id, requests) = match action {
             Action::Resolve { id, home, expires } => {
@@ -394,7 +405,9 @@ impl<const LAZY: bool> World<LAZY> {
                 let places: SortedSet<usize> = participants.iter().map(place_of).collect();
                 let command = TransactionCommand::Finish { id, decision: Decision::Commit };
                 group.finishing.insert(id, places.clone());
-                (id, places.into_iter().map(|it| (Some(it), it, command.clone())).collect())
+                let requests =
+                    places.into_iter().map(|place| (Some(place), place, command.clone()));
+                (id, requests.collect())
             }
         };
         for (participant, to, command) in requests {

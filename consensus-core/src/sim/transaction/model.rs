@@ -103,9 +103,10 @@ impl Model {
     pub(super) fn begin(&mut self, id: TransactionId, transaction: Arc<Transaction>, now: Time) {
         self.history.begin(Operation::Transaction(id), now);
         let has_readers = transaction.parts.iter().any(|part| part.role == Role::Reader);
-        let reads = match has_readers {
-            true => Err("its reads were never checked".to_owned()),
-            false => Ok(Vec::new()),
+        let reads = if has_readers {
+            Err("its reads were never checked".to_owned())
+        } else {
+            Ok(Vec::new())
         };
         let record = Record {
             transaction,
@@ -214,7 +215,9 @@ impl Model {
     /// Notes that a transaction waits for a lock of a group, unless the request is a late copy.
     pub(super) fn wait(&mut self, id: TransactionId, group: usize) {
         let record = self.transactions.get_mut(&id);
-        if let Some(record) = record.filter(|it| it.told.is_none() && !it.voted.contains(&group)) {
+        if let Some(record) =
+            record.filter(|record| record.told.is_none() && !record.voted.contains(&group))
+        {
             record.waits_at.insert(group);
         }
     }
@@ -234,8 +237,8 @@ impl Model {
         let waiting = parts.filter(|part| record.waits_at.contains(&part.group));
         let accounts =
             |part: &Part| part.steps.iter().map(|step| step.account).collect::<BTreeSet<_>>();
-        let all =
-            waiting.flat_map(|it| accounts(it).into_iter().map(|account| (it.group, account)));
+        let all = waiting
+            .flat_map(|part| accounts(part).into_iter().map(|account| (part.group, account)));
         all.collect()
     }
 

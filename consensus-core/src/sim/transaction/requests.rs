@@ -100,7 +100,7 @@ impl<const LAZY: bool> World<LAZY> {
     ) {
         let ahead = self.clients.get(client).map_or(0, |client| client.ahead);
         let at = self.wall(ahead);
-        let session = self.clients.get_mut(client).and_then(|it| it.sessions.get_mut(to));
+        let session = self.clients.get_mut(client).and_then(|client| client.sessions.get_mut(to));
         let Some(session) = session else { return };
         let (message, number) = match content {
             Content::Query(query) => (Message::Query(query), None),
@@ -114,7 +114,8 @@ impl<const LAZY: bool> World<LAZY> {
                 session.last += 1;
                 session.unanswered.insert(session.last);
                 let low = session.unanswered.first().copied().unwrap_or(session.last);
-                let (request, low) = (RequestId(session.last), RequestId(low));
+                let request = RequestId(session.last);
+                let low = RequestId(low);
                 let body = Body::InSession { session: session.id, request, low, command };
                 (Message::Entry(Envelope { at, body }.encoded().into()), Some(session.last))
             }
@@ -129,7 +130,9 @@ impl<const LAZY: bool> World<LAZY> {
         let now = self.now;
         let Some(request) = self.requests.get_mut(&number) else { return };
         request.sent += 1;
-        let (to, sent, until) = (request.to, request.sent, request.until);
+        let to = request.to;
+        let sent = request.sent;
+        let until = request.until;
         let message = request.message.clone();
         let pause = RETRY * 2_u32.pow(sent.min(5) - 1);
         let again = SimEvent::SendAgain { request: number, sent };

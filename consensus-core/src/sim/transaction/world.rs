@@ -168,7 +168,8 @@ impl<const LAZY: bool> World<LAZY> {
             let crowd = random.pick(&crowds).copied().unwrap_or_default();
             let at = crowd + random.between(Duration::ZERO, Duration::from_millis(100));
             let time_limit = calls::draw_time_limit(&mut random, has_faults);
-            let is_keyed = matches!(&ask, Ask::Transaction(it) if it.key.is_some());
+            let is_keyed =
+                matches!(&ask, Ask::Transaction(transaction) if transaction.key.is_some());
             let again = (is_keyed && has_faults && random.happens(500_000))
                 .then(|| at + random.between(Duration::ZERO, Duration::from_millis(1_500)));
             for at in std::iter::once(at).chain(again) {
@@ -189,7 +190,8 @@ impl<const LAZY: bool> World<LAZY> {
                 continue;
             }
             for _ in 0..self.random.below(2 + seconds / 2) {
-                let (at, group) = (self.draw_time(), self.random.place(GROUPS + 1));
+                let at = self.draw_time();
+                let group = self.random.place(GROUPS + 1);
                 let event = match fault {
                     Fault::CrashBefore => SimEvent::ChangeLeader { group },
                     Fault::SnapshotInstalled => SimEvent::Restore { group },
@@ -338,7 +340,7 @@ impl<const LAZY: bool> World<LAZY> {
                 continue;
             };
             let unfinished: BTreeSet<_> =
-                group.server.replica().unfinished().map(|it| it.id).collect();
+                group.server.replica().unfinished().map(|transaction| transaction.id).collect();
             let what = format!("group {at} has not finished {unfinished:?}");
             return Err(self.failure(Flaw::Liveness, what));
         }
