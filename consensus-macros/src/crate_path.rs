@@ -37,7 +37,8 @@ pub(crate) fn own_name(attribute: &Attribute) -> Option<String> {
         return Some(ident.to_string());
     }
     let mut segments = path.segments.iter().rev().map(|segment| &segment.ident);
-    let (own, parent) = (segments.next()?, segments.next()?);
-    (*parent == "prelude" || *parent == "consensus_actors" || *parent == name())
-        .then(|| own.to_string())
+    let last = segments.next()?;
+    let parent = segments.next()?;
+    let is_ours = *parent == "prelude" || *parent == "consensus_actors" || *parent == name();
+    is_ours.then(|| last.to_string())
 }

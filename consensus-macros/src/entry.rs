@@ -20,7 +20,9 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> TokenStream {
     };
     check(&function, &mut errors);
     let ItemFn { attrs, vis, sig, block, .. } = &function;
-    let (ident, inputs, output) = (&sig.ident, &sig.inputs, &sig.output);
+    let ident = &sig.ident;
+    let inputs = &sig.inputs;
+    let output = &sig.output;
     let private = crate_path::private(krate.as_ref());
     let body = match errors.count() {
         0 => quote! {

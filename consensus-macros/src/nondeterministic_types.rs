@@ -88,9 +88,10 @@ fn encoding(ty: &Type) -> Option<Violation> {
     let (problem, instead, trust) = match &*name {
         "HashMap" | "HashSet" => {
             let ordered = name.replace("Hash", "BTree");
-            let instead = match arguments.is_empty() {
-                true => format!("use `{ordered}`"),
-                false => format!("use `{ordered}<{arguments}>`"),
+            let instead = if arguments.is_empty() {
+                format!("use `{ordered}`")
+            } else {
+                format!("use `{ordered}<{arguments}>`")
             };
             (unordered, instead, "why order never matters")
         }

@@ -228,7 +228,8 @@ impl Entry {
 
     /// Returns an error about an option that is planned.
     pub(crate) fn planned(&self, known: &[&str]) -> Error {
-        let (key, known) = (&self.key, known.join(", "));
+        let key = &self.key;
+        let known = known.join(", ");
         Error::new_spanned(key, format_args!("`{key}` is not supported yet   (supported: {known})"))
     }
 

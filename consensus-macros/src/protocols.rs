@@ -22,9 +22,11 @@ pub(crate) fn check(word: &Ident, errors: &mut Errors) -> bool {
             "protocol `{name}` is a Cargo feature; add `features = [\"{name}\"]` to the line of \
              `consensus-actors` in Cargo.toml"
         ),
-        None => {
-            options::unknown("protocol", word, &Vec::from_iter(SUPPORTED.iter().map(|it| it.0)))
-        }
+        None => options::unknown(
+            "protocol",
+            word,
+            &Vec::from_iter(SUPPORTED.iter().map(|(name, ..)| *name)),
+        ),
     };
     errors.at(word, message);
     false

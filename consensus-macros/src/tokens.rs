@@ -48,9 +48,10 @@ impl Relocation {
             }
             // A definition of the child module hides a name of the prelude too, and the parent
             // module does not define that name.
-            Some(match PRELUDE.iter().any(|name| ident == name) {
-                true => quote_spanned!(span=> ::std::prelude::rust_2024::#ident),
-                false => quote_spanned!(span=> super::#ident),
+            Some(if PRELUDE.iter().any(|name| ident == name) {
+                quote_spanned!(span=> ::std::prelude::rust_2024::#ident)
+            } else {
+                quote_spanned!(span=> super::#ident)
             })
         })
     }

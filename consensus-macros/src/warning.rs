@@ -21,7 +21,9 @@ pub(crate) fn unstorable_warnings<'a>(
     around: &[&[Attribute]],
 ) -> TokenStream {
     let mut search = Search { found: Vec::new() };
-    kinds.for_each(|kind| search.visit_type(kind));
+    for kind in kinds {
+        search.visit_type(kind);
+    }
     let levels = around.iter().flat_map(|attributes| attributes.iter()).filter(|attribute| {
         ["allow", "warn", "deny", "forbid"].iter().any(|level| attribute.path().is_ident(level))
     });

@@ -39,7 +39,9 @@ impl<'a> Input<'a> {
         let fields = match &item.data {
             Data::Struct(data) => fields(&data.fields, errors),
             Data::Enum(data) => {
-                data.variants.iter().for_each(|variant| attr::refuse(&variant.attrs, errors));
+                for variant in &data.variants {
+                    attr::refuse(&variant.attrs, errors);
+                }
                 data.variants.iter().flat_map(|variant| fields(&variant.fields, errors)).collect()
             }
             Data::Union(data) => {

@@ -28,7 +28,7 @@ impl Effects {
         for entry in entries {
             match &*entry.key.to_string() {
                 "events" => effects.events = errors.take(entry.kind()),
-                "retain" if entries.iter().all(|it| it.key != "events") => {
+                "retain" if entries.iter().all(|option| option.key != "events") => {
                     errors.at(&entry.key, "`retain` limits events: add `events = MyEvent`")
                 }
                 "retain" => effects.retained = Some(limit(entry, "events", RETAINED, errors)),
@@ -48,7 +48,7 @@ fn limit(entry: &Entry, items: &str, mut limit: Limit, errors: &mut Errors) -> L
     let list = errors.take(entry.list()).unwrap_or_default();
     for entry in Entry::parse_all(list, errors) {
         let read = if entry.key == items {
-            entry.number().and_then(|it| it.base10_parse()).map(|count| limit.0 = count)
+            entry.number().and_then(|number| number.base10_parse()).map(|count| limit.0 = count)
         } else if entry.key == "bytes" {
             bytes(&entry).map(|bytes| limit.1 = bytes)
         } else {
@@ -76,8 +76,8 @@ fn bytes(entry: &Entry) -> syn::Result<usize> {
 
 /// Returns the constants of `Declared`.
 pub(super) fn constants(input: &Input<'_>, private: &TokenStream) -> TokenStream {
-    let (Effects { events, retained, outbox, delete }, option) =
-        (&input.options.effects, quote!(::core::option::Option));
+    let Effects { events, retained, outbox, delete } = &input.options.effects;
+    let option = quote!(::core::option::Option);
     let [retained, outbox] =
         [events.as_ref().map(|_| retained.unwrap_or(RETAINED)), *outbox].map(|limit| match limit {
             Some((items, bytes)) => {
@@ -85,7 +85,8 @@ pub(super) fn constants(input: &Input<'_>, private: &TokenStream) -> TokenStream
             }
             None => quote!(#option::None),
         });
-    let (is_keyed, events) = (input.options.key.is_some(), events.iter());
+    let is_keyed = input.options.key.is_some();
+    let events = events.iter();
     quote! {
         const EFFECTS: #private::effects::Options = #private::effects::Options {
             events: #retained,
@@ -101,7 +102,8 @@ pub(super) fn constants(input: &Input<'_>, private: &TokenStream) -> TokenStream
 
 /// Returns the implementations of `Emits` and `Deletable`.
 pub(super) fn traits(input: &Input<'_>, private: &TokenStream) -> TokenStream {
-    let (Effects { events, delete, .. }, ident) = (&input.options.effects, &input.item.ident);
+    let Effects { events, delete, .. } = &input.options.effects;
+    let ident = &input.item.ident;
     let (generics, types, clause) = input.item.generics.split_for_impl();
     let implement = |name, body| {
         quote! {
@@ -109,8 +111,9 @@ pub(super) fn traits(input: &Input<'_>, private: &TokenStream) -> TokenStream {
             impl #generics #private::#name for #ident #types #clause { #body }
         }
     };
-    let emits =
-        events.as_ref().map(|it| implement(quote!(effects::Emits), quote!(type Event = #it;)));
+    let emits = events
+        .as_ref()
+        .map(|event_type| implement(quote!(effects::Emits), quote!(type Event = #event_type;)));
     let deletable =
         (*delete && !input.options.is_mergeable()).then(|| implement(quote!(Deletable), quote!()));
     quote!(#emits #deletable)

@@ -36,7 +36,7 @@ pub(crate) fn replicated(input: &Input<'_>, checked: &[&Type]) -> TokenStream {
     let is_one_type = input.item.generics.params.is_empty();
     let simulation = (input.options.simulate.is_some() && is_one_type)
         .then(|| simulate::test_of_state(ident, input.options.is_eventual(), &private));
-    let lock = input.options.lock.as_ref().filter(|_| is_one_type);
+    let lock = if is_one_type { input.options.lock.as_ref() } else { None };
     let lock = lock.map(|file| state::lock(ident, file, &private));
     quote! {
         #declared

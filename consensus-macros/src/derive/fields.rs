@@ -113,7 +113,8 @@ impl<'a> Read<'a> {
             None => plain,
         };
         let mut is_symmetric = container.is_symmetric;
-        let (mut is_written, mut is_read_by_type) = (true, true);
+        let mut is_written = true;
+        let mut is_read_by_type = true;
         // Whether an earlier version can have stored the field's data under another name.
         let mut has_other_names = false;
         let mut default = container.default.clone();
@@ -136,7 +137,8 @@ impl<'a> Read<'a> {
         if is_read_by_type && is_option(&field.ty) {
             default = default.or(Some(Missing::OfField));
         }
-        let default = default.filter(|_| is_symmetric && is_written && !has_other_names);
+        let may_be_optional = is_symmetric && is_written && !has_other_names;
+        let default = if may_be_optional { default } else { None };
         let optional = default.map(|default| {
             let name = written.clone();
             Optional { ident, kind: &field.ty, name, default }
@@ -149,7 +151,8 @@ impl<'a> Read<'a> {
 fn serde(attributes: &[Attribute]) -> Option<Vec<Meta>> {
     let ours = attributes.iter().filter(|attribute| attribute.path().is_ident("serde"));
     let parse = Punctuated::<Meta, Token![,]>::parse_terminated;
-    let lists: Option<Vec<_>> = ours.map(|it| it.parse_args_with(parse).ok()).collect();
+    let lists: Option<Vec<_>> =
+        ours.map(|attribute| attribute.parse_args_with(parse).ok()).collect();
     Some(lists?.into_iter().flatten().collect())
 }
 
@@ -163,7 +166,8 @@ fn word(path: &Path) -> Option<String> {
 fn name(meta: &Meta) -> Option<(Option<String>, bool)> {
     let Meta::List(list) = meta else { return Some((Some(text(meta)?), true)) };
     let parse = Punctuated::<Meta, Token![,]>::parse_terminated;
-    let (mut written, mut read) = (None, None);
+    let mut written = None;
+    let mut read = None;
     for meta in list.parse_args_with(parse).ok()? {
         match &*word(meta.path())? {
             "serialize" => written = Some(text(&meta)?),

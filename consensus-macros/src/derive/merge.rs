@@ -9,7 +9,8 @@ use crate::{crate_path, error::Errors, names};
 
 /// Returns the code that makes a replicated state mergeable.
 pub(crate) fn state(input: &Input<'_>, errors: &mut Errors) -> TokenStream {
-    let (ident, private) = (&input.item.ident, crate_path::private(input.options.krate.as_ref()));
+    let ident = &input.item.ident;
+    let private = crate_path::private(input.options.krate.as_ref());
     if !input.item.generics.params.is_empty() {
         errors.at_with_help(
             &input.item.generics,
@@ -41,9 +42,10 @@ pub(crate) fn state(input: &Input<'_>, errors: &mut Errors) -> TokenStream {
 
 /// Returns the implementation of `Mergeable`. A field is stored under its encoded name.
 pub(crate) fn mergeable(input: &Input<'_>, errors: &mut Errors) -> TokenStream {
-    let (ident, private) = (&input.item.ident, crate_path::private(input.options.krate.as_ref()));
+    let ident = &input.item.ident;
+    let private = crate_path::private(input.options.krate.as_ref());
     let is_named =
-        matches!(&input.item.data, Data::Struct(it) if matches!(it.fields, Fields::Named(_)));
+        matches!(&input.item.data, Data::Struct(data) if matches!(data.fields, Fields::Named(_)));
     if !is_named {
         errors.at_with_help(
             ident,
@@ -52,11 +54,15 @@ pub(crate) fn mergeable(input: &Input<'_>, errors: &mut Errors) -> TokenStream {
         );
     }
     let [state, reader, writer, check] =
-        ["state", "reader", "writer", "check"].map(|it| format_ident!("{it}"));
+        ["state", "reader", "writer", "check"].map(|name| format_ident!("{name}"));
     let mut generics = input.item.generics.clone();
-    let (mut loads, mut stores, mut checks) = (Vec::new(), Vec::new(), Vec::new());
-    for (place, field) in input.fields.iter().enumerate().filter(|_| is_named) {
-        let (kind, Some(member)) = (field.kind, field.ident) else { continue };
+    let mut loads = Vec::new();
+    let mut stores = Vec::new();
+    let mut checks = Vec::new();
+    let named_fields = if is_named { input.fields.as_slice() } else { &[] };
+    for (place, field) in named_fields.iter().enumerate() {
+        let Some(member) = field.ident else { continue };
+        let kind = field.kind;
         let encoded = input.encoded.by_field.get(place).cloned().flatten();
         let name = encoded.unwrap_or_else(|| member.unraw().to_string());
         if input.is_generic(kind) {

@@ -19,7 +19,8 @@ pub(crate) fn declared(input: &Input<'_>, name: &str, private: &TokenStream) -> 
     let protocol = format_ident!("{protocol}");
     let settings = input.options.settings.iter().map(|(name, text)| quote!((#name, #text)));
     let versions = &input.options.versions;
-    let (version, form) = (versions.version, versions.form());
+    let version = versions.version;
+    let form = versions.form();
     let is_keyed = input.options.key.is_some();
     let trusted = input.fields.iter().enumerate().find(|(_, field)| field.options.trusted);
     let trusted = trusted.map(|(at, field)| {
@@ -30,7 +31,8 @@ pub(crate) fn declared(input: &Input<'_>, name: &str, private: &TokenStream) -> 
     let is_merged = input.options.is_mergeable() && input.item.generics.params.is_empty();
     let texts = format_ident!("{}", if is_merged { "AnyText" } else { "OnlyStrings" });
     let merge = is_merged.then(|| {
-        let (option, machine) = (quote!(::core::option::Option), quote!(#private::Machine));
+        let option = quote!(::core::option::Option);
+        let machine = quote!(#private::Machine);
         quote!(const MERGE: #option<#machine> = #option::Some(#machine::of::<Self>());)
     });
     let effects = super::effects::constants(input, private);
@@ -82,7 +84,8 @@ pub(crate) fn declared(input: &Input<'_>, name: &str, private: &TokenStream) -> 
 
 /// Returns the implementation of `KeyedState`, if the state has the option `keyed`.
 pub(crate) fn keyed(input: &Input<'_>, private: &TokenStream) -> Option<TokenStream> {
-    let (ident, key) = (&input.item.ident, input.options.key.as_ref()?);
+    let ident = &input.item.ident;
+    let key = input.options.key.as_ref()?;
     let mut generics = input.item.generics.clone();
     // Generic states need this bound because their block may have more bounds. For other states it
     // avoids a second error if there is no block: the compiler does not check a bound with `for`

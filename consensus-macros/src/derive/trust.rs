@@ -9,10 +9,7 @@ use super::ast::{Field, Input};
 
 /// Returns an expression for whether a field has `trust`, or contains one that has.
 fn may_differ(field: &Field<'_>, seen: &TokenStream, private: &TokenStream) -> TokenStream {
-    match field.options.trusted {
-        true => quote!(true),
-        false => type_may_differ(field.kind, seen, private),
-    }
+    if field.options.trusted { quote!(true) } else { type_may_differ(field.kind, seen, private) }
 }
 
 /// `Box`, `Arc` and `Cow` cannot ask their content, which may be a trait object. So this looks into

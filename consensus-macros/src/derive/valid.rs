@@ -41,7 +41,9 @@ pub(crate) fn check<'a>(input: &Input<'a>, derive: Derive, errors: &mut Errors) 
         );
     }
     if derive == Derive::Replicated {
-        input.fields.iter().for_each(|field| new_field(input, field, errors));
+        for field in &input.fields {
+            new_field(input, field, errors);
+        }
     }
     if input.options.protocol.as_ref().is_some_and(|protocol| protocol == "pbft") {
         for field in input.fields.iter().filter(|field| field.options.trusted) {

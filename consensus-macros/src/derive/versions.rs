@@ -47,12 +47,13 @@ impl Versions {
         let (Some(version), Some(entry)) = (version, named("upcast")) else {
             return Self { version: version.unwrap_or(1), upcasts: Vec::new() };
         };
-        let upcasts = match entry.is_list() {
-            true => entry.list().and_then(|list| {
+        let upcasts = if entry.is_list() {
+            entry.list().and_then(|list| {
                 let listed = Punctuated::<Listed, Token![,]>::parse_terminated.parse2(list)?;
                 check_order(listed.into_iter().collect(), version)
-            }),
-            false => entry.function().and_then(|function| single_upcast(entry, function, version)),
+            })
+        } else {
+            entry.function().and_then(|function| single_upcast(entry, function, version))
         };
         Self { version, upcasts: errors.take(upcasts).unwrap_or_default() }
     }

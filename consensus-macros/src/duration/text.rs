@@ -14,14 +14,17 @@ pub(super) fn parse(text: &str) -> Option<Duration> {
     if let Some(Ok(milliseconds)) = text.strip_suffix("ms").map(str::parse) {
         return Some(Duration::from_millis(milliseconds));
     }
-    let numbers: Vec<&str> =
-        text.split(char::is_alphabetic).map(str::trim).filter(|it| !it.is_empty()).collect();
+    let numbers: Vec<&str> = text
+        .split(char::is_alphabetic)
+        .map(str::trim)
+        .filter(|number| !number.is_empty())
+        .collect();
     let is_short = |number: &&str| number.find('.').unwrap_or(number.len()) <= TERM_DIGITS_MAX;
     let is_bounded =
         numbers.len() == 1 || numbers.len() <= TERMS_MAX && numbers.iter().all(is_short);
     // `humantime` would read `5M` as five months, and `1 5s` as 15 seconds.
     let is_ambiguous =
-        text.contains('M') || numbers.iter().any(|it| it.contains(char::is_whitespace));
+        text.contains('M') || numbers.iter().any(|number| number.contains(char::is_whitespace));
     if is_ambiguous || !is_bounded {
         return None;
     }

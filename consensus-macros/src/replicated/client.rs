@@ -17,7 +17,7 @@ pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
     let methods = block
         .operations
         .iter()
-        .filter(|it| !it.internal)
+        .filter(|operation| !operation.internal)
         .map(|operation| method(operation, context));
     let stubs = block.broken.iter().filter_map(|function| stub(function, context));
     let doc = format!(
@@ -108,19 +108,29 @@ fn method(operation: &Operation<'_>, context: &Context<'_>) -> TokenStream {
     let Operation { kind, message, name, arguments, .. } = operation;
     let private = &context.private;
     let docs = context.docs(operation, &format!("Sends the {} `{name}`.", kind.noun()));
-    let (cfgs, method) = (operation.cfgs(), operation.method());
+    let cfgs = operation.cfgs();
+    let method = operation.method();
     let names: Vec<_> = arguments.iter().map(|argument| argument.ident).collect();
-    let (mut kinds, mut parameters, mut bounds, mut conversions) = (vec![], vec![], vec![], vec![]);
+    let mut kinds = vec![];
+    let mut parameters = vec![];
+    let mut bounds = vec![];
+    let mut conversions = vec![];
     // The client of a mergeable state takes `&str` for `String`. Its commands all need a `Cx`.
     let may_merge = context.generics.params.is_empty()
-        && context.block.operations.iter().any(|it| it.takes_cx && !it.has_effects());
+        && context
+            .block
+            .operations
+            .iter()
+            .any(|sibling| sibling.takes_cx && !sibling.has_effects());
     for (place, argument) in arguments.iter().enumerate() {
-        let (name, kind) = (argument.ident, context.moved(&argument.kind));
+        let name = argument.ident;
+        let kind = context.moved(&argument.kind);
         if !may_merge || kind.to_string() != "String" {
             kinds.push(kind);
             continue;
         }
-        let (parameter, declared) = (format_ident!("Text{place}"), state::declared(context));
+        let parameter = format_ident!("Text{place}");
+        let declared = state::declared(context);
         let accepts = quote!(#private::Accepts<#parameter, #kind>);
         bounds.push(quote!(#declared::Texts: #accepts));
         conversions.push(quote!(let #name = <#declared::Texts as #accepts>::convert(#name);));
@@ -170,12 +180,14 @@ fn stub(function: &ImplItemFn, context: &Context<'_>) -> Option<TokenStream> {
     let moved = |tokens: TokenStream| tokens::without_self(&context.moved(tokens), state);
     let inputs = signature.inputs.iter().filter_map(|input| match input {
         FnArg::Typed(argument) if !ast::is_context(&argument.ty) => {
-            let (pat, ty) = (&argument.pat, moved(argument.ty.to_token_stream()));
+            let pat = &argument.pat;
+            let ty = moved(argument.ty.to_token_stream());
             Some(quote!(#pat: #ty))
         }
         FnArg::Typed(_) | FnArg::Receiver(_) => None,
     });
-    let (ident, generics) = (&signature.ident, moved(signature.generics.to_token_stream()));
+    let ident = &signature.ident;
+    let generics = moved(signature.generics.to_token_stream());
     let clause = moved(signature.generics.where_clause.to_token_stream());
     let reply = moved(ast::output(function));
     Some(quote! {

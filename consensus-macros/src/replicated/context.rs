@@ -39,7 +39,8 @@ impl<'a> Context<'a> {
         let private = relocation.apply(crate_path::private(options.krate.as_ref()));
         let state = relocation.apply(block.state);
         let generics = relocated(block.generics, &relocation);
-        let (mut replicated, mut deterministic) = (generics.clone(), generics.clone());
+        let mut replicated = generics.clone();
+        let mut deterministic = generics.clone();
         if !generics.params.is_empty() {
             // The bound must name the associated types too. With this bound, the compiler no longer
             // takes them from the implementation.
@@ -79,10 +80,7 @@ impl<'a> Context<'a> {
     /// Returns the doc attributes of an operation, or `otherwise` if it has none.
     pub(crate) fn docs(&self, operation: &Operation<'_>, otherwise: &str) -> TokenStream {
         let docs = operation.docs();
-        match docs.is_empty() {
-            true => quote!(#[doc = #otherwise]),
-            false => quote!(#(#docs)*),
-        }
+        if docs.is_empty() { quote!(#[doc = #otherwise]) } else { quote!(#(#docs)*) }
     }
 
     /// Returns the call of an operation's method with the fields of `message`.
@@ -97,7 +95,8 @@ impl<'a> Context<'a> {
     }
 
     fn call_on(&self, receiver: &TokenStream, operation: &Operation<'_>) -> TokenStream {
-        let (state, method) = (&self.state, operation.method());
+        let state = &self.state;
+        let method = operation.method();
         let fields = operation.arguments.iter().map(|argument| argument.ident);
         let cx = operation.takes_cx.then(|| quote!(cx));
         let call = quote!(<#state>::#method(#receiver, #(message.#fields,)* #cx));

@@ -18,7 +18,9 @@ pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
 fn operations(context: &Context<'_>, kind: Kind) -> TokenStream {
     let private = &context.private;
     let operations = context.block.of(kind).map(|operation| {
-        let (cfgs, name, doc) = (operation.cfgs(), &operation.name, operation.doc_text());
+        let cfgs = operation.cfgs();
+        let name = &operation.name;
+        let doc = operation.doc_text();
         let arguments = operation.arguments.iter().map(|argument| {
             let name = argument.ident.unraw().to_string();
             let kind = tokens::text(argument.written);

@@ -35,7 +35,8 @@ fn message(
     let serde = serde(context, &quote!(deny_unknown_fields));
     let (generics, _, clause) = context.generics.split_for_impl();
     let fields = arguments.iter().map(|argument| {
-        let (ident, kind) = (argument.ident, context.moved(&argument.kind));
+        let ident = argument.ident;
+        let kind = context.moved(&argument.kind);
         let doc = format!("The argument `{ident}`.");
         let is_default = quote!(#private::is_default).to_string();
         let default =
@@ -86,23 +87,27 @@ fn constructor(operation: &Operation<'_>, context: &Context<'_>) -> Option<Token
 fn enums(context: &Context<'_>, kind: Kind, response: &str) -> TokenStream {
     let Context { block, private, .. } = context;
     let (generics, types, clause) = context.generics.split_for_impl();
-    let (request, response) =
-        (context.enumeration(&role(kind).to_string()), context.enumeration(response));
+    let request = context.enumeration(&role(kind).to_string());
+    let response = context.enumeration(response);
     let requests = block.of(kind).map(|operation| {
         let Operation { message, name, .. } = operation;
-        let (cfgs, span) = (operation.cfgs(), located(message.span()));
+        let cfgs = operation.cfgs();
+        let span = located(message.span());
         quote_spanned!(span=> #(#cfgs)* #[serde(rename = #name)] #message(#message #types),)
     });
     let responses = block.of(kind).map(|operation| {
-        let (message, reply) = (&operation.message, context.moved(&operation.reply));
-        let (cfgs, span) = (operation.cfgs(), located(message.span()));
+        let message = &operation.message;
+        let reply = context.moved(&operation.reply);
+        let cfgs = operation.cfgs();
+        let span = located(message.span());
         quote_spanned!(span=> #(#cfgs)* #message(#reply),)
     });
     // A variant that uses the type parameters. It cannot be constructed.
     let marker = context
         .marker()
         .map(|marker| quote!(#[serde(skip)] __Phantom(::core::convert::Infallible, #marker),));
-    let (tagged, untagged) = (serde(context, &quote!()), serde(context, &quote!(untagged)));
+    let tagged = serde(context, &quote!());
+    let untagged = serde(context, &quote!(untagged));
     quote_spanned! {located(block.ident.span())=>
         #[doc(hidden)]
         #[derive(#private::serde::Serialize, #private::serde::Deserialize)]

@@ -18,9 +18,12 @@ pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
     let (generics, types, clause) = context.generics.split_for_impl();
     let (checked, _, checked_clause) = context.deterministic.split_for_impl();
     let declared = declared(context);
-    let (digest, replies) = (digest_method(context), replies_method(context));
+    let digest = digest_method(context);
+    let replies = replies_method(context);
     let merge = merge_checks(context);
-    let (since, bodies, defaults) = (since_checks(context), bodies(context), defaults(context));
+    let since = since_checks(context);
+    let bodies = bodies(context);
+    let defaults = defaults(context);
     quote_spanned! {located(block.ident.span())=>
         #state_machine
 
@@ -62,9 +65,10 @@ pub(super) fn declared(context: &Context<'_>) -> TokenStream {
 fn digest_method(context: &Context<'_>) -> TokenStream {
     let private = &context.private;
     // Only this implementation knows that the type parameters are deterministic.
-    let source = match context.generics.params.is_empty() {
-        true => declared(context),
-        false => quote!(<Self as #private::DeterministicParameters>),
+    let source = if context.generics.params.is_empty() {
+        declared(context)
+    } else {
+        quote!(<Self as #private::DeterministicParameters>)
     };
     quote! {
         fn state_digest(&self) -> ::core::option::Option<#private::StateDigest> {
@@ -78,8 +82,10 @@ fn replies_method(context: &Context<'_>) -> TokenStream {
     let private = &context.private;
     let (_, types, _) = context.generics.split_for_impl();
     let replies = context.block.operations.iter().map(|operation| {
-        let (cfgs, Operation { name, message, kind, .. }) = (operation.cfgs(), operation);
-        let (is_command, role) = (*kind == Kind::Command, role(*kind));
+        let cfgs = operation.cfgs();
+        let Operation { name, message, kind, .. } = operation;
+        let is_command = *kind == Kind::Command;
+        let role = role(*kind);
         quote! {
             #(#cfgs)*
             __schemas.add_reply::<<#message #types as #private::#role>::Reply>(#is_command, #name);
@@ -92,14 +98,18 @@ fn state_machine(context: &Context<'_>) -> TokenStream {
     let Context { block, private, state, .. } = context;
     let [command, reply, query, answer] =
         ["Command", "Reply", "Query", "Answer"].map(|of| context.enumeration(of));
-    let (interface, effects) = (interface::expand(context), effects(context));
+    let interface = interface::expand(context);
+    let effects = effects(context);
     let apply = dispatch(context, Kind::Command, &command, &reply);
     let respond = dispatch(context, Kind::Query, &query, &answer);
     let (generics, types, clause) = context.generics.split_for_impl();
     let declared = declared(context);
-    let (levels, since, optional) = (levels(context), since(context), optional(context));
+    let levels = levels(context);
+    let since = since(context);
+    let optional = optional(context);
     let atomic = atomic_commands(context);
-    let (transactions, batches) = (transactions::methods(context), batches(context, &command));
+    let transactions = transactions::methods(context);
+    let batches = batches(context, &command);
     quote_spanned! {located(block.ident.span())=>
         #[automatically_derived]
         impl #generics #private::StateMachine for #state #clause {
@@ -159,15 +169,18 @@ fn state_machine(context: &Context<'_>) -> TokenStream {
 
 /// Returns the options of the derive, with the names of the commands that concern effects.
 fn effects(context: &Context<'_>) -> TokenStream {
-    let (private, declared) = (&context.private, declared(context));
+    let private = &context.private;
+    let declared = declared(context);
     let names = |is_wanted: fn(&&Operation<'_>) -> bool| {
         let names = context.block.of(Kind::Command).filter(is_wanted).map(|operation| {
-            let (cfgs, name) = (operation.cfgs(), &operation.name);
+            let cfgs = operation.cfgs();
+            let name = &operation.name;
             quote!(#(#cfgs)* #name)
         });
         quote!(&[#(#names),*])
     };
-    let (commands, internal) = (names(|it| it.has_effects()), names(|it| it.internal));
+    let commands = names(|operation| operation.has_effects());
+    let internal = names(|operation| operation.internal);
     quote! {
         #private::effects::Options { commands: #commands, internal: #internal, ..#declared::EFFECTS }
     }
@@ -188,7 +201,8 @@ fn atomic_commands(context: &Context<'_>) -> Option<TokenStream> {
 fn levels(context: &Context<'_>) -> TokenStream {
     let private = &context.private;
     let arms = context.block.of(Kind::Query).filter_map(|operation| {
-        let (cfgs, name) = (operation.cfgs(), &operation.name);
+        let cfgs = operation.cfgs();
+        let name = &operation.name;
         let level = operation.read?.expand(private);
         Some(quote!(#(#cfgs)* #name => #level,))
     });
@@ -203,7 +217,8 @@ fn levels(context: &Context<'_>) -> TokenStream {
 /// Returns the `match` from a command's name to the version that adds it.
 fn since(context: &Context<'_>) -> TokenStream {
     let arms = since_of(context).map(|(operation, since)| {
-        let (cfgs, name) = (operation.cfgs(), &operation.name);
+        let cfgs = operation.cfgs();
+        let name = &operation.name;
         quote!(#(#cfgs)* #name => #since,)
     });
     quote!(match command { #(#arms)* _ => 1 })
@@ -228,7 +243,8 @@ fn since_checks(context: &Context<'_>) -> TokenStream {
         .of(Kind::Command)
         .filter_map(|operation| Some((operation, "atomic from", operation.atomic_since.as_ref()?)));
     let checks = new.chain(atomic).map(|(operation, change, since)| {
-        let (cfgs, name) = (operation.cfgs(), &operation.name);
+        let cfgs = operation.cfgs();
+        let name = &operation.name;
         let declared = declared(context);
         let message = format!(
             "the command `{name}` is {change} version {since}, but the state has an earlier \
@@ -244,8 +260,9 @@ fn since_checks(context: &Context<'_>) -> TokenStream {
 
 /// Returns code that does not compile if a mergeable state has an operation that needs a log.
 fn merge_checks(context: &Context<'_>) -> TokenStream {
-    let operations = context.block.operations.iter().filter(|_| context.generics.params.is_empty());
-    let checks = operations.filter_map(|operation| {
+    let is_generic = !context.generics.params.is_empty();
+    let operations = if is_generic { &[] } else { context.block.operations.as_slice() };
+    let checks = operations.iter().filter_map(|operation| {
         let message = match operation {
             Operation { transactional: true, .. } => {
                 "an eventual group takes no part in transactions: remove `tx`, or use a protocol \
@@ -261,7 +278,8 @@ fn merge_checks(context: &Context<'_>) -> TokenStream {
             }
             _ => return None,
         };
-        let (cfgs, declared) = (operation.cfgs(), declared(context));
+        let cfgs = operation.cfgs();
+        let declared = declared(context);
         Some(quote_spanned! {located(operation.method().span())=>
             #(#cfgs)*
             const _: () = ::core::assert!(#declared::MERGE.is_none(), #message);
@@ -273,7 +291,8 @@ fn merge_checks(context: &Context<'_>) -> TokenStream {
 /// Returns a hash of each command's body. The hash changes when the body does.
 fn bodies(context: &Context<'_>) -> TokenStream {
     let bodies = context.block.of(Kind::Command).map(|operation| {
-        let (cfgs, name) = (operation.cfgs(), &operation.name);
+        let cfgs = operation.cfgs();
+        let name = &operation.name;
         // The two kinds of context give different random numbers.
         let body = tokens::text(&operation.function.block)
             + if operation.has_effects() { "Cx<Self>" } else { "" };
@@ -289,8 +308,10 @@ fn defaults(context: &Context<'_>) -> Option<TokenStream> {
     let defaults = context.block.of(Kind::Command).flat_map(|operation| {
         let optional = operation.arguments.iter().filter(|argument| argument.default);
         optional.map(move |argument| {
-            let (cfgs, command) = (operation.cfgs(), &operation.name);
-            let (name, kind) = (argument.ident.unraw().to_string(), context.moved(&argument.kind));
+            let cfgs = operation.cfgs();
+            let command = &operation.name;
+            let name = argument.ident.unraw().to_string();
+            let kind = context.moved(&argument.kind);
             quote! {
                 #(#cfgs)*
                 defaults.push((#command, #name, #private::default_in_words::<#kind>()));
@@ -298,13 +319,14 @@ fn defaults(context: &Context<'_>) -> Option<TokenStream> {
         })
     });
     let defaults: Vec<TokenStream> = defaults.collect();
-    (!defaults.is_empty()).then(|| {
-        quote! {
-            fn defaults() -> ::std::vec::Vec<(&'static str, &'static str, ::std::string::String)> {
-                let mut defaults = ::std::vec::Vec::new();
-                #(#defaults)*
-                defaults
-            }
+    if defaults.is_empty() {
+        return None;
+    }
+    Some(quote! {
+        fn defaults() -> ::std::vec::Vec<(&'static str, &'static str, ::std::string::String)> {
+            let mut defaults = ::std::vec::Vec::new();
+            #(#defaults)*
+            defaults
         }
     })
 }
@@ -320,7 +342,8 @@ fn digest(text: &str) -> u64 {
 /// Returns the `match` from an operation's name to the arguments that may be missing.
 fn optional(context: &Context<'_>) -> TokenStream {
     let arms = context.block.operations.iter().filter_map(|operation| {
-        let (cfgs, name) = (operation.cfgs(), &operation.name);
+        let cfgs = operation.cfgs();
+        let name = &operation.name;
         let optional = operation.arguments.iter().filter(|argument| argument.default);
         let names: Vec<String> =
             optional.map(|argument| argument.ident.unraw().to_string()).collect();
@@ -336,17 +359,19 @@ fn batches(context: &Context<'_>, enumeration: &Ident) -> Option<TokenStream> {
         .of(Kind::Command)
         .filter(|operation| !operation.takes_cx || operation.has_effects());
     let arms = commands.map(|operation| {
-        let (cfgs, message) = (operation.cfgs(), &operation.message);
+        let cfgs = operation.cfgs();
+        let message = &operation.message;
         quote!(#(#cfgs)* #enumeration::#message(_) => true,)
     });
     let arms: Vec<TokenStream> = arms.collect();
-    (!arms.is_empty()).then(|| {
-        quote! {
-            fn may_batch(message: &Self::Command) -> bool {
-                match *message {
-                    #(#arms)*
-                    _ => false,
-                }
+    if arms.is_empty() {
+        return None;
+    }
+    Some(quote! {
+        fn may_batch(message: &Self::Command) -> bool {
+            match *message {
+                #(#arms)*
+                _ => false,
             }
         }
     })
@@ -358,7 +383,8 @@ fn batches(context: &Context<'_>, enumeration: &Ident) -> Option<TokenStream> {
 /// `Replicated`, which is not known here for a generic state.
 fn dispatch(context: &Context<'_>, kind: Kind, from: &Ident, to: &Ident) -> TokenStream {
     let arms = context.block.of(kind).map(|operation| {
-        let (cfgs, message) = (operation.cfgs(), &operation.message);
+        let cfgs = operation.cfgs();
+        let message = &operation.message;
         let call = context.call(operation);
         quote!(#(#cfgs)* #from::#message(message) => #to::#message(#call),)
     });

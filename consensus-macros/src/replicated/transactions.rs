@@ -15,25 +15,27 @@ pub(crate) fn methods(context: &Context<'_>) -> Option<TokenStream> {
     let private = &context.private;
     let commands = context.block.of(Kind::Command).filter(|operation| operation.transactional);
     let arms = commands.map(|operation| {
-        let (cfgs, name) = (operation.cfgs(), &operation.name);
+        let cfgs = operation.cfgs();
+        let name = &operation.name;
         (quote!(#(#cfgs)* #name => true,), refusal(operation, context))
     });
     let (names, refusals): (Vec<TokenStream>, Vec<TokenStream>) = arms.unzip();
-    (!names.is_empty()).then(|| {
-        quote! {
-            fn is_transactional(command: &str) -> bool {
-                match command {
-                    #(#names)*
-                    _ => false,
-                }
+    if names.is_empty() {
+        return None;
+    }
+    Some(quote! {
+        fn is_transactional(command: &str) -> bool {
+            match command {
+                #(#names)*
+                _ => false,
             }
+        }
 
-            fn refuses(reply: &Self::Reply) -> bool {
-                use #private::RefusesIfError as _;
-                match reply {
-                    #(#refusals)*
-                    _ => false,
-                }
+        fn refuses(reply: &Self::Reply) -> bool {
+            use #private::RefusesIfError as _;
+            match reply {
+                #(#refusals)*
+                _ => false,
             }
         }
     })
@@ -41,13 +43,16 @@ pub(crate) fn methods(context: &Context<'_>) -> Option<TokenStream> {
 
 /// Returns the match arm that decides whether a reply of a command refuses the transaction.
 fn refusal(operation: &Operation<'_>, context: &Context<'_>) -> TokenStream {
-    let (private, replies) = (&context.private, context.enumeration("Reply"));
-    let (cfgs, message) = (operation.cfgs(), &operation.message);
+    let private = &context.private;
+    let replies = context.enumeration("Reply");
+    let cfgs = operation.cfgs();
+    let message = &operation.message;
     // The compiler reports a wrong type at the type of the reply.
     let span = located(operation.reply.span());
-    let refuses = match returns_result(operation) {
-        true => quote_spanned!(span=> ::core::result::Result::is_err(reply)),
-        false => quote_spanned!(span=> #private::ReplyOfOtherType(reply).refuses()),
+    let refuses = if returns_result(operation) {
+        quote_spanned!(span=> ::core::result::Result::is_err(reply))
+    } else {
+        quote_spanned!(span=> #private::ReplyOfOtherType(reply).refuses())
     };
     quote!(#(#cfgs)* #replies::#message(reply) => #refuses,)
 }

@@ -42,9 +42,10 @@ pub(crate) fn block<'a>(item: &'a ItemImpl, errors: &mut Errors) -> Option<Block
         }
         let before = errors.count();
         if let Some(second) = marks.get(1) {
-            let message = match mark.kind == second.kind {
-                true => format!("one `#[{}]` is enough", mark.kind.noun()),
-                false => "a method is a command or a query, not both".to_owned(),
+            let message = if mark.kind == second.kind {
+                format!("one `#[{}]` is enough", mark.kind.noun())
+            } else {
+                "a method is a command or a query, not both".to_owned()
             };
             errors.at(second.attribute, message);
         }
@@ -108,7 +109,8 @@ fn header<'a>(item: &'a ItemImpl, errors: &mut Errors) -> Option<&'a Ident> {
             "`#[replicated]` goes on the block of a struct or enum: `impl Counter { .. }`",
         );
     }
-    ident.filter(|_| item.generics.lifetimes().next().is_none())
+    let has_lifetimes = item.generics.lifetimes().next().is_some();
+    if has_lifetimes { None } else { ident }
 }
 
 /// Reads a method as a command or query.
@@ -124,7 +126,9 @@ fn operation<'a>(
     let (arguments, takes_cx) = shape::arguments(function, kind, state, errors);
     let scanned = kind == Kind::Command && !mark.trusted;
     if scanned {
-        arguments.iter().for_each(|argument| types::signature(argument.written, errors));
+        for argument in &arguments {
+            types::signature(argument.written, errors);
+        }
     }
     if let ReturnType::Type(_, ty) = &function.sig.output {
         types::reply(ty, errors);

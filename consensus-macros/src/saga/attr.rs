@@ -91,7 +91,8 @@ impl Mark {
         if let Some(second) = marks.next() {
             errors.at(second, "one `#[step]` is enough");
         }
-        let (classes, after) = (Vec::new(), Vec::new());
+        let classes = Vec::new();
+        let after = Vec::new();
         let retry = Retry::default();
         let mut mark = Self { classes, name: None, after, timeout_ms: TIMEOUT_MS, retry };
         match &attribute.meta {

@@ -170,7 +170,8 @@ fn id(at: usize, private: &TokenStream) -> TokenStream {
 /// Returns the match arm that runs a step.
 fn action(saga: &Saga<'_>, at: usize, step: &Step<'_>, private: &TokenStream) -> TokenStream {
     let method = &step.function.sig.ident;
-    let (ty, place) = (saga.ty, at as u16);
+    let ty = saga.ty;
+    let place = at as u16;
     let lacking = quote!(#private::steps::Lacking::outcome);
     let (outputs, arguments) = inputs(saga, at, &step.inputs, &lacking, private);
     let returned = ast::returned(step.function);
@@ -191,7 +192,8 @@ fn action(saga: &Saga<'_>, at: usize, step: &Step<'_>, private: &TokenStream) ->
 fn undo(saga: &Saga<'_>, at: usize, step: &Step<'_>, private: &TokenStream) -> Option<TokenStream> {
     let Class::Compensatable { undo, inputs: wanted } = &step.class else { return None };
     let method = &undo.sig.ident;
-    let (ty, place) = (saga.ty, at as u16);
+    let ty = saga.ty;
+    let place = at as u16;
     let lacking = quote!(#private::steps::Lacking::undo);
     let (outputs, arguments) = inputs(saga, at, wanted, &lacking, private);
     let call = spanned_call(ty, method, &arguments);
@@ -220,18 +222,22 @@ fn inputs(
     lacking: &TokenStream,
     private: &TokenStream,
 ) -> (TokenStream, Vec<TokenStream>) {
-    let (mut outputs, mut arguments) = (TokenStream::new(), Vec::new());
+    let mut outputs = TokenStream::new();
+    let mut arguments = Vec::new();
     for input in inputs {
         let Input::Output { step, ty: written } = *input else {
             arguments.push(quote!(__cx));
             continue;
         };
         let Some(from) = saga.steps.get(step) else { continue };
-        let (name, id, kind) = (&from.name, id(step, private), output(from, private));
+        let name = &from.name;
+        let id = id(step, private);
+        let kind = output(from, private);
         let own = step == at;
-        let reading = match own {
-            true => quote!(#private::steps::own::<#kind>(&__output, #name)),
-            false => quote!(#private::steps::needed::<#kind>(__cx, #id, #name)),
+        let reading = if own {
+            quote!(#private::steps::own::<#kind>(&__output, #name))
+        } else {
+            quote!(#private::steps::needed::<#kind>(__cx, #id, #name))
         };
         let variable = format_ident!("__output_{step}");
         outputs.extend(quote! {
@@ -252,7 +258,8 @@ fn argument(variable: &Ident, written: &Type, own: bool) -> TokenStream {
     let last = located(tokens::end(written));
     let at = |span: Span| Ident::new(&variable.to_string(), span);
     if !own {
-        let (reference, variable) = (quote_spanned!(first=> &), at(last));
+        let reference = quote_spanned!(first=> &);
+        let variable = at(last);
         return quote!(#reference #variable);
     }
     let mut nothing = Group::new(Delimiter::Parenthesis, TokenStream::new());

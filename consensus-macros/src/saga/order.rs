@@ -14,7 +14,8 @@ use crate::{error::Errors, names};
 pub(crate) fn check_classes(marked: &[Marked<'_>], errors: &mut Errors) {
     let mut pivot: Option<String> = None;
     for step in marked {
-        let (method, ident) = (step.method(), &step.function.sig.ident);
+        let method = step.method();
+        let ident = &step.function.sig.ident;
         let (word, class) = match step.mark.classes.as_slice() {
             [] => {
                 let message =
@@ -113,9 +114,10 @@ fn missing_step_message(marked: &[Marked<'_>], at: usize, wanted: &str) -> Strin
     let meant = names::closest(wanted, &steps);
     let meant = meant.map(|meant| format!("; did you mean `{meant}`?")).unwrap_or_default();
     let waiting = marked.get(at).map(Marked::method).unwrap_or_default();
-    let there = match steps.is_empty() {
-        true => "it is the first".to_owned(),
-        false => format!("steps before it: {}", steps.join(", ")),
+    let there = if steps.is_empty() {
+        "it is the first".to_owned()
+    } else {
+        format!("steps before it: {}", steps.join(", "))
     };
     format!(
         "there is no step `{wanted}` before `{waiting}`{meant}   ({there})\n\
@@ -153,7 +155,9 @@ pub(crate) fn check_undo_inputs(
     for input in inputs {
         let Input::Output { step, ty, .. } = input else { continue };
         if *step != at && !reached.contains(step) {
-            let (step, undone, undo) = (name(*step), name(at), &undo.sig.ident);
+            let step = name(*step);
+            let undone = name(at);
+            let undo = &undo.sig.ident;
             let message = format!(
                 "`{undo}` takes the output of `{step}`, but the step that it undoes, `{undone}`, \
                     does not wait for `{step}`"

@@ -122,7 +122,8 @@ fn faults(entry: &Entry, errors: &mut Errors) -> Vec<Ident> {
 fn profile(entry: &Entry, errors: &mut Errors) -> Option<Ident> {
     let before = errors.count();
     let mut words = words(entry, errors).into_iter();
-    let (word, more) = (words.next()?, words.next());
+    let word = words.next()?;
+    let more = words.next();
     if !PROFILES.iter().any(|known| word.key == known) {
         errors.at(&word.key, options::unknown("profile", &word.key, &PROFILES));
     } else if let Some(more) = more {

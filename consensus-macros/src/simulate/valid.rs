@@ -46,7 +46,8 @@ pub(crate) fn test(function: ItemFn, errors: &mut Errors) -> Option<Test> {
         errors.at_with_help(&sig.ident, message, &form);
         return None;
     };
-    let (pattern, written) = (*parameter.pat, *parameter.ty);
+    let pattern = *parameter.pat;
+    let written = *parameter.ty;
     let simulation = match written {
         Type::Reference(reference) => *reference.elem,
         other => other,
