@@ -58,12 +58,12 @@ impl Arguments<'_> {
         Ok(match self {
             Self::Json(all) => all
                 .iter()
-                .map(|(name, it)| named(name.as_str(), RawValue::Json(it.get())))
+                .map(|(name, json)| named(name.as_str(), RawValue::Json(json.get())))
                 .collect(),
             Self::Text(all) => {
                 check_names(all.iter().map(|(name, _)| name.as_str()).collect())?;
                 all.iter()
-                    .map(|(name, it)| named(name.as_str(), RawValue::Text(Text(it))))
+                    .map(|(name, text)| named(name.as_str(), RawValue::Text(Text(text))))
                     .collect()
             }
         })
@@ -296,10 +296,9 @@ impl<'de> Deserializer<'de> for Argument<'de> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Reason> {
-        let read = match (
-            ((name, fields) == DURATION).then(|| self.value.duration()).flatten(),
-            self.value,
-        ) {
+        let wants_duration = (name, fields) == DURATION;
+        let duration = if wants_duration { self.value.duration() } else { None };
+        let read = match (duration, self.value) {
             (Some(duration), _) => {
                 duration.map_err(|error| error.message().to_owned()).and_then(|duration| {
                     let parts = [duration.as_secs(), duration.subsec_nanos().into()];
@@ -510,7 +509,8 @@ mod tests {
     #[test]
     fn duration_is_written_as_in_settings() {
         let wait = |ms, then: Option<u64>| {
-            let (at_most, then) = (Duration::from_millis(ms), then.map(Duration::from_secs));
+            let at_most = Duration::from_millis(ms);
+            let then = then.map(Duration::from_secs);
             Ok(Command::Wait { at_most, then })
         };
         let whole = r#"{"secs":5,"nanos":250000000}"#;

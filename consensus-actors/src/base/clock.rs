@@ -85,7 +85,8 @@ impl fmt::Debug for NodeClock {
 impl NodeClock {
     /// Creates the clock of a node that starts now.
     pub(crate) fn start(time_source: Arc<dyn TimeSource>) -> Self {
-        let (since_boot, wall) = (time_source.since_boot(), time_source.wall());
+        let since_boot = time_source.since_boot();
+        let wall = time_source.wall();
         Self { started: Instant::now(), since_boot, wall, time_source }
     }
 
@@ -158,9 +159,12 @@ impl Actor for Clock {
             return;
         }
         // This is a separate task, because an actor's own timers wait until its mailbox is empty.
-        let (clock, time, period) = (ctx.address().downgrade(), self.time.clone(), self.period);
+        let clock = ctx.address().downgrade();
+        let time = self.time.clone();
+        let period = self.period;
         runtime::spawn(async move {
-            let (mut last, mut skipped) = (time.now(), false);
+            let mut last = time.now();
+            let mut skipped = false;
             loop {
                 tokio::time::sleep(period).await;
                 let now = time.now();
@@ -196,6 +200,8 @@ impl Handler<SendTicks> for Clock {
 
     fn handle(&mut self, _: SendTicks, _: &mut Self::Context) {
         let _guard = AbortOnPanic("clock");
-        self.receivers.iter().for_each(|receiver| receiver.tick());
+        for receiver in &self.receivers {
+            receiver.tick();
+        }
     }
 }

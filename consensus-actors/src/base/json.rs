@@ -95,7 +95,7 @@ pub(crate) fn without_mark(text: &[u8]) -> Cow<'_, [u8]> {
     };
     let (pairs, []) = rest.as_chunks() else { return text.into() };
     let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-    String::from_utf16(&units).map_or(Cow::Borrowed(text), |it| it.into_bytes().into())
+    String::from_utf16(&units).map_or(Cow::Borrowed(text), |decoded| decoded.into_bytes().into())
 }
 
 /// A value in which no map has a key twice.

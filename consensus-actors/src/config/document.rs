@@ -25,7 +25,8 @@ fn entry(key: &Key) -> String {
         (None, _) if key.required => "; required by `serve`".to_owned(),
         (None, _) => String::new(),
     };
-    let (variable, value) = (key.variable(), key.kind.placeholder());
+    let variable = key.variable();
+    let value = key.kind.placeholder();
     writeln!(text, "For {scope}: `{flag} {value}`, `{variable}`{default}.").expect("a text grows");
     text
 }
@@ -42,7 +43,8 @@ fn page_lists_all_settings() {
 pub(crate) fn check_list(page: &str, name: &str, list: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(page);
     let text = fs::read_to_string(&path).expect("the page can be read");
-    let (begin, end) = (format!("<!-- {name} -->\n"), format!("<!-- end of {name} -->\n"));
+    let begin = format!("<!-- {name} -->\n");
+    let end = format!("<!-- end of {name} -->\n");
     let (before, rest) = text.split_once(&begin).expect("the list begins");
     let (_, after) = rest.split_once(&end).expect("the list ends");
     let expected = format!("{before}{begin}\n{list}\n{end}{after}");
@@ -64,7 +66,8 @@ fn example_files_of_the_page_are_valid() {
         page.split("```toml\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
     assert!(!blocks.is_empty(), "the page has an example");
     for block in blocks {
-        let (mut layers, mut problems) = (Layers::default(), Vec::new());
+        let mut layers = Layers::default();
+        let mut problems = Vec::new();
         super::file::read(&"example".into(), block, &mut layers, &mut problems);
         assert_eq!(problems, []);
         let peers = layers.peers();

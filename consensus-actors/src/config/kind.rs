@@ -91,7 +91,10 @@ fn parse_size(text: &str) -> Option<u64> {
     // The library would read `6 4MB` as 64 MB, and round `1.5` to 2 bytes.
     let is_unclear = number.trim().contains(' ')
         || number.contains('.') && matches!(unit.trim(), "" | "B" | "b");
-    parse_size::parse_size(text).ok().filter(|_| !is_unclear)
+    if is_unclear {
+        return None;
+    }
+    parse_size::parse_size(text).ok()
 }
 
 /// The value of a setting.

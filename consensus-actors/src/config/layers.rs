@@ -277,7 +277,8 @@ impl Layers {
         named()
             .filter(|given| given.origin.rank() == rank)
             .filter_map(|given| {
-                let (id, origin) = (given.name.peer?, given.origin.clone());
+                let id = given.name.peer?;
+                let origin = given.origin.clone();
                 Some((id, Sourced { value: given.value.to_string(), origin }))
             })
             .collect()

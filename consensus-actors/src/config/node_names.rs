@@ -30,7 +30,8 @@ impl NodeNames {
     pub(crate) fn find(&self, names: &[String]) -> Option<NodeId> {
         let mut ids = names.iter().filter_map(|name| {
             let id = name.strip_prefix(&self.prefix)?.strip_suffix(&self.suffix)?.parse().ok()?;
-            NodeId::new(id).filter(|_| self.of(id) == *name)
+            let node = NodeId::new(id)?;
+            (self.of(id) == *name).then_some(node)
         });
         ids.next().filter(|first| ids.all(|other| other == *first))
     }

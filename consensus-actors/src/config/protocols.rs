@@ -140,7 +140,8 @@ impl Protocol {
     /// Checks that the protocol can replicate a state on so many nodes. `trusted` is a field of the
     /// state that is marked `trust`.
     pub(crate) fn check_group(self, nodes: u64, trusted: Option<&str>) -> Result<(), String> {
-        let (name, most) = (self.name(), with_protocol!(self, P => P::VOTERS_MAX));
+        let name = self.name();
+        let most = with_protocol!(self, P => P::VOTERS_MAX);
         match trusted {
             _ if nodes > most as u64 => {
                 Err(format!("{name} has at most {most} nodes, not {nodes}"))

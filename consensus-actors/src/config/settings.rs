@@ -71,7 +71,8 @@ impl Settings {
             rules::check(&layers, Selector { group: Some(&group), ..selector })?;
         }
         let data: PathBuf = require(&layers, &DATA, selector)?.value;
-        let (peers, join) = (founders(&layers.peers())?, find(&layers, &JOIN, selector));
+        let peers = founders(&layers.peers())?;
+        let join = find(&layers, &JOIN, selector);
         let is_founder = peers.contains_key(&id);
         if is_founder && join.is_some() {
             return Err(config_error(format!(
@@ -154,7 +155,7 @@ impl Settings {
                 ));
             }
         }
-        match self.address.as_ref().and_then(|it| it.parse::<SocketAddr>().ok()) {
+        match self.address.as_ref().and_then(|text| text.parse::<SocketAddr>().ok()) {
             Some(address) if address.ip().is_unspecified() => Err(config_error(format!(
                 "peers cannot reach this node at {address}; set --advertise HOST:PORT"
             ))),
@@ -301,7 +302,8 @@ fn require<T: Typed>(
 /// Checks the founders of the cluster. Host names are resolved only when a connection is made,
 /// because a node may start before the names of others exist.
 fn founders(given: &[(u64, Sourced<String>)]) -> Result<BTreeMap<NodeId, String>> {
-    let (mut peers, mut by_address) = (BTreeMap::new(), BTreeMap::new());
+    let mut peers = BTreeMap::new();
+    let mut by_address = BTreeMap::new();
     for (number, Sourced { value: text, origin }) in given {
         let source = peers_source_name(origin);
         check_address(text, origin, "peer")?;
@@ -326,7 +328,8 @@ fn own_addresses(
     selector: Selector<'_>,
     founder_address: Option<&String>,
 ) -> Result<(Option<SocketAddr>, Option<String>)> {
-    let (listen, advertise) = (find(layers, &LISTEN, selector), find(layers, &ADVERTISE, selector));
+    let listen = find(layers, &LISTEN, selector);
+    let advertise = find(layers, &ADVERTISE, selector);
     if let Some(Sourced { value: Address(text), origin }) = &advertise {
         check_address(text, origin, "peer")?;
     }
@@ -335,16 +338,19 @@ fn own_addresses(
         Some(Sourced { value, origin: Origin::Default })
     };
     let bound = listen.clone().or_else(own).or_else(|| advertise.clone());
-    let bound = bound.map(|it| resolve(&it.value.0, &it.origin, "peer")).transpose()?;
-    let address = advertise.map(|it| it.value.0).or_else(|| founder_address.cloned());
-    Ok((bound, address.or_else(|| listen.map(|it| it.value.0))))
+    let bound =
+        bound.map(|setting| resolve(&setting.value.0, &setting.origin, "peer")).transpose()?;
+    let address = advertise.map(|setting| setting.value.0).or_else(|| founder_address.cloned());
+    Ok((bound, address.or_else(|| listen.map(|setting| setting.value.0))))
 }
 
 fn addresses(given: Option<Sourced<Addresses>>) -> Result<Vec<String>> {
     let Some(Sourced { value: Addresses(addresses), origin }) = given else {
         return Ok(Vec::new());
     };
-    addresses.iter().try_for_each(|text| check_address(text, &origin, "peer"))?;
+    for text in &addresses {
+        check_address(text, &origin, "peer")?;
+    }
     Ok(addresses)
 }
 
@@ -377,7 +383,7 @@ fn check_loopback(what: &str, address: Option<SocketAddr>) -> Result {
 fn has_joined(data: &DiskPath) -> bool {
     let identity = data.join("identity.json").read().unwrap_or_default();
     serde_json::from_slice::<serde_json::Value>(&identity)
-        .is_ok_and(|it| it["founders"].as_object().is_none_or(serde_json::Map::is_empty))
+        .is_ok_and(|stored| stored["founders"].as_object().is_none_or(serde_json::Map::is_empty))
 }
 
 fn peers_source(layers: &Layers) -> String {

@@ -55,8 +55,11 @@ impl Sources {
         variables: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Layers, Vec<Error>> {
         let config_file = self.config_file();
-        let (mut layers, mut problems) = (Layers::default(), Vec::new());
-        self.flags.iter().for_each(|flag| flag.add_to(&mut layers, &mut problems));
+        let mut layers = Layers::default();
+        let mut problems = Vec::new();
+        for flag in &self.flags {
+            flag.add_to(&mut layers, &mut problems);
+        }
         environment::read(variables, &mut layers, &mut problems);
         match config_file.read() {
             Ok(Some(text)) => {

@@ -381,7 +381,8 @@ fn choice<T: Choice>(value: &Value) -> Result<(), String> {
     if known().any(|known| known == name) {
         return Ok(());
     }
-    let (what, meant) = (T::NOUN, did_you_mean(name, known()));
+    let what = T::NOUN;
+    let meant = did_you_mean(name, known());
     Err(format!("there is no {what} {name:?}{meant}; there are {}", listed(known())))
 }
 
@@ -438,9 +439,9 @@ fn proposals_bytes(value: &Value) -> Result<(), String> {
 
 fn key_lifetime(value: &Value) -> Result<(), String> {
     match value {
-        Value::Duration(it)
-            if (1..=365 * 86_400).contains(&it.as_secs())
-                && it.subsec_nanos().is_multiple_of(1_000_000) =>
+        Value::Duration(duration)
+            if (1..=365 * 86_400).contains(&duration.as_secs())
+                && duration.subsec_nanos().is_multiple_of(1_000_000) =>
         {
             Ok(())
         }
@@ -477,7 +478,8 @@ fn segment(value: &Value) -> Result<(), String> {
     let Value::Size(bytes) = value else { return Ok(()) };
     let bytes = usize::try_from(*bytes).map_err(|error| error.to_string())?;
     if bytes < SEGMENT_BYTES_MIN {
-        let (record, segment) = (Size(FRAME_BYTES_MAX as u64), Size(SEGMENT_BYTES_MIN as u64));
+        let record = Size(FRAME_BYTES_MAX as u64);
+        let segment = Size(SEGMENT_BYTES_MIN as u64);
         return Err(format!(
             "a segment must have room for the longest record, which can take {}; set {} or more",
             record.into_value(),

@@ -57,7 +57,8 @@ pub(super) fn find_changes(locked: &Section, program: &Program) -> Vec<Change> {
     let mut changes: Vec<Change> = comparison.check_version().into_iter().collect();
     let keys: SortedSet<&Key> = comparison.former.keys().chain(program.lines.keys()).collect();
     for key in keys {
-        let (old, new) = (comparison.former.get(key), program.lines.get(key));
+        let old = comparison.former.get(key);
+        let new = program.lines.get(key);
         if old == new || comparison.is_part_of_larger_change(key) {
             continue;
         }
@@ -133,7 +134,8 @@ impl<'a> Comparison<'a> {
     }
 
     fn check_version(&self) -> Option<Change> {
-        let (old, new) = (self.locked.version, self.program.version);
+        let old = self.locked.version;
+        let new = self.program.version;
         let (verdict, why) = match new.cmp(&old) {
             std::cmp::Ordering::Equal => return None,
             std::cmp::Ordering::Greater => {
@@ -249,11 +251,10 @@ impl<'a> Comparison<'a> {
             return (Safe, "the `upcast` function reads states without it".to_owned());
         }
         if !new.ends_with(OPTIONAL) {
-            let upcast = match self.in_commands.contains(of) {
-                true => String::new(),
-                false => format!(
-                    ", or read earlier states with `#[replica(version = {next}, upcast = ..)]`"
-                ),
+            let upcast = if self.in_commands.contains(of) {
+                String::new()
+            } else {
+                format!(", or read earlier states with `#[replica(version = {next}, upcast = ..)]`")
             };
             let why = format!("stored data does not have it: mark it `#[serde(default)]`{upcast}");
             return (Unsafe, why);
@@ -363,17 +364,18 @@ impl<'a> Comparison<'a> {
 
     /// Judges an argument or a field that still exists but has another format.
     fn judge_format(&self, key: &Key, old: &str, new: &str) -> (Verdict, String) {
-        let (plain_old, plain_new) =
-            (old.strip_suffix(OPTIONAL).unwrap_or(old), new.strip_suffix(OPTIONAL).unwrap_or(new));
+        let plain_old = old.strip_suffix(OPTIONAL).unwrap_or(old);
+        let plain_new = new.strip_suffix(OPTIONAL).unwrap_or(new);
         let is_argument = matches!(key, Key::Argument(..));
         if plain_old != plain_new {
-            return match is_wider(plain_old, plain_new) {
-                true => (
+            return if is_wider(plain_old, plain_new) {
+                (
                     SafeIf,
                     "larger numbers than before are used only after all nodes run the new release"
                         .to_owned(),
-                ),
-                false => self.judge_type(key),
+                )
+            } else {
+                self.judge_type(key)
             };
         }
         match (new.ends_with(OPTIONAL), is_argument) {
@@ -448,7 +450,9 @@ impl<'a> Comparison<'a> {
             _ => None,
         });
         let mut alike = commands.filter(|name| arguments(&self.program.lines, name) == wanted);
-        alike.next().filter(|_| alike.next().is_none())
+        let first = alike.next()?;
+        let is_unique = alike.next().is_none();
+        is_unique.then_some(first)
     }
 }
 

@@ -98,7 +98,8 @@ fn read_line(line: &str, section: &mut Section) -> Option<()> {
     let (versions, line) = line.split_once(' ')?;
     let (key, text) =
         line.trim_start().split_once(" = ").unwrap_or_else(|| (line.trim_start(), ""));
-    let (key, text) = (key.parse().ok()?, text.to_owned());
+    let key = key.parse().ok()?;
+    let text = text.to_owned();
     match versions.split_once("..") {
         Some((since, until)) => {
             let place = (key, since.parse().ok()?, until.parse().ok()?);

@@ -43,7 +43,9 @@ impl Format {
                 value.learn(*other_value);
             }
             (Self::Tuple(these), Self::Tuple(others)) if these.len() == others.len() => {
-                these.iter_mut().zip(others).for_each(|(this, other)| this.learn(other));
+                for (this, other) in these.iter_mut().zip(others) {
+                    this.learn(other);
+                }
             }
             (this, other) if *this == other => {}
             // A type that asks for different formats cannot be traced.
@@ -103,7 +105,9 @@ impl Id {
 
 impl fmt::Display for Id {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some((_, name)) = self.name.split_once(" for ").filter(|_| self.is_tag()) {
+        if let Some((_, name)) = self.name.split_once(" for ")
+            && self.is_tag()
+        {
             // serde calls the tag of `Shape`
             // `<impl Deserialize for kv::Shape>::deserialize::__Field`.
             let name = name.split(['<', '>']).next().unwrap_or_default();

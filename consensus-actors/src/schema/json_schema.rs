@@ -66,9 +66,9 @@ impl Schemas {
                 json!({ "type": "object", "additionalProperties": self.schema(of) })
             }
             Format::Tuple(all) => {
-                let (items, n): (Vec<_>, _) =
-                    (all.iter().map(|of| self.schema(of)).collect(), all.len());
-                json!({ "type": "array", "prefixItems": items, "minItems": n, "maxItems": n })
+                let items: Vec<_> = all.iter().map(|of| self.schema(of)).collect();
+                let count = all.len();
+                json!({ "type": "array", "prefixItems": items, "minItems": count, "maxItems": count })
             }
             Format::Type(id) => {
                 json!({ "$ref": format!("#/components/schemas/{}", self.name(*id)) })
@@ -97,7 +97,8 @@ impl Schemas {
         if let Some(name) = self.names.get(&id) {
             return name.clone();
         }
-        let plain = id.to_string().replace(|it: char| !it.is_ascii_alphanumeric(), "");
+        let plain =
+            id.to_string().replace(|character: char| !character.is_ascii_alphanumeric(), "");
         let suffix = if self.traces.is_human_readable { "Input" } else { "Output" };
         let numbers =
             std::iter::once(String::new()).chain((2_u64..).map(|number| number.to_string()));
@@ -115,10 +116,11 @@ impl Schemas {
         if let Some(format) = self.traces.aliases.get(&id).cloned() {
             return self.schema(&format);
         }
-        if let Some(variants) = self.traces.enums.get(&id).map(|it| it.formats.clone()) {
+        if let Some(variants) = self.traces.enums.get(&id).map(|traced| traced.formats.clone()) {
             return self.define_enum(id, variants);
         }
-        let (mut properties, mut required) = (Map::new(), Vec::new());
+        let mut properties = Map::new();
+        let mut required = Vec::new();
         for (name, format, is_optional) in self.traces.fields(id) {
             properties.insert(name.to_owned(), self.schema(&format));
             required.extend((!is_optional).then_some(name));
@@ -127,7 +129,8 @@ impl Schemas {
     }
 
     fn define_enum(&mut self, id: Id, variants: SortedMap<&str, Format>) -> Value {
-        let (mut names, mut forms) = (Vec::new(), Vec::new());
+        let mut names = Vec::new();
+        let mut forms = Vec::new();
         for (name, format) in variants {
             if id.is_tag() || self.traces.unit_variants.contains(&(id.name, name)) {
                 names.push(name);
@@ -138,7 +141,9 @@ impl Schemas {
                 );
             }
         }
-        forms.extend((!names.is_empty()).then(|| json!({ "type": "string", "enum": names })));
+        if !names.is_empty() {
+            forms.push(json!({ "type": "string", "enum": names }));
+        }
         match &forms[..] {
             [] => json!({}),
             [only] => only.clone(),

@@ -96,7 +96,9 @@ impl<'a> StructFields<'a> {
             fields.listed = listed.to_vec();
         }
         let (names, is_probe) = traces.choose_fields(id);
-        let (facts_before, outer, mut last) = (traces.facts_learnt, traces.tag.take(), None);
+        let facts_before = traces.facts_learnt;
+        let outer = traces.tag.take();
+        let mut last = None;
         traces.stack.push(id);
         let names = names.into_iter();
         let built = visit(StructFields { traces: &mut *traces, id, names, last: &mut last });

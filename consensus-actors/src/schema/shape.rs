@@ -146,9 +146,10 @@ impl Shape {
             self.lines.insert(Key::Events, text);
         }
         for (name, limit) in [("retain", options.events), ("outbox", options.outbox)] {
-            self.lines.extend(limit.map(|it| {
-                (Key::Option(name.to_owned()), format!("{} items, {} bytes", it.items, it.bytes))
-            }));
+            if let Some(limit) = limit {
+                let text = format!("{} items, {} bytes", limit.items, limit.bytes);
+                self.lines.insert(Key::Option(name.to_owned()), text);
+            }
         }
         let flags = options.internal.iter().map(|name| format!("internal {}", escape(name)));
         let flags = flags.chain(options.is_deletable.then(|| "delete".to_owned()));
@@ -178,7 +179,8 @@ impl Shape {
                 }
             }
             if let Some(fields) = self.traces.structs.get(&id) {
-                let (has_flattened, is_empty) = (fields.has_flattened, fields.listed.is_empty());
+                let has_flattened = fields.has_flattened;
+                let is_empty = fields.listed.is_empty();
                 if has_flattened || (is_empty && id.variant.is_none()) {
                     let text = if has_flattened { UNTRACED } else { "nothing" };
                     self.lines.insert(Key::Type(label.clone()), text.to_owned());
@@ -194,7 +196,9 @@ impl Shape {
 
     /// Returns a format as text, and gives labels to the types in it.
     fn text(&mut self, format: &Format) -> String {
-        format.types().into_iter().for_each(|id| self.label(id));
+        for id in format.types() {
+            self.label(id);
+        }
         format.text(&self.labels)
     }
 
@@ -330,7 +334,8 @@ fn name_new_types(lines: &Lines, locked: &Lines, names: &mut SortedMap<String, S
 
 /// Returns the text of a line with other names of types.
 fn replace_type_names(text: &str, names: &SortedMap<String, String>) -> String {
-    let (mut replaced, mut rest) = (String::new(), text);
+    let mut replaced = String::new();
+    let mut rest = text;
     for label in type_names_in(text) {
         if let Some((before, after)) = rest.split_once(label) {
             replaced = replaced + before + names.get(label).map_or(label, String::as_str);

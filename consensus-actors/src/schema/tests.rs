@@ -397,8 +397,9 @@ fn each_change_is_judged() {
     for (version, form, new, gone, verdict, words) in cases {
         let text = OLD.replacen(gone, "", 1) + new;
         let changes = changes::find_changes(&locked(1), &program(version, form, &text));
-        let found =
-            changes.iter().any(|it| it.verdict == verdict && it.to_string().contains(words));
+        let found = changes
+            .iter()
+            .any(|change| change.verdict == verdict && change.to_string().contains(words));
         assert!(found, "{new} {gone} {version}: {changes:#?}");
         assert!(!gone.is_empty() || verdict == Verdict::Unsafe || changes[0].verdict >= verdict);
     }

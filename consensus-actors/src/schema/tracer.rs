@@ -198,8 +198,10 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
-        let (traces, name) = (self.traces, type_name::<V::Value>());
-        let (facts_before, mut contents) = (traces.facts_learnt, Format::Unknown);
+        let traces = self.traces;
+        let name = type_name::<V::Value>();
+        let facts_before = traces.facts_learnt;
+        let mut contents = Format::Unknown;
         let built = if traces.is_left_empty(name) {
             visitor.visit_none()
         } else {
@@ -236,11 +238,14 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
-        let (traces, name) = (self.traces, type_name::<V::Value>());
-        let (facts_before, mut formats) = (traces.facts_learnt, Vec::new());
-        let left = match traces.is_left_empty(name) {
-            true => 0,
-            false => choose_sample(&[1, 2, 0, 3], traces.count_attempt()),
+        let traces = self.traces;
+        let name = type_name::<V::Value>();
+        let facts_before = traces.facts_learnt;
+        let mut formats = Vec::new();
+        let left = if traces.is_left_empty(name) {
+            0
+        } else {
+            choose_sample(&[1, 2, 0, 3], traces.count_attempt())
         };
         let built =
             visitor.visit_seq(Elements { traces: &mut *traces, left, formats: &mut formats });
@@ -255,7 +260,8 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
         left: usize,
         visitor: V,
     ) -> Result<V::Value, Refusal> {
-        let (traces, mut formats) = (self.traces, Vec::new());
+        let traces = self.traces;
+        let mut formats = Vec::new();
         let built =
             visitor.visit_seq(Elements { traces: &mut *traces, left, formats: &mut formats });
         formats.resize(left, Format::Unknown);
@@ -273,13 +279,16 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
-        let (traces, name) = (self.traces, type_name::<V::Value>());
+        let traces = self.traces;
+        let name = type_name::<V::Value>();
         let id = Id { name, variant: None };
         if traces.structs.contains_key(&id) {
             return StructFields::visit(traces, id, &[], |access| visitor.visit_map(access));
         }
-        let (facts_before, is_left) = (traces.facts_learnt, !traces.is_left_empty(name));
-        let (mut formats, mut names_field) = ((Format::Unknown, Format::Unknown), false);
+        let facts_before = traces.facts_learnt;
+        let is_left = !traces.is_left_empty(name);
+        let mut formats = (Format::Unknown, Format::Unknown);
+        let mut names_field = false;
         let built = visitor.visit_map(Entries {
             traces: &mut *traces,
             is_left,
@@ -319,7 +328,8 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
     ) -> Result<V::Value, Refusal> {
         let traces = self.traces;
         let id = Id { name: type_name::<V::Value>(), variant: None };
-        let (facts_before, is_within_itself) = (traces.facts_learnt, traces.stack.contains(&id));
+        let facts_before = traces.facts_learnt;
+        let is_within_itself = traces.stack.contains(&id);
         let known = traces.enums.entry(id).or_insert_with(|| Variants::new(variants));
         // An enum without variants has no values.
         let name = known.choose_variant(is_within_itself).ok_or(Refusal::RefusesAll)?;

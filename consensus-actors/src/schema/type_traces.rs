@@ -125,7 +125,9 @@ impl TypeTraces {
     pub(super) fn begin_pass(&mut self, is_probing: bool) {
         self.is_probing = is_probing;
         self.left_empty.clear();
-        self.enums.values_mut().for_each(|variants| variants.untried = variants.listed.to_vec());
+        for variants in self.enums.values_mut() {
+            variants.untried = variants.listed.to_vec();
+        }
     }
 
     /// Returns the fields of a struct, and whether they may be missing.
@@ -267,7 +269,8 @@ impl TypeTraces {
     /// Chooses the fields that a struct is given. Also tells whether this is a test of which fields
     /// it needs.
     pub(super) fn choose_fields(&mut self, id: Id) -> (Vec<&'static str>, bool) {
-        let (is_probing, root_number) = (self.is_probing, self.root_number);
+        let is_probing = self.is_probing;
+        let root_number = self.root_number;
         let fields = self.structs.entry(id).or_default();
         if is_probing && !fields.is_probed {
             return (fields.needed.clone(), true);

@@ -57,7 +57,9 @@ static DRAFTS: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
 /// Removes unfinished files, and ends the process.
 pub(crate) fn exit_without_drafts(code: i32) -> ! {
     let drafts = lock(&DRAFTS);
-    drafts.iter().for_each(|draft| drop(fs::remove_file(draft)));
+    for draft in drafts.iter() {
+        let _ = fs::remove_file(draft);
+    }
     std::process::exit(code)
 }
 

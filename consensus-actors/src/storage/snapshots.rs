@@ -287,13 +287,16 @@ impl Handler<Open> for Archive {
         }
         let covered = cut.as_ref().map(|cut| cut.index).unwrap_or_default();
         let manifests: Vec<_> =
-            store.manifests().filter(|it| it.cut.index >= covered).cloned().collect();
+            store.manifests().filter(|manifest| manifest.cut.index >= covered).cloned().collect();
         let dir = SnapshotDir { state, name: Arc::clone(&name), store, keep, reports, listener };
         dir.publish_list();
         self.groups.insert(group, dir);
-        let (disks, archive) = (Arc::clone(&self.disks), actix::AsyncContext::address(ctx));
+        let disks = Arc::clone(&self.disks);
+        let archive = actix::AsyncContext::address(ctx);
         (self.workers)(Box::new(move || {
-            let (mut intact, mut damaged, mut restored) = (Vec::new(), Vec::new(), None);
+            let mut intact = Vec::new();
+            let mut damaged = Vec::new();
+            let mut restored = None;
             let mut unreadable = None;
             for manifest in manifests {
                 let is_log_start = cut.as_ref() == Some(&manifest.cut);
@@ -355,7 +358,9 @@ impl Handler<Verified> for Archive {
     fn handle(&mut self, verified: Verified, _: &mut Self::Context) {
         let _guard = AbortOnPanic("archive");
         let Some(dir) = self.groups.get_mut(&verified.group) else { return };
-        verified.damaged.into_iter().for_each(|id| dir.store.forget(id));
+        for id in verified.damaged {
+            dir.store.forget(id);
+        }
         if verified.is_lost {
             dir.reports.report(Report::Lost);
         }
@@ -405,7 +410,8 @@ impl Handler<Save> for Archive {
         if !self.groups.contains_key(&save.group) {
             return;
         }
-        let (disks, archive) = (Arc::clone(&self.disks), actix::AsyncContext::address(ctx));
+        let disks = Arc::clone(&self.disks);
+        let archive = actix::AsyncContext::address(ctx);
         (self.workers)(Box::new(move || {
             let Save { group, save, done } = save;
             let write = move || -> Result<Manifest, String> {
@@ -426,7 +432,8 @@ impl Handler<Written> for Archive {
         match written {
             Ok(manifest) => {
                 let saved = Saved::from(&manifest);
-                let (name, bytes) = (&dir.name, manifest.length);
+                let name = &dir.name;
+                let bytes = manifest.length;
                 tracing::info!(group = %name, index = saved.id.index.0, bytes, "snapshot taken");
                 dir.store.add(manifest);
                 dir.publish_list();
@@ -452,9 +459,11 @@ impl Handler<Restore> for Archive {
         let _guard = AbortOnPanic("archive");
         let Restore { group, snapshot, on_restored } = order;
         let Some(dir) = self.groups.get(&group) else { return };
-        let manifest = dir.store.manifests().find(|it| it.id() == snapshot).cloned();
-        let (disks, name) = (Arc::clone(&self.disks), Arc::clone(&dir.name));
-        let (reports, state) = (Arc::clone(&dir.reports), dir.state);
+        let manifest = dir.store.manifests().find(|manifest| manifest.id() == snapshot).cloned();
+        let disks = Arc::clone(&self.disks);
+        let name = Arc::clone(&dir.name);
+        let reports = Arc::clone(&dir.reports);
+        let state = dir.state;
         (self.workers)(Box::new(move || {
             let read = || {
                 let manifest = manifest.ok_or_else(|| io::Error::other("it is gone"))?;

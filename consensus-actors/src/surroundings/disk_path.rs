@@ -37,7 +37,10 @@ impl DiskPath {
 
     /// Returns the bytes in use and those that are left, if this is a file system of this machine.
     pub(crate) fn used_and_free(&self) -> Option<(u64, u64)> {
-        let space = self.is_local().then(|| rustix::fs::statvfs(self.path()))?.ok()?;
+        if !self.is_local() {
+            return None;
+        }
+        let space = rustix::fs::statvfs(self.path()).ok()?;
         let used_blocks = space.f_blocks.saturating_sub(space.f_bfree);
         Some((used_blocks * space.f_frsize, space.f_bavail * space.f_frsize))
     }

@@ -35,7 +35,8 @@ impl Memory {
     }
 
     fn read_below(root: &Path) -> Self {
-        let (status, machine) = (text(root, "proc/self/status"), text(root, "proc/meminfo"));
+        let status = text(root, "proc/self/status");
+        let machine = text(root, "proc/meminfo");
         let own = |name| field(&status, name).unwrap_or(0) << 10;
         let left = |resource, name| {
             getrlimit(resource).current.map(|limit| limit.saturating_sub(own(name) + WORKER_BYTES))
@@ -44,7 +45,10 @@ impl Memory {
             left(Resource::As, "VmSize:"),
             left(Resource::Data, "VmData:"),
             field(&machine, "MemAvailable:").map(|kibibytes| kibibytes << 10),
-            text(root, "proc/self/cgroup").lines().filter_map(|it| free_in_cgroup(root, it)).min(),
+            text(root, "proc/self/cgroup")
+                .lines()
+                .filter_map(|line| free_in_cgroup(root, line))
+                .min(),
         ];
         let free = free.into_iter().flatten().min().unwrap_or(u64::MAX);
         Self { used: own("RssAnon:") + own("VmSwap:"), free }
@@ -63,9 +67,10 @@ impl Memory {
 
     /// Returns the length of the longest encoding of a state that may be decoded at once.
     pub(crate) fn encoded_bytes_max(self) -> u64 {
-        match self.has_room_for_copy() {
-            true => u64::MAX,
-            false => (self.free / EXPANSION).max(ENCODED_BYTES_MIN),
+        if self.has_room_for_copy() {
+            u64::MAX
+        } else {
+            (self.free / EXPANSION).max(ENCODED_BYTES_MIN)
         }
     }
 
@@ -84,7 +89,7 @@ fn free_in_cgroup(root: &Path, line: &str) -> Option<u64> {
     let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
     let (limits, usage, prefix): (&[&str], _, _) = match controllers {
         "" => (&["memory.max", "memory.high"], "memory.current", ""),
-        _ if controllers.split(',').any(|it| it == "memory") => {
+        _ if controllers.split(',').any(|controller| controller == "memory") => {
             (&["memory.limit_in_bytes"], "memory.usage_in_bytes", "total_")
         }
         _ => return None,
@@ -93,7 +98,8 @@ fn free_in_cgroup(root: &Path, line: &str) -> Option<u64> {
         let directory = root.join("sys/fs/cgroup").join(controllers).join(group);
         let number = |name: &str| text(&directory, name).trim().parse::<u64>().ok();
         // Version 1 writes "no limit" as a number near 2^63.
-        let limit = limits.iter().filter_map(|it| number(it)).min().filter(|it| *it < 1 << 62)?;
+        let lowest = limits.iter().filter_map(|name| number(name)).min();
+        let limit = lowest.filter(|bytes| *bytes < 1 << 62)?;
         // The kernel frees cached files before it ends a process.
         let stat = text(&directory, "memory.stat");
         let cached = |list| field(&stat, &format!("{prefix}{list}_file")).unwrap_or(0);
@@ -126,7 +132,9 @@ mod tests {
         };
         write("proc/self/cgroup", cgroup);
         write("proc/meminfo", "MemTotal:  9 kB\nMemAvailable:   4 kB\n");
-        files.iter().for_each(|(name, content)| write(&format!("sys/fs/cgroup/{name}"), content));
+        for (name, content) in files {
+            write(&format!("sys/fs/cgroup/{name}"), content);
+        }
         Memory::read_below(root.path()).free
     }
 

@@ -49,7 +49,9 @@ impl dyn Platform {
         job: F,
     ) -> impl Future<Output = T> + use<T, F> {
         let (sender, result) = tokio::sync::oneshot::channel();
-        self.run_blocking(Box::new(|| drop(sender.send(job()))));
+        self.run_blocking(Box::new(|| {
+            let _ = sender.send(job());
+        }));
         async { result.await.expect("a panic of a worker ends the process") }
     }
 

@@ -52,7 +52,9 @@ impl Thread {
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
         let (sender, result) = mpsc::sync_channel(1);
-        self.0.run_and_wait(Box::new(move || drop(sender.send(job()))));
+        self.0.run_and_wait(Box::new(move || {
+            let _ = sender.send(job());
+        }));
         result.try_recv().ok()
     }
 

@@ -37,7 +37,9 @@ fn pool_of(size: usize) -> Workers {
             pool.threads += 1;
             let shared = Arc::clone(&shared);
             run_on_new_thread(Box::new(move || {
-                std::iter::from_fn(|| next_job(&shared)).for_each(|job| job())
+                while let Some(job) = next_job(&shared) {
+                    job();
+                }
             }));
         }
     })
@@ -73,10 +75,14 @@ pub(super) fn run_on_new_thread(job: Job) {
         });
         spawned.map(|_| sender)
     };
-    let spawned = with_state_stack(spawn).map(|sender| drop(sender.send(job)));
-    if let Err(error) = spawned {
-        tracing::error!(%error, "cannot start a thread for a snapshot");
-        std::process::abort();
+    match with_state_stack(spawn) {
+        Ok(sender) => {
+            let _ = sender.send(job);
+        }
+        Err(error) => {
+            tracing::error!(%error, "cannot start a thread for a snapshot");
+            std::process::abort();
+        }
     }
 }
 
@@ -89,11 +95,13 @@ mod tests {
     #[test]
     fn a_pool_runs_all_jobs_on_few_threads() {
         // Goal: 100 jobs wait at once. All of them run, on at most two threads.
-        let (workers, gate, (sender, threads)) =
-            (pool_of(2), Arc::new(RwLock::new(())), mpsc::channel());
+        let workers = pool_of(2);
+        let gate = Arc::new(RwLock::new(()));
+        let (sender, threads) = mpsc::channel();
         let closed = gate.write().unwrap();
         for _ in 0..100 {
-            let (gate, sender) = (Arc::clone(&gate), sender.clone());
+            let gate = Arc::clone(&gate);
+            let sender = sender.clone();
             workers(Box::new(move || {
                 drop(gate.read());
                 sender.send(format!("{:?}", thread::current().id())).unwrap();

@@ -63,7 +63,7 @@ impl Durations {
     }
 
     pub(crate) fn read(&self) -> [u64; 2] {
-        self.0.each_ref().map(|it| it.load(Relaxed))
+        self.0.each_ref().map(|counter| counter.load(Relaxed))
     }
 }
 
@@ -86,17 +86,22 @@ impl Metrics {
     }
 
     fn handles(&self) -> impl Iterator<Item = PrometheusHandle> {
-        self.recorder.iter().map(|it| it.handle()).chain(APPLICATION.get().cloned().flatten())
+        self.recorder
+            .iter()
+            .map(|recorder| recorder.handle())
+            .chain(APPLICATION.get().cloned().flatten())
     }
 
     pub(crate) fn render(&self) -> String {
-        self.handles().map(|it| it.render()).collect()
+        self.handles().map(|handle| handle.render()).collect()
     }
 
     pub(crate) async fn run_upkeep(self) {
         loop {
             tokio::time::sleep(UPKEEP_EVERY).await;
-            self.handles().for_each(|it| it.run_upkeep());
+            for handle in self.handles() {
+                handle.run_upkeep();
+            }
         }
     }
 
@@ -178,7 +183,8 @@ impl GroupMetrics {
 
     pub(crate) fn on_rerouted(&mut self, leads: bool) {
         self.totals.elections.fetch_add((leads && !self.leads).into(), Relaxed);
-        (self.timed, self.leads) = (None, leads);
+        self.timed = None;
+        self.leads = leads;
     }
 
     pub(crate) fn on_answer(&mut self, now: Time, ticket: Ticket, is_applied: bool) {

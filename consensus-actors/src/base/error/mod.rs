@@ -36,7 +36,8 @@ pub struct Error {
 impl Error {
     /// Creates an error with the outcome that the command was not applied.
     pub(crate) fn new(code: Code, message: impl Into<String>) -> Self {
-        let (outcome, message) = (Outcome::NotApplied, message.into());
+        let outcome = Outcome::NotApplied;
+        let message = message.into();
         Self { code, outcome, message, refusal: None }
     }
 

@@ -33,9 +33,10 @@ impl Error {
         let (code, mut reason) = Self::describe_rejection(rejection);
         // The usual texts go on to say that the command has changed the state.
         if matches!(rejection, Rejection::Panicked | Rejection::ReplyTooLarge) {
-            reason = match rejection == Rejection::Panicked {
-                true => "it panicked, or its reply cannot be decoded; see the log of a node".into(),
-                false => "the replies are too large; let the calls return less".into(),
+            reason = if rejection == Rejection::Panicked {
+                "it panicked, or its reply cannot be decoded; see the log of a node".into()
+            } else {
+                "the replies are too large; let the calls return less".into()
             };
         }
         let message =

@@ -35,7 +35,8 @@ impl Limits {
                          set_config('idle_in_transaction_session_timeout', $2, true), \
                          CASE WHEN current_setting('synchronous_commit') = 'off' \
                          THEN set_config('synchronous_commit', 'on', true) END";
-        let (lock_timeout, idle) = (millis(self.lock_timeout), millis(self.idle));
+        let lock_timeout = millis(self.lock_timeout);
+        let idle = millis(self.idle);
         let values = [(&lock_timeout as _, Type::TEXT), (&idle as _, Type::TEXT)];
         transaction.query_typed_one(statement, &values).await?;
         Ok(())

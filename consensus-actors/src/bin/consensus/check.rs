@@ -70,7 +70,10 @@ fn check_history(options: &Check, history: &History) -> Result<Report, LevelErro
         };
         match verdict {
             Verdict::Linearizable => {}
-            Verdict::Unknown => (report.verdict, report.key) = ("unknown", Some(key.clone())),
+            Verdict::Unknown => {
+                report.verdict = "unknown";
+                report.key = Some(key.clone());
+            }
             Verdict::NotLinearizable { window } => {
                 let shown = |positions: &[usize]| {
                     let described = |position: &usize| describe(part, *position, lines);
@@ -79,7 +82,8 @@ fn check_history(options: &Check, history: &History) -> Result<Report, LevelErro
                 report.window = shown(&window.operations);
                 report.context = shown(&window.context);
                 report.minimal = window.minimal;
-                (report.verdict, report.key) = ("not linearizable", Some(key.clone()));
+                report.verdict = "not linearizable";
+                report.key = Some(key.clone());
                 return Ok(report);
             }
         }
@@ -114,8 +118,10 @@ fn describe(part: &KeyHistory, position: usize, lines: &[usize]) -> Option<Strin
         let line = usize::try_from(at).ok().and_then(|at| lines.get(at));
         line.map_or_else(|| "?".to_owned(), ToString::to_string)
     };
-    let (operation, shown) = (part.operations.get(position)?, part.shown.get(position)?);
-    let (process, invoked) = (operation.process, line(operation.invoked));
+    let operation = part.operations.get(position)?;
+    let shown = part.shown.get(position)?;
+    let process = operation.process;
+    let invoked = line(operation.invoked);
     Some(match &operation.returned {
         Some((ended, value)) if operation.call == Call::Read => {
             let value = as_json(value);
@@ -164,10 +170,14 @@ impl Report {
             }
             (None, _) => {}
         }
-        self.window.iter().for_each(|line| say(format_args!("    {line}")));
+        for line in &self.window {
+            say(format_args!("    {line}"));
+        }
         if !self.context.is_empty() {
             say("  related operations");
-            self.context.iter().for_each(|line| say(format_args!("    {line}")));
+            for line in &self.context {
+                say(format_args!("    {line}"));
+            }
         }
     }
 }

@@ -113,7 +113,8 @@ struct MutantResult {
 impl MutantRun<'_> {
     fn test(&self, bug: Bug, progress: &mut Progress) -> Result<MutantResult> {
         let calm = self.builder.clone().bug(bug).invariants(false).faults(Profile::Calm.faults());
-        let (mut calm_passed, mut calm_failure) = (0, None);
+        let mut calm_passed = 0;
+        let mut calm_failure = None;
         self.run_seeds(&sim::plan(calm)?, 0..CALM_SEEDS, |seed, failure| {
             match failure {
                 None => calm_passed += 1,
@@ -142,7 +143,8 @@ impl MutantRun<'_> {
         seeds: Range<u64>,
         mut take: impl FnMut(u64, Option<Failure>) -> ControlFlow<()>,
     ) -> Result {
-        let (mut ended, protocol) = (Ok(()), sim::protocol(self.options));
+        let mut ended = Ok(());
+        let protocol = sim::protocol(self.options);
         let run = |seed| {
             let report = sim::run(protocol, &sim::plan_of_seed(self.options, plan, seed)?);
             report.map(|report| report.failure)
@@ -191,7 +193,8 @@ fn print(results: &[MutantResult], seeds: &Range<u64>) {
     say(table);
     let caught = count(results, |result| result.caught.is_some());
     let scripted_only = count(results, |result| result.scripted_only);
-    let (all, limit) = (results.len() - scripted_only, seeds.end - seeds.start);
+    let all = results.len() - scripted_only;
+    let limit = seeds.end - seeds.start;
     say(format_args!("{caught} of {all} caught in at most {limit} seeds each"));
     if scripted_only > 0 {
         say(format_args!(
@@ -209,7 +212,8 @@ fn print(results: &[MutantResult], seeds: &Range<u64>) {
     }
     let shown =
         |seeds: Option<u64>| seeds.map_or_else(|| "not caught".to_owned(), |n| n.to_string());
-    let (median, worst) = (shown(median(results)), shown(worst(results)));
+    let median = shown(median(results));
+    let worst = shown(worst(results));
     say(format_args!("seeds until caught: median {median}, worst {worst}"));
 }
 

@@ -128,7 +128,8 @@ pub(super) struct Sim {
 /// Parses a part, such as `2/3`.
 fn part(text: &str) -> Result<(usize, usize), String> {
     let part = text.split_once('/').and_then(|(part, parts)| {
-        let (part, parts) = (part.parse().ok()?, parts.parse().ok()?);
+        let part = part.parse().ok()?;
+        let parts = parts.parse().ok()?;
         (1..=parts).contains(&part).then_some((part, parts))
     });
     part.ok_or_else(|| "write a part as 2/3, which is the second of three".to_owned())

@@ -38,7 +38,8 @@ static ALL: LazyLock<Vec<Simulated>> = LazyLock::new(|| {
         Simulated::Saga,
         Simulated::Transaction,
     ];
-    let logs = Protocol::SUPPORTED.iter().copied().filter(|it| *it != Protocol::Eventual);
+    let logs =
+        Protocol::SUPPORTED.iter().copied().filter(|protocol| *protocol != Protocol::Eventual);
     logs.map(Simulated::Log).chain(others).collect()
 });
 

@@ -107,7 +107,7 @@ pub(super) fn plan_of_seed(options: &Sim, plan: &Plan, seed: u64) -> Result<Plan
     let plain = Incident::ALL
         .iter()
         .copied()
-        .filter(|it| !it.is_lie())
+        .filter(|incident| !incident.is_lie())
         .fold(plan.faults(), Faults::without_incident);
     Ok(if is_plain { plan.with_faults(plain) } else { plan })
 }
@@ -130,7 +130,8 @@ fn is_mutated(options: &Sim) -> bool {
 
 /// Returns the seeds from the command line. `count` is the default for their number.
 pub(super) fn seeds(options: &Sim, count: u64) -> Result<Range<u64>> {
-    let (first, count) = (options.seed.unwrap_or(0), options.seeds.unwrap_or(count));
+    let first = options.seed.unwrap_or(0);
+    let count = options.seeds.unwrap_or(count);
     let end = first.checked_add(count).ok_or_else(|| {
         let message = format!("{count} seeds from {first} exceed the largest seed; choose others");
         usage_error(message)
@@ -204,7 +205,7 @@ impl Campaign<'_> {
         let has_levels = self.options.protocol.has_history();
         if has_levels && self.plan.faults() != Faults::NONE {
             let is_possible =
-                |it: &Served| *it != Served::Lease || self.options.protocol.has_leases();
+                |served: &Served| *served != Served::Lease || self.options.protocol.has_leases();
             missing.extend(
                 tally.reads.missing(tally.seeds).into_iter().filter(is_possible).map(Served::name),
             );
@@ -294,7 +295,8 @@ impl Campaign<'_> {
                 Ok(Some(shrunk)) => {
                     let failure = shrunk.report.failure.as_ref();
                     let description = failure.map(describe_failure).unwrap_or_default();
-                    let (changes, runs) = (changes(&shrunk), shrunk.runs);
+                    let changes = changes(&shrunk);
+                    let runs = shrunk.runs;
                     progress.print(format_args!(
                         "seed {seed}, shrunk in {runs} runs, {changes}: {description}"
                     ));
@@ -309,7 +311,8 @@ impl Campaign<'_> {
 
     /// Writes the trace and the timeline of a run, if requested.
     fn write(&self, shown: Option<&ShownRun>) -> Result {
-        let (trace, html) = (&self.options.trace, &self.options.html);
+        let trace = &self.options.trace;
+        let html = &self.options.html;
         if trace.is_none() && html.is_none() {
             return Ok(());
         }

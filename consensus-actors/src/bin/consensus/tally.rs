@@ -82,7 +82,8 @@ impl Tally {
 
     /// Returns the progress line.
     pub(super) fn progress(&self, of: u64, pace: Pace) -> String {
-        let (seeds, failures) = (self.seeds, self.failed.len());
+        let seeds = self.seeds;
+        let failures = self.failed.len();
         let per_minute = self.seeds_per_minute_per_core(pace) * pace.threads as f64;
         format!("{seeds} of {of} seeds, {failures} failures, {per_minute:.0} seeds per minute")
     }

@@ -112,9 +112,12 @@ pub(crate) fn list_files(directory: &DiskPath) -> io::Result<Vec<String>> {
 
 /// Converts an error. If the disk is full, it also frees space for the next attempt.
 pub(crate) fn disk_error(operation: Operation, file: &str) -> impl FnOnce(io::Error) -> DiskError {
-    move |error| match free_space_if_full(&error) {
-        true => DiskError::Full,
-        false => DiskError::Failed { operation, file: file.to_owned(), reason: error.to_string() },
+    move |error| {
+        if free_space_if_full(&error) {
+            DiskError::Full
+        } else {
+            DiskError::Failed { operation, file: file.to_owned(), reason: error.to_string() }
+        }
     }
 }
 

@@ -260,7 +260,9 @@ impl JournalActor {
         } else {
             tracing::info!("the disk has free space again");
         }
-        self.groups.values().for_each(|group| group.storage_full(full));
+        for group in self.groups.values() {
+            group.storage_full(full);
+        }
     }
 }
 

@@ -42,7 +42,9 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
 pub(super) fn free_space_if_full(error: &io::Error) -> bool {
     let is_full = is_full(error);
     if is_full {
-        lock(&DIRECTORIES).iter().for_each(|directory| delete_in(directory));
+        for directory in lock(&DIRECTORIES).iter() {
+            delete_in(directory);
+        }
     }
     is_full
 }
@@ -88,7 +90,8 @@ impl ReleasedFiles {
 
     /// Renames one of the files to `path`. Returns false if there is none.
     pub(super) fn move_to(&mut self, path: &Path) -> bool {
-        let moved = (0..self.count).rev().find(|it| fs::rename(self.path(*it), path).is_ok());
+        let moved =
+            (0..self.count).rev().find(|number| fs::rename(self.path(*number), path).is_ok());
         self.count = moved.unwrap_or(0);
         moved.is_some()
     }
@@ -107,8 +110,8 @@ impl ReleasedFiles {
 impl Drop for ReleasedFiles {
     fn drop(&mut self) {
         let mut directories = lock(&DIRECTORIES);
-        if let Some(own) = directories.iter().position(|it| *it == self.directory) {
-            directories.swap_remove(own);
+        if let Some(place) = directories.iter().position(|directory| *directory == self.directory) {
+            directories.swap_remove(place);
         }
     }
 }
@@ -161,7 +164,8 @@ mod tests {
     // not kept either.
     #[test]
     fn shared_file_is_not_used_again() {
-        let (directory, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let directory = tempfile::tempdir().unwrap();
+        let copy = tempfile::tempdir().unwrap();
         let mut disk = disk_with(directory.path(), &["linked"]);
         disk.create("current", LENGTH).unwrap();
         fs::hard_link(directory.path().join("linked"), copy.path().join("linked")).unwrap();
@@ -189,7 +193,9 @@ mod tests {
         let release_all = || {
             let mut disk = disk_with(directory.path(), &names);
             assert_eq!(file_count(directory.path()), names.len());
-            names.iter().for_each(|name| disk.remove(name).unwrap());
+            for name in &names {
+                disk.remove(name).unwrap();
+            }
             assert_eq!(file_count(directory.path()), FILES_MAX);
             disk
         };

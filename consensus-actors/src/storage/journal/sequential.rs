@@ -99,7 +99,8 @@ impl DirectFile {
             padding.fill(0);
             self.file.write_all_at(blocks, offset - repeated as u64)?;
             buffer.copy_within(filled - filled % BLOCK..filled, 0);
-            (offset, bytes) = (offset + part.len() as u64, rest);
+            offset += part.len() as u64;
+            bytes = rest;
         }
         Ok(())
     }
@@ -134,9 +135,12 @@ mod tests {
     /// writer is opened again before every third piece. Returns whether all writes were direct.
     fn check_writes(length: usize, pieces: impl IntoIterator<Item = usize>) -> bool {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let (path, file) = (file.path(), file.as_file());
+        let path = file.path();
+        let file = file.as_file();
         file.set_len(length as u64).unwrap();
-        let (mut expected, mut end, mut is_direct) = (vec![0; length], 0, true);
+        let mut expected = vec![0; length];
+        let mut end = 0;
+        let mut is_direct = true;
         let mut writer = SequentialWriter::open(file, path, 0);
         for (number, piece) in pieces.into_iter().enumerate() {
             if number % 3 == 2 {
@@ -170,7 +174,8 @@ mod tests {
     #[test]
     fn failed_write_can_be_repeated() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let (path, file) = (file.path(), file.as_file());
+        let path = file.path();
+        let file = file.as_file();
         file.set_len(2 * BLOCK as u64).unwrap();
         let mut writer = SequentialWriter::open(file, path, 0);
         writer.write(file, &[1; 100]).unwrap();
@@ -189,7 +194,8 @@ mod tests {
     #[test]
     fn refused_direct_write_uses_the_page_cache() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let (path, file) = (file.path(), file.as_file());
+        let path = file.path();
+        let file = file.as_file();
         file.set_len(BLOCK as u64).unwrap();
         let mut writer = SequentialWriter::open(file, path, 0);
         let refusing = File::options().write(true).open("/proc/self/oom_score_adj").unwrap();

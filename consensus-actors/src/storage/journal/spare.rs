@@ -75,7 +75,8 @@ impl Spare {
     pub(super) fn new(directory: &Path, length: u64) -> Self {
         let path = directory.join(NAME);
         fs::remove_file(&path).ok();
-        let (written, released) = (Arc::default(), ReleasedFiles::new(directory, length));
+        let written = Arc::default();
+        let released = ReleasedFiles::new(directory, length);
         Self { path, length, written, writes: 0, bytes: 0, preparation: None, released }
     }
 
@@ -84,7 +85,9 @@ impl Spare {
         match create_filled(&self.path, self.length) {
             Ok(file) => self.preparation = Some(Preparation::Complete(file)),
             // An incomplete file would use space that other files need.
-            Err(_) => drop(fs::remove_file(&self.path)),
+            Err(_) => {
+                let _ = fs::remove_file(&self.path);
+            }
         }
     }
 
@@ -101,12 +104,14 @@ impl Spare {
     }
 
     fn prepare_in_background(&mut self, batch_bytes: u64) {
-        let (length, written) = (self.length, Arc::clone(&self.written));
+        let length = self.length;
+        let written = Arc::clone(&self.written);
         // The file is opened here, not on the new thread. Otherwise a thread that outlives its
         // journal could open the spare file of the next journal.
-        let opened = match self.released.move_to(&self.path) {
-            true => open_existing(&self.path),
-            false => create_sparse(&self.path, length),
+        let opened = if self.released.move_to(&self.path) {
+            open_existing(&self.path)
+        } else {
+            create_sparse(&self.path, length)
         };
         let Ok(file) = opened else { return };
         let writer = SequentialWriter::open(&file, &self.path, 0);
@@ -122,7 +127,9 @@ impl Spare {
                 }
                 let is_ahead =
                     |_: &usize| done > zeros_due(length, written.load(Ordering::Relaxed));
-                (0..PAUSES_MAX).take_while(is_ahead).for_each(|_| thread::sleep(PAUSE));
+                for _ in (0..PAUSES_MAX).take_while(is_ahead) {
+                    thread::sleep(PAUSE);
+                }
                 Ok(())
             };
             let piece = batch_bytes.clamp(PIECE_BYTES_MIN, LARGE_BATCH_BYTES).next_power_of_two();
@@ -142,7 +149,8 @@ impl Spare {
     /// it. Returns `None` if no file of this length is being prepared. The released files are then
     /// deleted, because the caller needs space for a new file.
     pub(super) fn take(&mut self, length: u64) -> Option<PathBuf> {
-        (self.writes, self.bytes) = (0, 0);
+        self.writes = 0;
+        self.bytes = 0;
         self.end_pauses();
         let file = self.preparation.take().and_then(Preparation::wait);
         if file.is_none() || length != self.length {

@@ -185,7 +185,8 @@ fn actor_waits_until_the_disk_has_space() {
 #[test]
 fn journal_uses_many_files() {
     const SEGMENT_BYTES: usize = 8 << 10;
-    let (directory, group) = (tempfile::tempdir().expect("there is room"), GroupId::named("hits"));
+    let directory = tempfile::tempdir().expect("there is room");
+    let group = GroupId::named("hits");
     let open = || {
         let disk = FileDisk::new(crate::surroundings::DiskPath::local(directory.path()))
             .with_spare(SEGMENT_BYTES as u64);
@@ -194,7 +195,9 @@ fn journal_uses_many_files() {
     };
     let record = |token: u64| vec![token as u8 | 1; (token * 37 % 900) as usize + 1];
     let (mut journal, _) = open();
-    let (mut next, mut kept, mut most) = (1_u64, 1_u64, 0);
+    let mut next = 1_u64;
+    let mut kept = 1_u64;
+    let mut most = 0;
     for round in 0..400_u64 {
         for _ in 0..round % 4 + 1 {
             journal.append(group, Token(next), &record(next)).expect("it fits");

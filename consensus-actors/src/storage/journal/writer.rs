@@ -128,7 +128,8 @@ impl Writer {
     /// # Errors
     /// Those of [`Journal::commit`]. The node then ends, unless the disk is full.
     pub(super) fn commit(&mut self) -> Result<(), JournalError> {
-        let (began, has_records) = (Instant::now(), self.journal.staged() > 0);
+        let began = Instant::now();
+        let has_records = self.journal.staged() > 0;
         let committed = self.journal.commit();
         let took = began.elapsed();
         self.last_sync = Some(took);

@@ -46,7 +46,7 @@ impl HttpClient for Client {
         if !response.status().is_success() {
             self.warn(&format!("the collector answered {}", response.status()));
             *lock(&self.paused_until) =
-                retry_after(&response).map(|it| Instant::now() + it.min(PAUSE_MAX));
+                retry_after(&response).map(|pause| Instant::now() + pause.min(PAUSE_MAX));
         }
         Ok(response)
     }
@@ -81,8 +81,10 @@ fn retry_after(response: &Response<Bytes>) -> Option<Duration> {
 /// Exports spans while `run` runs, if the environment names a collector.
 pub(crate) fn with_exporter<T>(cluster: &str, run: impl FnOnce() -> Result<T>) -> Result<T> {
     let variables = ["OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT"];
-    let Some(endpoint) =
-        variables.iter().filter_map(|name| env::var(name).ok()).find(|it| !it.is_empty())
+    let Some(endpoint) = variables
+        .iter()
+        .filter_map(|name| env::var(name).ok())
+        .find(|endpoint| !endpoint.is_empty())
     else {
         return run();
     };

@@ -44,8 +44,9 @@ pub(crate) struct Parent(Option<Box<(Context, String)>>);
 
 impl Parent {
     pub(crate) fn current() -> Self {
-        Self(Context::map_current(|it| {
-            it.span().span_context().is_sampled().then(|| Box::new((it.clone(), String::new())))
+        Self(Context::map_current(|current| {
+            let is_sampled = current.span().span_context().is_sampled();
+            is_sampled.then(|| Box::new((current.clone(), String::new())))
         }))
     }
 
@@ -109,7 +110,7 @@ impl Spans {
 
     #[inline]
     pub(crate) fn on_call(&mut self, call: CallId, parent: Parent) {
-        let Some((parent, operation)) = parent.0.map(|it| *it) else { return };
+        let Some((parent, operation)) = parent.0.map(|boxed| *boxed) else { return };
         let mut span = self.start("call", &parent);
         span.set_attribute(KeyValue::new("consensus.operation", operation));
         self.calls.insert(call, parent.with_span(span));
@@ -188,7 +189,8 @@ pub(crate) async fn in_span(
         Some((name.to_owned(), request.headers().get(name)?.to_str().ok()?.to_owned()))
     };
     let headers: Headers = ["traceparent", "tracestate"].into_iter().filter_map(header).collect();
-    let (parent, tracer) = (TraceContextPropagator::new().extract(&headers), global::tracer(SCOPE));
+    let parent = TraceContextPropagator::new().extract(&headers);
+    let tracer = global::tracer(SCOPE);
     let span =
         tracer.span_builder(format!("{} {route}", request.method())).with_kind(SpanKind::Server);
     let context = parent.with_span(span.start_with_context(&tracer, &parent));
