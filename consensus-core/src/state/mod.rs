@@ -9,5 +9,6 @@ pub(crate) mod keyed;
 pub mod ranges;
 pub mod releases;
 pub mod replica;
+mod scan;
 pub(crate) mod state_machine;
 pub mod transaction;

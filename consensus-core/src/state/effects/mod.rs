@@ -15,9 +15,9 @@ mod item_list;
 mod moves;
 mod options;
 mod requests;
-mod scan;
 mod tables;
 
+pub use super::scan::{KeyPage, KeyRange, PAGE_KEYS_MAX};
 pub(crate) use context::Collected;
 pub use context::{KeyTarget, Recipient, Sink, Target};
 pub use item::{Item, Kind};
@@ -26,7 +26,6 @@ pub use moves::Spans;
 pub(crate) use moves::{Remainder, Staged};
 pub use options::{Emits, Limit, Options};
 pub use requests::{EffectCommand, EffectQuery, EventPage, Start, Table};
-pub use scan::{KeyPage, KeyRange, PAGE_KEYS_MAX};
 pub use tables::Tables;
 
 /// The first version of the framework in which groups have effects.

@@ -1,11 +1,11 @@
-//! Lists the keys of a group in pages.
+//! Lists the keys of a group in pages, and merges the pages of several groups.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{EXAMINED_MAX, PAGE_LIMIT};
+use super::effects::{EXAMINED_MAX, PAGE_LIMIT};
 
 /// The maximum number of keys in a page.
 pub const PAGE_KEYS_MAX: usize = PAGE_LIMIT.items;
