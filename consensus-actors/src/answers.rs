@@ -432,7 +432,7 @@ pub(crate) struct RegionRow {
     pub(crate) calls: u64,
     /// False before a split has given it keys, and after a merge has taken them.
     pub(crate) serves: bool,
-    pub(crate) span: Option<consensus_core::ranges::Span>,
+    pub(crate) span: Option<consensus_core::spans::Span>,
     /// Whether an operator has split it off.
     pub(crate) pinned: bool,
     pub(crate) hand_over: Option<String>,

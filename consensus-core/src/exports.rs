@@ -17,11 +17,14 @@ pub use crate::protocols::epaxos;
 pub use crate::protocols::mutants;
 #[cfg(feature = "zab")]
 pub use crate::protocols::zab;
+// The former name.
+#[doc(hidden)]
+pub use crate::state::spans as ranges;
 #[doc(hidden)]
 pub use crate::{
     base::sorted,
     protocols::{directory, regions},
-    state::ranges,
+    state::spans,
 };
 pub use crate::{
     base::{
@@ -57,7 +60,7 @@ pub use crate::{
         divergence, effects,
         fields::{encoded_fields, is_default},
         keyed::{ForKey, Keyed, STATE_KEY_BYTES_MAX},
-        releases, replica,
+        releases, replica, scan,
         state_machine::{Cx, Key, StateError, StateMachine, operation_name, read_state},
         transaction,
     },

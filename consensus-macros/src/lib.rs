@@ -412,7 +412,7 @@ pub fn simulate(options: TokenStream, item: TokenStream) -> TokenStream {
 /// ```ignore
 /// use consensus_actors::{
 ///     prelude::*,
-///     saga::{Outcome, SagaCx, Undo},
+///     saga::{SagaCx, StepOutcome, Undo},
 /// };
 ///
 /// #[derive(Clone, Serialize, Deserialize)]
@@ -424,7 +424,7 @@ pub fn simulate(options: TokenStream, item: TokenStream) -> TokenStream {
 /// #[saga(version = 1, deadline = "2m")]
 /// impl PlaceOrder {
 ///     #[step(undo = release)]
-///     async fn reserve(&self, cx: &SagaCx) -> Outcome<Hold> {
+///     async fn reserve(&self, cx: &SagaCx) -> StepOutcome<Hold> {
 ///         cx.get::<Services>().stock.take(cx.request(), self.goods).await.into()
 ///     }
 ///
@@ -433,27 +433,32 @@ pub fn simulate(options: TokenStream, item: TokenStream) -> TokenStream {
 ///     }
 ///
 ///     #[step(undo = refund, timeout = "10s", retry(max = 5, backoff = "100ms..10s"))]
-///     async fn charge(&self, cx: &SagaCx) -> Outcome<Receipt, PayError> {
+///     async fn charge(&self, cx: &SagaCx) -> StepOutcome<Receipt, PayError> {
 ///         cx.get::<Services>().bank.charge(cx.key().to_string(), self.cents).await.into()
 ///     }
 ///
 ///     /// Gets what `charge` brought, if that is known.
 ///     async fn refund(&self, cx: &SagaCx, charge: Option<&Receipt>) -> Undo {
 ///         let refunded = cx.get::<Services>().bank.refund(cx.key().to_string(), charge).await;
-///         Outcome::from(refunded).into()
+///         StepOutcome::from(refunded).into()
 ///     }
 ///
 ///     /// Runs when both are done; once it is done itself, nothing is undone.
 ///     #[step(pivot)]
-///     async fn ship(&self, cx: &SagaCx, reserve: &Hold, charge: &Receipt) -> Outcome<Tracking> {
+///     async fn ship(
+///         &self,
+///         cx: &SagaCx,
+///         reserve: &Hold,
+///         charge: &Receipt,
+///     ) -> StepOutcome<Tracking> {
 ///         cx.get::<Services>().carrier.book(cx.key().to_string(), reserve, charge).await.into()
 ///     }
 ///
 ///     /// The last step: what it brings is what the saga brings.
 ///     #[step(retriable)]
-///     async fn mail(&self, cx: &SagaCx, ship: &Tracking) -> Outcome<Tracking, MailError> {
+///     async fn mail(&self, cx: &SagaCx, ship: &Tracking) -> StepOutcome<Tracking, MailError> {
 ///         let mailed = cx.get::<Services>().mail.send(cx.key().to_string(), ship).await;
-///         Outcome::from(mailed.map(|()| ship.clone()))
+///         StepOutcome::from(mailed.map(|()| ship.clone()))
 ///     }
 /// }
 /// ```

@@ -13,8 +13,8 @@ use consensus_actors::{
     Error, Node, Result,
     prelude::*,
     saga::{
-        BoxFuture, Bytes, Class, Graph, Outcome, Retry, Saga, SagaCx, SagaDefinition, Sagas, Step,
-        StepId, Undo,
+        BoxFuture, Bytes, Class, Graph, Retry, Saga, SagaCx, SagaDefinition, Sagas, Step, StepId,
+        StepOutcome, Undo,
     },
 };
 use serde_json::json;
@@ -54,8 +54,8 @@ impl SagaDefinition for Trip {
         Graph::new(("trip", 1), None, steps).expect("the steps make a saga")
     }
 
-    fn act<'a>(&'a self, _: StepId, _: &'a SagaCx) -> BoxFuture<'a, Outcome<Bytes>> {
-        Box::pin(std::future::ready(Outcome::<u64>::Done(self.number).encoded()))
+    fn act<'a>(&'a self, _: StepId, _: &'a SagaCx) -> BoxFuture<'a, StepOutcome<Bytes>> {
+        Box::pin(std::future::ready(StepOutcome::<u64>::Done(self.number).encoded()))
     }
 
     fn undo<'a>(&'a self, _: StepId, _: &'a SagaCx, _: Option<Bytes>) -> BoxFuture<'a, Undo> {

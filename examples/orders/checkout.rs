@@ -2,7 +2,7 @@
 
 use consensus_actors::{
     prelude::*,
-    saga::{Outcome, SagaCx, Undo},
+    saga::{SagaCx, StepOutcome, Undo},
 };
 
 use super::{client::Services, layout::Service, orders::OrdersClient, payment::Bill, stock::Goods};
@@ -39,7 +39,7 @@ pub(crate) struct Checkout {
 impl Checkout {
     /// The book of orders is replicated by the nodes that run the sagas, so it is called directly.
     #[step(undo = cancel, retry(max = 2000, backoff = "50ms..2s"))]
-    async fn place(&self, cx: &SagaCx) -> Outcome<()> {
+    async fn place(&self, cx: &SagaCx) -> StepOutcome<()> {
         let order = self.order.clone();
         let purchase = self.purchase.clone();
         cx.get::<OrdersClient>().place(cx.request(), order, purchase).await.into()
@@ -50,7 +50,7 @@ impl Checkout {
     }
 
     #[step(undo = put_back, after(place), retry(max = 2000, backoff = "50ms..2s"))]
-    async fn reserve(&self, cx: &SagaCx) -> Outcome<u32> {
+    async fn reserve(&self, cx: &SagaCx) -> StepOutcome<u32> {
         let endpoint = (Service::Stock, "take");
         cx.get::<Services>().request(cx, endpoint, &self.order, &self.purchase.goods()).await
     }
@@ -61,7 +61,7 @@ impl Checkout {
     }
 
     #[step(undo = refund, after(place), retry(max = 2000, backoff = "50ms..2s"))]
-    async fn charge(&self, cx: &SagaCx) -> Outcome<u64> {
+    async fn charge(&self, cx: &SagaCx) -> StepOutcome<u64> {
         let endpoint = (Service::Payment, "charge");
         let bill = Bill { cents: self.purchase.cents };
         cx.get::<Services>().request(cx, endpoint, &self.order, &bill).await
@@ -74,13 +74,13 @@ impl Checkout {
 
     /// Nothing is undone once the parcel may have been sent.
     #[step(pivot, retry(max = 2000, backoff = "50ms..2s"))]
-    async fn ship(&self, cx: &SagaCx) -> Outcome<String> {
+    async fn ship(&self, cx: &SagaCx) -> StepOutcome<String> {
         let endpoint = (Service::Shipping, "ship");
         cx.get::<Services>().request(cx, endpoint, &self.order, &self.purchase.goods()).await
     }
 
     #[step(retriable, retry(max = 2000, backoff = "50ms..2s"))]
-    async fn confirm(&self, cx: &SagaCx, ship: &str) -> Outcome<String> {
+    async fn confirm(&self, cx: &SagaCx, ship: &str) -> StepOutcome<String> {
         let order = self.order.clone();
         let parcel = ship.to_owned();
         cx.get::<OrdersClient>().confirm(cx.request(), order, parcel).await.into()

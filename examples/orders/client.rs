@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use consensus_actors::saga::{Outcome, SagaCx};
+use consensus_actors::saga::{SagaCx, StepOutcome};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::layout::{Layout, Service};
@@ -75,10 +75,10 @@ impl Services {
         (service, action): (Service, &str),
         order: &str,
         body: &impl Serialize,
-    ) -> Outcome<T> {
+    ) -> StepOutcome<T> {
         let body = match serde_json::to_vec(body) {
             Ok(body) => body,
-            Err(error) => return Outcome::unknown(error),
+            Err(error) => return StepOutcome::unknown(error),
         };
         let request =
             StepRequest { path: format!("/orders/{order}/{action}"), headers: cx.headers(), body };
@@ -93,9 +93,9 @@ impl Services {
         match result {
             Ok((index, (status, body))) => {
                 last_index.store(index, Ordering::Relaxed);
-                Outcome::from_service(service.name(), status, &body)
+                StepOutcome::from_service(service.name(), status, &body)
             }
-            Err(error) => Outcome::unknown(format_args!("{}: {error}", service.name())),
+            Err(error) => StepOutcome::unknown(format_args!("{}: {error}", service.name())),
         }
     }
 }

@@ -12,7 +12,7 @@ pub enum Sharding {
     /// Each group is a region, with a few replicas somewhere in the cluster. Keys are spread over
     /// the regions by their hashes.
     Hash,
-    /// As `Hash`, but each region has a range of keys, so a scan asks few of them. The family begins
+    /// As `Hash`, but each region has a span of keys, so a scan asks few of them. The family begins
     /// as one region.
     Range,
 }

@@ -1,4 +1,4 @@
-//! Timers, events, messages, singletons, and the deletion and listing of keys.
+//! Timers, events, messages, singletons, and the deletion of keys.
 //!
 //! A command that takes a [`Cx<Self>`](crate::Cx) causes these effects. They are stored together
 //! with its changes to the state. `docs/effects.md` explains them.
@@ -6,12 +6,14 @@
 pub use consensus_core::effects::{Emits, KeyTarget, Recipient, Sink, Target};
 
 pub use super::eventual::Delete;
+// The former paths of these types.
+#[doc(no_inline)]
+pub use super::scan::{Page, Scan};
 pub use crate::{
     group::streams::cursor::Cursor,
     node::extensions::{singletons::FencingToken, sinks::Message},
     replicated::{
         Deletable, TypedClient,
-        scan::{Page, Scan},
         streams::{Event, Events, HasEvents, Subscribing, Watch},
     },
 };

@@ -8,6 +8,8 @@ pub mod eventual;
 pub mod http;
 pub mod network;
 pub mod prelude;
+pub mod scan;
+pub mod support;
 pub mod transaction;
 
 #[doc(hidden)]
@@ -24,12 +26,12 @@ pub use metrics;
 #[cfg(feature = "opentelemetry")]
 pub use opentelemetry;
 
+// These items are also available at the root. As a glob, they take only one line of its page.
+#[doc(no_inline)]
+pub use self::support::*;
 pub use crate::{
     api::builder::NodeBuilder,
-    base::{
-        duration::IntoDuration,
-        error::{Code, Error, Result},
-    },
+    base::error::{Code, Error, Result},
     config::{
         choices::{DecisionProtocol, TlsMode},
         constants::COMMAND_BYTES_MAX,
@@ -37,26 +39,17 @@ pub use crate::{
         protocols::Protocol,
         sharding::Sharding,
     },
-    group::{
-        calls::call::{
-            Call, Calling, Changes, InTransaction, MayRefuse, Reads, Transacts, WithToken, Writes,
-        },
-        replica::Replica,
-    },
+    group::{calls::call::Call, replica::Replica},
     net::{
         access::{Access, Role},
         keys::files::generate_keys,
     },
-    node::{
-        Node,
-        decisions::calls::{Decided, Deciding},
-        hosting::{family::HostingFamily, group::Hosting},
-    },
+    node::{Node, decisions::calls::Decided},
     replicated::{
         Answer, Apply, Command, Commands, KeyedState, Query, Replicated,
-        client::{Client, remote::Connecting},
+        client::Client,
         family::Family,
-        simulate::{Checked, Generator, Sim, Whole},
+        simulate::{Checked, Generator, Sim},
     },
     schema::deterministic::Deterministic,
     telemetry::recorder::install_metrics_recorder,

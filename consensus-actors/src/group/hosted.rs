@@ -436,10 +436,16 @@ impl Group {
         })
     }
 
-    /// Returns the name of the group's protocol, the group's status, and the last applied index.
-    pub(crate) fn status(&self) -> (&'static str, Status, Index) {
-        let (status, applied) = self.log.status.read();
-        (self.protocol.name(), status, applied)
+    /// Returns what this node knows of the group's leader, members and log.
+    pub(crate) fn status(&self) -> Status {
+        let (status, _) = self.log.status.read();
+        status
+    }
+
+    /// Returns the index of the last entry that this node has applied.
+    pub(crate) fn applied(&self) -> Index {
+        let (_, applied) = self.log.status.read();
+        applied
     }
 }
 

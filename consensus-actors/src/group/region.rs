@@ -41,7 +41,7 @@ thread_local! {
 pub(crate) struct ShardedFamily {
     pub(crate) name: String,
     pub(crate) report: HostedFamily,
-    pub(crate) layout: consensus_core::ranges::Layout,
+    pub(crate) layout: consensus_core::spans::Layout,
     pub(crate) is_placed: AtomicBool,
 }
 

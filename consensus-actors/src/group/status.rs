@@ -37,9 +37,9 @@ pub(crate) struct GroupStatus {
     pub(crate) feed: Feed,
     pub(crate) is_region: bool,
     /// The latest span that a replica of the region has had here, and its epoch.
-    pub(crate) owned: Mutex<Option<(consensus_core::ranges::Span, u64)>>,
+    pub(crate) owned: Mutex<Option<(consensus_core::spans::Span, u64)>>,
     /// The id of the hand-over in which the replica is the source, and what it gives away.
-    pub(crate) giving: Mutex<Option<(u64, consensus_core::ranges::Given)>>,
+    pub(crate) giving: Mutex<Option<(u64, consensus_core::spans::Given)>>,
     /// Whether the region was called since it was measured.
     pub(crate) was_called: AtomicBool,
     singletons: Mutex<consensus_core::sorted::SortedSet<String>>,

@@ -9,8 +9,9 @@ use std::{
 
 use bytes::Bytes;
 use consensus_core::{
-    effects::{EffectQuery, KeyPage, KeyRange, PAGE_KEYS_MAX},
-    ranges::{Layout, Span},
+    effects::EffectQuery,
+    scan::{KeyPage, KeyRange, PAGE_KEYS_MAX},
+    spans::{Layout, Span},
 };
 use serde::de::DeserializeOwned;
 

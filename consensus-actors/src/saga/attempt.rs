@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use actix::Addr;
-use consensus_core::saga::{Call, Op, Outcome};
+use consensus_core::saga::{AttemptOutcome, Call, Op};
 use tokio::{sync::broadcast, time::timeout};
 
 use super::{
@@ -19,14 +19,14 @@ use crate::surroundings::Thread;
 struct Report {
     coordinator: Addr<Coordinator>,
     call: Call,
-    outcome: Outcome,
+    outcome: AttemptOutcome,
     /// Why the outcome is unknown, if it is.
     reason: Option<String>,
 }
 
 impl Drop for Report {
     fn drop(&mut self) {
-        let outcome = std::mem::replace(&mut self.outcome, Outcome::Unknown);
+        let outcome = std::mem::replace(&mut self.outcome, AttemptOutcome::Unknown);
         let reason = self.reason.take();
         self.coordinator.do_send(Replied { call: self.call.clone(), outcome, reason });
     }
@@ -43,7 +43,7 @@ pub(super) fn launch(
     let step = registered.graph().step(call.key.step);
     let limit = step.map_or(Duration::ZERO, |step| step.timeout);
     let output = call.output.clone();
-    let mut report = Report { coordinator, call, outcome: Outcome::Unknown, reason: None };
+    let mut report = Report { coordinator, call, outcome: AttemptOutcome::Unknown, reason: None };
     let attempt = async move {
         let key = report.call.key;
         // The step has a task of its own, so that its panic does not end this task.
@@ -53,7 +53,7 @@ pub(super) fn launch(
             biased;
             ended = timeout(limit, &mut work) => match ended {
                 Ok(Ok((outcome, reason))) => {
-                    let is_unknown = outcome == Outcome::Unknown;
+                    let is_unknown = outcome == AttemptOutcome::Unknown;
                     let reason = || reason.unwrap_or_else(|| "it returned no reason".to_owned());
                     report.outcome = outcome;
                     report.reason = is_unknown.then(reason);

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use actix::{Actor, ActorContext, Addr, AsyncContext, Context, Handler, Message, SpawnHandle};
 use consensus_core::{
     CommitToken, GroupId, Index, NodeId, Time,
-    saga::{AppendError, Call, CoordinatorId, Entry, Epoch, Outcome, Place, SagaId, Seq},
+    saga::{AppendError, AttemptOutcome, Call, CoordinatorId, Entry, Epoch, Place, SagaId, Seq},
 };
 use tokio::sync::{broadcast, oneshot};
 
@@ -88,7 +88,7 @@ struct Written(Epoch, Result<Result<(), AppendError>>);
 /// The outcome of an attempt.
 pub(super) struct Replied {
     pub(super) call: Call,
-    pub(super) outcome: Outcome,
+    pub(super) outcome: AttemptOutcome,
     /// Why the outcome is unknown, if it is.
     pub(super) reason: Option<String>,
 }
@@ -146,7 +146,7 @@ impl Coordinator {
     }
 
     fn leader(&self) -> Option<NodeId> {
-        self.context.group.status().1.leader
+        self.context.group.status().leader
     }
 
     fn leads(&self) -> bool {

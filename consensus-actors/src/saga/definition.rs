@@ -12,7 +12,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{
     cx::SagaCx,
     lock_keys::LockKeys,
-    outcome::{Outcome, Undo, of_action, of_undo},
+    outcome::{StepOutcome, Undo, of_action, of_undo},
     testing::SagaTest,
     unknown,
 };
@@ -40,8 +40,8 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// use consensus_actors::{
 ///     prelude::*,
 ///     saga::{
-///         BoxFuture, Bytes, Class, Graph, Outcome, Retry, SagaCx, SagaDefinition, Step, StepId,
-///         Undo,
+///         BoxFuture, Bytes, Class, Graph, Retry, SagaCx, SagaDefinition, Step, StepId,
+///         StepOutcome, Undo,
 ///     },
 /// };
 ///
@@ -71,16 +71,16 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 ///         Graph::new(("travel", 1), None, vec![hotel]).expect("the steps fit together")
 ///     }
 ///
-///     fn act<'a>(&'a self, _: StepId, cx: &'a SagaCx) -> BoxFuture<'a, Outcome<Bytes>> {
+///     fn act<'a>(&'a self, _: StepId, cx: &'a SagaCx) -> BoxFuture<'a, StepOutcome<Bytes>> {
 ///         let key = cx.key().to_string();
 ///         Box::pin(async {
-///             Outcome::from(cx.get::<Hotels>().book(key, self.nights).await).encoded()
+///             StepOutcome::from(cx.get::<Hotels>().book(key, self.nights).await).encoded()
 ///         })
 ///     }
 ///
 ///     fn undo<'a>(&'a self, _: StepId, cx: &'a SagaCx, _: Option<Bytes>) -> BoxFuture<'a, Undo> {
 ///         let key = cx.action().to_string();
-///         Box::pin(async { Outcome::from(cx.get::<Hotels>().cancel(key).await).into() })
+///         Box::pin(async { StepOutcome::from(cx.get::<Hotels>().cancel(key).await).into() })
 ///     }
 /// }
 /// # fn main() {}
@@ -102,7 +102,7 @@ pub trait SagaDefinition: Serialize + DeserializeOwned + Clone + Send + Sync + '
     }
 
     /// Carries a step out.
-    fn act<'a>(&'a self, step: StepId, cx: &'a SagaCx) -> BoxFuture<'a, Outcome<Bytes>>;
+    fn act<'a>(&'a self, step: StepId, cx: &'a SagaCx) -> BoxFuture<'a, StepOutcome<Bytes>>;
 
     /// Undoes a step. `output` is the output of the step, if it is known. The step may never have
     /// been carried out; then there is nothing to undo.
@@ -134,7 +134,7 @@ pub(super) trait Definition: Send + Sync {
         input: Bytes,
         cx: SagaCx,
         output: Option<Bytes>,
-    ) -> BoxFuture<'static, core::Outcome>;
+    ) -> BoxFuture<'static, core::AttemptOutcome>;
 }
 
 struct Typed<S> {
@@ -156,13 +156,13 @@ impl<S: SagaDefinition> Definition for Typed<S> {
         input: Bytes,
         cx: SagaCx,
         output: Option<Bytes>,
-    ) -> BoxFuture<'static, core::Outcome> {
+    ) -> BoxFuture<'static, core::AttemptOutcome> {
         Box::pin(async move {
             let input = match decode::<S>(&input) {
                 Ok(input) => input,
                 Err(error) => {
                     unknown::record(error);
-                    return core::Outcome::Unknown;
+                    return core::AttemptOutcome::Unknown;
                 }
             };
             let step = cx.key().step;

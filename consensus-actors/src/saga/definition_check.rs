@@ -87,7 +87,7 @@ impl DefinitionCheck {
                 tracing::error!(group = %self.name, "{}", warning(need));
             }
         }
-        let leads = self.group.status().1.leader == Some(self.node);
+        let leads = self.group.status().leader == Some(self.node);
         if missing.is_empty() && !leads && needs.iter().any(|need| need.is_unknown) {
             tracing::info!(
                 group = %self.name,

@@ -65,8 +65,8 @@ use bytes::Bytes;
 use consensus_core::{
     Time,
     saga::{
-        Age, Call, CoordinatorId, Effect, Entry, Epoch, Event, Order, Outcome, Place, Record,
-        Request, Saga, SagaId, Seq, UnderWay,
+        Age, AttemptOutcome, Call, CoordinatorId, Effect, Entry, Epoch, Event, Order, Place,
+        Record, Request, Saga, SagaId, Seq, UnderWay,
     },
 };
 
@@ -336,7 +336,7 @@ impl ExecutorState {
         }
     }
 
-    pub(super) fn handle_reply(&mut self, call: &Call, outcome: Outcome, now: Time) {
+    pub(super) fn handle_reply(&mut self, call: &Call, outcome: AttemptOutcome, now: Time) {
         let key = call.key;
         let attempt = call.attempt;
         self.step(key.saga, now, Event::Replied { key, attempt, outcome });

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use consensus_core::saga::{Admission, Answer, Barrier, Op, Request};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::outcome::{Outcome, Undo};
+use super::outcome::{StepOutcome, Undo};
 use crate::{
     base::error::Error,
     schema::deterministic::{Deterministic, SeenTypes},
@@ -189,7 +189,7 @@ impl<T: Deterministic> Deterministic for Guarded<T> {
 
 /// A refused request has an unknown outcome, so it is sent again. An executor that was replaced
 /// gets no result from this, and the current executor gets the answer in the end.
-impl<T> From<Guarded<T>> for Outcome<T> {
+impl<T> From<Guarded<T>> for StepOutcome<T> {
     fn from(reply: Guarded<T>) -> Self {
         match reply {
             Guarded::Done(value) => Self::Done(value),
@@ -202,7 +202,7 @@ impl<T> From<Guarded<T>> for Outcome<T> {
     }
 }
 
-impl<T> From<Result<Guarded<T>, Error>> for Outcome<T> {
+impl<T> From<Result<Guarded<T>, Error>> for StepOutcome<T> {
     fn from(result: Result<Guarded<T>, Error>) -> Self {
         result.map_or_else(Self::unknown, Self::from)
     }
@@ -210,12 +210,12 @@ impl<T> From<Result<Guarded<T>, Error>> for Outcome<T> {
 
 impl From<Guarded<()>> for Undo {
     fn from(reply: Guarded<()>) -> Self {
-        Outcome::from(reply).into()
+        StepOutcome::from(reply).into()
     }
 }
 
 impl From<Result<Guarded<()>, Error>> for Undo {
     fn from(result: Result<Guarded<()>, Error>) -> Self {
-        Outcome::from(result).into()
+        StepOutcome::from(result).into()
     }
 }

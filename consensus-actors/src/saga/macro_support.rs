@@ -9,13 +9,13 @@ use serde::{Serialize, de::DeserializeOwned};
 pub use super::lock::check_lock;
 use super::{
     cx::SagaCx,
-    outcome::{Outcome, Undo},
+    outcome::{StepOutcome, Undo},
 };
 use crate::group::calls::encoding::decode;
 
 /// The return type of a step.
 #[diagnostic::on_unimplemented(
-    message = "a step returns `Outcome<T, E>`, and this is `{Self}`",
+    message = "a step returns `StepOutcome<T, E>`, and this is `{Self}`",
     label = "not the outcome of a step",
     note = "`T` is `Serialize` and `Deserialize`, and `E` is `Display`"
 )]
@@ -24,17 +24,17 @@ pub trait Brings {
     type Output: Serialize + DeserializeOwned + Send + Sync + 'static;
 
     /// Returns the outcome as the log stores it.
-    fn encoded(self) -> Outcome<Bytes>;
+    fn encoded(self) -> StepOutcome<Bytes>;
 }
 
-impl<T, E> Brings for Outcome<T, E>
+impl<T, E> Brings for StepOutcome<T, E>
 where
     T: Serialize + DeserializeOwned + Send + Sync + 'static,
     E: Display,
 {
     type Output = T;
 
-    fn encoded(self) -> Outcome<Bytes> {
+    fn encoded(self) -> StepOutcome<Bytes> {
         Self::encoded(self)
     }
 }
@@ -53,8 +53,8 @@ impl Lacking {
 
     /// Returns the outcome of the step that needs the output. It is unknown, because another
     /// version of the program, which can read the output, may have requested the step already.
-    pub fn outcome(self, _: &SagaCx) -> Outcome<Bytes> {
-        Outcome::unknown(self.0)
+    pub fn outcome(self, _: &SagaCx) -> StepOutcome<Bytes> {
+        StepOutcome::unknown(self.0)
     }
 
     /// Returns the outcome of the compensation that needs the output.

@@ -14,7 +14,7 @@
 //! ```no_run
 //! use consensus_actors::{
 //!     prelude::*,
-//!     saga::{Outcome, Saga, SagaCx},
+//!     saga::{Saga, SagaCx, StepOutcome},
 //! };
 //!
 //! /// An external service.
@@ -45,16 +45,16 @@
 //! #[saga(version = 1, deadline = "2m")]
 //! impl Travel {
 //!     #[step(undo = cancel)]
-//!     async fn book(&self, cx: &SagaCx) -> Outcome<u64> {
+//!     async fn book(&self, cx: &SagaCx) -> StepOutcome<u64> {
 //!         cx.get::<Hotels>().book(cx.key().to_string(), self.nights).await.into()
 //!     }
 //!
-//!     async fn cancel(&self, cx: &SagaCx) -> Outcome<()> {
+//!     async fn cancel(&self, cx: &SagaCx) -> StepOutcome<()> {
 //!         cx.get::<Hotels>().cancel(cx.action().to_string()).await.into()
 //!     }
 //!
 //!     #[step(pivot)]
-//!     async fn confirm(&self, cx: &SagaCx, book: &u64) -> Outcome<u64> {
+//!     async fn confirm(&self, cx: &SagaCx, book: &u64) -> StepOutcome<u64> {
 //!         cx.get::<Hotels>().confirm(*book).await.into()
 //!     }
 //! }
@@ -133,6 +133,10 @@ pub use listed::{Listed, Saga};
 #[allow(deprecated, reason = "the former name")]
 pub use lock_keys::Holds;
 pub use lock_keys::LockKeys;
-pub use outcome::{Outcome, PAYLOAD_BYTES_MAX, Undo};
+pub use outcome::{PAYLOAD_BYTES_MAX, StepOutcome, Undo};
 pub use testing::{Broken, RUNS_MAX, Report, SagaTest, Trial};
 pub use tree::{Now, Shown, ShownStep, Stands};
+
+// The former name. A type alias would not allow `use Outcome::*`.
+#[doc(no_inline)]
+pub use self::StepOutcome as Outcome;

@@ -1,7 +1,7 @@
 //! Steps that are sagas.
 
 use consensus_core::{
-    Outcome as Applied,
+    Outcome,
     saga::{EffectKey, Order, Parent, SagaId},
 };
 
@@ -9,7 +9,7 @@ use super::{
     SagaCx, SagaDefinition,
     handle::Run,
     listed::Saga,
-    outcome::{Outcome, Undo},
+    outcome::{StepOutcome, Undo},
 };
 use crate::base::error::{Code, Error};
 
@@ -29,24 +29,24 @@ impl SagaCx {
     /// Keys that the nested saga [`holds`](SagaDefinition::holds) are held for the parent saga,
     /// until that has ended. If the two would wait for other sagas in a circle, the step is
     /// rejected.
-    pub async fn saga<S: SagaDefinition>(&self, input: S) -> Outcome<S::Output> {
-        let Some(sagas) = self.common.sagas.get() else { return Outcome::unknown(NO_SAGAS) };
+    pub async fn saga<S: SagaDefinition>(&self, input: S) -> StepOutcome<S::Output> {
+        let Some(sagas) = self.common.sagas.get() else { return StepOutcome::unknown(NO_SAGAS) };
         let parent = Parent { step: self.action(), epoch: self.epoch() };
         let run = match sagas.begin(self.child(), &input, Some(parent)).await {
             Ok(run) => run,
             Err(error) => return start_failure(self.key(), &error),
         };
         match run.wait().await {
-            Ok(Saga::Completed(output)) => Outcome::Done(output),
+            Ok(Saga::Completed(output)) => StepOutcome::Done(output),
             Ok(Saga::Compensated { failed: Some(step), cause }) => {
-                Outcome::Rejected(format!("the nested saga failed at step {step:?}: {cause}"))
+                StepOutcome::Rejected(format!("the nested saga failed at step {step:?}: {cause}"))
             }
-            Ok(Saga::Compensated { failed: None, cause }) => Outcome::Rejected(cause),
+            Ok(Saga::Compensated { failed: None, cause }) => StepOutcome::Rejected(cause),
             Ok(Saga::Stuck { hint, .. }) => {
-                Outcome::unknown(format_args!("the nested saga is stuck: {hint}"))
+                StepOutcome::unknown(format_args!("the nested saga is stuck: {hint}"))
             }
-            Ok(Saga::Abandoned) => Outcome::unknown("the nested saga was abandoned"),
-            Err(error) => Outcome::unknown(error),
+            Ok(Saga::Abandoned) => StepOutcome::unknown("the nested saga was abandoned"),
+            Err(error) => StepOutcome::unknown(error),
         }
     }
 
@@ -87,12 +87,12 @@ impl SagaCx {
 
 /// Returns the outcome if a nested saga could not be started. An error that would occur again is a
 /// refusal.
-fn start_failure<T>(key: EffectKey, error: &Error) -> Outcome<T> {
+fn start_failure<T>(key: EffectKey, error: &Error) -> StepOutcome<T> {
     tracing::debug!(%key, "a nested saga was not started: {error}");
     match (error.code(), error.outcome()) {
-        (Code::KeyHeld | Code::TooLarge | Code::InvalidArgument, Applied::NotApplied) => {
-            Outcome::Rejected(error.message().to_owned())
+        (Code::KeyHeld | Code::TooLarge | Code::InvalidArgument, Outcome::NotApplied) => {
+            StepOutcome::Rejected(error.message().to_owned())
         }
-        (_, _) => Outcome::unknown(error),
+        (_, _) => StepOutcome::unknown(error),
     }
 }

@@ -18,7 +18,7 @@ const CAUSE_BYTES_MAX: usize = 1 << 10;
 
 /// The outcome of a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome<T, E = String> {
+pub enum StepOutcome<T, E = String> {
     /// The step was carried out, by this attempt or an earlier one.
     Done(T),
     /// The step was refused for good, and has changed nothing.
@@ -27,18 +27,18 @@ pub enum Outcome<T, E = String> {
     Unknown,
 }
 
-impl<T, E> Outcome<T, E> {
+impl<T, E> StepOutcome<T, E> {
     /// Converts the result of a call to a replicated actor whose commands are never refused.
     ///
-    /// Every error becomes [`Outcome::Unknown`], even an error which says that nothing was applied.
-    /// Errors such as no leader, no room or a missed deadline are not refusals by the actor. They
-    /// are reasons to send the request again, and the saga does that.
+    /// Every error becomes [`StepOutcome::Unknown`], even an error which says that nothing was
+    /// applied. Errors such as no leader, no room or a missed deadline are not refusals by the
+    /// actor. They are reasons to send the request again, and the saga does that.
     pub fn called(result: Result<T, Error>) -> Self {
         result.map_or_else(Self::unknown, Self::Done)
     }
 
-    /// Returns [`Outcome::Unknown`] and records the reason. Operators see the reason in the node's
-    /// log and in the step's entry in [`Sagas::show`](super::Sagas::show).
+    /// Returns [`StepOutcome::Unknown`] and records the reason. Operators see the reason in the
+    /// node's log and in the step's entry in [`Sagas::show`](super::Sagas::show).
     pub fn unknown(reason: impl fmt::Display) -> Self {
         unknown::record(reason);
         Self::Unknown
@@ -46,8 +46,8 @@ impl<T, E> Outcome<T, E> {
 }
 
 /// Converts the reply of a service. Its errors are refusals, except for errors of the framework:
-/// see [`Outcome::called`].
-impl<T, E: 'static> From<Result<T, E>> for Outcome<T, E> {
+/// see [`StepOutcome::called`].
+impl<T, E: 'static> From<Result<T, E>> for StepOutcome<T, E> {
     fn from(result: Result<T, E>) -> Self {
         match result {
             Ok(value) => Self::Done(value),
@@ -59,36 +59,36 @@ impl<T, E: 'static> From<Result<T, E>> for Outcome<T, E> {
     }
 }
 
-/// Converts the reply of a replicated actor that may refuse. See [`Outcome::called`] for errors of
-/// the framework.
-impl<T, E: 'static> From<Result<Result<T, E>, Error>> for Outcome<T, E> {
+/// Converts the reply of a replicated actor that may refuse. See [`StepOutcome::called`] for errors
+/// of the framework.
+impl<T, E: 'static> From<Result<Result<T, E>, Error>> for StepOutcome<T, E> {
     fn from(result: Result<Result<T, E>, Error>) -> Self {
         result.map_or_else(Self::unknown, Self::from)
     }
 }
 
-/// See [`Outcome::called`] for why an error of the framework is no refusal.
-impl<T, E> From<Error> for Outcome<T, E> {
+/// See [`StepOutcome::called`] for why an error of the framework is no refusal.
+impl<T, E> From<Error> for StepOutcome<T, E> {
     fn from(error: Error) -> Self {
         Self::unknown(error)
     }
 }
 
-impl<T: Serialize, E: fmt::Display> Outcome<T, E> {
+impl<T: Serialize, E: fmt::Display> StepOutcome<T, E> {
     /// Returns the outcome as the log stores it: the value encoded, the cause as text.
     ///
     /// A value that cannot be encoded, or that is larger than [`PAYLOAD_BYTES_MAX`], cannot be
     /// stored. The outcome is then unknown, although the step was carried out.
-    pub fn encoded(self) -> Outcome<Bytes> {
+    pub fn encoded(self) -> StepOutcome<Bytes> {
         match self {
             Self::Done(value) => match encode_outcome(&value) {
-                Ok(bytes) => Outcome::Done(bytes),
-                Err(error) => {
-                    Outcome::unknown(format_args!("cannot store the output of the step: {error}"))
-                }
+                Ok(bytes) => StepOutcome::Done(bytes),
+                Err(error) => StepOutcome::unknown(format_args!(
+                    "cannot store the output of the step: {error}"
+                )),
             },
-            Self::Rejected(cause) => Outcome::Rejected(cause.to_string()),
-            Self::Unknown => Outcome::Unknown,
+            Self::Rejected(cause) => StepOutcome::Rejected(cause.to_string()),
+            Self::Unknown => StepOutcome::Unknown,
         }
     }
 }
@@ -106,24 +106,24 @@ pub enum Undo {
 }
 
 impl Undo {
-    /// Returns [`Undo::Unknown`] and records the reason, as [`Outcome::unknown`] does.
+    /// Returns [`Undo::Unknown`] and records the reason, as [`StepOutcome::unknown`] does.
     pub fn unknown(reason: impl fmt::Display) -> Self {
         unknown::record(reason);
         Self::Unknown
     }
 }
 
-impl<E: fmt::Display> From<Outcome<(), E>> for Undo {
-    fn from(outcome: Outcome<(), E>) -> Self {
+impl<E: fmt::Display> From<StepOutcome<(), E>> for Undo {
+    fn from(outcome: StepOutcome<(), E>) -> Self {
         match outcome {
-            Outcome::Done(()) => Self::Done,
-            Outcome::Rejected(cause) => Self::Failed(cause.to_string()),
-            Outcome::Unknown => Self::Unknown,
+            StepOutcome::Done(()) => Self::Done,
+            StepOutcome::Rejected(cause) => Self::Failed(cause.to_string()),
+            StepOutcome::Unknown => Self::Unknown,
         }
     }
 }
 
-/// See [`Outcome::called`] for why an error of the framework is no refusal.
+/// See [`StepOutcome::called`] for why an error of the framework is no refusal.
 impl From<Result<(), Error>> for Undo {
     fn from(result: Result<(), Error>) -> Self {
         result.map_or_else(Self::unknown, |()| Self::Done)
@@ -131,28 +131,28 @@ impl From<Result<(), Error>> for Undo {
 }
 
 /// Converts the outcome of a step for the planner.
-pub(super) fn of_action(outcome: Outcome<Bytes>) -> core::Outcome {
+pub(super) fn of_action(outcome: StepOutcome<Bytes>) -> core::AttemptOutcome {
     match outcome {
-        Outcome::Done(output) if output.len() > PAYLOAD_BYTES_MAX => {
+        StepOutcome::Done(output) if output.len() > PAYLOAD_BYTES_MAX => {
             unknown::record(format_args!(
                 "the output of the step takes {} bytes, more than {PAYLOAD_BYTES_MAX}; store the \
                  data elsewhere, and return a reference to it",
                 output.len()
             ));
-            core::Outcome::Unknown
+            core::AttemptOutcome::Unknown
         }
-        Outcome::Done(output) => core::Outcome::Done(output),
-        Outcome::Rejected(cause) => core::Outcome::Rejected(truncate_cause(&cause)),
-        Outcome::Unknown => core::Outcome::Unknown,
+        StepOutcome::Done(output) => core::AttemptOutcome::Done(output),
+        StepOutcome::Rejected(cause) => core::AttemptOutcome::Rejected(truncate_cause(&cause)),
+        StepOutcome::Unknown => core::AttemptOutcome::Unknown,
     }
 }
 
 /// Converts the outcome of a compensation for the planner.
-pub(super) fn of_undo(undo: Undo) -> core::Outcome {
+pub(super) fn of_undo(undo: Undo) -> core::AttemptOutcome {
     match undo {
-        Undo::Done => core::Outcome::Done(Bytes::new()),
-        Undo::Failed(cause) => core::Outcome::Rejected(truncate_cause(&cause)),
-        Undo::Unknown => core::Outcome::Unknown,
+        Undo::Done => core::AttemptOutcome::Done(Bytes::new()),
+        Undo::Failed(cause) => core::AttemptOutcome::Rejected(truncate_cause(&cause)),
+        Undo::Unknown => core::AttemptOutcome::Unknown,
     }
 }
 

@@ -1,7 +1,7 @@
 //! Why the outcome of a step is unknown.
 //!
-//! `Outcome::Unknown` has no field for a reason. The reason is kept in a task-local variable of the
-//! step's task, until the coordinator receives it.
+//! `StepOutcome::Unknown` has no field for a reason. The reason is kept in a task-local variable of
+//! the step's task, until the coordinator receives it.
 
 use std::{cell::RefCell, fmt::Display, future::Future};
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use consensus_core::{
-    ranges::PAGE_BYTES, replica::FRAMEWORK_VERSION, server::COMMAND_BYTES_MAX,
-    snapshot::CHUNK_BYTES_MAX,
+    replica::FRAMEWORK_VERSION, server::COMMAND_BYTES_MAX, snapshot::CHUNK_BYTES_MAX,
+    spans::PAGE_BYTES,
 };
 
 /// The maximum size of a frame between two nodes.

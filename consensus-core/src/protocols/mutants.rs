@@ -110,7 +110,7 @@ known_bugs! {
     Regions(regions::Mutant), test;
     /// Of the hand-over.
     #[doc(hidden)]
-    Ranges(crate::state::ranges::Mutant), test;
+    Ranges(crate::state::spans::Mutant), test;
     /// Of Zab.
     #[doc(hidden)]
     Zab(super::zab::Mutant), script, if "zab";

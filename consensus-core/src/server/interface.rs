@@ -24,9 +24,9 @@ use crate::{
     state::{
         divergence::{Report, Verdict},
         effects::Item,
-        ranges::{Layout, Routes},
         releases::Release,
         replica::{AnyReplica, ClockReading, KEY_LIFETIME, KEYS_MAX, Reply, Versions},
+        spans::{Layout, Routes},
         transaction::{Action, Heuristic},
     },
     storage::snapshot::{Cut, SnapshotId},

@@ -18,8 +18,8 @@ use crate::{
     state::{
         effects::{ENTRY_LIMIT, EffectCommand, Item, Kind, Spans},
         keyed::split_key,
-        ranges::{Routes, Span},
         replica::{AnyReplica, Mutant},
+        spans::{Routes, Span},
     },
 };
 

@@ -13,8 +13,8 @@ use crate::{
         process::{Submission, Ticket},
     },
     state::{
-        ranges::{Action, HandOver, Layout, Next, Progress, Step},
         replica::{Batch, EnvelopeRef, GroupCommand, Rejection, Size, with_key_of},
+        spans::{Action, HandOver, Layout, Next, Progress, Step},
         transaction::Call,
     },
 };

@@ -19,11 +19,11 @@ use crate::{
     state::{
         effects::EffectCommand,
         keyed::{Keyed, with_key},
-        ranges::{Action, HandOver, Layout, Next, Plan, Progress, Span},
         replica::{
             self, AnyReplica, AnyState, Envelope, GroupCommand, Reply, RequestId, SessionId,
             StateType, Versions,
         },
+        spans::{Action, HandOver, Layout, Next, Plan, Progress, Span},
         state_machine::StateMachine,
     },
 };

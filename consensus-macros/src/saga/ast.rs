@@ -79,7 +79,7 @@ pub(crate) fn returned(function: &ImplItemFn) -> Option<&Type> {
     }
 }
 
-/// Returns the `Hold` of `Outcome<Hold, StockError>`, if the return type has this form.
+/// Returns the `Hold` of `StepOutcome<Hold, StockError>`, if the return type has this form.
 pub(crate) fn output_type(function: &ImplItemFn) -> Option<TokenStream> {
     let Type::Path(path) = returned(function)? else { return None };
     let last = path.path.segments.last()?;

@@ -84,7 +84,7 @@ fn definition(
                 __cx: &'a #private::saga::SagaCx,
             ) -> #private::saga::BoxFuture<
                 'a,
-                #private::saga::Outcome<#private::saga::Bytes>,
+                #private::saga::StepOutcome<#private::saga::Bytes>,
             > {
                 #act
             }

@@ -18,13 +18,14 @@ pub(crate) fn check_step(function: &ImplItemFn, errors: &mut Errors) {
     check_modifiers(function, "step", errors);
     match ast::returned(function) {
         None => {
-            let help = "write `-> Outcome<T, E>`, or `-> Outcome<(), E>` for a step without output";
+            let help = "write `-> StepOutcome<T, E>`, or `-> StepOutcome<(), E>` for a step \
+                        without output";
             errors.at_with_help(&function.sig.ident, "a step must return its outcome", help);
         }
         Some(ty) if is_result(ty) => {
             let message = "a `Result` does not say whether an error means that nothing was changed";
-            let help =
-                "return `Outcome<T, E>`; `Outcome::from(result)` turns errors into rejections";
+            let help = "return `StepOutcome<T, E>`; `StepOutcome::from(result)` turns errors \
+                        into rejections";
             errors.at_with_help(ty, message, help);
         }
         Some(_) => {}

@@ -176,7 +176,7 @@ pub(super) fn progress(change: &Change) -> HttpResponse {
 
 /// Returns the role of each member in a group.
 pub(super) fn member_roles(group: &Group) -> Vec<GroupMember> {
-    let (_, status, _) = group.status();
+    let status = group.status();
     let part = |member: NodeId| {
         let role = list::role(&status.membership, member);
         GroupMember { id: member.number(), role: role.into(), leads: status.leader == Some(member) }

@@ -98,7 +98,7 @@ pub(super) async fn metrics(request: Request) -> Result<HttpResponse> {
     }
     let asked = async {
         for (name, group) in
-            groups.iter().filter(|(_, group)| group.status().1.leader == Some(node.id))
+            groups.iter().filter(|(_, group)| group.status().leader == Some(node.id))
         {
             read_as_leader(&node, name, group, &of(group)).await;
         }
@@ -167,7 +167,7 @@ fn read_node(node: &Shared, connections: &HttpConnections, gauges: &Gauges<'_>) 
 }
 
 fn read_group(node: &Shared, group: &Group, gauges: &Gauges<'_>) {
-    let (_, status, applied) = group.status();
+    let (status, applied) = group.log.status.read();
     gauges.set("has_leader", "Whether a leader is known.", status.leader.is_some());
     gauges.set("is_leader", "Whether this node leads.", status.leader == Some(node.id));
     gauges.set("term", "The term, ballot or view.", status.term as f64);
@@ -286,7 +286,7 @@ fn read_keys(keys: &KeyReport, gauges: &Gauges<'_>) {
 }
 
 async fn read_as_leader(node: &Shared, name: &str, group: &Group, gauges: &Gauges<'_>) {
-    let status = group.status().1;
+    let status = group.status();
     for (peer, matched) in group.followers().await {
         // A follower that has not answered lacks at least the log after the snapshot.
         let matched = if matched.0 == 0 { status.snapshot } else { matched };

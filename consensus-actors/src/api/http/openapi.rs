@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use actix_web::{HttpResponse, web};
-use consensus_core::{Operation, effects::PAGE_KEYS_MAX, sorted::SortedMap};
+use consensus_core::{Operation, scan::PAGE_KEYS_MAX, sorted::SortedMap};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 

@@ -12,9 +12,9 @@ use consensus_core::{
     GroupId, Outcome, ReadLevel,
     client::{Ask, CallError},
     effects::EffectQuery,
-    ranges::{Layout, Owner, Ownership, Routes, Span},
     replica::with_key_of,
     sorted::SortedMap,
+    spans::{Layout, Owner, Ownership, Routes, Span},
 };
 use tokio::{
     runtime::Handle,

@@ -122,7 +122,7 @@ impl NodeView for ReplicaContext {
         self.write_pause.is_on()
     }
 
-    fn routes(&self, root: GroupId) -> Option<Arc<consensus_core::ranges::Routes>> {
+    fn routes(&self, root: GroupId) -> Option<Arc<consensus_core::spans::Routes>> {
         Some(self.groups.upgrade()?.router(root)?.routes())
     }
 

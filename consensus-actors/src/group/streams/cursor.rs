@@ -5,8 +5,8 @@ use std::{fmt, str::FromStr, sync::Arc};
 use consensus_core::{
     GroupId,
     effects::EffectQuery,
-    ranges::{Span, SpanMap},
     replica::with_key_of,
+    spans::{Span, SpanMap},
 };
 use serde::{Deserialize, Serialize};
 

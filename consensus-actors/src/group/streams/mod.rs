@@ -24,8 +24,8 @@ use std::{
 use bytes::Bytes;
 use consensus_core::{
     effects::{FORMER_BOUNDS_FROM, Item, Start},
-    ranges::{Span, SpanMap},
     replica::with_key_of,
+    spans::{Span, SpanMap},
 };
 use serde::{Deserialize, Serialize};
 

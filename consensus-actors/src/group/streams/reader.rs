@@ -13,7 +13,7 @@ use consensus_core::{
     ReadLevel,
     client::Ask,
     effects::{EffectQuery, EventPage, Item, PAGE_LIMIT, Start},
-    ranges::{Layout, Span, SpanMap},
+    spans::{Layout, Span, SpanMap},
 };
 
 use super::{

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use consensus_core::{
     effects::EffectQuery,
     msgpack::read_value,
-    ranges::{Span, SpanMap},
+    spans::{Span, SpanMap},
 };
 use twox_hash::XxHash3_64;
 

@@ -209,7 +209,7 @@ pub(super) async fn copy_everywhere(
 ) -> Option<Vec<CopiedGroup>> {
     let mut by_node = SortedMap::<NodeId, Vec<_>>::new();
     for (group, index) in groups {
-        let holder = if group.is_placed() { group.status().1.leader? } else { node.id };
+        let holder = if group.is_placed() { group.status().leader? } else { node.id };
         by_node.entry(holder).or_default().push((group.name.clone(), index));
     }
     let requests = by_node.into_iter().map(|(holder, wanted)| copy_on(node, holder, wanted));

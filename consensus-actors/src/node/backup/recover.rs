@@ -17,11 +17,11 @@ use consensus_core::{
     journal::{self, Journal, JournalId, Recovered},
     paxos,
     pbft::ByzantineConfig,
-    ranges::Ownership,
     regions::{RegionMap, ReplicaId},
     replica::{Body, Envelope, Replica},
     snapshot::{self, Manifest, Store},
     sorted::SortedMap,
+    spans::Ownership,
 };
 
 use crate::{

@@ -8,9 +8,9 @@ use std::{sync::Arc, time::Duration};
 use consensus_core::{
     Outcome,
     effects::{EffectCommand, EffectQuery},
-    ranges::{Ownership, Phase, Span},
     regions::root_of,
     sorted::SortedMap,
+    spans::{Ownership, Phase, Span},
 };
 use tokio::time::{Instant, sleep};
 

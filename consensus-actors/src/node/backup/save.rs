@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 use bytes::Bytes;
 use consensus_core::{
     GroupId, Index, Outcome, decisions::Name, directory::Directory, effects::EffectQuery,
-    ranges::Ownership, regions::RegionMap, sorted::SortedMap,
+    regions::RegionMap, sorted::SortedMap, spans::Ownership,
 };
 use tokio::{
     sync::mpsc,
@@ -149,7 +149,7 @@ pub(crate) async fn backup(node: Arc<Shared>, pause_max: Duration) -> Result<Bac
 fn check_group(node: &Shared, name: &str, group: &Group) -> Result {
     // A region is copied by its leader, so its replica on this node does not matter.
     let is_stopped = group.log.status.is_stopped() && !group.is_placed();
-    if is_stopped || group.status().1.membership.is_witness(node.id) {
+    if is_stopped || group.status().membership.is_witness(node.id) {
         return Err(refusal(format!("this node has no current state of {name:?}; ask another")));
     }
     if group.transaction_status().1.is_some_and(|age| age > IN_DOUBT_MAX) {

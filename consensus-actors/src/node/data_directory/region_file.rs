@@ -7,8 +7,8 @@ use std::{
 
 use consensus_core::{
     GroupId,
-    ranges::Layout,
     regions::{LocalReplicas, RegionMap, root_of},
+    spans::Layout,
 };
 use serde::{Deserialize, Serialize};
 

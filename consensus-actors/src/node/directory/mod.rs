@@ -270,7 +270,7 @@ pub(crate) fn is_waiting(node: &Shared, name: &str) -> bool {
 
 /// Returns whether a group was added to a running cluster, and has not begun.
 pub(crate) fn is_pending(node: &Shared, name: &str, group: &Group) -> bool {
-    let status = group.status().1;
+    let status = group.status();
     let is_member = status.membership.is_member(node.id);
     let has_begun =
         status.last.0 > 0 || status.leader.is_some() && group.log.status.has_caught_up();

@@ -203,9 +203,8 @@ async fn due_commands(
         commands.push(Command::Enroll { node: node.id, first, founders, groups });
     }
     // Only a leader's view is known to be recent.
-    let leads = || {
-        node.groups.on_all_nodes().values().any(|group| group.status().1.leader == Some(node.id))
-    };
+    let leads =
+        || node.groups.on_all_nodes().values().any(|group| group.status().leader == Some(node.id));
     if let Some(view) = members_of_groups(&node.identity.peer_table.memberships())
         && let Some(command) = state.follow(view)
         && leads()
@@ -292,7 +291,7 @@ impl LocalDirectory {
 fn may_found(node: &Shared, directory: &LocalDirectory) -> bool {
     // A replica that reads its log passes through old memberships.
     let is_current = |group: &Arc<crate::group::hosted::Group>| {
-        let status = group.status().1;
+        let status = group.status();
         group.log.status.has_caught_up()
             || status.last.0 == 0
             || !status.membership.is_member(node.id)

@@ -61,7 +61,7 @@ pub(crate) async fn last_saga_errors(
     group: &str,
     sagas: Vec<SagaId>,
 ) -> Vec<Option<String>> {
-    let leader = node.catalog.group(group).ok().and_then(|group| group.status().1.leader);
+    let leader = node.catalog.group(group).ok().and_then(|group| group.status().leader);
     let knows_question =
         |peer: &_| node.identity.features.has(*peer, Feature::SagaErrors) == Some(true);
     let Some(peer) = leader.filter(|leader| *leader != node.id).filter(knows_question) else {

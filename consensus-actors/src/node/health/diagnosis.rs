@@ -97,7 +97,7 @@ fn probe(
     group: &Group,
     health: &SortedMap<NodeId, PeerHealth>,
 ) -> impl Future<Output = (String, Probe)> + use<> {
-    let status = group.status().1;
+    let status = group.status();
     let name = name.to_owned();
     let is_pending = is_pending(node, &name, group);
     let is_served = status.leader.is_some() && status.membership.is_member(node.id);

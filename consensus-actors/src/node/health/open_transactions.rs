@@ -60,11 +60,8 @@ async fn transactions_here(
 ) -> Vec<OpenTransaction> {
     let mut found = Vec::new();
     for (name, group) in node.groups.all() {
-        let is_listed = if group.is_placed() {
-            group.status().1.leader == Some(node.id)
-        } else {
-            with_unsharded
-        };
+        let is_listed =
+            if group.is_placed() { group.status().leader == Some(node.id) } else { with_unsharded };
         if is_listed && let Ok(report) = group.transactions().await {
             let rows = report.unfinished.iter().zip(&report.locks).map(|(unfinished, locks)| {
                 OpenTransaction {

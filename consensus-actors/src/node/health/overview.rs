@@ -70,7 +70,7 @@ fn actors(node: &Shared) -> Vec<ActorRow> {
             ..ActorRow::default()
         });
         row.groups += 1;
-        match group.status().1.leader {
+        match group.status().leader {
             _ if group.is_eventual() => {}
             Some(leader) => *row.leaders.entry(leader.number()).or_default() += 1,
             None => row.leaderless += 1,
@@ -107,7 +107,7 @@ pub(in crate::node) fn own_overview(node: &Shared, wanted: &str) -> NodeOverview
         unready: unready_reason(node, None),
         hears: numbers(peers.clone().filter(|peer| detector.is_present(*peer))),
         cut_from: numbers(peers.filter(|peer| detector.is_cut_by_dev(*peer))),
-        leads: groups.values().filter(|group| group.status().1.leader == Some(node.id)).count(),
+        leads: groups.values().filter(|group| group.status().leader == Some(node.id)).count(),
         activity: Activity {
             uptime_ms: node.catalog.uptime().as_millis() as u64,
             calls: totals.calls.load(Relaxed),

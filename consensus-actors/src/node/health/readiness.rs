@@ -53,7 +53,7 @@ pub(crate) fn unready_reason(node: &Shared, only: Option<&str>) -> Option<String
     // A new group begins when enough nodes are updated, so it must not hold up the update.
     groups.retain(|name, group| only.is_some() || !is_pending(node, name, group));
     // A witness never gets the data of an eventual group.
-    let is_witness = |group: &Group| group.status().1.membership.is_witness(node.id);
+    let is_witness = |group: &Group| group.status().membership.is_witness(node.id);
     groups.retain(|_, group| only.is_some() || !(group.is_eventual() && is_witness(group)));
     if groups.is_empty() && !has_placed_family(node) && !hears_majority(node) {
         return Some("fewer than a majority of the nodes can be reached".to_owned());
@@ -74,7 +74,7 @@ fn why_groups_do_not_serve(
     let peers = node.identity.reports.health();
     let clocks = groups.iter().find_map(|(name, group)| clock_obstacle(node, name, group, &peers));
     // An eventual group needs no leader.
-    let leaderless = names(&|group| !group.is_eventual() && group.status().1.leader.is_none());
+    let leaderless = names(&|group| !group.is_eventual() && group.status().leader.is_none());
     if clocks.is_some() {
         return clocks;
     }
@@ -98,7 +98,7 @@ fn why_groups_do_not_serve(
     let behind: Vec<_> = groups
         .iter()
         .filter(|(_, group)| !group.is_eventual() && !group.log.status.has_caught_up())
-        .map(|(name, group)| format!("{name} (at {})", group.status().2))
+        .map(|(name, group)| format!("{name} (at {})", group.applied()))
         .collect();
     if behind.is_empty() {
         return None;
@@ -120,7 +120,7 @@ pub(in crate::node) fn obstacle(
     group: &Group,
     peers: &SortedMap<NodeId, PeerHealth>,
 ) -> Option<String> {
-    let status = group.status().1;
+    let status = group.status();
     let byzantine = group.log.status.byzantine();
     let voters = status.membership.voters();
     if group.is_eventual() || voters.is_empty() {

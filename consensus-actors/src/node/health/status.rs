@@ -68,7 +68,7 @@ fn describe_directory(node: &Shared) -> Option<DirectoryStatus> {
 }
 
 pub(super) fn describe_status(node: NodeId, name: &str, group: &Group) -> GroupState {
-    let (protocol, status, applied) = group.status();
+    let (status, applied) = group.log.status.read();
     let release = group.log.status.release();
     let known = |(node, versions): (&NodeId, &Option<Versions>)| {
         (node.number(), versions.map(|versions| versions.program))
@@ -78,7 +78,7 @@ pub(super) fn describe_status(node: NodeId, name: &str, group: &Group) -> GroupS
     let eventual = group.eventual().map(|data| data.status());
     GroupState {
         name: name.into(),
-        protocol: protocol.into(),
+        protocol: group.protocol.name().into(),
         role: status.role.into(),
         witness: status.membership.is_witness(node),
         leader: status.leader.map(|leader| leader.number()),

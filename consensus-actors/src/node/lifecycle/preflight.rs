@@ -3,7 +3,7 @@
 use consensus_core::{
     LogProtocol,
     journal::{self, Journal, JournalId},
-    ranges::Layout,
+    spans::Layout,
 };
 
 use crate::{

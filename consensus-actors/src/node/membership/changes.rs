@@ -196,7 +196,7 @@ impl AffectedGroup {
     ) -> Option<impl Future<Output = Result<Value>> + use<>> {
         let group = self.group?;
         let effect = self.effect;
-        let leader = group.status().1.leader;
+        let leader = group.status().leader;
         let outgoing_member = change_request.outgoing_member();
         let hands_over = effect.is_some() && leader.is_some() && leader == outgoing_member;
         let change = Admin::Change(change_request.change());
@@ -245,7 +245,7 @@ async fn check_change(
                 Error::new(Code::BadChange, format!("in group {name:?}: {reason}"))
             })?;
         }
-        groups.push((name, group.status().1.membership, Some(group)));
+        groups.push((name, group.status().membership, Some(group)));
     }
     if groups.is_empty() {
         let state = node.directory.as_ref().and_then(|directory| directory.state());
@@ -305,14 +305,13 @@ fn affected_groups(
     }
     all.retain(|(name, _)| !is_waiting(node, name));
     let removed = change_request.removed_member();
-    let has_removed = |group: &Arc<Group>| {
-        removed.is_some_and(|node| group.status().1.membership.is_member(node))
-    };
+    let has_removed =
+        |group: &Arc<Group>| removed.is_some_and(|node| group.status().membership.is_member(node));
     let Some(only) = only else {
         // A node that was added to some groups only can still be removed.
         let knows = |group: &Arc<Group>| {
             has_removed(group)
-                || removed.is_some_and(|member| group.status().1.membership.is_retired(member))
+                || removed.is_some_and(|member| group.status().membership.is_retired(member))
         };
         if change_request.new_node().is_none() && all.iter().any(|(_, group)| knows(group)) {
             // A replica that is behind may only seem not to know the node.
@@ -330,7 +329,7 @@ fn affected_groups(
         if has_placed_family(node) || all.iter().any(|(_, group)| can_change(group)) {
             let change = change_request.change();
             all.retain(|(_, group)| {
-                can_change(group) || !change.is_done(&group.status().1.membership)
+                can_change(group) || !change.is_done(&group.status().membership)
             });
         }
         return Ok(all);

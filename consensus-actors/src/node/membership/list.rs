@@ -22,7 +22,7 @@ pub(crate) async fn describe_members(node: &Shared) -> Members {
     };
     let mut groups = Vec::with_capacity(hosted.len());
     for (name, group) in hosted {
-        let status = group.status().1;
+        let status = group.status();
         let is_led_here = status.role == "leader";
         let followers = if is_led_here { group.followers().await } else { Vec::new() };
         let followers = followers.into_iter().collect();

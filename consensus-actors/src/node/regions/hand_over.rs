@@ -6,8 +6,8 @@ use consensus_core::{
     GroupId,
     client::Ask,
     directory::Directory,
-    ranges::{Action, HandOver, Next, Plan, Progress, Step},
     regions::{Command, root_of},
+    spans::{Action, HandOver, Next, Plan, Progress, Step},
 };
 use tokio::time::sleep;
 
@@ -47,7 +47,7 @@ pub(super) fn unfinished(region: &HostedRegion) -> Option<Plan> {
 
 /// Returns the latest hand-over of a region, if this node must run it.
 fn due_plan(region: &HostedRegion, node: &Shared, state: &Directory) -> Option<Plan> {
-    let is_leader = region.group.status().1.leader == Some(node.id);
+    let is_leader = region.group.status().leader == Some(node.id);
     if !is_leader || region.group.log.status.is_stopped() {
         return None;
     }

@@ -6,10 +6,10 @@ use consensus_core::{
     GroupId, Membership, Status,
     codec::Encode,
     raft::Raft,
-    ranges::Layout,
     regions::{HostedFamily, ReplicaId},
     releases::Release,
     replica::AnyReplica,
+    spans::Layout,
 };
 
 use super::{HostedRegion, routing};

@@ -263,7 +263,7 @@ fn take_step(
 ) {
     let mut local = lock(&region.state);
     let Some(replica) = &local.replica else { return };
-    if local.is_stepping || region.group.status().1.leader != Some(node.id) {
+    if local.is_stepping || region.group.status().leader != Some(node.id) {
         return;
     }
     let mapped = state.regions().regions.get(&region.id);

@@ -10,11 +10,11 @@ use consensus_core::{
     GroupId, Members, NodeId, Status,
     codec::{Decode, DecodeError},
     msgpack::read_value,
-    ranges::Owner,
     regions::{Led, RegionKeys, RegionMap, Report, Reports, leaders},
     releases::Release,
     server::{Input, Route},
     sorted::{SortedMap, SortedSet},
+    spans::Owner,
 };
 use tokio::time::Instant;
 use twox_hash::XxHash3_64;
@@ -190,7 +190,7 @@ fn report_of_node(node: &Shared, regions: &Regions) -> Report {
             continue;
         }
         let id = GroupId::named(name);
-        let (_, status, _) = group.status();
+        let status = group.status();
         if !is_current(group) {
             report.behind.push(id);
         }
@@ -223,7 +223,7 @@ impl HostedRegion {
     fn add_to_report(&self, report: &mut Report) -> bool {
         let mut state = lock(&self.state);
         let Some(replica) = state.replica.clone() else { return false };
-        let (_, status, _) = self.group.status();
+        let status = self.group.status();
         let members = replica.members();
         if !is_current(&self.group) {
             report.behind.push(self.id);
@@ -277,7 +277,7 @@ impl HostedRegion {
         }
         let serves_here = state.replica.as_ref().is_some_and(|replica| {
             !self.family.is_placed()
-                || replica.id.serves(&replica.members(), self.group.status().1.term, led)
+                || replica.id.serves(&replica.members(), self.group.status().term, led)
         });
         let remote_leader = leader.filter(|leader| *leader != here);
         let route = if serves_here {

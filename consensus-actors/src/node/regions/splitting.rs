@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use consensus_core::{
     GroupId, STATE_KEY_BYTES_MAX,
-    ranges::{Layout, Span},
     regions::{Command, Region, RegionMap, Reports, leaders, root_of},
+    spans::{Layout, Span},
 };
 use tokio::time::{Instant, sleep};
 

@@ -241,7 +241,7 @@ impl HostedRegion {
     ) -> RegionRow {
         let region = state.regions().regions.get(&self.id);
         let led = lock(&self.state).led.clone();
-        let (_, status, _) = self.group.status();
+        let status = self.group.status();
         let mut nodes = match (region, &led) {
             (Some(region), _) => numbers(region.replicas.iter().map(|replica| replica.node)),
             (None, Some(led)) => numbers(led.voters.iter().map(|voter| node_of(*voter))),

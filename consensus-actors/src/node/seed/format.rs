@@ -46,7 +46,7 @@ pub(crate) enum Part {
     /// In a seed: the next entry of the log.
     Entry(Option<Bytes>),
     /// In a seed: the keys of a region in the new cluster.
-    Settle(consensus_core::ranges::Settlement),
+    Settle(consensus_core::spans::Settlement),
     /// In a seed: a new cluster continues after this index.
     NewCluster(u64),
     /// The node could not finish the backup.

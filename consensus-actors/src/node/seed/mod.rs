@@ -16,10 +16,10 @@ use bytes::Bytes;
 use consensus_core::{
     Decided, GroupId, Index, LogProtocol, Membership, Token,
     codec::Encode,
-    ranges::Settlement,
     regions::RegionKeys,
     replica::{AnyReplica, StateType},
     snapshot::Cut,
+    spans::Settlement,
 };
 use serde::{Deserialize, Serialize};
 

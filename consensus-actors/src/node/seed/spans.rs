@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, fmt};
 
 use consensus_core::{
     GroupId,
-    ranges::{Given, Layout, Ownership, Phase, Settlement, Span, settle},
     regions::{RegionMap, root_of},
+    spans::{Given, Layout, Ownership, Phase, Settlement, Span, settle},
 };
 
 use crate::{config::sharding::family_of, node::data_directory::region_file::Splits};

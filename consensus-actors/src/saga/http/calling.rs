@@ -3,7 +3,7 @@
 use serde::de::DeserializeOwned;
 
 use super::{
-    super::{Outcome, Request, SagaCx},
+    super::{Request, SagaCx, StepOutcome},
     IDEMPOTENCY_KEY, REJECTED, Rejected, SAGA_COORDINATOR, SAGA_EPOCH, SAGA_OLDEST, SAGA_PLACE,
     TRACEPARENT, read_answer,
 };
@@ -28,7 +28,7 @@ impl SagaCx {
     }
 }
 
-impl<T: DeserializeOwned> Outcome<T> {
+impl<T: DeserializeOwned> StepOutcome<T> {
     /// Converts the response of a service that follows [`http`](mod@crate::saga::http). The outcome
     /// is done with the body read as JSON, rejected with the given reason, or unknown.
     ///
@@ -43,8 +43,8 @@ impl<T: DeserializeOwned> Outcome<T> {
         Self::from_service("the service", status, body)
     }
 
-    /// Converts a response like [`Outcome::from_response`], and names the service in the reason for
-    /// an unknown outcome.
+    /// Converts a response like [`StepOutcome::from_response`], and names the service in the reason
+    /// for an unknown outcome.
     pub fn from_service(service: &str, status: u16, body: &[u8]) -> Self {
         let judged = match status {
             200..=299 => read_answer(body).map(Self::Done),

@@ -1,9 +1,10 @@
 //! Steps that call services over HTTP, and the services that they call.
 //!
 //! A step sends [`SagaCx::headers`](super::SagaCx::headers) with its request, by any HTTP client,
-//! and converts the response with [`Outcome::from_response`](super::Outcome::from_response). A
-//! service that uses this framework takes [`FromSaga`] as an argument of its handler, passes it to
-//! the [`Guard`](super::Guard) of a replicated state, and responds with the result.
+//! and converts the response with
+//! [`StepOutcome::from_response`](super::StepOutcome::from_response). A service that uses this
+//! framework takes [`FromSaga`] as an argument of its handler, passes it to the
+//! [`Guard`](super::Guard) of a replicated state, and responds with the result.
 //!
 //! ```
 //! use actix_web::web;

@@ -102,7 +102,7 @@ mod tests {
     use actix_web::{App, http::StatusCode, test, web};
 
     use super::*;
-    use crate::saga::{Op, Outcome, SagaCx, SagaId, StepId};
+    use crate::saga::{Op, SagaCx, SagaId, StepId, StepOutcome};
 
     async fn take(FromSaga(of): FromSaga, how: web::Path<String>) -> Guarded<String> {
         match how.as_str() {
@@ -136,12 +136,12 @@ mod tests {
     async fn step_and_service_understand_each_other() {
         let cx = cx();
         for (how, outcome) in [
-            ("done", Outcome::Done(cx.key().to_string())),
-            ("rejected", Outcome::Rejected("none left".to_owned())),
-            ("refused", Outcome::Unknown),
+            ("done", StepOutcome::Done(cx.key().to_string())),
+            ("rejected", StepOutcome::Rejected("none left".to_owned())),
+            ("refused", StepOutcome::Unknown),
         ] {
             let (status, body) = asked(how, &cx.headers()).await;
-            assert_eq!(Outcome::<String>::from_response(status.as_u16(), &body), outcome);
+            assert_eq!(StepOutcome::<String>::from_response(status.as_u16(), &body), outcome);
         }
     }
 
@@ -175,8 +175,8 @@ mod tests {
             (500, "{\"rejected\": \"no\"}"),
             (302, "7"),
         ] {
-            let outcome = Outcome::<u32>::from_response(status, body.as_bytes());
-            assert_eq!(outcome, Outcome::Unknown, "{status} {body}");
+            let outcome = StepOutcome::<u32>::from_response(status, body.as_bytes());
+            assert_eq!(outcome, StepOutcome::Unknown, "{status} {body}");
         }
     }
 
@@ -184,12 +184,12 @@ mod tests {
     #[actix_web::test]
     async fn response_without_a_body_means_null() {
         for (status, body) in [(204, ""), (200, ""), (202, "\r\n"), (200, "null")] {
-            let outcome = Outcome::<()>::from_response(status, body.as_bytes());
-            assert_eq!(outcome, Outcome::Done(()), "{status} {body:?}");
+            let outcome = StepOutcome::<()>::from_response(status, body.as_bytes());
+            assert_eq!(outcome, StepOutcome::Done(()), "{status} {body:?}");
         }
-        let outcome = Outcome::<Option<u32>>::from_response(204, b"");
-        assert_eq!(outcome, Outcome::Done(None));
-        assert_eq!(Outcome::<()>::from_response(500, b""), Outcome::Unknown);
+        let outcome = StepOutcome::<Option<u32>>::from_response(204, b"");
+        assert_eq!(outcome, StepOutcome::Done(None));
+        assert_eq!(StepOutcome::<()>::from_response(500, b""), StepOutcome::Unknown);
     }
 
     // Goal: each attempt is a span of its own in the trace of its saga.

@@ -5,7 +5,7 @@ use std::{error::Error as StdError, time::Duration};
 use actix_web::{HttpResponse, ResponseError, http::StatusCode};
 use tokio_postgres::error::SqlState;
 
-use super::super::{Guarded, Outcome, PAYLOAD_BYTES_MAX, Undo};
+use super::super::{Guarded, PAYLOAD_BYTES_MAX, StepOutcome, Undo};
 use crate::base::postgres::full_message;
 
 /// Why a step was neither carried out nor refused. The effect is rolled back, except for
@@ -66,7 +66,7 @@ impl Error {
 }
 
 /// The outcome is unknown: see [`Error`].
-impl<T> From<Result<Guarded<T>, Error>> for Outcome<T> {
+impl<T> From<Result<Guarded<T>, Error>> for StepOutcome<T> {
     fn from(result: Result<Guarded<T>, Error>) -> Self {
         match result {
             Ok(guarded) => guarded.into(),
@@ -77,7 +77,7 @@ impl<T> From<Result<Guarded<T>, Error>> for Outcome<T> {
 
 impl From<Result<Guarded<()>, Error>> for Undo {
     fn from(result: Result<Guarded<()>, Error>) -> Self {
-        Outcome::from(result).into()
+        StepOutcome::from(result).into()
     }
 }
 

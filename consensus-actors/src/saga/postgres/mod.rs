@@ -6,12 +6,12 @@
 //!
 //! ```no_run
 //! use consensus_actors::saga::{
-//!     Outcome, SagaCx, Undo,
+//!     SagaCx, StepOutcome, Undo,
 //!     postgres::{Abort, Barrier},
 //! };
 //! use tokio_postgres::Client;
 //!
-//! async fn book(cx: &SagaCx, client: &mut Client, goods: i64) -> Outcome<i64> {
+//! async fn book(cx: &SagaCx, client: &mut Client, goods: i64) -> StepOutcome<i64> {
 //!     let barrier = Barrier::default();
 //!     barrier
 //!         .act(client, cx.request(), async |transaction| {

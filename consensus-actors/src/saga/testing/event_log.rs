@@ -1,7 +1,7 @@
 //! The events of a run, one line each.
 
 use bytes::Bytes;
-use consensus_core::saga::{Entry, Graph, Outcome};
+use consensus_core::saga::{AttemptOutcome, Entry, Graph};
 use serde_json::Value;
 
 use super::script::effect_name;
@@ -44,7 +44,7 @@ impl EventLog {
         &mut self,
         attempt: &Attempt,
         graph: &Graph,
-        outcome: &Outcome,
+        outcome: &AttemptOutcome,
         why: Option<String>,
         is_reply_lost: bool,
     ) {
@@ -63,12 +63,14 @@ impl EventLog {
     }
 
     /// Returns the outcome of a request as text.
-    pub(super) fn outcome(outcome: &Outcome) -> String {
+    pub(super) fn outcome(outcome: &AttemptOutcome) -> String {
         match outcome {
-            Outcome::Done(output) if output.is_empty() => "done".to_owned(),
-            Outcome::Done(output) => format!("done {}", json::value(output)),
-            Outcome::Rejected(cause) => format!("refused: {}", String::from_utf8_lossy(cause)),
-            Outcome::Unknown => "unknown".to_owned(),
+            AttemptOutcome::Done(output) if output.is_empty() => "done".to_owned(),
+            AttemptOutcome::Done(output) => format!("done {}", json::value(output)),
+            AttemptOutcome::Rejected(cause) => {
+                format!("refused: {}", String::from_utf8_lossy(cause))
+            }
+            AttemptOutcome::Unknown => "unknown".to_owned(),
         }
     }
 

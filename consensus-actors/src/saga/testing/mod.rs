@@ -34,7 +34,7 @@ use super::{definition::SagaDefinition, listed::Saga};
 ///
 /// use consensus_actors::{
 ///     prelude::*,
-///     saga::{Guard, Guarded, Outcome, Request, Saga, SagaCx, Undo},
+///     saga::{Guard, Guarded, Request, Saga, SagaCx, StepOutcome, Undo},
 /// };
 ///
 /// #[derive(Default)]
@@ -69,7 +69,7 @@ use super::{definition::SagaDefinition, listed::Saga};
 /// #[saga]
 /// impl Fetch {
 ///     #[step(undo = put_back)]
-///     async fn take(&self, cx: &SagaCx) -> Outcome<u32> {
+///     async fn take(&self, cx: &SagaCx) -> StepOutcome<u32> {
 ///         cx.get::<Mutex<Stock>>().lock().unwrap().take(cx.request(), self.goods).into()
 ///     }
 ///
@@ -78,8 +78,8 @@ use super::{definition::SagaDefinition, listed::Saga};
 ///     }
 ///
 ///     #[step(pivot)]
-///     async fn hand_over(&self, take: &u32) -> Outcome<u32> {
-///         Outcome::Done(*take)
+///     async fn hand_over(&self, take: &u32) -> StepOutcome<u32> {
+///         StepOutcome::Done(*take)
 ///     }
 /// }
 ///
@@ -117,8 +117,8 @@ use super::{definition::SagaDefinition, listed::Saga};
 /// | [`fail_each_undo`](Self::fail_each_undo) | a compensation fails until an operator acts |
 ///
 /// A step may always answer a repeated or late request with
-/// [`Outcome::Unknown`](super::Outcome::Unknown). All its other answers under one key must be
-/// equal.
+/// [`StepOutcome::Unknown`](super::StepOutcome::Unknown). All its other answers under one key must
+/// be equal.
 ///
 /// # What it does not do
 /// * Steps run one at a time. A step must not wait for another step unless the graph has an edge

@@ -14,8 +14,8 @@ use bytes::Bytes;
 use consensus_core::{
     Time,
     saga::{
-        Age, CoordinatorId, Effect as PlannerEffect, EffectKey, Entry, Epoch, Event, Ledger, Op,
-        Order, Outcome, Place, Saga as Planner, SagaId, StepId, Verdict,
+        Age, AttemptOutcome, CoordinatorId, Effect as PlannerEffect, EffectKey, Entry, Epoch,
+        Event, Ledger, Op, Order, Place, Saga as Planner, SagaId, StepId, Verdict,
     },
     sorted::SortedMap,
 };
@@ -67,7 +67,7 @@ pub(super) struct TestRun<'a> {
     sent: Vec<SentRequest>,
     verdict: Option<Verdict>,
     /// The first answer to each request.
-    answers: SortedMap<EffectKey, Outcome>,
+    answers: SortedMap<EffectKey, AttemptOutcome>,
     /// The requests that the test refused itself, without a call to a participant.
     refused: BTreeSet<EffectKey>,
     /// The steps whose compensation was called.
@@ -246,7 +246,7 @@ impl<'a> TestRun<'a> {
         &mut self,
         attempt: &Attempt,
         is_heard: bool,
-    ) -> Result<Outcome, Mismatch> {
+    ) -> Result<AttemptOutcome, Mismatch> {
         let key = attempt.call.key;
         let fault = self.next_fault(attempt.call.key);
         let effect = (key.step, key.op);
@@ -254,14 +254,14 @@ impl<'a> TestRun<'a> {
             Some(RequestFault::Refused) => {
                 self.event_log.not_delivered(attempt, &self.case.graph, "rejected by the test");
                 self.refused.insert(key);
-                return Ok(Outcome::Rejected(Bytes::from_static(b"the test refuses it")));
+                return Ok(AttemptOutcome::Rejected(Bytes::from_static(b"the test refuses it")));
             }
             Some(RequestFault::RequestLost) => {
                 self.event_log.not_delivered(attempt, &self.case.graph, "lost");
                 for sent in self.sent.iter_mut().filter(|sent| sent.attempt.call == attempt.call) {
                     sent.is_lost = true;
                 }
-                return Ok(Outcome::Unknown);
+                return Ok(AttemptOutcome::Unknown);
             }
             Some(RequestFault::ReplyLost) | None => {}
         }
@@ -271,7 +271,7 @@ impl<'a> TestRun<'a> {
         if self.script.fault == Fault::Twice(effect) {
             self.call_participant(attempt, is_reply_lost).await?;
         }
-        Ok(if is_reply_lost { Outcome::Unknown } else { outcome })
+        Ok(if is_reply_lost { AttemptOutcome::Unknown } else { outcome })
     }
 
     /// Returns what happens to a request if a fault affects it. After an operator has acted, there
@@ -292,7 +292,7 @@ impl<'a> TestRun<'a> {
         &mut self,
         attempt: &Attempt,
         is_reply_lost: bool,
-    ) -> Result<Outcome, Mismatch> {
+    ) -> Result<AttemptOutcome, Mismatch> {
         let Attempt { registered, input, cx, call } = attempt.clone();
         let key = call.key;
         let graph = &self.case.graph;
@@ -300,11 +300,11 @@ impl<'a> TestRun<'a> {
         let work = catch_panic(with_reason(registered.definition.run(input, cx, call.output)));
         let (outcome, why) = match timeout(limit, work).await {
             Ok(Ok((outcome, reason))) => {
-                let why = if outcome == Outcome::Unknown { reason } else { None };
+                let why = if outcome == AttemptOutcome::Unknown { reason } else { None };
                 (outcome, why)
             }
-            Ok(Err(said)) => (Outcome::Unknown, Some(format!("it panicked: {said}"))),
-            Err(_) => (Outcome::Unknown, Some(format!("it timed out after {limit:?}"))),
+            Ok(Err(said)) => (AttemptOutcome::Unknown, Some(format!("it panicked: {said}"))),
+            Err(_) => (AttemptOutcome::Unknown, Some(format!("it timed out after {limit:?}"))),
         };
         self.event_log.answered(attempt, graph, &outcome, why, is_reply_lost);
         if key.op == Op::Undo {
@@ -312,7 +312,7 @@ impl<'a> TestRun<'a> {
         }
         // After its compensation, a step may be answered in any way.
         let is_free = key.op == Op::Action && self.undone.contains(&key.step);
-        if outcome == Outcome::Unknown || is_free {
+        if outcome == AttemptOutcome::Unknown || is_free {
             return Ok(outcome);
         }
         let first = self.answers.entry(key).or_insert_with(|| outcome.clone());

@@ -65,7 +65,7 @@ fn end_of_a_saga_is_reported_only_when_durable() {
                     let call = attempt.call.clone();
                     let mut outcome = setup.run(attempt);
                     if lost == 2 && draw.below(3) == 0 {
-                        outcome = StepOutcome::Unknown;
+                        outcome = AttemptOutcome::Unknown;
                     }
                     executor.handle_reply(&call, outcome, setup.now);
                 }

@@ -25,10 +25,10 @@ impl SagaDefinition for Stubborn {
         Graph::new(("stubborn", 1), None, steps).unwrap()
     }
 
-    fn act<'a>(&'a self, step: StepId, _: &'a SagaCx) -> BoxFuture<'a, Outcome<Bytes>> {
+    fn act<'a>(&'a self, step: StepId, _: &'a SagaCx) -> BoxFuture<'a, StepOutcome<Bytes>> {
         let outcome = match step {
-            StepId(0) => Outcome::Done(()),
-            _ => Outcome::Rejected("no"),
+            StepId(0) => StepOutcome::Done(()),
+            _ => StepOutcome::Rejected("no"),
         };
         Box::pin(async { outcome.encoded() })
     }
@@ -51,8 +51,8 @@ impl SagaDefinition for Foreign {
         Graph::new(("foreign", 1), None, steps).unwrap()
     }
 
-    fn act<'a>(&'a self, _: StepId, _: &'a SagaCx) -> BoxFuture<'a, Outcome<Bytes>> {
-        Box::pin(async { Outcome::Unknown })
+    fn act<'a>(&'a self, _: StepId, _: &'a SagaCx) -> BoxFuture<'a, StepOutcome<Bytes>> {
+        Box::pin(async { StepOutcome::Unknown })
     }
 
     fn undo<'a>(&'a self, _: StepId, _: &'a SagaCx, _: Option<Bytes>) -> BoxFuture<'a, Undo> {
@@ -185,7 +185,7 @@ fn ten_thousand_at_once_all_end() {
 #[test]
 fn full_mailbox_is_unknown() {
     let full = || Err::<Guarded<u16>, _>(Error::too_many_waiting(8_192));
-    assert_eq!(Outcome::<u16>::from(full()), Outcome::Unknown);
-    assert_eq!(Outcome::<u16>::called(full().map(|_| 0)), Outcome::Unknown);
+    assert_eq!(StepOutcome::<u16>::from(full()), StepOutcome::Unknown);
+    assert_eq!(StepOutcome::<u16>::called(full().map(|_| 0)), StepOutcome::Unknown);
     assert_eq!(Undo::from(full().map(|_| Guarded::Done(()))), Undo::Unknown);
 }

@@ -11,14 +11,14 @@ use bytes::Bytes;
 use consensus_core::{
     Cx, GroupId, Index, StateMachine, Time, WallTime,
     saga::{
-        Age, AppendError, Class, CoordinatorId, Entry, Epoch, Graph, Op, Order,
-        Outcome as StepOutcome, Parent, Place, Record, Retry, SagaId, Seq, Step, StepId,
+        Age, AppendError, AttemptOutcome, Class, CoordinatorId, Entry, Epoch, Graph, Op, Order,
+        Parent, Place, Record, Retry, SagaId, Seq, Step, StepId,
     },
 };
 use serde::{Deserialize, Serialize};
 
 use super::{
-    BoxFuture, Guard, Guarded, Outcome, Request, SagaCx, SagaDefinition, Undo,
+    BoxFuture, Guard, Guarded, Request, SagaCx, SagaDefinition, StepOutcome, Undo,
     cx::Common,
     definition::Definitions,
     executor::{Attempt, Claim, ExecutorState},
@@ -107,10 +107,10 @@ impl SagaDefinition for Three {
         Graph::new(("three", 1), None, steps).unwrap()
     }
 
-    fn act<'a>(&'a self, step: StepId, cx: &'a SagaCx) -> BoxFuture<'a, Outcome<Bytes>> {
+    fn act<'a>(&'a self, step: StepId, cx: &'a SagaCx) -> BoxFuture<'a, StepOutcome<Bytes>> {
         let purse = cx.get::<Arc<Mutex<Purse>>>();
         let reply = lock(purse).take(cx.request(), self.refused && step == StepId(2));
-        Box::pin(async { Outcome::<u16>::from(reply).encoded() })
+        Box::pin(async { StepOutcome::<u16>::from(reply).encoded() })
     }
 
     fn undo<'a>(&'a self, _: StepId, cx: &'a SagaCx, _: Option<Bytes>) -> BoxFuture<'a, Undo> {
@@ -217,7 +217,7 @@ impl Setup {
         news
     }
 
-    fn run(&self, attempt: Attempt) -> StepOutcome {
+    fn run(&self, attempt: Attempt) -> AttemptOutcome {
         let Attempt { registered, input, cx, call } = attempt;
         self.runtime.block_on(registered.definition.run(input, cx, call.output))
     }
@@ -313,9 +313,9 @@ fn suspended_executor_is_refused_after_it_was_replaced() {
             assert!(epoch < latest);
             for attempt in attempts {
                 let call = attempt.call.clone();
-                assert_eq!(setup.run(attempt), StepOutcome::Unknown);
+                assert_eq!(setup.run(attempt), AttemptOutcome::Unknown);
                 refusals += 1;
-                executor.handle_reply(&call, StepOutcome::Unknown, setup.now);
+                executor.handle_reply(&call, AttemptOutcome::Unknown, setup.now);
             }
             if let Some(facts) = executor.unconfirmed_write().filter(|_| is_paused) {
                 assert_eq!(setup.write(epoch, facts), Err(AppendError::Stale(latest)));

@@ -233,7 +233,7 @@ impl World {
     pub(super) fn status(&self, node: u64) -> Option<Status> {
         let running = self.running_node(node)?;
         let group = running.node.shared.catalog.group(self.watched_group.get()).ok()?;
-        Some(group.status().1)
+        Some(group.status())
     }
 
     /// Informs the group on a running node that the node is about to end. Returns true once the

@@ -19,8 +19,9 @@ use crate::{
     contract::{log::Index, process::Ticket},
     state::{
         dot::{Dot, Writer},
-        effects::{EffectQuery, KeyRange},
+        effects::EffectQuery,
         replica::{SCOPED_KEYS_FROM, scoped_to_state, unquoted},
+        scan::KeyRange,
         state_machine::Cx,
     },
 };

@@ -11,7 +11,7 @@ use crate::{
         membership::{Membership, voters::NodeId},
         process::GroupId,
     },
-    state::ranges::{Plan, Span},
+    state::spans::{Plan, Span},
 };
 
 /// The regions of all sharded families, and the nodes that can hold them.

@@ -14,8 +14,8 @@ use crate::{
         process::GroupId,
     },
     state::{
-        ranges::{Owner, Span},
         replica::{KEY_LIFETIME, Versions},
+        spans::{Owner, Span},
     },
 };
 

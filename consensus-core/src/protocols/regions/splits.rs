@@ -6,7 +6,7 @@ use crate::{
         membership::{Membership, voters::NodeId},
         process::GroupId,
     },
-    state::ranges::Plan,
+    state::spans::Plan,
 };
 
 /// Returns the name of a region's root, and the id of the split that has made the region, or 0.

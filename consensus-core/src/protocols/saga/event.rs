@@ -30,7 +30,7 @@ impl Op {
 
 /// The outcome of an attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum AttemptOutcome {
     /// The operation was done, by this attempt or an earlier one.
     Done(Bytes),
     /// The step was rejected, and has changed nothing. For a compensation: it cannot be done.
@@ -52,7 +52,7 @@ pub enum Event {
         /// The number of the attempt, as counted by this executor.
         attempt: u32,
         /// The outcome.
-        outcome: Outcome,
+        outcome: AttemptOutcome,
     },
     /// Time has passed.
     Tick,

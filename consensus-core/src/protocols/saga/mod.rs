@@ -42,7 +42,7 @@ pub use barrier::{
     Admission, Answer, Barrier, CoordinatorId, EffectKey, Heard, NoEffectKey, Progress, Recalled,
     Request, Row, SagaId,
 };
-pub use event::{Call, Effect, Event, Op, Outcome};
+pub use event::{AttemptOutcome, Call, Effect, Event, Op};
 pub use graph::{Class, Graph, GraphError, STEPS_MAX, Step, StepId};
 pub use ledger::{AppendError, Ledger};
 #[cfg(not(feature = "mutants"))]
@@ -61,3 +61,7 @@ pub use state::Course;
 pub use state::{
     Contradiction, Direction, OrderError, RESUMES_MAX, Standing, State, StepState, Verdict,
 };
+
+// The former name. A type alias would not allow `use Outcome::*`.
+#[doc(no_inline)]
+pub use self::AttemptOutcome as Outcome;

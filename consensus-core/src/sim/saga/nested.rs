@@ -16,8 +16,8 @@ use super::{
 };
 use crate::protocols::{
     saga::{
-        EffectKey, Epoch, Op, Order, Outcome, Parent, Place, SagaId, Start, StartError, StepId,
-        Verdict,
+        AttemptOutcome, EffectKey, Epoch, Op, Order, Parent, Place, SagaId, Start, StartError,
+        StepId, Verdict,
     },
     sim_hooks::fault::Fault,
 };
@@ -139,12 +139,12 @@ impl<const LAZY: bool> World<LAZY> {
                 }
             }
             Err(StartError::Late) => {
-                self.answer(request, Outcome::Unknown);
+                self.answer(request, AttemptOutcome::Unknown);
                 return Ok(());
             }
             Err(StartError::Held { .. } | StartError::Circle) => {
                 self.tally.denied += u64::from(self.states.denied.insert(child));
-                self.answer(request, Outcome::Rejected(Bytes::from_static(b"held")));
+                self.answer(request, AttemptOutcome::Rejected(Bytes::from_static(b"held")));
                 return Ok(());
             }
         }
@@ -157,7 +157,7 @@ impl<const LAZY: bool> World<LAZY> {
     fn on_undo(&mut self, request: StepRequest, child: SagaId) -> Result<(), Failure> {
         if !self.nested_sagas.contains(child) {
             // The nested saga has never begun, and cannot begin any more.
-            self.answer(request, Outcome::Done(Bytes::new()));
+            self.answer(request, AttemptOutcome::Done(Bytes::new()));
             return Ok(());
         }
         if !self.nested_sagas.is_waiting(child) {
@@ -216,17 +216,17 @@ impl<const LAZY: bool> World<LAZY> {
             || (is_over && self.states.cancelled.contains(&child));
         match (request.key.op, ended) {
             (Op::Action, Some(Verdict::Completed)) => {
-                self.answer(request, Outcome::Done(Bytes::from(child.0.to_string())));
+                self.answer(request, AttemptOutcome::Done(Bytes::from(child.0.to_string())));
             }
             (Op::Action, _) if is_undone => {
-                self.answer(request, Outcome::Rejected(Bytes::from_static(b"undone")));
+                self.answer(request, AttemptOutcome::Rejected(Bytes::from_static(b"undone")));
             }
-            (Op::Undo, _) if is_undone => self.answer(request, Outcome::Done(Bytes::new())),
+            (Op::Undo, _) if is_undone => self.answer(request, AttemptOutcome::Done(Bytes::new())),
             (_, _) => self.states.requests.entry(child).or_default().push(request),
         }
     }
 
-    fn answer(&mut self, request: StepRequest, outcome: Outcome) {
+    fn answer(&mut self, request: StepRequest, outcome: AttemptOutcome) {
         let StepRequest { executor, key, attempt, .. } = request;
         if !self.fault_happens(Fault::Loss, 80) {
             let late = if self.fault_happens(Fault::Delay, 50) { 400 } else { 20 };

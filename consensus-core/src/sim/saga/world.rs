@@ -25,9 +25,9 @@ use crate::{
     base::{bug_switch::Bugs, time::Time},
     protocols::{
         saga::{
-            Admission, Answer, AppendError, Barrier, CoordinatorId, EffectKey, Entry, Epoch, Event,
-            Ledger, Mutant, NestedSagas, Order, Outcome, Place, Request, Saga, SagaId, Seq,
-            Verdict,
+            Admission, Answer, AppendError, AttemptOutcome, Barrier, CoordinatorId, EffectKey,
+            Entry, Epoch, Event, Ledger, Mutant, NestedSagas, Order, Place, Request, Saga, SagaId,
+            Seq, Verdict,
         },
         sim_hooks::fault::{Counts, Fault, Faults},
     },
@@ -77,7 +77,7 @@ pub(super) enum SimEvent {
     Revoke { request: StepRequest },
     Request { executor: usize, request: Request, attempt: u32 },
     Finish { executor: usize, request: Request, attempt: u32, generation: u64 },
-    Reply { executor: usize, key: EffectKey, attempt: u32, outcome: Outcome },
+    Reply { executor: usize, key: EffectKey, attempt: u32, outcome: AttemptOutcome },
     KillExecutor,
     ReplaceExecutor,
     RestartParticipant { participant: usize },
@@ -423,10 +423,10 @@ impl<const LAZY: bool> World<LAZY> {
     }
 }
 
-fn outcome_of(answer: Option<Answer>) -> Outcome {
+fn outcome_of(answer: Option<Answer>) -> AttemptOutcome {
     match answer {
-        Some(Answer::Done(output)) => Outcome::Done(output),
-        Some(Answer::Rejected(cause)) => Outcome::Rejected(cause),
-        None => Outcome::Unknown,
+        Some(Answer::Done(output)) => AttemptOutcome::Done(output),
+        Some(Answer::Rejected(cause)) => AttemptOutcome::Rejected(cause),
+        None => AttemptOutcome::Unknown,
     }
 }

@@ -17,7 +17,6 @@ mod options;
 mod requests;
 mod tables;
 
-pub use super::scan::{KeyPage, KeyRange, PAGE_KEYS_MAX};
 pub(crate) use context::Collected;
 pub use context::{KeyTarget, Recipient, Sink, Target};
 pub use item::{Item, Kind};
@@ -27,6 +26,10 @@ pub(crate) use moves::{Remainder, Staged};
 pub use options::{Emits, Limit, Options};
 pub use requests::{EffectCommand, EffectQuery, EventPage, Start, Table};
 pub use tables::Tables;
+
+// The former paths of these items.
+#[doc(no_inline)]
+pub use super::scan::{KeyPage, KeyRange, PAGE_KEYS_MAX};
 
 /// The first version of the framework in which groups have effects.
 pub const EFFECTS_FROM: u32 = 5;

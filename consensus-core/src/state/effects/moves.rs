@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::{EXAMINED_MAX, Item, ItemList, Kind, Limit, Tables};
 use crate::state::{
     keyed::split_key,
-    ranges::{Layout, Ownership, Span, SpanMap},
+    spans::{Layout, Ownership, Span, SpanMap},
 };
 
 /// How many former bounds a region keeps. A cursor that needs an older one is too old.

@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Item, KeyRange, Spans};
+use super::{Item, Spans};
 use crate::{
     base::codec::{from_compact, to_compact},
     contract::process::GroupId,
-    state::{keyed::split_key, ranges::Span, replica::MARK},
+    state::{keyed::split_key, replica::MARK, scan::KeyRange, spans::Span},
 };
 
 /// An entry about effects. Unless stated, its reply is the number of items that it has changed.
@@ -100,7 +100,7 @@ impl EffectCommand {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum EffectQuery {
-    /// Answers with a [`KeyPage`](super::KeyPage).
+    /// Answers with a [`KeyPage`](crate::scan::KeyPage).
     Scan(KeyRange),
     /// Answers with an [`EventPage`].
     Events {
@@ -126,7 +126,7 @@ pub enum EffectQuery {
     /// Answers a query for all keys with the keys of a span, if the group owns that.
     #[doc(hidden)]
     Within(Span, Bytes),
-    /// Answers with the group's [`Ownership`](crate::ranges::Ownership), if it has that record.
+    /// Answers with the group's [`Ownership`](crate::spans::Ownership), if it has that record.
     #[doc(hidden)]
     Ownership,
     /// Answers with the positions at which regions have begun before they were merged into this one.

@@ -22,8 +22,8 @@ use crate::{
     },
     contract::process::GroupId,
     state::{
-        ranges::{Layout, Span},
         replica::{Mutant, RestoreError},
+        spans::{Layout, Span},
     },
 };
 

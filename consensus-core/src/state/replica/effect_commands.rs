@@ -15,8 +15,8 @@ use crate::{
             Item, Kind, NAME_BYTES_MAX, Spans, Tables,
         },
         keyed::{split_key, with_key},
-        ranges,
         releases::check_each,
+        spans,
         state_machine::{Cx, Key, operation_name},
         transaction::Parts,
     },
@@ -203,7 +203,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Applies an entry about effects. Most kinds reply with a number: a count, a revision or a
     /// token.
     pub(super) fn execute_effect_command(&mut self, command: EffectCommand) -> Reply {
-        if self.ranges.is_some() {
+        if self.region.is_some() {
             self.check_effect_keys(&command)?;
         }
         let number: u64 = match command {
@@ -309,7 +309,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             }
             let is_within = |spans: &Spans| {
                 spans.has(message, self.layout())
-                    || self.range_bugs.has(ranges::Mutant::MarkIgnoresSpans)
+                    || self.hand_over_bugs.has(spans::Mutant::MarkIgnoresSpans)
             };
             let was_applied =
                 marks.iter().any(|(spans, upto)| message.revision() <= *upto && is_within(spans));

@@ -7,9 +7,10 @@ use crate::{
     base::codec::to_compact,
     contract::log::Index,
     state::{
-        effects::{EffectQuery, Item, KeyPage, KeyRange, PAGE_LIMIT, Table},
+        effects::{EffectQuery, Item, PAGE_LIMIT, Table},
         keyed::with_key,
-        ranges::{Layout, Span},
+        scan::{KeyPage, KeyRange},
+        spans::{Layout, Span},
     },
 };
 

@@ -19,8 +19,8 @@ use crate::{
     contract::log::Index,
     state::{
         effects::EffectCommand,
-        ranges::Step,
         replica::{Batch, EnvelopeRef, Versions},
+        spans::Step,
         transaction::{TransactionCommand, TransactionId},
     },
 };

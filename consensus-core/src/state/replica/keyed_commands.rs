@@ -12,7 +12,7 @@ use crate::{
     state::{
         effects::EffectCommand,
         keyed::{split_key, with_key},
-        ranges::Layout,
+        spans::Layout,
     },
 };
 

@@ -9,7 +9,7 @@
 //!
 //! A caller's key is UTF-8. Keys with a narrower scope begin with a byte that UTF-8 does not use:
 //! 0xfd for the framework's own notes, 0xfe for one state of a family, and 0xff for transactions.
-//! After 0xfe comes the hash of the state's key. A family in ranges has 0xfc and that key instead.
+//! After 0xfe comes the hash of the state's key. The layout `range` has 0xfc and that key instead.
 
 use std::{
     borrow::Cow,
@@ -35,7 +35,7 @@ use crate::{
     state::{
         effects::EXAMINED_MAX,
         keyed::split_key,
-        ranges::{Layout, Span},
+        spans::{Layout, Span},
     },
 };
 

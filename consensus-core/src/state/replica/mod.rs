@@ -29,13 +29,13 @@ mod keys;
 mod mutant;
 mod pages;
 mod program;
-mod ranges;
 mod reading;
 mod reply;
 mod saved;
 mod sessions;
 mod size;
 mod size_sample;
+mod spans;
 mod stopped;
 mod transactions;
 mod typed;
@@ -66,8 +66,6 @@ pub use mutant::Mutant;
 pub(crate) use mutant::Mutant;
 pub(crate) use pages::CopyCursor;
 pub use program::{FRAMEWORK_VERSION, Program, Versions};
-#[doc(hidden)]
-pub use ranges::with_key_of;
 pub use reply::{REPLY_BYTES_MAX, Rejection, Reply};
 pub(crate) use reply::{copy_reply, encode_reply};
 pub use saved::{RestoreError, SaveError};
@@ -75,6 +73,8 @@ pub(crate) use saved::{put_reply, take_reply};
 pub use sessions::{SESSION_LIFETIME, SESSION_WINDOW, SESSIONS_MAX};
 #[doc(hidden)]
 pub use size::Size;
+#[doc(hidden)]
+pub use spans::with_key_of;
 pub use stopped::{StopReason, Stopped};
 pub use transactions::TRANSACTIONS_FROM;
 pub use voter_clocks::{ClockReading, SETTLED, VoterClocks};
@@ -92,7 +92,7 @@ use crate::{
     },
     state::{
         effects::{EFFECTS_FROM, Tables},
-        ranges::{Mutant as RangeMutant, Step},
+        spans::{Mutant as HandOverMutant, Step},
         state_machine::Cx,
         transaction::{Parts, TransactionTable},
     },
@@ -125,9 +125,9 @@ pub struct Replica<S: ?Sized> {
     stopped: Option<Box<Stopped>>,
     transactions: TransactionTable,
     effects: Tables,
-    ranges: Option<Box<ranges::Ranges>>,
+    region: Option<Box<spans::RegionState>>,
     size_sample: Option<Box<size_sample::SizeSample>>,
-    range_bugs: Bugs<RangeMutant>,
+    hand_over_bugs: Bugs<HandOverMutant>,
     pub(crate) node_bugs: Bugs<NodeMutant>,
     /// Whether the part that a command changes is noted. Otherwise each command counts as a change
     /// of the whole state, for transactions that read it.
@@ -170,9 +170,9 @@ impl Replica<()> {
             stopped: None,
             transactions: TransactionTable::default(),
             effects: Tables::default(),
-            ranges: None,
+            region: None,
             size_sample: None,
-            range_bugs: Bugs::default(),
+            hand_over_bugs: Bugs::default(),
             node_bugs: Bugs::default(),
             notes_parts: state_type.has_transactions(),
             scratch: Vec::new(),
@@ -199,9 +199,9 @@ impl Replica<()> {
             stopped: self.stopped,
             transactions: self.transactions,
             effects: self.effects,
-            ranges: self.ranges,
+            region: self.region,
             size_sample: self.size_sample,
-            range_bugs: self.range_bugs,
+            hand_over_bugs: self.hand_over_bugs,
             node_bugs: self.node_bugs,
             notes_parts: self.notes_parts,
             scratch: self.scratch,
@@ -245,9 +245,9 @@ impl AnyReplica {
             stopped: self.stopped.clone(),
             transactions: self.transactions.clone(),
             effects: self.effects.clone(),
-            ranges: self.ranges.clone(),
+            region: self.region.clone(),
             size_sample: None,
-            range_bugs: self.range_bugs,
+            hand_over_bugs: self.hand_over_bugs,
             node_bugs: self.node_bugs,
             notes_parts: self.notes_parts,
             scratch: Vec::new(),
@@ -472,7 +472,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
                     Err(Rejection::Panicked) => forgets,
                     // The command has changed nothing, and is sent again.
                     Err(Rejection::Locked) => true,
-                    Err(Rejection::Moved) => self.range_bugs.has(RangeMutant::MovedNotStored),
+                    Err(Rejection::Moved) => {
+                        self.hand_over_bugs.has(HandOverMutant::MovedNotStored)
+                    }
                     _ => false,
                 };
                 if !is_forgotten {

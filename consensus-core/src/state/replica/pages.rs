@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AnyState, Replica, StopReason,
-    ranges::{Changes, Ranges},
+    spans::{Changes, RegionState},
 };
 use crate::{
     base::{
@@ -20,7 +20,7 @@ use crate::{
     },
     state::{
         effects::{EXAMINED_MAX, Item, Remainder},
-        ranges::{Action, Layout, Mutant, Step},
+        spans::{Action, Layout, Mutant, Step},
         state_machine::Key,
         transaction::Parts,
     },
@@ -104,7 +104,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let span = changes.span.clone();
         // Each kind of data is read only when the kinds before it have been read to their end.
         let mut has_read_all = self.add_unread_keys(&mut page, &mut room, cursor, &mut changes)?;
-        if has_read_all && !self.range_bugs.has(Mutant::KeysLeftBehind) {
+        if has_read_all && !self.hand_over_bugs.has(Mutant::KeysLeftBehind) {
             (page.idempotency_keys, has_read_all) =
                 self.keys.read_span(layout, &span, &mut cursor.idempotency_key, &mut room);
         }
@@ -118,18 +118,18 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
         // A frozen span does not change any more, so this page is the last one.
         if has_read_all && is_frozen {
-            let keeps_marks = !self.range_bugs.has(Mutant::MarksLeftBehind);
+            let keeps_marks = !self.hand_over_bugs.has(Mutant::MarksLeftBehind);
             page.last =
                 Some((self.effects.counter(), self.effects.remainder(layout, &span, keeps_marks)));
         }
-        if let Some(ranges) = &mut self.ranges {
-            ranges.changes = Some(changes);
+        if let Some(region) = &mut self.region {
+            region.changes = Some(changes);
         }
         Ok((to_compact(&page), has_read_all))
     }
 
     fn take_changes(&mut self, id: u64) -> Option<Changes> {
-        self.ranges.as_mut()?.changes.take_if(|changes| changes.id == id)
+        self.region.as_mut()?.changes.take_if(|changes| changes.id == id)
     }
 
     /// Adds the keys that were never read, while the page has `room` for more bytes. Returns
@@ -188,7 +188,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             encoded.map_err(|reason| format!("the state of {key:?} cannot be copied: {reason}"))?;
         *room = room.saturating_sub(key.len() + state.len());
         page.states.push((key.to_owned(), state.into()));
-        if self.range_bugs.has(Mutant::TimersLeftBehind) {
+        if self.hand_over_bugs.has(Mutant::TimersLeftBehind) {
             return Ok(());
         }
         for timer in self.effects.timers_of(key.as_bytes()) {
@@ -213,13 +213,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Decodes the page whose last piece a step carries. Returns `None` for any other step, and for
     /// one that does not fit the phase of the hand-over.
     pub(super) fn read_ended_page(&self, step: &Step) -> Result<Option<ReadPage>, StopReason> {
-        let Some(ranges) = &self.ranges else { return Ok(None) };
+        let Some(region) = &self.region else { return Ok(None) };
         let Action::Load { piece, ends_page: true, .. } = &step.action else { return Ok(None) };
-        let fits = ranges.own.after(step, Default::default(), self.range_bugs).is_some();
+        let fits = region.own.after(step, Default::default(), self.hand_over_bugs).is_some();
         if !fits {
             return Ok(None);
         }
-        let pieces: Vec<&[u8]> = ranges.pieces.iter().chain([piece]).map(Bytes::as_ref).collect();
+        let pieces: Vec<&[u8]> = region.pieces.iter().chain([piece]).map(Bytes::as_ref).collect();
         let page: Page =
             from_compact(&pieces.concat(), "page").map_err(StopReason::UnreadableEntry)?;
         let mut states = Vec::new();
@@ -242,15 +242,15 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// nothing reaches them until the group owns them.
     pub(super) fn store_page(
         &mut self,
-        ranges: &mut Ranges,
+        region: &mut RegionState,
         ReadPage { page, states }: ReadPage,
     ) -> Result<(), &'static str> {
-        ranges.pieces.clear();
+        region.pieces.clear();
         let (counter, remainder) = page.last.unzip();
         self.raise(page.time, counter.unwrap_or(0));
         for ((key, _), mut state) in page.states.iter().zip(states) {
             // An earlier page may have brought a state or timers that were deleted since.
-            if !self.range_bugs.has(Mutant::DeletesForgotten) {
+            if !self.hand_over_bugs.has(Mutant::DeletesForgotten) {
                 self.remove_key(key);
             }
             if let Some(kept) = &self.kept_fields {
@@ -259,6 +259,6 @@ impl<S: AnyState + ?Sized> Replica<S> {
             self.machine.take_states(&mut *state);
         }
         self.keys.add_moved(page.idempotency_keys).or(Err("a page is damaged"))?;
-        self.effects.stage(&mut ranges.staged, page.items, remainder)
+        self.effects.stage(&mut region.staged, page.items, remainder)
     }
 }

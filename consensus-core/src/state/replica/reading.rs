@@ -20,7 +20,7 @@ use crate::{
     state::{
         effects::EffectCommand,
         keyed::{STATE_KEY_BYTES_MAX, split_key, with_key},
-        ranges::Action,
+        spans::Action,
         state_machine::operation_name,
         transaction::{Call, TransactionCommand, TransactionQuery},
     },

@@ -37,7 +37,7 @@ use crate::{
         time::WallTime,
     },
     contract::log::Index,
-    state::{effects::Tables, ranges::Ownership},
+    state::{effects::Tables, spans::Ownership},
 };
 
 /// The reason why a replica cannot be restored from a snapshot.
@@ -276,8 +276,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
         if versions.framework >= KEY_SETTINGS_FROM && !self.bugs.has(Mutant::KeyLifetimeNotSaved) {
             put_u64(out, self.key_lifetime.as_millis() as u64);
-            if let Some(ranges) = &self.ranges {
-                out.extend_from_slice(&to_compact(ranges));
+            if let Some(region) = &self.region {
+                out.extend_from_slice(&to_compact(region));
             }
         }
     }
@@ -301,7 +301,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
         if self.versions.framework >= KEY_SETTINGS_FROM && !input.is_empty() {
             self.key_lifetime = Duration::from_millis(take_u64(input)?);
-            self.ranges = (!input.is_empty()).then(|| from_compact(input, "span")).transpose()?;
+            self.region = (!input.is_empty()).then(|| from_compact(input, "span")).transpose()?;
         }
         Ok(form)
     }

@@ -6,7 +6,7 @@ use super::{AnyReplica, size_sample::SizeSample};
 use crate::{
     base::{msgpack::Nils, sorted::SortedMap},
     state::{
-        ranges::{Layout, Mutant, Phase},
+        spans::{Layout, Mutant, Phase},
         state_machine::Key,
         transaction::Parts,
     },
@@ -128,7 +128,8 @@ impl AnyReplica {
             .and_then(SizeSample::largest)
             .filter(|(_, bytes)| **bytes >= LARGE_BYTES)
             .map(|(key, bytes)| (key.clone(), *bytes));
-        let has_finished = self.has_finished_all() || self.range_bugs.has(Mutant::FinishedTooEarly);
+        let has_finished =
+            self.has_finished_all() || self.hand_over_bugs.has(Mutant::FinishedTooEarly);
         Some(Size {
             epoch: self.epoch(),
             keys: self.machine.key_count() as u64,

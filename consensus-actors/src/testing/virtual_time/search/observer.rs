@@ -100,7 +100,7 @@ impl Observer {
 
     fn look_at_replicas(&mut self, host: &Host) {
         for (name, group) in host.shared().groups.all() {
-            let status = group.status().1;
+            let status = group.status();
             let newest = (status.term, status.last.0);
             let is_newer = self.memberships.get(&name).is_none_or(|(known, _)| *known <= newest);
             if group.has_replica() && !status.membership.is_empty() && is_newer {
@@ -184,7 +184,7 @@ impl Observer {
         let mut candidates = Vec::new();
         for host in service.hosts().iter().filter(|host| is_healthy(service, host.id)) {
             let replica = host.shared().groups.find(group).filter(|group| group.has_replica());
-            let Some(status) = replica.map(|group| group.status().1) else { continue };
+            let Some(status) = replica.map(|group| group.status()) else { continue };
             // A witness has no state, so it cannot serve when the others lack entries.
             let id = host.shared().id;
             if status.membership.is_member(id) && !status.membership.is_witness(id) {

@@ -274,7 +274,7 @@ impl Operator {
         let hosts = self.service.hosts();
         let groups = hosts.iter().flat_map(|host| host.shared().groups.all().into_values());
         let mut memberships =
-            groups.filter(|group| group.has_replica()).map(|group| group.status().1.membership);
+            groups.filter(|group| group.has_replica()).map(|group| group.status().membership);
         let has_witness = |members: &consensus_core::Membership| {
             members.members().any(|member| members.is_witness(member))
         };

@@ -93,7 +93,7 @@ impl Frozen {
     fn quorum(&self, group: &str) -> Vec<u64> {
         let service = &self.service;
         let is_slow_leader = |host: &Host| {
-            let status = host.shared().groups.find(group).map(|group| group.status().1);
+            let status = host.shared().groups.find(group).map(|group| group.status());
             is_slow(service, host.id)
                 && status.is_some_and(|status| status.leader == Some(host.shared().id))
         };
@@ -126,7 +126,7 @@ impl Frozen {
     /// Returns the nodes that take themselves for the leader of a group.
     fn leaders(&self, group: &str) -> Vec<u64> {
         let leads = |host: &Host| {
-            let status = host.shared().groups.find(group).map(|group| group.status().1);
+            let status = host.shared().groups.find(group).map(|group| group.status());
             status.is_some_and(|status| status.leader == Some(host.shared().id))
         };
         self.service.hosts().into_iter().filter(leads).map(|host| host.id).collect()
@@ -287,7 +287,7 @@ impl Frozen {
         within(SERVED_WITHIN, "the end of a hand-over", async || {
             for host in self.service.hosts() {
                 for (name, group) in host.shared().groups.all() {
-                    if group.status().1.leader != Some(host.shared().id) || !group.is_placed() {
+                    if group.status().leader != Some(host.shared().id) || !group.is_placed() {
                         continue;
                     }
                     let asked = async move {

@@ -215,7 +215,7 @@ fn new_group_waits_for_members_that_suit_it() {
         eventually("the new group", async || {
             let group =
                 service.hosts()[3].shared().catalog.group(EPAXOS_GROUP).expect("it is hosted");
-            let (_, status, ..) = group.status();
+            let status = group.status();
             status.leader.map(drop).ok_or_else(|| format!("{status:?}"))
         })
         .await;
@@ -237,7 +237,7 @@ fn stalling_pbft_group_settles_in_a_view() {
         service.machines.network.set_odds(Odds { loss: 0, delay: 10, delay_max: 2_500 });
         sleep(Duration::from_secs(90)).await;
         let group = service.hosts()[0].shared().catalog.group("left.1-of-1").expect("it is hosted");
-        let view = group.status().1.term;
+        let view = group.status().term;
         assert!(view < 15, "the group has reached view {view}");
         service.machines.network.set_odds(Odds::default());
         service.restart(1).await;

@@ -334,7 +334,7 @@ impl Cluster for Service {
 
     fn a_leader(&self, random: &mut Random) -> Option<u64> {
         let groups = Vec::from_iter(self.any_host(random)?.shared().groups.all().into_values());
-        let leaders = Vec::from_iter(groups.iter().filter_map(|group| group.status().1.leader));
+        let leaders = Vec::from_iter(groups.iter().filter_map(|group| group.status().leader));
         (!leaders.is_empty()).then(|| random.pick(&leaders).number())
     }
 

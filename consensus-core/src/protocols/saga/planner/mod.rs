@@ -16,7 +16,7 @@ use rand_chacha::{
 
 use super::{
     barrier::{EffectKey, SagaId},
-    event::{Call, Effect, Event, Op, Outcome},
+    event::{AttemptOutcome, Call, Effect, Event, Op},
     graph::{Class, Graph, StepId},
     mutant::Mutant,
     pending_requests::{PendingRequest, Phase, UnderWay},
@@ -210,7 +210,7 @@ impl Saga {
         now: Time,
         key: EffectKey,
         attempt: u32,
-        outcome: Outcome,
+        outcome: AttemptOutcome,
         out: &mut Vec<Effect>,
     ) {
         // All attempts have the same effect, so the reply to an earlier attempt counts, too.
@@ -221,24 +221,28 @@ impl Saga {
             return;
         }
         let outcome = match outcome {
-            Outcome::Unknown if self.bugs.has(Mutant::UnknownIsRejected) => {
-                Outcome::Rejected(Bytes::new())
+            AttemptOutcome::Unknown if self.bugs.has(Mutant::UnknownIsRejected) => {
+                AttemptOutcome::Rejected(Bytes::new())
             }
             other => other,
         };
         let step = key.step;
         let attempts = self.attempts(step, key.op);
         let record = match (key.op, outcome) {
-            (_, Outcome::Unknown) => {
+            (_, AttemptOutcome::Unknown) => {
                 if pending.attempt == attempt && matches!(pending.phase, Phase::Asked { .. }) {
                     self.on_unknown(now, pending, out);
                 }
                 return;
             }
-            (Op::Action, Outcome::Done(output)) => Record::Done { step, output, attempts },
-            (Op::Action, Outcome::Rejected(cause)) => Record::Rejected { step, cause, attempts },
-            (Op::Undo, Outcome::Done(_)) => Record::Undone { step, attempts },
-            (Op::Undo, Outcome::Rejected(cause)) => Record::UndoFailed { step, cause, attempts },
+            (Op::Action, AttemptOutcome::Done(output)) => Record::Done { step, output, attempts },
+            (Op::Action, AttemptOutcome::Rejected(cause)) => {
+                Record::Rejected { step, cause, attempts }
+            }
+            (Op::Undo, AttemptOutcome::Done(_)) => Record::Undone { step, attempts },
+            (Op::Undo, AttemptOutcome::Rejected(cause)) => {
+                Record::UndoFailed { step, cause, attempts }
+            }
         };
         self.pending_requests.remove(&step);
         let is_again = matches!(record, Record::Rejected { .. })

@@ -20,7 +20,7 @@ use crate::{
     state::{
         effects::{EFFECTS_FROM, EffectCommand, EffectQuery, FORMER_BOUNDS_FROM, Staged},
         keyed::split_key,
-        ranges::{
+        spans::{
             Action, Counters, Layout, Mutant, Ownership, Phase, Progress, Rules, Settlement, Span,
             Step,
         },
@@ -39,7 +39,7 @@ const TIMES_APART_MS_MAX: u64 = 10_000;
 
 /// What a replica of a region has for hand-overs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Ranges {
+pub(super) struct RegionState {
     pub(super) own: Ownership,
     /// What is added to the index that commands see.
     index_offset: u64,
@@ -62,7 +62,7 @@ pub(super) struct Changes {
     pub(super) keys: BTreeSet<String>,
 }
 
-impl Ranges {
+impl RegionState {
     fn new(own: Ownership) -> Box<Self> {
         Box::new(Self {
             own,
@@ -101,18 +101,18 @@ impl<S: AnyState + ?Sized> Replica<S> {
     #[cfg(feature = "mutants")]
     #[doc(hidden)]
     pub fn set_range_bug(&mut self, bug: Mutant) {
-        self.range_bugs = Bugs::only(bug);
+        self.hand_over_bugs = Bugs::only(bug);
     }
 
-    pub(crate) fn range_bugs(&self) -> Bugs<Mutant> {
-        self.range_bugs
+    pub(crate) fn hand_over_bugs(&self) -> Bugs<Mutant> {
+        self.hand_over_bugs
     }
 
     /// Returns which keys the group owns, unless it takes all that it is sent.
     #[doc(hidden)]
     #[inline]
     pub fn ownership(&self) -> Option<&Ownership> {
-        self.ranges.as_ref().map(|ranges| &ranges.own)
+        self.region.as_ref().map(|region| &region.own)
     }
 
     /// Returns the id of the last hand-over that has changed which keys the group owns.
@@ -133,30 +133,30 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns the index that a command sees.
     #[inline]
     pub(super) fn seen_index(&self) -> Index {
-        Index(self.applied.0 + self.ranges.as_ref().map_or(0, |ranges| ranges.index_offset))
+        Index(self.applied.0 + self.region.as_ref().map_or(0, |region| region.index_offset))
     }
 
     /// Returns false while the versions must stay equal to those of another group.
     pub(crate) fn may_raise(&self) -> bool {
         self.ownership().is_none_or(|ownership| ownership.phase == Phase::Idle)
-            || self.range_bugs.has(Mutant::RaisedDuringCopy)
+            || self.hand_over_bugs.has(Mutant::RaisedDuringCopy)
     }
 
     /// Checks that the group serves a key. `Locked` means that the request must wait.
     #[inline]
     pub(super) fn check_key(&self, key: &[u8], writes: bool) -> Result<(), Rejection> {
         let Some(ownership) = self.ownership() else { return Ok(()) };
-        if !writes && self.range_bugs.has(Mutant::MovedKeyRead) {
+        if !writes && self.hand_over_bugs.has(Mutant::MovedKeyRead) {
             return Ok(());
         }
-        let writes = writes && !self.range_bugs.has(Mutant::FrozenKeyChanged);
+        let writes = writes && !self.hand_over_bugs.has(Mutant::FrozenKeyChanged);
         ownership.layout.with_position(key, |position| ownership.check(position, writes))
     }
 
     /// Checks that the group serves all keys of a span.
     pub(super) fn check_span(&self, span: &Span, writes: bool) -> Result<(), Rejection> {
         let Some(ownership) = self.ownership() else { return Ok(()) };
-        if !writes && self.range_bugs.has(Mutant::PartialSpanRead) {
+        if !writes && self.hand_over_bugs.has(Mutant::PartialSpanRead) {
             return Ok(());
         }
         ownership.check_span(span, writes)
@@ -165,7 +165,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Checks the key of an encoded command or query of the user.
     #[inline]
     pub(super) fn check_operation(&self, operation: &[u8], writes: bool) -> Result<(), Rejection> {
-        if self.ranges.is_none() {
+        if self.region.is_none() {
             return Ok(());
         }
         let (key, _) = split_key(operation).ok_or(Rejection::Malformed)?;
@@ -183,7 +183,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns whether [`Self::enter`] has anything to do.
     #[inline]
     pub(super) fn looks_at_keys(&self) -> bool {
-        self.ranges.is_some() || self.size_sample.is_some()
+        self.region.is_some() || self.size_sample.is_some()
     }
 
     /// Notes that the state of a command must be measured again, and copied again if it is moving.
@@ -194,7 +194,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         {
             sample.note_change(key);
         }
-        if let Some(Ranges { own, changes: Some(changes), .. }) = self.ranges.as_deref_mut()
+        if let Some(RegionState { own, changes: Some(changes), .. }) = self.region.as_deref_mut()
             && let Some((key, _)) = split_key(command)
             && own.layout.is_in(key, &changes.span)
         {
@@ -230,7 +230,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             return Ok(());
         }
         self.check_transaction_keys(command)?;
-        let is_copying = self.ranges.as_ref().is_some_and(|ranges| ranges.changes.is_some());
+        let is_copying = self.region.as_ref().is_some_and(|region| region.changes.is_some());
         if is_copying || self.size_sample.is_some() {
             let committed = self.transactions.calls_committed_by(command);
             let calls = [command.calls(), committed].concat();
@@ -288,7 +288,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             return false;
         };
         !self.transactions.has_lock_where(&|key| layout.is_in(key.as_bytes(), &given.span))
-            || self.range_bugs.has(Mutant::LocksIgnored)
+            || self.hand_over_bugs.has(Mutant::LocksIgnored)
     }
 }
 
@@ -312,11 +312,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Notes from now on which keys of a span change.
     pub(crate) fn note_changes(&mut self, id: u64, span: &Span) {
-        if let Some(ranges) = &mut self.ranges
-            && ranges.own.last == id
-            && matches!(ranges.own.phase, Phase::Copying(_))
+        if let Some(region) = &mut self.region
+            && region.own.last == id
+            && matches!(region.own.phase, Phase::Copying(_))
         {
-            ranges.changes = Some(Changes { id, span: span.clone(), keys: BTreeSet::new() });
+            region.changes = Some(Changes { id, span: span.clone(), keys: BTreeSet::new() });
         }
     }
 
@@ -329,22 +329,22 @@ impl<S: AnyState + ?Sized> Replica<S> {
             return Err(Rejection::Malformed);
         }
         let counters = self.counters();
-        let mut ranges =
-            self.ranges.take().unwrap_or_else(|| Ranges::new(Ownership::before(&step)));
-        let progress = match ranges.own.after(&step, counters, self.range_bugs) {
-            None => ranges.own.without_effect(&step),
+        let mut region =
+            self.region.take().unwrap_or_else(|| RegionState::new(Ownership::before(&step)));
+        let progress = match region.own.after(&step, counters, self.hand_over_bugs) {
+            None => region.own.without_effect(&step),
             Some(next) => self
-                .take_step(&mut ranges, next, step.action, page)
+                .take_step(&mut region, next, step.action, page)
                 .unwrap_or_else(|reason| Progress::Failed(reason.to_owned())),
         };
-        self.ranges = Some(ranges);
+        self.region = Some(region);
         Ok(to_compact(&progress))
     }
 
     /// Carries out an action that fits the phase. Unless it fails, the ownership becomes `next`.
     fn take_step(
         &mut self,
-        ranges: &mut Ranges,
+        region: &mut RegionState,
         mut next: Ownership,
         action: Action,
         page: Option<ReadPage>,
@@ -370,51 +370,51 @@ impl<S: AnyState + ?Sized> Replica<S> {
             // fire timers early, and expire idempotency keys.
             Action::Expect(_, Rules { time: Some(time), .. })
                 if time.0.abs_diff(self.now.0) > TIMES_APART_MS_MAX
-                    && !self.range_bugs.has(Mutant::TimesNotCompared) =>
+                    && !self.hand_over_bugs.has(Mutant::TimesNotCompared) =>
             {
                 return Err("the times in the logs of the two regions differ; see \
                             docs/clocks.md#after-the-clocks-were-ahead");
             }
             Action::Load { piece, .. } => match page {
-                Some(page) => self.store_page(ranges, page)?,
-                None => ranges.pieces.push(piece),
+                Some(page) => self.store_page(region, page)?,
+                None => region.pieces.push(piece),
             },
             Action::Release => {
-                ranges.changes = None;
+                region.changes = None;
                 self.effects.keep_messages(&next);
             }
-            Action::Activate(counters) => self.activate(ranges, counters),
-            Action::Abort => ranges.changes = None,
+            Action::Activate(counters) => self.activate(region, counters),
+            Action::Abort => region.changes = None,
             Action::Drop | Action::Discard => {
-                ranges.pieces = Vec::new();
-                ranges.staged = Staged::default();
-                self.sweep(&mut next, &mut ranges.keys_swept, SWEPT_MAX);
+                region.pieces = Vec::new();
+                region.staged = Staged::default();
+                self.sweep(&mut next, &mut region.keys_swept, SWEPT_MAX);
             }
             Action::Own | Action::Expect(..) | Action::Freeze => {}
         }
-        if next.epoch != ranges.own.epoch {
+        if next.epoch != region.own.epoch {
             // Streams and transactions that have read before this entry must ask again.
             self.effects.next_revision();
             self.transactions.note_change(&Parts::All, self.applied);
         }
-        ranges.own = next;
-        let is_sweeping = matches!(ranges.own.phase, Phase::Sweeping(_));
+        region.own = next;
+        let is_sweeping = matches!(region.own.phase, Phase::Sweeping(_));
         Ok(if is_sweeping { Progress::Partly } else { Progress::Done })
     }
 
     /// Raises the group's counters to those of the giver, and puts the staged effects in force.
-    fn activate(&mut self, ranges: &mut Ranges, Counters { index, time, revision }: Counters) {
-        if !self.range_bugs.has(Mutant::IndexNotRaised) {
-            ranges.index_offset = ranges.index_offset.max(index.saturating_sub(self.applied.0));
+    fn activate(&mut self, region: &mut RegionState, Counters { index, time, revision }: Counters) {
+        if !self.hand_over_bugs.has(Mutant::IndexNotRaised) {
+            region.index_offset = region.index_offset.max(index.saturating_sub(self.applied.0));
         }
         self.raise(time, revision);
-        if let Phase::Loaded(span) = &ranges.own.phase {
+        if let Phase::Loaded(span) = &region.own.phase {
             self.effects.activate(
                 span,
-                ranges.own.span.as_ref(),
-                std::mem::take(&mut ranges.staged),
+                region.own.span.as_ref(),
+                std::mem::take(&mut region.staged),
             );
-            let is_merge = ranges.own.span.is_some();
+            let is_merge = region.own.span.is_some();
             if is_merge
                 && self.versions.framework >= FORMER_BOUNDS_FROM
                 && !self.node_bugs.has(NodeMutant::FormerBoundForgotten)
@@ -426,10 +426,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Raises the time in the log and the counter of effects to at least these values.
     pub(super) fn raise(&mut self, time: WallTime, revision: u64) {
-        if !self.range_bugs.has(Mutant::TimeNotRaised) {
+        if !self.hand_over_bugs.has(Mutant::TimeNotRaised) {
             self.now = self.now.max(time);
         }
-        if !self.range_bugs.has(Mutant::CounterNotRaised) {
+        if !self.hand_over_bugs.has(Mutant::CounterNotRaised) {
             self.effects.numbers.counter = self.effects.counter().max(revision);
         }
     }
@@ -476,12 +476,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Gives a copy its span in a new cluster, and ends its hand-over.
     #[doc(hidden)]
     pub fn settle(&mut self, settlement: &Settlement) {
-        if self.ranges.is_none() && settlement.epoch == 0 {
+        if self.region.is_none() && settlement.epoch == 0 {
             return;
         }
         self.versions.framework = self.versions.framework.max(EFFECTS_FROM);
-        if let Some(mut ranges) = self.ranges.take() {
-            self.activate(&mut ranges, Counters::default());
+        if let Some(mut region) = self.region.take() {
+            self.activate(&mut region, Counters::default());
         }
         // One sweep without a limit removes all data that the copy does not keep.
         let mut kept = Ownership {
@@ -491,6 +491,6 @@ impl<S: AnyState + ?Sized> Replica<S> {
         };
         self.effects.keep_messages(&kept);
         self.sweep(&mut kept, &mut WallTime::default(), usize::MAX);
-        self.ranges = Some(Ranges::new(settlement.ownership()));
+        self.region = Some(RegionState::new(settlement.ownership()));
     }
 }

@@ -130,12 +130,12 @@ impl HandOver {
                 Ok(self.send(Sent::Copy, Action::Expect(self.plan.span.clone(), source.rules())))
             }
             (Sent::Copy, _) => self.copy(now, source),
-            (Sent::LastLoad, _) if source.range_bugs().has(Mutant::ActivatedBeforeRelease) => {
+            (Sent::LastLoad, _) if source.hand_over_bugs().has(Mutant::ActivatedBeforeRelease) => {
                 Ok(self.send(Sent::Decision, Action::Activate(source.counters())))
             }
             (Sent::LastLoad, _) => Ok(self.send(Sent::Decision, Action::Release)),
             (Sent::Activate, Progress::Done) => Ok(self.send(Sent::Decision, Action::Drop)),
-            (Sent::Activate, _) if source.range_bugs().has(Mutant::DiscardedAfterRelease) => {
+            (Sent::Activate, _) if source.hand_over_bugs().has(Mutant::DiscardedAfterRelease) => {
                 Ok(self.send(Sent::Discard, Action::Discard))
             }
             (Sent::Discard, Progress::Done) => Ok(self.aborted()),
