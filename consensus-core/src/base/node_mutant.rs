@@ -40,6 +40,9 @@ crate::base::bug_switch::mutants! {
     /// The target of a merge does not record the bound that the merge removes.
     FormerBoundForgotten = "node-former-bound-forgotten", "whole_nodes_show_known_bugs",
         "a cursor stays valid when regions merge";
+    /// A new member that has no state yet is taken for a witness, which needs none.
+    EmptyReplicaIsCurrent = "node-empty-replica-is-current", "whole_nodes_show_known_bugs",
+        "a replica that has caught up knows the members of its group";
     /// An EPaxos node takes calls and fires timers while it is far behind.
     #[cfg_attr(not(feature = "epaxos"), allow(dead_code))]
     LaggingNodeServes = "node-lagging-node-serves", "whole_nodes_show_known_bugs",

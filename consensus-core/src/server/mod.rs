@@ -685,7 +685,7 @@ impl<C, R> Server<C, R> {
             Some(Requester::Shutdown) => {
                 out.push(Effect::Note(Event::Resigned(leadership::has_resigned(refusal))))
             }
-            Some(Requester::CatchUp) => self.on_catch_up_answered(refusal, out),
+            Some(Requester::CatchUp) => self.on_catch_up_answered(now, refusal, out),
             Some(Requester::Barrier) => self.awaits_barrier = false,
             Some(Requester::Transfer) | None => {}
         }

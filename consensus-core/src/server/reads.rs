@@ -14,7 +14,7 @@ use super::{
     tickets::{Requester, own_attempt},
 };
 use crate::{
-    base::time::Time,
+    base::{node_mutant::Mutant as NodeMutant, time::Time},
     contract::{
         error::SubmitError,
         log::Index,
@@ -195,13 +195,16 @@ impl<C, R> Server<C, R> {
 
     pub(super) fn on_catch_up_answered(
         &mut self,
+        now: Now<'_>,
         refusal: Option<&SubmitError>,
         out: &mut Effects<C, R>,
     ) {
-        // A witness has no state, so it lacks nothing. Without a leader there are no witnesses, and
-        // a running replica gives the same refusal while it is behind.
+        // A witness has no state, so it lacks nothing. A new member gives the same refusal until its
+        // first snapshot has arrived, and so does an EPaxos replica that is behind.
         let needs_no_state = matches!(refusal, Some(SubmitError::NoState { .. }))
-            && (!self.config.is_leaderless || self.is_stopped());
+            && (self.is_stopped()
+                || now.node.membership().is_witness(self.config.node)
+                || self.replica.node_bugs.has(NodeMutant::EmptyReplicaIsCurrent));
         self.set_caught_up(refusal.is_none() || needs_no_state, out);
     }
 

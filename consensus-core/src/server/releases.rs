@@ -125,7 +125,9 @@ impl MemberReleases {
     pub(super) fn duty(&mut self, now: Now<'_>, replica: &AnyReplica) -> Option<Duty> {
         let is_present = |peer| now.node.is_present(peer);
         self.known.check_absence(is_present);
-        if !replica.is_saveable() {
+        if replica.is_saveable() {
+            self.known.forget_absence();
+        } else {
             self.watch_absence(now, replica);
             self.review_later(now.time);
         }

@@ -218,6 +218,22 @@ pub(crate) fn conversion_ends_without_a_lost_member() {
     assert!(!is_raised(100, 4, true), "the member is up");
 }
 
+// Goal: a leader whose raise has long failed, for example without a majority, goes on proposing it.
+#[test]
+fn conversion_does_not_wait_when_all_members_are_updated() {
+    let later = Program::of::<Store>();
+    let replica = replica(later);
+    let (here, membership) = here();
+    let timeout = std::time::Duration::from_secs(1);
+    let mut releases = releases(&[(2, later), (3, later)]);
+    for timeouts in [0, 100] {
+        let now = consensus_core::Time::ZERO + timeout * timeouts;
+        releases.watch_absence(&replica, (here, &membership), now, timeout, |_| true);
+    }
+    let duty = releases.duty(&replica, (here, &membership), |_| true);
+    assert!(matches!(duty, Some(Duty::Raise(GroupCommand::Raise { to, .. })) if to.program == 2));
+}
+
 // Goal: a command that a member does not know is refused by the node that receives it and by the
 // leader, even if the version was not raised. A leader whose replica has stopped accepts no
 // commands.

@@ -106,17 +106,20 @@ fn check_journal(data: &DiskPath, identity_file: &IdentityFile, settings: &Setti
     if is_missing && identity_file.journal == Some(JournalState::Begun) {
         return Err(missing_journal::create_error(identity_file, settings, "it has no files"));
     }
+    let mut groups = group_files::read_names(data);
+    groups.retain(|_, name| !settings.group(name).is_default(&PROTOCOL));
+    if groups.is_empty() {
+        return Ok(());
+    }
     let id = JournalId(identity_file.incarnation);
     // The journal of a running node can seem damaged, so only the start judges that.
     let opened = Journal::open(ReadOnlyDisk(directory), id, journal::Config::default());
     let Ok((_, recovered)) = opened else { return Ok(()) };
     let mut verdicts = Vec::new();
-    for (group, name) in group_files::read_names(data) {
+    for (group, name) in groups {
         let configured = settings.group(&name);
         let first = recovered.records.get(&group).and_then(|records| records.first());
-        if let Some((_, record)) = first
-            && !configured.is_default(&PROTOCOL)
-        {
+        if let Some((_, record)) = first {
             let fits = with_protocol!(configured.get(&PROTOCOL), P => P::has_written(record));
             verdicts.push((name.clone(), fits));
         }

@@ -54,8 +54,8 @@ impl Releases {
         let is_any_up = outdated.iter().any(|member| is_reached(*member))
             && !replica.bugs().has(Mutant::RunningMemberLeftOut);
         // Replicas that may lie do not accept one node's word that a member is down.
-        if is_any_up || self.faulty_max > 0 {
-            self.absence = None;
+        if outdated.is_empty() || is_any_up || self.faulty_max > 0 {
+            self.forget_absence();
             return;
         }
         self.absence.take_if(|absence| absence.members != outdated);
@@ -66,6 +66,11 @@ impl Releases {
             is_long: false,
         });
         absence.is_long = now.since(absence.since) >= election_timeout * WAIT_TIMEOUTS;
+    }
+
+    /// Ends the wait, because no conversion depends on absent members.
+    pub(crate) fn forget_absence(&mut self) {
+        self.absence = None;
     }
 
     /// Notes that this node has skipped a snapshot, because the group is not raised yet.

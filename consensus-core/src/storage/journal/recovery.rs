@@ -325,8 +325,8 @@ impl TornBatch {
     /// Writes the zeros. After a crash during this, the next recovery finds the rest.
     pub(super) fn clear<D: Disk>(&self, disk: &mut D) -> Result<(), DiskError> {
         let Cut { file, offset } = &self.place;
-        // The end of a header is cleared first. Without it the batch counts as torn, whichever other
-        // parts of it a crash leaves.
+        // The end of a header is cleared first. Without that end the batch counts as torn, even if a
+        // crash leaves all its other bytes.
         if self.has_header_end {
             disk.write(file, offset + batch::HEADER_BYTES as u64 - 1, &[0])?;
             disk.sync(file)?;

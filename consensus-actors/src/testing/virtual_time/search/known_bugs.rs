@@ -108,6 +108,9 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
             NodeMutant::LeftAlone => {
                 plan.protocol == Protocol::Pbft && plan.faults.contains(&Fault::OneWay)
             }
+            NodeMutant::EmptyReplicaIsCurrent => {
+                plan.protocol == Protocol::Raft && !is_sharded && plan.large_states > 0
+            }
             NodeMutant::LaggingNodeServes => {
                 plan.protocol == Protocol::EPaxos && misses(Missed::Growth)
             }

@@ -102,6 +102,12 @@ impl Observer {
         for (name, group) in host.shared().groups.all() {
             let status = group.status();
             let newest = (status.term, status.last.0);
+            let claims_to_be_current = !group.is_placed() && group.log.status.has_caught_up();
+            assert!(
+                !(claims_to_be_current && status.membership.is_empty()),
+                "node {} says that it has caught up with {name}, but knows none of its members",
+                host.id
+            );
             let is_newer = self.memberships.get(&name).is_none_or(|(known, _)| *known <= newest);
             if group.has_replica() && !status.membership.is_empty() && is_newer {
                 self.memberships.insert(name.clone(), (newest, status.membership));
