@@ -209,7 +209,7 @@ async fn first_journal_file_is_ready_at_the_start() {
     let data = tempfile::tempdir().expect("a temporary directory");
     let lengths = || -> Vec<u64> {
         let files = std::fs::read_dir(data.path().join("journal")).expect("the directory exists");
-        files.map(|file| file.and_then(|it| it.metadata()).expect("a file").len()).collect()
+        files.map(|file| file.and_then(|entry| entry.metadata()).expect("a file").len()).collect()
     };
     let node = Node::builder().data(data.path()).start().expect("a single node starts");
     assert_eq!(lengths(), [16 << 20]);

@@ -114,7 +114,8 @@ async fn next(events: &mut Events<u64>) -> Option<u64> {
 // Goal: a unit test sees the effects of a command.
 #[test]
 fn context_shows_effects() {
-    let (mut account, cx) = (Account::default(), &mut Cx::for_test(WallTime(5)));
+    let mut account = Account::default();
+    let cx = &mut Cx::for_test(WallTime(5));
     account.add(2, cx).unwrap();
     account.close_later("bob".into(), cx);
     assert_eq!(
@@ -134,7 +135,7 @@ fn simulator_reaches_late_timers() {
             .seeds(1)
             .faults(&["none"])
             .command(|_| alarm::Set { after: HOUR })
-            .invariant(|it| it.rings == 0)
+            .invariant(|alarm| alarm.rings == 0)
             .check()
     };
     let report = std::panic::catch_unwind(late).unwrap_err();
@@ -146,11 +147,12 @@ fn simulator_reaches_late_timers() {
 #[tokio::test]
 async fn timer_deletes_and_sends() {
     for nodes in [1, 3] {
-        let (cluster, (sender, mut mails)) =
-            (MemoryCluster::start(nodes).unwrap(), mpsc::unbounded_channel());
+        let cluster = MemoryCluster::start(nodes).unwrap();
+        let (sender, mut mails) = mpsc::unbounded_channel();
         let bank = host(cluster.nodes(), 4).await.remove(0);
         for node in cluster.nodes() {
-            let (sender, has_failed) = (sender.clone(), std::cell::Cell::new(false));
+            let sender = sender.clone();
+            let has_failed = std::cell::Cell::new(false);
             node.sink(MAIL, async move |mail| {
                 sender.send((mail.id, mail.key, mail.value)).ok();
                 assert!(has_failed.replace(true), "the first call fails");
@@ -163,11 +165,9 @@ async fn timer_deletes_and_sends() {
         ada.close_later("bob".into()).await.unwrap();
         let refused = ada.client().command(account::Close { heir: "eve".into() }).await;
         assert_eq!(refused.unwrap_err().code(), Code::Forbidden);
-        let (mut watch, mut own, mut heirs) = (
-            ada.cents().watch().await.unwrap(),
-            ada.events().await.unwrap(),
-            bank.at("bob").events().await.unwrap(),
-        );
+        let mut watch = ada.cents().watch().await.unwrap();
+        let mut own = ada.events().await.unwrap();
+        let mut heirs = bank.at("bob").events().await.unwrap();
         cluster.advance("1h").unwrap();
         assert_eq!(
             [watch.try_next().await, soon(watch.try_next()).await],
@@ -176,7 +176,10 @@ async fn timer_deletes_and_sends() {
         assert_eq!([next(&mut own).await, next(&mut heirs).await], [None, Some(1)]);
         let mail = soon(mails.recv()).await.unwrap();
         assert_eq!(soon(mails.recv()).await, Some((mail.0, "ada".into(), 2)));
-        assert_eq!(bank.scan().query(|it| it.cents()).await.unwrap().items, [("bob".into(), 2)]);
+        assert_eq!(
+            bank.scan().query(|account| account.cents()).await.unwrap().items,
+            [("bob".into(), 2)]
+        );
     }
 }
 
@@ -186,7 +189,8 @@ async fn timer_deletes_and_sends() {
 async fn subscribers_may_stall() {
     let cluster = MemoryCluster::start(3).unwrap();
     let banks = host(cluster.nodes(), 1).await;
-    let (mut quiet, mut stalled) = (banks[1].at("quiet").events().await.unwrap(), Vec::new());
+    let mut quiet = banks[1].at("quiet").events().await.unwrap();
+    let mut stalled = Vec::new();
     for _ in 0..1_000 {
         stalled.push(banks[1].at("busy").events().await.unwrap());
     }
@@ -213,10 +217,8 @@ async fn subscribers_may_stall() {
 #[tokio::test]
 async fn scans_list_keys_in_pages() {
     let cluster = MemoryCluster::start(1).unwrap();
-    let (bank, visits) = (
-        host(cluster.nodes(), 4).await.remove(0),
-        cluster.nodes()[0].family::<Visits>("visits").await.unwrap(),
-    );
+    let bank = host(cluster.nodes(), 4).await.remove(0);
+    let visits = cluster.nodes()[0].family::<Visits>("visits").await.unwrap();
     let keys = ["", "a", "a\0", "a/1", "a/2", "b", "c", "é"];
     for key in keys.into_iter().chain(["a/gone", "gone"]) {
         bank.at(key).add(1).await.unwrap().unwrap();
@@ -236,7 +238,14 @@ async fn scans_list_keys_in_pages() {
     assert_eq!([found, visits.scan().keys().await.unwrap().items], [keys; 2]);
     assert_eq!(bank.scan().range("a/2"..="b").keys().await.unwrap().items, ["a/2", "b"]);
     assert_eq!(
-        visits.scan().prefix("a/").after("a/1").query(|it| it.count()).await.unwrap().items,
+        visits
+            .scan()
+            .prefix("a/")
+            .after("a/1")
+            .query(|counter| counter.count())
+            .await
+            .unwrap()
+            .items,
         [("a/2".into(), 1)]
     );
     assert_eq!(bank.scan().limit(1_001).keys().await.unwrap_err().code(), Code::InvalidArgument);
@@ -248,10 +257,11 @@ async fn scans_list_keys_in_pages() {
 async fn singleton_follows_the_leader() {
     for protocol in [Protocol::Raft, Protocol::MultiPaxos, Protocol::Zab, Protocol::Pbft] {
         let cluster = MemoryCluster::configured(4, |node| node.protocol(protocol)).unwrap();
-        let (alarms, (sender, mut runs)) =
-            (cluster.host::<Alarm>("alarm").await.unwrap(), mpsc::unbounded_channel());
+        let alarms = cluster.host::<Alarm>("alarm").await.unwrap();
+        let (sender, mut runs) = mpsc::unbounded_channel();
         for (node, alarm) in cluster.nodes().iter().zip(&alarms) {
-            let (sender, id) = (sender.clone(), node.id());
+            let sender = sender.clone();
+            let id = node.id();
             node.singleton(alarm, "job", async move |_, token| {
                 let (_running, ended) = tokio::sync::oneshot::channel::<()>();
                 sender.send((id, token, ended)).ok();
@@ -259,8 +269,8 @@ async fn singleton_follows_the_leader() {
             })
             .unwrap();
         }
-        let ((leader, old, ended), mut events) =
-            (soon(runs.recv()).await.unwrap(), alarms[3].events().await.unwrap());
+        let (leader, old, ended) = soon(runs.recv()).await.unwrap();
+        let mut events = alarms[3].events().await.unwrap();
         alarms[0].set(Duration::ZERO).fenced(&old).await.unwrap();
         assert_eq!(next(&mut events).await, Some(1));
         if protocol == Protocol::Pbft {
@@ -280,9 +290,11 @@ async fn singleton_follows_the_leader() {
 // node that serves them ends.
 #[tokio::test]
 async fn remote_client_has_all_calls() {
-    let (data, addresses) = (tempfile::tempdir().unwrap(), [(); 3].map(|()| free_address()));
+    let data = tempfile::tempdir().unwrap();
+    let addresses = [(); 3].map(|()| free_address());
     let start = |id: u64| {
-        let node = (1..).zip(&addresses).fold(Node::builder(), |it, (id, at)| it.peer(id, at));
+        let node =
+            (1..).zip(&addresses).fold(Node::builder(), |builder, (id, at)| builder.peer(id, at));
         node.id(id).data(data.path().join(id.to_string())).start().unwrap()
     };
     let nodes = [1, 2, 3].map(start);
@@ -291,8 +303,8 @@ async fn remote_client_has_all_calls() {
         soon(async { while group.transfer(Some(1)).await.is_err() {} }).await;
     }
     let bank = AccountClient::connect(&addresses, "bank").family().await.unwrap();
-    let (mut events, mut watch) =
-        (bank.events().await.unwrap(), bank.at("a").cents().watch().await.unwrap());
+    let mut events = bank.events().await.unwrap();
+    let mut watch = bank.at("a").cents().watch().await.unwrap();
     let pay = |cents| {
         bank.transaction().call(bank.at("a").add(1)).call(bank.at("b").add(cents)).timeout("20s")
     };
@@ -316,12 +328,12 @@ async fn remote_client_has_all_calls() {
         (None, Ok(Some(0)), Ok(()))
     );
     assert_eq!(bank.scan().keys().await.unwrap().items, ["b"]);
-    nodes.iter().for_each(|node| {
+    for node in nodes.iter() {
         node.authorize(|call| !["events", "scan", "add"].contains(&call.operation))
-    });
+    }
     let refused =
         [bank.events().await.err(), bank.scan().keys().await.err(), pay(1).commit().await.err()];
-    assert_eq!(refused.map(|it| it.unwrap().code()), [Code::Forbidden; 3]);
+    assert_eq!(refused.map(|error| error.unwrap().code()), [Code::Forbidden; 3]);
     nodes.iter().for_each(Node::stop);
 }
 

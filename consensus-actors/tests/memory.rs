@@ -42,7 +42,8 @@ async fn every_node_serves_wherever_roles_are() {
 #[tokio::test]
 async fn groups_are_spread_over_threads() {
     let cluster = MemoryCluster::configured(3, |node| node.threads(2)).unwrap();
-    let (mut arbiters, mut threads) = (Vec::new(), Vec::new());
+    let mut arbiters = Vec::new();
+    let mut threads = Vec::new();
     for name in ["a", "b", "c", "d"] {
         let clients = cluster.host::<Counter>(name).await.unwrap();
         for leader in 1..=2 {

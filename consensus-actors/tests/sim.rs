@@ -82,7 +82,8 @@ fn decisions_are_simulated() {
     assert_eq!(object.get("failures"), Some(&0.into()), "{object}");
 
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (trace, page) = (path(directory.path(), "t.ndjson"), path(directory.path(), "t.html"));
+    let trace = path(directory.path(), "t.ndjson");
+    let page = path(directory.path(), "t.html");
     let (exit, stdout, stderr) = decide(&["--seed", "3", "--trace", &trace, "--html", &page]);
     assert_eq!(exit, Some(0), "{stdout}{stderr}");
     let lines = fs::read_to_string(&trace).expect("it was written");
@@ -178,7 +179,8 @@ fn histories_with_many_unknown_outcomes_are_ordered() {
     let mut files = Vec::new();
     for seed in 0..10 {
         let file = format!("{histories}/seed-{seed}.jsonl");
-        let (mut answers, mut lines) = (seed, Vec::new());
+        let mut answers = seed;
+        let mut lines = Vec::new();
         for line in fs::read_to_string(&file).expect("it was written").lines() {
             let mut event: Json = serde_json::from_str(line).expect("JSON");
             answers += usize::from(event["type"] == "ok");
@@ -203,7 +205,8 @@ fn histories_with_many_unknown_outcomes_are_ordered() {
 #[test]
 fn chosen_seed_is_shown() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (trace, page) = (path(directory.path(), "t.ndjson"), path(directory.path(), "t.html"));
+    let trace = path(directory.path(), "t.ndjson");
+    let page = path(directory.path(), "t.html");
     let (exit, stdout, stderr) = sim(&["--seed", "3", "--trace", &trace, "--html", &page]);
     assert_eq!(exit, Some(0), "{stdout}{stderr}");
     let lines = fs::read_to_string(&trace).expect("it was written");

@@ -254,6 +254,6 @@ impl Steps {
 fn transactions_are_simulated() {
     Steps::simulate().seeds(20).check();
     let (text, _) =
-        failure_report("steps", Steps::simulate().seeds(5).invariant(|it| it.count < 3));
+        failure_report("steps", Steps::simulate().seeds(5).invariant(|steps| steps.count < 3));
     assert!(text.contains("transaction: step {\"fails\":false}; "), "{text}");
 }

@@ -15,10 +15,11 @@ const PACKAGE: &str = env!("CARGO_MANIFEST_DIR");
 // Method: each file below `tests/ui` must fail to compile with the output beside it.
 #[test]
 fn mistakes_are_explained() {
-    let (libraries, output) = (library_arguments(), tempfile::tempdir().unwrap());
+    let libraries = library_arguments();
+    let output = tempfile::tempdir().unwrap();
     let topics = entries(&Path::new(PACKAGE).join("tests/ui"));
     let mut cases: Vec<_> = topics.iter().flat_map(|topic| entries(topic)).collect();
-    cases.retain(|path| path.extension().is_some_and(|it| it == "rs"));
+    cases.retain(|path| path.extension().is_some_and(|extension| extension == "rs"));
     assert!(!cases.is_empty());
 
     // The paths of our sources, which some errors quote, are relative to the workspace.
@@ -43,7 +44,7 @@ fn mistakes_are_explained() {
         if actual.lines().map(str::trim_start).eq(expected.lines().map(str::trim_start)) {
             continue;
         }
-        if env::var_os("UPDATE_GOLDENFILES").is_some_and(|it| it == "1") {
+        if env::var_os("UPDATE_GOLDENFILES").is_some_and(|setting| setting == "1") {
             fs::write(file, actual).unwrap();
         } else {
             differences += &format!("{} has:\n{expected}\nrustc says:\n{actual}\n", file.display());
@@ -94,23 +95,25 @@ fn normalize(output: &str) -> String {
         "= note: consider using `--verbose`",
     ];
     let output = output.replace(&format!("{PACKAGE}/"), "").replace("consensus-actors/", "");
-    let (mut lines, mut is_in_case) = (Vec::new(), true);
+    let mut lines = Vec::new();
+    let mut is_in_case = true;
     for line in output.lines().map(str::trim_end) {
         let text = line.trim_start();
-        if removed.iter().any(|it| text.starts_with(it)) {
+        if removed.iter().any(|prefix| text.starts_with(prefix)) {
             continue;
         }
         is_in_case |= line.starts_with("help: ");
         if let Some(place) = text.strip_prefix("--> ").or_else(|| text.strip_prefix("::: ")) {
             is_in_case = place.starts_with("tests/ui/");
-            let position = |it: char| !is_in_case && (it == ':' || it.is_ascii_digit());
+            let position =
+                |character: char| !is_in_case && (character == ':' || character.is_ascii_digit());
             lines.push(line.trim_end_matches(position).to_owned());
         } else if text.starts_with("and ") && text.ends_with(" others") {
             lines.push(line.replace(text, "and $N others"));
         } else if is_in_case {
             lines.push(line.to_owned());
         } else {
-            let rest = text.trim_start_matches(|it: char| it.is_ascii_digit());
+            let rest = text.trim_start_matches(|character: char| character.is_ascii_digit());
             lines.push(format!("{rest:>0$}", line.chars().count()));
         }
     }

@@ -44,7 +44,9 @@ fn unpack(packed: &str, directory: &Path) {
     for line in packed.lines() {
         let mut parts = line.split(' ');
         let mut next = || parts.next().expect("three parts");
-        let (path, length, hex) = (directory.join(next()), next(), next());
+        let path = directory.join(next());
+        let length = next();
+        let hex = next();
         let digits = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).expect("two digits");
         let mut bytes: Vec<u8> = (0..hex.len()).step_by(2).map(digits).collect();
         bytes.resize(length.parse().expect("a length"), 0);

@@ -38,7 +38,10 @@ async fn effects_need_no_leader() {
     banks[1].at("ada").close_later("bob".into()).await.unwrap();
     cluster.advance("1h").unwrap();
     assert_eq!([next(&mut events).await, next(&mut events).await], [Some(1), Some(2)]);
-    assert_eq!(banks[2].scan().query(|it| it.cents()).await.unwrap().items, [("bob".into(), 2)]);
+    assert_eq!(
+        banks[2].scan().query(|account| account.cents()).await.unwrap().items,
+        [("bob".into(), 2)]
+    );
 }
 
 // Goal: watches, and the limit and lifetime of idempotency keys, count commands between barriers.

@@ -17,8 +17,8 @@ const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 fn operate(node: &Node, path: &str, wanted: &str) {
     let is_done = |attempt: u64| {
         std::thread::sleep(std::time::Duration::from_millis(50 * attempt.min(1)));
-        let (mut socket, mut answer) =
-            (TcpStream::connect(node.http().unwrap()).unwrap(), String::new());
+        let mut socket = TcpStream::connect(node.http().unwrap()).unwrap();
+        let mut answer = String::new();
         write!(
             socket,
             "POST /v1/regions/{path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
@@ -45,11 +45,12 @@ async fn read_round(
                 bank.events().after(events.cursor().to_string().parse().unwrap()).await.unwrap();
         }
     }
-    assert_eq!(seen, KEYS.map(|it| (it.to_owned(), cents.clone().collect())).into());
+    assert_eq!(seen, KEYS.map(|key| (key.to_owned(), cents.clone().collect())).into());
 }
 
 async fn check(sharding: &str, is_remote: bool) {
-    let (data, address) = (tempfile::tempdir().unwrap(), free_address());
+    let data = tempfile::tempdir().unwrap();
+    let address = free_address();
     let file = data.path().join("settings.toml");
     std::fs::write(&file, format!("sharding = {sharding:?}")).unwrap();
     let nodes = [Node::builder()
@@ -67,13 +68,13 @@ async fn check(sharding: &str, is_remote: bool) {
     }
     let pay = |name: u64| {
         bank.transaction()
-            .calls(KEYS.map(|it| bank.at(it).add(1)))
+            .calls(KEYS.map(|key| bank.at(key).add(1)))
             .key(name.to_string())
             .timeout("30s")
             .commit()
     };
-    let (mut events, mut watch) =
-        (bank.events().await.unwrap(), bank.at("e").cents().watch().await.unwrap());
+    let mut events = bank.events().await.unwrap();
+    let mut watch = bank.at("e").cents().watch().await.unwrap();
     assert_eq!(watch.try_next().await, Ok(Some(0)));
     let split = |key| (format!("bank/split?at={key}"), "\"done\":true");
     let merge = |id| (format!("bank.1-of-1.r{id}/merge"), "merged");
@@ -89,8 +90,8 @@ async fn check(sharding: &str, is_remote: bool) {
             match kind % 3 {
                 0 => assert_eq!(bank.at("e").cents().after(token).await, Ok(cents)),
                 1 => assert_eq!(
-                    bank.scan().query(|it| it.cents()).await.unwrap().items,
-                    KEYS.map(|it| (it.to_owned(), cents))
+                    bank.scan().query(|account| account.cents()).await.unwrap().items,
+                    KEYS.map(|key| (key.to_owned(), cents))
                 ),
                 _ => read_round(&mut events, cents..=cents, None).await,
             }

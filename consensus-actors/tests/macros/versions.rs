@@ -114,7 +114,8 @@ fn former_states_are_read() {
 /// Applies a command as the next entry of the log.
 fn apply_next<S: StateMachine>(replica: &mut Replica<S>, command: Vec<u8>) {
     let index = replica.applied().next();
-    let (key, digest) = (index.0.to_string().into_bytes().into(), index.0.into());
+    let key = index.0.to_string().into_bytes().into();
+    let digest = index.0.into();
     let body = Body::Keyed { key, digest, command: command.into() };
     let envelope = Envelope { at: WallTime(1), body };
     let mut entry = Vec::new();
@@ -194,9 +195,17 @@ struct Grown {
 impl Grown {
     #[command]
     fn fill(&mut self, by: u32) {
-        let (skipped, r#type) = (by, vec![by]);
-        let (alias, asymmetric, written, needed) = (by, by, by, by);
-        let (new_one, seven, option, renamed, old) = (by, by, Some(by), by, by);
+        let skipped = by;
+        let r#type = vec![by];
+        let alias = by;
+        let asymmetric = by;
+        let written = by;
+        let needed = by;
+        let new_one = by;
+        let seven = by;
+        let option = Some(by);
+        let renamed = by;
+        let old = by;
         *self = Self {
             old,
             new_one,

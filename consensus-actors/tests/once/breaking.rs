@@ -15,7 +15,8 @@ const TIME_LIMIT: Duration = Duration::from_secs(60);
 #[actix_web::test]
 async fn answer_that_is_not_final_is_not_stored() {
     for how in ["broken", "panics"] {
-        let ((_cluster, once), hotel) = (start_node().await, Arc::new(Hotel::default()));
+        let (_cluster, once) = start_node().await;
+        let hotel = Arc::new(Hotel::default());
         let app = start_service(once, &hotel).await;
         let (status, _) = app.book(how, request(Op::Action)).await;
         assert_eq!(status, StatusCode::INTERNAL_SERVER_ERROR);
@@ -38,7 +39,8 @@ async fn answer_that_is_not_final_is_not_stored() {
 // unknown.
 #[actix_web::test]
 async fn failed_step_is_undone() {
-    let ((_cluster, once), hotel) = (start_node().await, Arc::new(Hotel::default()));
+    let (_cluster, once) = start_node().await;
+    let hotel = Arc::new(Hotel::default());
     let app = start_service(once, &hotel).await;
     let (status, _) = app.book("broken", request(Op::Action)).await;
     assert_eq!(status, StatusCode::INTERNAL_SERVER_ERROR);
@@ -51,7 +53,8 @@ async fn failed_step_is_undone() {
 // once, each request gets the same error, and the step can be undone.
 #[actix_web::test]
 async fn too_large_answer_is_reported() {
-    let ((_cluster, once), hotel) = (start_node().await, Arc::new(Hotel::default()));
+    let (_cluster, once) = start_node().await;
+    let hotel = Arc::new(Hotel::default());
     let app = start_service(once, &hotel).await;
     for _ in 0..2 {
         let (status, text) = app.book("large", request(Op::Action)).await;
@@ -67,7 +70,8 @@ async fn too_large_answer_is_reported() {
 // again.
 #[actix_web::test]
 async fn a_handler_that_takes_too_long_is_dropped() {
-    let ((_cluster, once), hotel) = (start_node().await, Arc::new(Hotel::default()));
+    let (_cluster, once) = start_node().await;
+    let hotel = Arc::new(Hotel::default());
     let app = start_service(once.limit(Duration::from_millis(200)), &hotel).await;
     let (status, _) = app.book("slow", request(Op::Action)).await;
     assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
@@ -76,7 +80,8 @@ async fn a_handler_that_takes_too_long_is_dropped() {
 
 /// Simulates a service that stops in the middle of a request.
 async fn stop_during_a_request(once: &Once, hotel: &Arc<Hotel>) {
-    let (once, elsewhere) = (once.clone(), Arc::clone(hotel));
+    let once = once.clone();
+    let elsewhere = Arc::clone(hotel);
     let process = thread::spawn(move || {
         System::new().block_on(async {
             let app = start_service(once, &elsewhere).await;
@@ -96,11 +101,13 @@ async fn stop_during_a_request(once: &Once, hotel: &Arc<Hotel>) {
 async fn request_of_a_stopped_service_is_taken_over() {
     const LIMIT: Duration = Duration::from_millis(500);
     for undone in [false, true] {
-        let ((_cluster, once), hotel) = (start_node().await, Arc::new(Hotel::default()));
+        let (_cluster, once) = start_node().await;
+        let hotel = Arc::new(Hotel::default());
         let once = once.limit(LIMIT);
         stop_during_a_request(&once, &hotel).await;
         let app = start_service(once, &hotel).await;
-        let (begun, mut refused) = (Instant::now(), 0);
+        let begun = Instant::now();
+        let mut refused = 0;
         let asked = async {
             loop {
                 let told = match undone {
@@ -131,7 +138,8 @@ async fn request_of_a_stopped_service_is_taken_over() {
 // closed.
 #[actix_web::test]
 async fn handler_continues_when_its_caller_stops_waiting() {
-    let ((_cluster, once), hotel) = (start_node().await, Arc::new(Hotel::default()));
+    let (_cluster, once) = start_node().await;
+    let hotel = Arc::new(Hotel::default());
     let app = start_service(once, &hotel).await;
     tokio::select! {
         told = app.book("slow", request(Op::Action)) => panic!("{told:?}"),

@@ -13,7 +13,8 @@ use crate::once::hotel::{
 // The handler of the compensation also runs once, and gets the output of the step.
 #[actix_web::test]
 async fn repeated_request_gets_the_first_answer() {
-    let ((_cluster, once), hotel) = (start_node().await, Arc::new(Hotel::default()));
+    let (_cluster, once) = start_node().await;
+    let hotel = Arc::new(Hotel::default());
     let app = start_service(once.clone(), &hotel).await;
     for _ in 0..3 {
         assert_eq!(app.book("any", request(Op::Action)).await, room(1));
@@ -36,7 +37,8 @@ async fn repeated_request_gets_the_first_answer() {
 // request.
 #[actix_web::test]
 async fn without_once_a_handler_runs_twice() {
-    let ((_cluster, once), hotel) = (start_node().await, Arc::new(Hotel::default()));
+    let (_cluster, once) = start_node().await;
+    let hotel = Arc::new(Hotel::default());
     let app = start_service_if(false, once, &hotel).await;
     assert_eq!(app.book("any", request(Op::Action)).await, room(1));
     assert_eq!(app.book("any", request(Op::Action)).await, room(2));
@@ -46,7 +48,8 @@ async fn without_once_a_handler_runs_twice() {
 // refused. Afterwards they get the same answer.
 #[actix_web::test]
 async fn concurrent_requests_are_carried_out_once() {
-    let ((_cluster, once), hotel) = (start_node().await, Arc::new(Hotel::default()));
+    let (_cluster, once) = start_node().await;
+    let hotel = Arc::new(Hotel::default());
     let app = start_service(once, &hotel).await;
     let others = async {
         hotel.reached.acquire().await.unwrap().forget();
@@ -67,7 +70,8 @@ async fn concurrent_requests_are_carried_out_once() {
 // then on.
 #[actix_web::test]
 async fn compensation_before_its_step_does_nothing() {
-    let ((_cluster, once), hotel) = (start_node().await, Arc::new(Hotel::default()));
+    let (_cluster, once) = start_node().await;
+    let hotel = Arc::new(Hotel::default());
     let app = start_service(once, &hotel).await;
     for _ in 0..2 {
         assert_eq!(app.cancel().await, (StatusCode::OK, "null".to_owned()));
@@ -80,7 +84,8 @@ async fn compensation_before_its_step_does_nothing() {
 // not a refusal.
 #[actix_web::test]
 async fn a_refusal_is_kept() {
-    let ((_cluster, once), hotel) = (start_node().await, Arc::new(Hotel::default()));
+    let (_cluster, once) = start_node().await;
+    let hotel = Arc::new(Hotel::default());
     let app = start_service(once, &hotel).await;
     for how in ["rejected", "any"] {
         let told = app.book(how, request(Op::Action)).await;
@@ -98,7 +103,8 @@ async fn a_refusal_is_kept() {
 // Goal: requests of a replaced executor are refused after a request of the next one has arrived.
 #[actix_web::test]
 async fn replaced_executor_is_refused() {
-    let ((_cluster, once), hotel) = (start_node().await, Arc::new(Hotel::default()));
+    let (_cluster, once) = start_node().await;
+    let hotel = Arc::new(Hotel::default());
     let app = start_service(once, &hotel).await;
     let next = Request { epoch: Epoch(4), ..request(Op::Action) };
     assert_eq!(app.book("any", next).await, room(1));
@@ -115,7 +121,8 @@ async fn replaced_executor_is_refused() {
 // Requests of a saga with invalid headers are refused with the reason.
 #[actix_web::test]
 async fn requests_of_other_clients_pass() {
-    let ((_cluster, once), hotel) = (start_node().await, Arc::new(Hotel::default()));
+    let (_cluster, once) = start_node().await;
+    let hotel = Arc::new(Hotel::default());
     let app = start_service(once.clone(), &hotel).await;
     let others = [("idempotency-key", "order-17".to_owned())];
     for n in 1..3 {

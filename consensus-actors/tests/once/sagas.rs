@@ -54,7 +54,8 @@ impl Travel {
 
 /// Calls the hotel for a step.
 async fn called(cx: &SagaCx, path: String) -> (u16, Vec<u8>) {
-    let (address, headers) = (cx.get::<Hotels>().0, cx.headers());
+    let address = cx.get::<Hotels>().0;
+    let headers = cx.headers();
     let call = move || {
         let agent = ureq::Agent::config_builder().http_status_as_error(false).build();
         let agent = ureq::Agent::new_with_config(agent);
@@ -76,7 +77,8 @@ async fn sagas_are_atomic_at_an_http_service() {
     let cluster = MemoryCluster::configured(3, |node| {
         node.election_timeout(Duration::from_millis(300)).heartbeat(Duration::from_millis(60))
     });
-    let (cluster, hotel) = (cluster.unwrap(), Arc::new(Hotel::default()));
+    let cluster = cluster.unwrap();
+    let hotel = Arc::new(Hotel::default());
     let mut once = Vec::new();
     for node in cluster.nodes() {
         once.push(Once::host(node, "requests").await.unwrap());

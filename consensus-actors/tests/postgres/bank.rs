@@ -91,7 +91,8 @@ impl Ledger {
     /// Creates a database on this server.
     pub(crate) async fn on(server: Arc<Server>) -> Self {
         static DATABASES: AtomicU32 = AtomicU32::new(0);
-        let (process, number) = (process::id(), DATABASES.fetch_add(1, Ordering::Relaxed));
+        let process = process::id();
+        let number = DATABASES.fetch_add(1, Ordering::Relaxed);
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_millis();
         let database = format!("transaction_test_{now}_{process}_{number}");
         let config = server.config().parse().expect("how to connect");

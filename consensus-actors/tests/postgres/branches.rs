@@ -157,7 +157,7 @@ async fn foreign_prepared_transactions_are_ignored() {
     let (_cluster, elsewhere) = other.with_node().await;
     assert_eq!(elsewhere.get().in_doubt().await.unwrap(), []);
     let in_doubt = service.get().in_doubt().await.unwrap();
-    assert_eq!(in_doubt.iter().map(|it| it.id).collect::<Vec<_>>(), [TransactionId(7)]);
+    assert_eq!(in_doubt.iter().map(|branch| branch.id).collect::<Vec<_>>(), [TransactionId(7)]);
     service.get().rollback_prepared(TransactionId(7)).await.unwrap();
     stock.get().rollback_prepared(TransactionId(8)).await.unwrap();
     assert_eq!(ledger.prepared().await.len(), foreign.len());

@@ -47,7 +47,8 @@ impl TestDatabase {
     /// condition. Tests of the lock timeout set a shorter one.
     pub(crate) async fn without_tables(server: Arc<Server>) -> Self {
         static SCHEMAS: AtomicU32 = AtomicU32::new(0);
-        let (process, number) = (process::id(), SCHEMAS.fetch_add(1, Ordering::Relaxed));
+        let process = process::id();
+        let number = SCHEMAS.fetch_add(1, Ordering::Relaxed);
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_millis();
         let schema = format!("saga_test_{now}_{process}_{number}");
         let barrier = Barrier::default().lock_timeout(TIME_LIMIT).idle(TIME_LIMIT);

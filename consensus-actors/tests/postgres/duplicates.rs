@@ -60,7 +60,8 @@ async fn concurrent_requests_are_carried_out_once() {
 #[tokio::test]
 async fn lock_timeout_is_not_a_refusal() {
     let Some(database) = TestDatabase::open().await else { return };
-    let (mut first, mut second) = (database.client().await, database.client().await);
+    let mut first = database.client().await;
+    let mut second = database.client().await;
     let hasty = database.barrier.clone().lock_timeout(Duration::from_millis(50));
     let act = database.barrier.act(&mut first, request(Op::Action), async |transaction| {
         let other =
@@ -169,7 +170,8 @@ async fn refused_compensation_runs_again_in_its_next_round() {
 #[tokio::test]
 async fn ended_sagas_are_forgotten_and_refused() {
     let Some(database) = TestDatabase::open().await else { return };
-    let (mut old, mut later) = (database.client().await, database.client().await);
+    let mut old = database.client().await;
+    let mut later = database.client().await;
     database.act(&mut old, of_saga(request(Op::Action), 8)).await.unwrap();
     let mut next = of_saga(request(Op::Action), DELETES);
     next.age.oldest = next.age.place;

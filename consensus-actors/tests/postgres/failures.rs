@@ -90,7 +90,8 @@ async fn dropped_effect_is_rolled_back() {
 #[tokio::test]
 async fn panicking_effect_is_rolled_back() {
     let Some(database) = TestDatabase::open().await else { return };
-    let (mut client, elsewhere) = (database.client().await, database.clone());
+    let mut client = database.client().await;
+    let elsewhere = database.clone();
     let panics = tokio::spawn(async move {
         let act = elsewhere.barrier.act(&mut client, request(Op::Action), async |transaction| {
             insert_trace(transaction).await?;
@@ -109,7 +110,8 @@ async fn panicking_effect_is_rolled_back() {
 #[tokio::test]
 async fn effect_of_a_lost_session_is_rolled_back() {
     let Some(database) = TestDatabase::open().await else { return };
-    let (mut client, other) = (database.client().await, database.client().await);
+    let mut client = database.client().await;
+    let other = database.client().await;
     let told = database.barrier.act(&mut client, request(Op::Action), async |transaction| {
         let told = insert_trace(transaction).await;
         let session = transaction.query_one("SELECT pg_backend_pid()", &[]).await?;
@@ -154,7 +156,8 @@ async fn killed_server_has_committed_all_or_nothing() {
 #[tokio::test]
 async fn commit_with_a_lost_reply_is_found() {
     let Some(database) = TestDatabase::open().await else { return };
-    let ((mut client, connection), holder) = (database.connect().await, database.client().await);
+    let (mut client, connection) = database.connect().await;
+    let holder = database.client().await;
     holder
         .batch_execute(
             "SELECT pg_advisory_lock(1717); \

@@ -34,10 +34,12 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 /// Starts a proxy for this database on loopback, and returns its port.
 pub(crate) async fn start(database: &Config, rule: Rule) -> u16 {
     let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
-    let (port, database) = (listener.local_addr().unwrap().port(), database.clone());
+    let port = listener.local_addr().unwrap().port();
+    let database = database.clone();
     tokio::spawn(async move {
         while let Ok((node, _)) = listener.accept().await {
-            let (server, rule) = (connect(&database).await, Arc::clone(&rule));
+            let server = connect(&database).await;
+            let rule = Arc::clone(&rule);
             // An error ends the connection, as a cut does.
             tokio::spawn(async move { forward(node, server?, rule).await });
         }
@@ -58,8 +60,8 @@ fn socket(directory: &Path, port: u16) -> std::path::PathBuf {
 }
 
 async fn forward(node: TcpStream, server: Box<dyn Stream>, rule: Rule) -> io::Result<()> {
-    let ((mut node, mut to_node), (mut from_server, mut server)) =
-        (node.into_split(), split(server));
+    let (mut node, mut to_node) = node.into_split();
+    let (mut from_server, mut server) = split(server);
     let is_lost = AtomicBool::new(false);
     let requests = async {
         let mut has_type = false;

@@ -96,7 +96,8 @@ async fn sagas_are_atomic_in_a_database() {
         let told = sagas[n % 3].start(order).await.unwrap().wait().await.unwrap();
         match n {
             2 | 5 | 8 => {
-                let (failed, cause) = (Some("ship".to_owned()), "no lorry".to_owned());
+                let failed = Some("ship".to_owned());
+                let cause = "no lorry".to_owned();
                 assert_eq!(told, Saga::Compensated { failed, cause });
             }
             _ => assert_eq!(told, Saga::Completed("shipped".to_owned())),
@@ -104,7 +105,8 @@ async fn sagas_are_atomic_in_a_database() {
     }
     let order = Order { goods: 4, refused: false };
     let told = sagas[0].start(order).await.unwrap().wait().await.unwrap();
-    let (failed, cause) = (Some("take".to_owned()), "not enough in stock".to_owned());
+    let failed = Some("take".to_owned());
+    let cause = "not enough in stock".to_owned();
     assert_eq!(told, Saga::Compensated { failed, cause });
     let row = client.query_one("SELECT count, shipped, returned FROM stock", &[]).await.unwrap();
     assert_eq!((row.get(0), row.get(1), row.get(2)), (3_i64, 6_i64, 3_i64));

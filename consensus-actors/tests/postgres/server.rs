@@ -160,7 +160,8 @@ impl OwnServer {
 
     /// Starts the server, and waits until it accepts connections.
     fn run(&self) {
-        let (begun, former) = (Instant::now(), self.pid());
+        let begun = Instant::now();
+        let former = self.pid();
         loop {
             // After a kill, remains of the earlier server may prevent the start for a while.
             let child = self.spawn();

@@ -88,8 +88,8 @@ async fn abandoned_statement_is_cancelled() {
     let (_cluster, service) = ledger.with_node().await;
     let sleeping = "SELECT count(*) FROM pg_stat_activity \
                     WHERE datname = current_database() AND wait_event = 'PgSleep'";
-    let (begun, statements) =
-        (format!("SELECT ({sleeping}) = 1"), format!("{INSERT}; SELECT pg_sleep(600)"));
+    let begun = format!("SELECT ({sleeping}) = 1");
+    let statements = format!("{INSERT}; SELECT pg_sleep(600)");
     tokio::select! {
         vote = prepare(&service, branch(1), &statements) => panic!("{vote:?}"),
         () = wait_for(&ledger, &begun) => {}
@@ -117,7 +117,8 @@ impl io::Write for Log {
 #[tokio::test]
 async fn rollback_after_a_failover_is_logged() {
     let Some(server) = Server::start() else { return };
-    let (ledger, log) = (Ledger::on(Arc::new(server)).await, Log::default());
+    let ledger = Ledger::on(Arc::new(server)).await;
+    let log = Log::default();
     let writer = log.clone();
     let subscriber = tracing_subscriber::fmt().with_writer(move || writer.clone()).finish();
     let _logging = tracing::subscriber::set_default(subscriber);
@@ -148,11 +149,13 @@ async fn connection_strings_choose_the_checks_of_tls() {
         params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
         let issuer =
             rcgen::CertifiedIssuer::self_signed(params, rcgen::KeyPair::generate().unwrap());
-        let (issuer, path) = (issuer.unwrap(), directory.path().join(name));
+        let issuer = issuer.unwrap();
+        let path = directory.path().join(name);
         std::fs::write(&path, issuer.pem()).unwrap();
         (issuer, format!("sslrootcert={}", path.display()))
     };
-    let ((issuer, right), (_, wrong)) = (authority("right"), authority("wrong"));
+    let (issuer, right) = authority("right");
+    let (_, wrong) = authority("wrong");
     let key = rcgen::KeyPair::generate().unwrap();
     let params = rcgen::CertificateParams::new(["db.test".to_owned()]).unwrap();
     let certificate = params.signed_by(&key, &issuer).unwrap().pem();

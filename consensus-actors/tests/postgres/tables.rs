@@ -30,7 +30,8 @@ async fn many_services_create_the_tables_at_once() {
     let name = format!("Say \"sagas\"; {:p}", &raw const database);
     let barrier = Barrier::in_schema(&name);
     let creating = (0..8).map(|_| {
-        let (database, barrier) = (database.clone(), barrier.clone());
+        let database = database.clone();
+        let barrier = barrier.clone();
         tokio::spawn(async move { barrier.create(&database.client().await).await })
     });
     for created in creating.collect::<Vec<_>>() {

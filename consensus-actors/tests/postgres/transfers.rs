@@ -162,7 +162,8 @@ async fn conflict_in_the_database_repeats_the_transaction() {
     let node = &setup._cluster.nodes()[0];
     let strict = setup.ledger.connecting(node, "strict");
     let strict = strict.isolation_level(IsolationLevel::RepeatableRead).await.unwrap();
-    let (ledger, tries) = (setup.ledger.clone(), Arc::new(AtomicU32::new(0)));
+    let ledger = setup.ledger.clone();
+    let tries = Arc::new(AtomicU32::new(0));
     let counted = Arc::clone(&tries);
     let branch = strict.transaction(async move |db: &mut Transaction<'_>| {
         db.query_one("SELECT cents FROM account", &[]).await?;

@@ -50,9 +50,11 @@ struct Cluster {
 impl Cluster {
     /// Returns a cluster in which all clients send batches.
     async fn start(protocol: Protocol) -> Self {
-        let (data, addresses) = (TempDir::new().unwrap(), [(); 3].map(|()| free_address()));
+        let data = TempDir::new().unwrap();
+        let addresses = [(); 3].map(|()| free_address());
         let builders = nodes(&addresses, &data).into_iter();
-        let nodes: Vec<Node> = builders.map(|it| it.protocol(protocol).start().unwrap()).collect();
+        let nodes: Vec<Node> =
+            builders.map(|builder| builder.protocol(protocol).start().unwrap()).collect();
         // After a panic, the nodes must stop before their directory is removed.
         let mut cluster = Self { nodes, clients: Vec::new(), _data: data };
         for node in &cluster.nodes {
@@ -81,7 +83,8 @@ impl Drop for Cluster {
 
 /// Sells tickets at the same time, and checks their numbers. Returns by how much the log has grown.
 async fn entries_for(client: &TicketsClient, tickets: u64) -> u64 {
-    let (sold, before) = (client.sold().await.unwrap(), client.number().await.unwrap());
+    let sold = client.sold().await.unwrap();
+    let before = client.number().await.unwrap();
     let calls = (0..tickets).map(|_| client.sell(false).deadline("30s").into_future());
     let numbers: BTreeSet<u64> = join_all(calls).await.into_iter().map(Result::unwrap).collect();
     assert!(numbers.into_iter().eq(sold + 1..=sold + tickets));
@@ -102,7 +105,7 @@ async fn callers_get_their_own_results() {
             let indexes = join_all((0..40).map(|_| client.number().into_future())).await;
             assert_eq!(indexes.into_iter().map(Result::unwrap).collect::<BTreeSet<_>>().len(), 40);
             let tokens = join_all((0..40).map(|_| client.sell(false).token().into_future())).await;
-            let tokens = tokens.into_iter().map(|it| it.unwrap().1.index());
+            let tokens = tokens.into_iter().map(|answer| answer.unwrap().1.index());
             assert_eq!(tokens.collect::<BTreeSet<_>>().len(), 40);
         }
     }
@@ -116,7 +119,7 @@ async fn long_replies_arrive() {
     for client in &cluster.clients[2..] {
         let sold = client.sold().await.unwrap();
         let calls = lengths.map(|bytes| client.print(bytes).deadline("60s").into_future());
-        let printed = join_all(calls).await.into_iter().map(|it| it.unwrap().len() as u32);
+        let printed = join_all(calls).await.into_iter().map(|answer| answer.unwrap().len() as u32);
         assert_eq!(printed.collect::<Vec<_>>(), lengths);
         assert_eq!(client.sold().await.unwrap(), sold + lengths.len() as u64);
     }
@@ -126,7 +129,9 @@ async fn long_replies_arrive() {
 #[actix::test]
 async fn rule_sees_each_command() {
     let cluster = Cluster::start(Protocol::Raft).await;
-    cluster.nodes.iter().for_each(|node| node.authorize(|call| call.operation != "print"));
+    for node in cluster.nodes.iter() {
+        node.authorize(|call| call.operation != "print");
+    }
     let remote = &cluster.clients[3];
     let sold = remote.sold().await.unwrap();
     let (first, printed, second) = tokio::join!(

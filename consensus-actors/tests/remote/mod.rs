@@ -142,7 +142,8 @@ fn nodes(addresses: &[String], data: &TempDir) -> Vec<NodeBuilder> {
 
 /// Starts a single node that hosts a counter.
 async fn single() -> (Node, String, TempDir) {
-    let (data, address) = (TempDir::new().expect("a temporary directory"), free_address());
+    let data = TempDir::new().expect("a temporary directory");
+    let address = free_address();
     let builder = nodes(std::slice::from_ref(&address), &data).remove(0);
     let node = builder.start().expect("a node starts");
     node.host::<Counter>("hits").await.expect("it hosts");
@@ -252,7 +253,8 @@ async fn client_connects_to_any_node() {
 // Goal: a client that starts before any node finds the group as soon as a node has started.
 #[actix::test]
 async fn client_waits_for_the_first_node() {
-    let (data, address) = (TempDir::new().expect("a temporary directory"), free_address());
+    let data = TempDir::new().expect("a temporary directory");
+    let address = free_address();
     let connecting = CounterClient::connect([&address], "hits").deadline("30s").into_future();
     let connecting = actix::spawn(connecting);
     // The client is probably refused a few times in this period. The test does not depend on it.
@@ -376,7 +378,8 @@ async fn calls_are_bounded() {
         tokio::task::yield_now().await;
     }
     drop(release);
-    let (mut added, mut busy) = (0, 0);
+    let mut added = 0;
+    let mut busy = 0;
     for call in calls {
         match call.await.expect("the call ends") {
             Ok(_) => added += 1,

@@ -25,7 +25,8 @@ fn undone() -> Saga<String> {
 async fn saga_is_undone_without_its_caller() {
     let shop = Shop::open(10, 10).await;
     let dropped = shop.sagas[1].start(refused()).await.unwrap().id();
-    let (sagas, (tell, told)) = (shop.sagas[2].clone(), tokio::sync::oneshot::channel());
+    let sagas = shop.sagas[2].clone();
+    let (tell, told) = tokio::sync::oneshot::channel();
     let caller = tokio::spawn(async move {
         let run = sagas.start(refused()).await.unwrap();
         tell.send(run.id()).unwrap();

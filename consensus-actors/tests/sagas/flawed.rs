@@ -149,7 +149,7 @@ impl Shop {
 
     /// Returns the remaining goods, money, lorries and stamps.
     fn left(&self) -> [u32; 4] {
-        [&self.goods, &self.money, &self.lorries, &self.stamps].map(|it| locked(it).left)
+        [&self.goods, &self.money, &self.lorries, &self.stamps].map(|service| locked(service).left)
     }
 
     /// Checks that either all steps were done or none.

@@ -37,7 +37,8 @@ async fn sagas_continue_after_transfers() {
     }
     for order in orders {
         let (refused, told) = order.await.unwrap();
-        let (failed, cause) = (Some("ship".to_owned()), "no lorry".to_owned());
+        let failed = Some("ship".to_owned());
+        let cause = "no lorry".to_owned();
         let undone = Saga::Compensated { failed, cause };
         assert_eq!(told, if refused { undone } else { Saga::Completed("1 for 2".to_owned()) });
     }
@@ -60,7 +61,7 @@ async fn unregistered_saga_does_not_stop_others() {
     let told = shop.sagas[2].start(order).await.unwrap().wait().await.unwrap();
     assert_eq!(told, Saga::Completed("1 for 1".to_owned()));
     let stuck = shop.sagas[2].stuck(None).await.unwrap();
-    assert_eq!(stuck.iter().map(|it| it.id).collect::<Vec<_>>(), [rare.id()]);
+    assert_eq!(stuck.iter().map(|saga| saga.id).collect::<Vec<_>>(), [rare.id()]);
 
     shop.sagas[0].transfer(Some(1)).await.unwrap();
     let mut told = rare.wait().await.unwrap();
@@ -108,7 +109,8 @@ fn another_node_continues_when_one_stops() {
     runtime.block_on(async {
         for (refused, id) in runs {
             let told = shop.sagas[1].run::<PlaceOrder>(id).wait().await.unwrap();
-            let (failed, cause) = (Some("ship".to_owned()), "no lorry".to_owned());
+            let failed = Some("ship".to_owned());
+            let cause = "no lorry".to_owned();
             let undone = Saga::Compensated { failed, cause };
             assert_eq!(told, if refused { undone } else { Saga::Completed("1 for 2".to_owned()) });
         }

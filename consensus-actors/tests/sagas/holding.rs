@@ -128,7 +128,8 @@ struct Bank {
 impl Bank {
     async fn open() -> Self {
         let cluster = MemoryCluster::configured(3, with_fast_elections).unwrap();
-        let (account, go) = (Arc::<Account>::default(), Arc::<Notify>::default());
+        let account = Arc::<Account>::default();
+        let go = Arc::<Notify>::default();
         let meeting = Arc::new(Barrier::new(2));
         let mut sagas = Vec::new();
         for node in cluster.nodes() {

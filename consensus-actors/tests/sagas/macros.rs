@@ -157,12 +157,14 @@ async fn macro_saga_is_carried_out() {
 async fn macro_saga_is_undone() {
     let (_cluster, sagas, notes) = open().await;
     let told = ended(&sagas, Order { goods: 2, broke: true, stranded: false }).await;
-    let (failed, cause) = (Some("charge".to_owned()), "refused: no money".to_owned());
+    let failed = Some("charge".to_owned());
+    let cause = "refused: no money".to_owned();
     assert_eq!(told, Saga::Compensated { failed, cause });
     assert_eq!(notes.take(), ["release Some(Hold { goods: 2 }) \"2 goods\""]);
 
     let told = ended(&sagas, Order { goods: 2, broke: false, stranded: true }).await;
-    let (failed, cause) = (Some("ship".to_owned()), "refused: no lorry".to_owned());
+    let failed = Some("ship".to_owned());
+    let cause = "refused: no lorry".to_owned();
     assert_eq!(told, Saga::Compensated { failed, cause });
     let mut asked = notes.take();
     asked.sort_unstable();
@@ -190,7 +192,8 @@ fn macro_generates_the_declared_graph() {
         ("mail", Class::Retriable, &[StepId(0), StepId(3)]),
     ];
     assert!(steps.eq(expected), "{graph:?}");
-    let (reserve, charge) = (graph.step(StepId(1)).unwrap(), graph.step(StepId(2)).unwrap());
+    let reserve = graph.step(StepId(1)).unwrap();
+    let charge = graph.step(StepId(2)).unwrap();
     assert_eq!((reserve.timeout, charge.timeout).0, Duration::from_secs(5));
     assert_eq!(charge.timeout, Duration::from_secs(4));
     assert_eq!(reserve.retry, Default::default());

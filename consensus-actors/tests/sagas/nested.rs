@@ -105,7 +105,8 @@ struct Agency {
 impl Agency {
     async fn open() -> Self {
         let cluster = MemoryCluster::configured(3, with_fast_elections).unwrap();
-        let (mut all, mut sagas) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut sagas = Vec::new();
         for node in cluster.nodes() {
             let hotels = Hotels {
                 rooms: node.host::<Store>("rooms").await.unwrap(),
@@ -170,7 +171,8 @@ async fn saga_runs_as_a_step() {
 async fn completed_nested_saga_is_undone_with_its_parent() {
     let agency = Agency::open().await;
     let told = agency.travel(Journey { refused: true, ..journey(booking(2, 3)) }).await;
-    let (failed, cause) = (Some("confirm".to_owned()), "no visa".to_owned());
+    let failed = Some("confirm".to_owned());
+    let cause = "no visa".to_owned();
     assert_eq!(told, Saga::Compensated { failed, cause });
     assert_eq!(agency.totals().await, ((100, 1, 1), (100, 1, 1)));
 
@@ -222,7 +224,8 @@ async fn each_step_starts_one_saga() {
     }
     for journey in journeys {
         let (refused, told) = journey.await.unwrap();
-        let (failed, cause) = (Some("confirm".to_owned()), "no visa".to_owned());
+        let failed = Some("confirm".to_owned());
+        let cause = "no visa".to_owned();
         let undone = Saga::Compensated { failed, cause };
         assert_eq!(told, if refused { undone } else { Saga::Completed(2) });
     }
@@ -245,12 +248,12 @@ async fn sagas_do_not_deadlock() {
     let first = agency.sagas[0].start(crossing("a", "b")).await.unwrap();
     let second = agency.sagas[1].start(crossing("b", "a")).await.unwrap();
     let told = [first.wait().await.unwrap(), second.wait().await.unwrap()];
-    let refused = |it: &Saga<i64>| {
-        let Saga::Compensated { failed: Some(failed), cause } = it else { return false };
+    let refused = |outcome: &Saga<i64>| {
+        let Saga::Compensated { failed: Some(failed), cause } = outcome else { return false };
         failed == "book" && cause.contains("waits for it")
     };
-    let done = told.iter().filter(|it| **it == Saga::Completed(1)).count();
-    let refused = told.iter().filter(|it| refused(it)).count();
+    let done = told.iter().filter(|outcome| **outcome == Saga::Completed(1)).count();
+    let refused = told.iter().filter(|outcome| refused(outcome)).count();
     assert_eq!((done, refused), (1, 1), "{told:?}");
     assert_eq!(agency.totals().await.0.0, 99);
 }

@@ -47,10 +47,8 @@ async fn stuck_saga_is_retried() {
 #[tokio::test]
 async fn stuck_saga_is_skipped_or_abandoned() {
     let shop = Shop::open(10, 10).await;
-    let (skipped, given_up) = (
-        shop.sagas[0].start(locked()).await.unwrap(),
-        shop.sagas[1].start(locked()).await.unwrap(),
-    );
+    let skipped = shop.sagas[0].start(locked()).await.unwrap();
+    let given_up = shop.sagas[1].start(locked()).await.unwrap();
     for run in [&skipped, &given_up] {
         assert!(matches!(run.wait().await.unwrap(), Saga::Stuck { .. }));
     }

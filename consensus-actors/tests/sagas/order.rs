@@ -95,7 +95,8 @@ pub(crate) struct Services {
 }
 
 fn step(name: &str, class: Class, after: &[StepId]) -> Step {
-    let (base, cap) = (Duration::from_millis(5), Duration::from_millis(50));
+    let base = Duration::from_millis(5);
+    let cap = Duration::from_millis(50);
     Step {
         name: name.to_owned(),
         class,
@@ -110,7 +111,8 @@ impl PlaceOrder {
         let asked = cx.get::<Services>().shipped.fetch_add(1, Ordering::SeqCst);
         tokio::time::sleep(Duration::from_millis(self.lasts)).await;
         assert!(asked >= self.panics, "on purpose");
-        let (goods, money) = (cx.output::<i64>(GOODS), cx.output::<i64>(MONEY));
+        let goods = cx.output::<i64>(GOODS);
+        let money = cx.output::<i64>(MONEY);
         let (Ok(Some(goods)), Ok(Some(money))) = (goods, money) else { return Outcome::Unknown };
         if self.refused {
             return Outcome::Rejected("no lorry".to_owned());
@@ -210,8 +212,10 @@ impl Shop {
 
     /// Uses existing nodes.
     pub(crate) async fn on(nodes: &[Node], goods: i64, money: i64) -> Self {
-        let (shipped, healed) = (Arc::<AtomicU32>::default(), Arc::<AtomicU32>::default());
-        let (mut sagas, mut services) = (Vec::new(), Vec::new());
+        let shipped = Arc::<AtomicU32>::default();
+        let healed = Arc::<AtomicU32>::default();
+        let mut sagas = Vec::new();
+        let mut services = Vec::new();
         for node in nodes {
             let of_node = Services {
                 goods: node.host::<Store>("goods").await.unwrap(),

@@ -47,11 +47,13 @@ async fn rejected_step_undoes_the_others() {
     let shop = Shop::open(10, 10).await;
     let order = PlaceOrder { goods: 3, money: 11, ..PlaceOrder::default() };
     let told = shop.sagas[0].start(order).await.unwrap().wait().await.unwrap();
-    let (failed, cause) = (Some("money".to_owned()), "only 10 left".to_owned());
+    let failed = Some("money".to_owned());
+    let cause = "only 10 left".to_owned();
     assert_eq!(told, Saga::Compensated { failed, cause });
     let order = PlaceOrder { goods: 3, money: 3, refused: true, ..PlaceOrder::default() };
     let told = shop.sagas[1].start(order).await.unwrap().wait().await.unwrap();
-    let (failed, cause) = (Some("ship".to_owned()), "no lorry".to_owned());
+    let failed = Some("ship".to_owned());
+    let cause = "no lorry".to_owned();
     assert_eq!(told, Saga::Compensated { failed, cause });
     assert_eq!(shop.totals().await, ((10, 2, 2), (10, 1, 1)));
 }

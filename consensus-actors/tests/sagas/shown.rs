@@ -16,7 +16,7 @@ fn attempts(shown: &Shown, step: &str) -> (u32, u32) {
 }
 
 fn named<'a>(shown: &'a Shown, step: &str) -> &'a ShownStep {
-    shown.steps.iter().find(|it| it.name == step).expect("there is such a step")
+    shown.steps.iter().find(|shown_step| shown_step.name == step).expect("there is such a step")
 }
 
 /// Repeats the query until the saga has the expected state.

@@ -32,7 +32,8 @@ fn start_three_nodes() -> (TempDir, Vec<Node>) {
     let data = TempDir::new().unwrap();
     let peers = [(); 3].map(|()| free_address());
     let start = |id: u64| {
-        let node = peers.iter().zip(1..).fold(Node::builder(), |it, (at, id)| it.peer(id, at));
+        let node =
+            peers.iter().zip(1..).fold(Node::builder(), |builder, (at, id)| builder.peer(id, at));
         let node = node.id(id).data(data.path().join(id.to_string())).http("127.0.0.1:0");
         with_fast_elections(node).start().unwrap()
     };
@@ -52,7 +53,8 @@ async fn tools_find_and_skip_a_stuck_step() {
     let data = TempDir::new().unwrap();
     let node = Node::builder().data(data.path()).http("127.0.0.1:0");
     let node = with_fast_elections(node).start().unwrap();
-    let (at, nodes) = (node.http().unwrap(), [node]);
+    let at = node.http().unwrap();
+    let nodes = [node];
     let shop = Shop::on(&nodes, 10, 10).await;
     let order = PlaceOrder {
         goods: 1,
@@ -67,7 +69,8 @@ async fn tools_find_and_skip_a_stuck_step() {
 
     let (status, list) = get(at, "/v1/sagas/orders?stuck=true");
     assert_eq!(status, 200);
-    let (first, told) = (&list["sagas"][0], ["saga", "standing", "step", "cause"]);
+    let first = &list["sagas"][0];
+    let told = ["saga", "standing", "step", "cause"];
     let expected = ["place-order version 1", "stuck", "goods", "the door is locked"];
     assert_eq!(
         (&first["id"], told.map(|name| first[name].clone())),
@@ -83,7 +86,8 @@ async fn tools_find_and_skip_a_stuck_step() {
     };
     let log = shown["log"].as_array().unwrap();
     assert_eq!((&log[0]["record"], &log[0]["detail"]["goods"]), (&json!("begun"), &json!(1)));
-    let told = |it: &Value| [it["step"].clone(), it["depth"].clone(), it["standing"].clone()];
+    let told =
+        |step: &Value| [step["step"].clone(), step["depth"].clone(), step["standing"].clone()];
     let steps: Vec<_> = shown["steps"].as_array().unwrap().iter().map(told).collect();
     let expected = [("goods", 0, "undo_failed"), ("money", 0, "undone"), ("ship", 1, "rejected")];
     let expected = expected.map(|(name, depth, how)| [json!(name), json!(depth), json!(how)]);
@@ -95,7 +99,7 @@ async fn tools_find_and_skip_a_stuck_step() {
     assert_eq!((counts, &goods["now"]), ([json!(1), json!(1), json!(0)], &Value::Null));
     assert_eq!((&shown["input"]["money"], &shown["in_charge"]), (&json!(2), &json!(1)));
     assert_eq!(shown["is_live"], true);
-    let failed = |it: &&Value| it["record"] == "undo_failed" && it["step"] == "goods";
+    let failed = |entry: &&Value| entry["record"] == "undo_failed" && entry["step"] == "goods";
     let record = log.iter().find(failed).unwrap();
     assert_eq!((&record["detail"], &record["attempts"]), (&json!("the door is locked"), &json!(1)));
     for (path, status) in [

@@ -83,7 +83,8 @@ impl Bank {
     /// Opens a bank whose accounts use this protocol.
     pub(crate) async fn open_under(protocol: Protocol, nodes: u64, groups: u64) -> Self {
         let cluster = MemoryCluster::configured(nodes, |node| node.protocol(protocol)).unwrap();
-        let (mut accounts, mut stock) = (Vec::new(), Vec::new());
+        let mut accounts = Vec::new();
+        let mut stock = Vec::new();
         for node in cluster.nodes() {
             accounts.push(node.family::<Account>("bank").groups(groups).await.unwrap());
             stock.push(node.host::<Stock>("stock").protocol(Protocol::MultiPaxos).await.unwrap());

@@ -34,7 +34,8 @@ async fn transactions_are_isolated() {
     let left = Arc::new(AtomicU64::new(8));
     let mut callers = Vec::new();
     for caller in 0..8 {
-        let (accounts, left) = (bank.accounts[caller % 3].clone(), Arc::clone(&left));
+        let accounts = bank.accounts[caller % 3].clone();
+        let left = Arc::clone(&left);
         callers.push(tokio::spawn(async move {
             for number in 0..40 {
                 rotate(&accounts, number * 3 + caller).await.unwrap();
@@ -43,7 +44,8 @@ async fn transactions_are_isolated() {
         }));
     }
     for reader in 0..2 {
-        let (accounts, left) = (bank.accounts[reader].clone(), Arc::clone(&left));
+        let accounts = bank.accounts[reader].clone();
+        let left = Arc::clone(&left);
         callers.push(tokio::spawn(async move {
             while left.load(Ordering::SeqCst) > 0 {
                 let balances = NAMES.map(|name| accounts.at(name).balance());

@@ -75,7 +75,8 @@ async fn panic_changes_nothing() {
 #[tokio::test]
 async fn transaction_spans_types_and_protocols() {
     let bank = Bank::open(4).await;
-    let (accounts, stock) = (&bank.accounts[2], &bank.stock[0]);
+    let accounts = &bank.accounts[2];
+    let stock = &bank.stock[0];
     stock.fill(5).await.unwrap();
     let order = bank.cluster.nodes()[0].transaction();
     let order = order.calls(["alice", "bob", "carol"].map(|name| accounts.at(name).deposit(7)));

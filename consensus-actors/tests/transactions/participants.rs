@@ -136,7 +136,8 @@ async fn start_nodes(data: &TempDir) -> Vec<(Node, Family<Account>)> {
     let peers = [(); 3].map(|()| free_address());
     let mut nodes = Vec::new();
     for id in 1..=3 {
-        let node = peers.iter().zip(1..).fold(Node::builder(), |it, (at, id)| it.peer(id, at));
+        let node =
+            peers.iter().zip(1..).fold(Node::builder(), |builder, (at, id)| builder.peer(id, at));
         let node = node.id(id).data(data.path().join(id.to_string()));
         let node = node.election_timeout(Duration::from_millis(300));
         let node = node.heartbeat(Duration::from_millis(60)).start().unwrap();
@@ -169,7 +170,9 @@ async fn service_agrees_after_the_coordinator_has_ended() {
     let entries = ledger.entries().len() as u64;
     assert_eq!(nodes[1].1.at("alice").balance().deadline("30s").await.unwrap(), entries * 5);
     assert!(balance >= 100);
-    nodes.into_iter().for_each(|(node, _)| node.stop());
+    for (node, _) in nodes {
+        node.stop();
+    }
 }
 
 const PROTOCOLS: [CommitProtocol; 2] =

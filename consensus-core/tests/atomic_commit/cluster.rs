@@ -112,7 +112,7 @@ impl<P: Protocol> Cluster<P> {
                         Some(_) => self.answer = Some(decision),
                         None => {
                             let before = self.decisions.insert(from, decision);
-                            let is_same = before.is_none_or(|it| it == decision);
+                            let is_same = before.is_none_or(|earlier| earlier == decision);
                             assert!(is_same, "{from} changes its decision");
                         }
                     }
@@ -242,7 +242,7 @@ impl<P: Protocol> Cluster<P> {
     /// anything, and if it was committed, all participants have committed.
     pub(crate) fn has_ended(&self) -> bool {
         let up = || self.hosts.iter().filter(|host| !self.down.contains(&host.node));
-        let is_committed = self.decisions.values().any(|it| *it == Decision::Commit);
+        let is_committed = self.decisions.values().any(|decided| *decided == Decision::Commit);
         let participants = self.setup.participants.iter().map(|node| id(*node));
         let mut undecided = participants.filter(|node| !self.decisions.contains_key(node));
         let misses = undecided.any(|node| is_committed && !self.down.contains(&node));

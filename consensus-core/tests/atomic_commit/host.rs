@@ -71,7 +71,8 @@ impl<P: Protocol> Host<P> {
         input: Input<P>,
         limit: usize,
     ) -> Vec<Event<P::Message>> {
-        let (mut out, mut events) = (Effects::default(), Vec::new());
+        let mut out = Effects::default();
+        let mut events = Vec::new();
         self.role.step(now, input, &mut out);
         for effect in out.drain().take(limit) {
             match effect {

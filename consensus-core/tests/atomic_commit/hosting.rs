@@ -27,13 +27,15 @@ fn can_be_hosted<P: Seated<Message: Encode + Decode, Record: Encode + Decode>>()
 /// Runs a transaction on a single node, in one process. Returns what the host is told.
 fn commit_alone<P: Protocol>() -> Vec<Decided> {
     can_be_hosted::<ColocatedRoles<P>>();
-    let (participants, acceptors) = (vec![1], vec![1]);
+    let participants = vec![1];
+    let acceptors = vec![1];
     let termination = Termination::Quorum;
     let setup = Setup { coordinator: 1, participants, acceptors, termination };
     let common = P::common(id(1), &setup);
     let mut process = ColocatedRoles::<P>::recover(common, Time::ZERO, []).expect("it is new");
     let begin = Control::Begin { ticket: Ticket(7), transaction: setup.transaction() };
-    let (mut inputs, mut entries) = (vec![Input::Control(begin)], Vec::new());
+    let mut inputs = vec![Input::Control(begin)];
+    let mut entries = Vec::new();
     while let Some(input) = inputs.pop() {
         let mut out = Effects::default();
         process.step(Time::ZERO, input, &mut out);
@@ -109,7 +111,8 @@ fn nonsense_does_no_harm() {
 #[test]
 fn invalid_values_are_refused() {
     let config = || paxos_commit::Config::builder(id(1), members(&[1]));
-    let (retry, timeout) = (Duration::from_secs(3), Duration::from_secs(2));
+    let retry = Duration::from_secs(3);
+    let timeout = Duration::from_secs(2);
     assert_eq!(config().retry(retry).build(), Err(ConfigError::Times { retry, timeout }));
     assert_eq!(config().leaders(Default::default()).build(), Err(ConfigError::NoLeaders));
     let none = paxos_commit::Config::builder(id(1), Default::default());

@@ -28,7 +28,8 @@ fn bugs() -> impl Iterator<Item = (Bug, fn(u64))> {
 #[test]
 fn tests_find_bugs() {
     for (bug, _) in bugs() {
-        let (name, test) = (bug.pinned_by(), test(bug));
+        let name = bug.pinned_by();
+        let test = test(bug);
         assert!(bug::with(None, test).is_ok(), "{name} passes");
         assert!(bug::with(Some(bug), test).is_err(), "{name} does not find {bug}");
     }

@@ -28,7 +28,8 @@ fn role(node: u64, seat: RoleId) -> RoleLimits {
 /// Returns two participants, three acceptors, and the leaders of two nodes. The first leader
 /// begins, and the other may take over.
 fn paxos_commit() -> (Setup, Limits<paxos_commit::Message>) {
-    let (participants, acceptors) = (vec![1, 2], vec![1, 2, 3]);
+    let participants = vec![1, 2];
+    let acceptors = vec![1, 2, 3];
     let termination = Termination::Quorum;
     let setup = Setup { coordinator: 1, participants, acceptors, termination };
     let leaders = [1, 2].map(|node| role(node, LEADER));
@@ -47,7 +48,8 @@ fn paxos_commit() -> (Setup, Limits<paxos_commit::Message>) {
 /// Returns three participants, and the coordinators of the first nodes. The first coordinator
 /// begins, and the others may take over.
 fn three_phase(coordinators: u64) -> (Setup, Limits<three_phase::Message>) {
-    let (participants, acceptors) = (vec![1, 2, 3], Vec::new());
+    let participants = vec![1, 2, 3];
+    let acceptors = Vec::new();
     let termination = Termination::Quorum;
     let setup = Setup { coordinator: 1, participants, acceptors, termination };
     let participants = (1..=3).map(|node| role(node, three_phase::PARTICIPANT));

@@ -20,7 +20,8 @@ use crate::{
 
 /// Two participants and three acceptors. The transaction begins at the first node.
 fn setup() -> Setup {
-    let (participants, acceptors) = (vec![1, 2], vec![1, 2, 3]);
+    let participants = vec![1, 2];
+    let acceptors = vec![1, 2, 3];
     Setup { coordinator: 1, participants, acceptors, termination: Termination::Quorum }
 }
 
@@ -50,7 +51,8 @@ fn vote(vote: Vote) -> Input<Role> {
 /// Returns the leader of the first node, which has begun the transaction.
 fn coordinator() -> Host<Role> {
     let mut leader = Host::new(id(1), LEADER, &setup());
-    let (ticket, transaction) = (Ticket(1), setup().transaction());
+    let ticket = Ticket(1);
+    let transaction = setup().transaction();
     let sent = leader.sent(Time::ZERO, Input::Control(Control::Begin { ticket, transaction }));
     assert_eq!(sent.concat().len(), 2, "it asks both participants");
     leader
@@ -90,7 +92,8 @@ pub(crate) fn restarted_participant_votes_the_same() {
     participant.restart(Time::ZERO, 0);
     participant.receive(1, Message::Prepare { transaction: setup().transaction() });
     participant.sent(Time::ZERO, vote(Vote::Aborted));
-    let (transaction, vote) = (setup().transaction(), Vote::Prepared);
+    let transaction = setup().transaction();
+    let vote = Vote::Prepared;
     assert_eq!(participant.time_out(), vec![Message::Vote { transaction, vote }; 3]);
 }
 
@@ -99,7 +102,8 @@ pub(crate) fn restarted_participant_votes_the_same() {
 pub(crate) fn acknowledged_decision_survives_a_crash() {
     let mut participant = participant();
     participant.sent(Time::ZERO, vote(Vote::Prepared));
-    let (from, message) = (id(1), Message::Decided { decision: Decision::Commit });
+    let from = id(1);
+    let message = Message::Decided { decision: Decision::Commit };
     let [early, late] = participant.sent(Time::ZERO, Input::Receive { from, message });
     assert_eq!((early, late), (vec![], vec![Message::Ack]));
 }
@@ -134,7 +138,8 @@ pub(crate) fn reported_votes_survive_a_crash() {
 #[test]
 pub(crate) fn late_vote_does_not_count() {
     let mut acceptor = Host::<Role>::new(id(3), ACCEPTOR, &setup());
-    let (transaction, vote) = (setup().transaction(), Vote::Aborted);
+    let transaction = setup().transaction();
+    let vote = Vote::Aborted;
     acceptor
         .receive(2, Message::Phase1a { ballot: ballot(1, 2), transaction: transaction.clone() });
     assert_eq!(acceptor.receive(1, Message::Vote { transaction, vote }), []);
@@ -145,7 +150,8 @@ pub(crate) fn late_vote_does_not_count() {
 #[test]
 pub(crate) fn received_votes_are_reported_to_the_next_leader() {
     let mut acceptor = Host::<Role>::new(id(3), ACCEPTOR, &setup());
-    let (transaction, ballot) = (setup().transaction(), ballot(1, 2));
+    let transaction = setup().transaction();
+    let ballot = ballot(1, 2);
     let vote = Message::Vote { transaction: transaction.clone(), vote: Vote::Prepared };
     acceptor.receive(1, vote);
     let accepted = accepted(None, Votes::from([(id(1), Vote::Prepared)]));
@@ -158,18 +164,21 @@ pub(crate) fn received_votes_are_reported_to_the_next_leader() {
 pub(crate) fn restarted_leader_uses_a_new_ballot() {
     let mut leader = Host::<Role>::new(id(3), LEADER, &setup());
     let ask = Message::Ask { transaction: setup().transaction() };
-    let (from, message) = (id(1), ask.clone());
+    let from = id(1);
+    let message = ask.clone();
     let [early, late] = leader.sent(Time::ZERO, Input::Receive { from, message });
     assert_eq!((early.len(), late.len()), (0, 3));
     leader.restart(Time::ZERO, 0);
-    let (ballot, transaction) = (ballot(2, 3), setup().transaction());
+    let ballot = ballot(2, 3);
+    let transaction = setup().transaction();
     assert_eq!(leader.receive(1, ask), vec![Message::Phase1a { ballot, transaction }; 3]);
 }
 
 // Goal: PXC-P02, one of three acceptors does not decide, two do.
 #[test]
 pub(crate) fn minority_of_acceptors_decides_nothing() {
-    let (mut leader, votes) = (coordinator(), votes(Vote::Prepared, Vote::Prepared));
+    let mut leader = coordinator();
+    let votes = votes(Vote::Prepared, Vote::Prepared);
     let report = Message::Phase2b { accepted: Accepted { ballot: None, votes } };
     assert_eq!(leader.receive(2, report.clone()), []);
     let decided = Message::Decided { decision: Decision::Commit };
@@ -179,7 +188,8 @@ pub(crate) fn minority_of_acceptors_decides_nothing() {
 // Goal: PXC-P02, an acceptor counts once, however often its answer arrives.
 #[test]
 pub(crate) fn repeated_report_counts_once() {
-    let (mut leader, votes) = (coordinator(), votes(Vote::Prepared, Vote::Prepared));
+    let mut leader = coordinator();
+    let votes = votes(Vote::Prepared, Vote::Prepared);
     let report = Message::Phase2b { accepted: Accepted { ballot: None, votes } };
     for _ in 0..3 {
         assert_eq!(leader.receive(2, report.clone()), []);
@@ -219,7 +229,8 @@ pub(crate) fn missing_vote_aborts() {
 // Goal: PXC-P04, the acceptors forget the votes only after all participants know the decision.
 #[test]
 pub(crate) fn votes_are_kept_until_all_know_the_decision() {
-    let (mut leader, votes) = (coordinator(), votes(Vote::Prepared, Vote::Prepared));
+    let mut leader = coordinator();
+    let votes = votes(Vote::Prepared, Vote::Prepared);
     let report = Message::Phase2b { accepted: Accepted { ballot: None, votes } };
     leader.receive(2, report.clone());
     let forget = Message::Forget { decision: Decision::Commit };
@@ -273,7 +284,8 @@ pub(crate) fn one_acceptor_costs_the_same_as_two_phase_commit() {
 // them answers once, with one forced write, and learns when it may forget the votes.
 #[test]
 pub(crate) fn costs_of_three_acceptors_are_as_documented() {
-    let (participants, others) = (3, 2);
+    let participants = 3;
+    let others = 2;
     let messages = 4 * participants + others * participants + 2 * others;
     assert_eq!(costs(vec![4, 5, 6], vec![1, 2, 3]), (messages, vec![1, 1, 1, 2, 2, 2]));
 }

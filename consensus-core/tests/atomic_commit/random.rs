@@ -89,7 +89,8 @@ impl Simulated for three_phase::Role {
     fn random_setup(random: &mut Random) -> (Setup, Vec<u64>) {
         let participants: Vec<u64> = (1..=2 + random.below(4) as u64).collect();
         let coordinator = if random.one_in(2) { 1 } else { 9 };
-        let (acceptors, termination) = (Vec::new(), Termination::Quorum);
+        let acceptors = Vec::new();
+        let termination = Termination::Quorum;
         (Setup { coordinator, participants, acceptors, termination }, vec![9])
     }
 }
@@ -104,7 +105,8 @@ pub(crate) fn run<P: Simulated>(seed: u64) {
         let participants = cluster.setup.participants.clone();
         cluster.unable.insert(id(participants[random.below(participants.len())]));
     }
-    let (nodes, rates) = (cluster.setup.nodes().collect::<Vec<_>>(), Rates::new(&mut random));
+    let nodes = cluster.setup.nodes().collect::<Vec<_>>();
+    let rates = Rates::new(&mut random);
     cluster.begin();
     for _ in 0..1 + random.below(PERIODS_MAX) {
         for _ in 0..random.below(EVENTS_MAX) {

@@ -21,7 +21,8 @@ const LONG: Duration = Duration::from_secs(30);
 /// Three participants, and a coordinator on a node of its own. The participants' nodes also have
 /// the acceptors of Paxos Commit.
 fn cluster<P: Protocol>(termination: Termination) -> Cluster<P> {
-    let (participants, acceptors) = (vec![1, 2, 3], vec![1, 2, 3]);
+    let participants = vec![1, 2, 3];
+    let acceptors = vec![1, 2, 3];
     Cluster::new(Setup { coordinator: 4, participants, acceptors, termination })
 }
 

@@ -81,7 +81,8 @@ impl<P: Protocol> Part<P> {
     /// the messages that the role sends.
     fn step(&mut self, input: Input<P>) -> Vec<Letter<P::Message>> {
         let now = Time::ZERO + Duration::from_secs(10_000) * self.time;
-        let (mut inputs, mut letters) = (vec![input], Vec::new());
+        let mut inputs = vec![input];
+        let mut letters = Vec::new();
         while let Some(input) = inputs.pop() {
             let mut events = self.host.step(now, input, usize::MAX);
             events.extend(self.host.sync(now));
@@ -164,11 +165,12 @@ pub(crate) fn explore<P: Protocol>(setup: &Setup, limits: &Limits<P::Message>) -
     };
     let first = search.first(setup, limits);
     let mut seen = std::collections::HashSet::from([fingerprint(&first)]);
-    let (mut queue, mut found) = (VecDeque::from([first]), Found::default());
+    let mut queue = VecDeque::from([first]);
+    let mut found = Found::default();
     let mut next = Vec::new();
     while let Some(state) = queue.pop_front() {
         let [commits, aborts] =
-            [Decision::Commit, Decision::Abort].map(|it| search.is_decided(&state, it));
+            [Decision::Commit, Decision::Abort].map(|decision| search.is_decided(&state, decision));
         found.commits |= commits;
         found.aborts |= aborts;
         found.is_broken = commits && (aborts || !limits.unable.is_empty());
@@ -193,7 +195,8 @@ impl<P: Protocol> Search<P> {
             let host = Host::new(id(node), seat, setup);
             let mut part = Part { host, timeouts, restarts, time: 0, vote };
             if (node, seat) == (setup.coordinator, P::BEGINS) {
-                let (ticket, transaction) = (Ticket(1), setup.transaction());
+                let ticket = Ticket(1);
+                let transaction = setup.transaction();
                 let letters = part.step(Input::Control(Control::Begin { ticket, transaction }));
                 first.sent = self.post(letters);
             }
@@ -210,12 +213,15 @@ impl<P: Protocol> Search<P> {
             letter += 1;
         }
         let asks = limits.successors.iter().map(|node| {
-            let (node, seat) = (id(*node), P::BEGINS);
+            let node = id(*node);
+            let seat = P::BEGINS;
             let message = P::ask(setup.transaction());
             Letter { from: node, to: Address { node, seat }, message }
         });
         let asks = self.post(asks.collect());
-        first.sent.iter_mut().zip(asks).for_each(|(all, new)| *all |= new);
+        for (all, new) in first.sent.iter_mut().zip(asks) {
+            *all |= new;
+        }
         first
     }
 
@@ -258,7 +264,8 @@ impl<P: Protocol> Search<P> {
         let known = self.attempts.iter().position(|attempt| attempt.message == *message);
         let at = known.unwrap_or(self.attempts.len());
         if known.is_none() {
-            let (message, letters) = (message.clone(), Letters::default());
+            let message = message.clone();
+            let letters = Letters::default();
             self.attempts.push(Attempt { message, decision, letters });
         }
         add(&mut self.attempts[at].letters, number);
@@ -300,7 +307,8 @@ impl<P: Protocol> Search<P> {
         for place in 0..PARTS_MAX {
             let number = state.parts[place];
             let Some(part) = self.parts.get(number as usize) else { return };
-            let (may_time_out, may_restart) = (part.timeouts > 0, part.restarts > 0);
+            let may_time_out = part.timeouts > 0;
+            let may_restart = part.restarts > 0;
             if may_time_out {
                 let step = self.time_out(number);
                 next.extend(after(state, place, step));
@@ -353,7 +361,9 @@ impl<P: Protocol> Search<P> {
 fn after(state: &State, place: usize, (part, sent): Step) -> Option<State> {
     let mut next = *state;
     next.parts[place] = part;
-    next.sent.iter_mut().zip(sent).for_each(|(all, new)| *all |= new);
+    for (all, new) in next.sent.iter_mut().zip(sent) {
+        *all |= new;
+    }
     (next != *state).then_some(next)
 }
 

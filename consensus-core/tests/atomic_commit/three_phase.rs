@@ -19,7 +19,8 @@ const PRE_COMMITTED: State = State::PreCommitted { epoch: None };
 
 /// Three participants. The transaction begins at the first node.
 fn setup() -> Setup {
-    let (participants, acceptors) = (vec![1, 2, 3], Vec::new());
+    let participants = vec![1, 2, 3];
+    let acceptors = Vec::new();
     Setup { coordinator: 1, participants, acceptors, termination: Termination::Quorum }
 }
 
@@ -41,7 +42,8 @@ fn vote(vote: Vote) -> Input<Role> {
 /// Returns the first coordinator, which has asked for the votes.
 fn coordinator() -> Host<Role> {
     let mut coordinator = Host::new(id(1), COORDINATOR, &setup());
-    let (ticket, transaction) = (Ticket(1), setup().transaction());
+    let ticket = Ticket(1);
+    let transaction = setup().transaction();
     let sent = coordinator.sent(Time::ZERO, Input::Control(Control::Begin { ticket, transaction }));
     assert_eq!(sent.concat().len(), 3, "it asks all participants");
     coordinator
@@ -56,7 +58,8 @@ fn successor() -> Host<Role> {
 
 /// Returns what an elected coordinator tries after two participants have sent their states.
 fn attempted(first: State, second: State) -> Vec<Message> {
-    let (mut coordinator, epoch) = (successor(), Some(epoch(1, 3)));
+    let mut coordinator = successor();
+    let epoch = Some(epoch(1, 3));
     assert_eq!(coordinator.receive(1, Message::StateReply { epoch, state: first }), []);
     coordinator.receive(2, Message::StateReply { epoch, state: second })
 }
@@ -77,12 +80,15 @@ pub(crate) fn answered_state_survives_a_crash() {
     let mut participant = participant();
     let [early, late] = participant.sent(Time::ZERO, vote(Vote::Prepared));
     assert_eq!((early, late), (vec![], vec![Message::Vote { vote: Vote::Prepared }]));
-    let (from, message) = (id(1), Message::PreCommit { epoch: None });
+    let from = id(1);
+    let message = Message::PreCommit { epoch: None };
     let [early, late] = participant.sent(Time::ZERO, Input::Receive { from, message });
     assert_eq!((early, late), (vec![], vec![Message::AckPre { state: PRE_COMMITTED }]));
     participant.restart(Time::ZERO, 0);
-    let (epoch, transaction) = (epoch(1, 3), setup().transaction());
-    let (from, message) = (id(3), Message::StateRequest { epoch, transaction });
+    let epoch = epoch(1, 3);
+    let transaction = setup().transaction();
+    let from = id(3);
+    let message = Message::StateRequest { epoch, transaction };
     let [early, late] = participant.sent(Time::ZERO, Input::Receive { from, message });
     let reply = Message::StateReply { epoch: Some(epoch), state: PRE_COMMITTED };
     assert_eq!((early, late), (vec![], vec![reply]));
@@ -94,7 +100,8 @@ pub(crate) fn answered_state_survives_a_crash() {
 pub(crate) fn resumed_coordinator_is_ignored() {
     let mut participant = participant();
     participant.sent(Time::ZERO, vote(Vote::Prepared));
-    let (elected, transaction) = (epoch(1, 3), setup().transaction());
+    let elected = epoch(1, 3);
+    let transaction = setup().transaction();
     participant.receive(3, Message::StateRequest { epoch: elected, transaction });
     let sent = participant.receive(1, Message::PreCommit { epoch: None });
     assert_eq!(sent, [Message::Nack { epoch: None, elected }]);
@@ -106,7 +113,8 @@ pub(crate) fn participant_that_cannot_commit_aborts() {
     let mut participant = participant();
     let sent = participant.sent(Time::ZERO, vote(Vote::Aborted)).concat();
     assert_eq!(sent, [Message::Vote { vote: Vote::Aborted }]);
-    let (state, transaction) = (State::Decided(Decision::Abort), setup().transaction());
+    let state = State::Decided(Decision::Abort);
+    let transaction = setup().transaction();
     let sent = participant.receive(1, Message::CanCommit { transaction });
     assert_eq!(sent, [Message::StateReply { epoch: None, state }]);
 }
@@ -118,7 +126,8 @@ pub(crate) fn missing_vote_aborts() {
     let prepared = Message::Vote { vote: Vote::Prepared };
     assert_eq!(coordinator.receive(1, prepared.clone()), []);
     assert_eq!(coordinator.receive(2, prepared), []);
-    let (epoch, transaction) = (epoch(1, 1), setup().transaction());
+    let epoch = epoch(1, 1);
+    let transaction = setup().transaction();
     assert_eq!(coordinator.time_out(), vec![Message::StateRequest { epoch, transaction }; 3]);
 }
 
@@ -128,11 +137,13 @@ pub(crate) fn missing_vote_aborts() {
 pub(crate) fn restarted_coordinator_uses_a_new_epoch() {
     let mut coordinator = Host::<Role>::new(id(3), COORDINATOR, &setup());
     let ask = Message::Ask { transaction: setup().transaction() };
-    let (from, message) = (id(3), ask.clone());
+    let from = id(3);
+    let message = ask.clone();
     let [early, late] = coordinator.sent(Time::ZERO, Input::Receive { from, message });
     assert_eq!((early.len(), late.len()), (0, 3));
     coordinator.restart(Time::ZERO, 0);
-    let (epoch, transaction) = (epoch(2, 3), setup().transaction());
+    let epoch = epoch(2, 3);
+    let transaction = setup().transaction();
     assert_eq!(coordinator.receive(3, ask), vec![Message::StateRequest { epoch, transaction }; 3]);
 }
 

@@ -60,14 +60,16 @@ struct Cluster<P: CommitRole> {
 
 fn setup() -> Setup {
     let nodes: Vec<u64> = (1..=NODES).collect();
-    let (coordinator, acceptors) = (1, nodes.iter().copied().take(3).collect());
+    let coordinator = 1;
+    let acceptors = nodes.iter().copied().take(3).collect();
     Setup { coordinator, participants: nodes, acceptors, termination: Termination::Quorum }
 }
 
 impl<P: CommitRole + Protocol> Cluster<P> {
     fn new(seed: u64) -> Self {
         let hosts = (1..=NODES).map(|node| (id(node), Host::start(id(node), Time::ZERO, vec![])));
-        let (random, now) = (Random::new(seed), Time::ZERO);
+        let random = Random::new(seed);
+        let now = Time::ZERO;
         Self { random, now, hosts: hosts.collect(), network: Vec::new(), tickets: Vec::new() }
     }
 
@@ -102,7 +104,8 @@ impl<P: CommitRole + Protocol> Cluster<P> {
     }
 
     fn step(&mut self, node: NodeId, input: Input<Transactions<P>>) {
-        let (now, mut out) = (self.now, Effects::default());
+        let now = self.now;
+        let mut out = Effects::default();
         self.host(node).process.step(now, input, &mut out);
         for effect in out.drain() {
             match effect {
@@ -319,7 +322,8 @@ fn run<P: CommitRole + Protocol>(seed: u64) -> usize {
 // decisions, the transactions are deleted everywhere, and their records can be released.
 #[test]
 fn transactions_are_atomic_and_deleted() {
-    let (mut paxos, mut three_phase) = (0, 0);
+    let mut paxos = 0;
+    let mut three_phase = 0;
     for seed in 0..100 {
         paxos += run::<paxos_commit::Role>(seed);
         three_phase += run::<three_phase::Role>(seed);

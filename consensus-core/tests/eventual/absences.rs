@@ -58,7 +58,9 @@ fn repeats_count_once_among_cuts_restarts_and_resets() {
             twox_hash::XxHash3_64::oneshot_with_seed(seed, &draws.to_le_bytes()) % below
         };
         let mut cluster = Cluster::with_rounds(None);
-        let (mut sent, mut certain, mut filler) = (0_i64, 0_i64, 100);
+        let mut sent = 0_i64;
+        let mut certain = 0_i64;
+        let mut filler = 100;
         for _ in 0..60 {
             let node = 1 + draw(3);
             match draw(20) {

@@ -54,8 +54,12 @@ impl<const HAS_NOTE: bool> StateMachine for Cart<HAS_NOTE> {
             Command::ResetVisits => self.visits.reset(cx),
             Command::Exchange(first, count) => {
                 let old: Vec<u32> = self.items.iter().copied().take(count as usize).collect();
-                old.iter().for_each(|item| _ = self.items.remove(cx, item));
-                (first..first + count).for_each(|item| _ = self.items.insert(cx, item));
+                for item in old.iter() {
+                    _ = self.items.remove(cx, item);
+                }
+                for item in first..first + count {
+                    _ = self.items.insert(cx, item);
+                }
             }
             Command::Note(note) => self.note.set(cx, note),
             Command::BlindDraft(draft) => self.drafts.put(cx, draft, &VersionContext::default()),
@@ -74,7 +78,8 @@ impl<const HAS_NOTE: bool> StateMachine for Cart<HAS_NOTE> {
 impl<const HAS_NOTE: bool> Mergeable for Cart<HAS_NOTE> {
     fn load(field: &FieldReader<'_>) -> Result<Self, FieldError> {
         let note = if HAS_NOTE { field.field("note")? } else { LastWrite::default() };
-        let (items, visits) = (field.field("items")?, field.field("visits")?);
+        let items = field.field("items")?;
+        let visits = field.field("visits")?;
         Ok(Self { items, visits, note, drafts: field.field("drafts")? })
     }
 
@@ -91,7 +96,8 @@ pub(crate) fn id(number: u64) -> NodeId {
 }
 
 pub(crate) fn request(action: Action, level: Level) -> Request {
-    let (key, timeout) = ("alice".to_owned(), Duration::from_secs(1));
+    let key = "alice".to_owned();
+    let timeout = Duration::from_secs(1);
     Request { key, action, level, after: None, idempotency_key: None, timeout }
 }
 
@@ -136,7 +142,9 @@ impl Cluster {
 
     fn start_all(mut self) -> Self {
         self.members.voters = (1..=3).map(id).collect();
-        (1..=3).for_each(|node| self.start(node, Machine::of::<Cart>()));
+        for node in 1..=3 {
+            self.start(node, Machine::of::<Cart>());
+        }
         self
     }
 
@@ -146,7 +154,8 @@ impl Cluster {
         let mut config = Config::new(id(node), GroupId(7), Writer(self.starts), machine);
         config.founders = (1..=3).map(id).collect();
         let config = self.bug.into_iter().fold(config, Config::with_mutant);
-        let (disk, mut effects) = (self.disks.entry(node).or_default().clone(), Vec::new());
+        let disk = self.disks.entry(node).or_default().clone();
+        let mut effects = Vec::new();
         let mut replica = Replica::recover(config, self.clocks(node), disk, &mut effects);
         if self.log.is_some() {
             replica.raise(consensus_core::replica::FRAMEWORK_VERSION, &mut effects);
@@ -199,7 +208,8 @@ impl Cluster {
 
     fn settle(&mut self) {
         while let Some((node, input)) = self.inputs.pop_front() {
-            let (clocks, mut effects) = (self.clocks(node), Vec::new());
+            let clocks = self.clocks(node);
+            let mut effects = Vec::new();
             self.replicas.get_mut(&node).unwrap().step(clocks, input, &mut effects);
             self.carry_out(node, effects);
         }
@@ -209,7 +219,9 @@ impl Cluster {
     pub(crate) fn run(&mut self, ticks: u32) {
         for _ in 0..ticks {
             self.elapsed += Duration::from_millis(100);
-            (1..=3).for_each(|node| self.read_log(node));
+            for node in 1..=3 {
+                self.read_log(node);
+            }
             self.inputs.extend((1..=3).map(|node| (node, Input::Tick)));
             self.settle();
         }
@@ -219,7 +231,8 @@ impl Cluster {
     pub(crate) fn heal(&mut self) {
         self.isolated.clear();
         self.run(50);
-        let digests: BTreeSet<_> = self.replicas.values().map(|it| it.status().digest).collect();
+        let digests: BTreeSet<_> =
+            self.replicas.values().map(|replica| replica.status().digest).collect();
         assert_eq!(digests.len(), 1, "the replicas differ");
     }
 

@@ -38,7 +38,9 @@ fn reads_merge_and_repair() {
     cluster.write(1, Note(1));
     cluster.isolated = [3].into();
     cluster.call(1, request(command(Note(2)), Level::Quorum)).unwrap();
-    (1..=3).for_each(|node| cluster.start(node, Machine::of::<Cart>()));
+    for node in 1..=3 {
+        cluster.start(node, Machine::of::<Cart>());
+    }
     assert_eq!(cluster.read(3, Level::One).note.get(), Some(&1));
     cluster.isolated = [1].into();
     assert_eq!(cluster.read(2, Level::Quorum).note.get(), Some(&2));
@@ -66,7 +68,9 @@ fn deletes_remove_what_was_seen() {
 #[test]
 fn inserts_win() {
     let mut cluster = Cluster::new();
-    [Put(1), Take(1), Put(1)].into_iter().for_each(|it| drop(cluster.write(1, it)));
+    for change in [Put(1), Take(1), Put(1)] {
+        _ = cluster.write(1, change);
+    }
     cluster.isolated = [2].into();
     cluster.write(2, Put(1));
     cluster.run(5);
@@ -158,7 +162,9 @@ fn an_old_disk_does_no_harm() {
 fn hints_are_durable_and_few() {
     let mut cluster = Cluster::new();
     cluster.isolated = [3].into();
-    (0..50).for_each(|item| drop(cluster.write(1, Put(item))));
+    for item in 0..50 {
+        _ = cluster.write(1, Put(item));
+    }
     cluster.run(20);
     cluster.start(1, Machine::of::<Cart>());
     assert_eq!(cluster.replicas[&1].status().hints.get(&id(3)), Some(&1));
@@ -170,7 +176,9 @@ fn hints_are_durable_and_few() {
 #[test]
 fn siblings_are_limited() {
     let mut cluster = Cluster::new();
-    (0..256).for_each(|draft| drop(cluster.write(1, BlindDraft(draft))));
+    for draft in 0..256 {
+        _ = cluster.write(1, BlindDraft(draft));
+    }
     let failure = cluster.call(1, request(command(BlindDraft(0)), Level::One)).unwrap_err();
     assert!(failure.to_string().contains("`drafts` has 256 concurrent values"), "{failure}");
 }
@@ -202,13 +210,17 @@ fn unknown_fields_are_passed_on() {
 #[test]
 fn repeats_count_once() {
     let mut cluster = Cluster::new();
-    let keyed =
-        |it| Request { idempotency_key: Some("k".into()), ..request(command(it), Level::One) };
+    let keyed = |change| Request {
+        idempotency_key: Some("k".into()),
+        ..request(command(change), Level::One)
+    };
     cluster.isolated = [3].into();
     let first = cluster.call(1, keyed(Visit(5))).unwrap();
     let after = Request { after: Some(first.context), ..request(command(Put(1)), Level::One) };
     assert_eq!(cluster.call(3, after), Err(Failure::Behind));
-    (1..=3).for_each(|node| drop(cluster.call(node, keyed(Visit(5))).unwrap()));
+    for node in 1..=3 {
+        _ = cluster.call(node, keyed(Visit(5))).unwrap();
+    }
     assert_eq!(cluster.call(2, keyed(Visit(6))), Err(Failure::KeyReused));
     cluster.heal();
     assert_eq!(cluster.read(3, Level::All).visits.value(), 5);
@@ -221,10 +233,11 @@ fn repeats_count_once() {
 // encodings, cut short and with one byte changed.
 #[test]
 fn damaged_encodings_are_refused() {
-    let (mut cluster, mut random) = (Cluster::new(), Random::new(1, 0));
-    [Put(1), Visit(2), Note(3), BlindDraft(4)]
-        .into_iter()
-        .for_each(|it| drop(cluster.write(1, it)));
+    let mut cluster = Cluster::new();
+    let mut random = Random::new(1, 0);
+    for change in [Put(1), Visit(2), Note(3), BlindDraft(4)] {
+        _ = cluster.write(1, change);
+    }
     cluster.heal();
     let mut all = cluster.messages.clone();
     all.extend(cluster.disks[&1].iter().map(|(_, record)| record.encoded()));
@@ -238,8 +251,8 @@ fn damaged_encodings_are_refused() {
         let journal = JournalRecord::decode_all(bytes.clone());
         match Message::decode_all(bytes) {
             Ok(message) => {
-                let (mut replica, input) =
-                    (cluster.replicas[&2].clone(), Input::Receive(id(1), message));
+                let mut replica = cluster.replicas[&2].clone();
+                let input = Input::Receive(id(1), message);
                 replica.step(Default::default(), input, &mut Vec::new());
             }
             Err(_) => refused += usize::from(journal.is_err()),

@@ -98,10 +98,11 @@ fn scripts_find_bugs() {
     let mut found = BTreeSet::new();
     for (name, script) in scripts {
         script(Cluster::with_rounds(None));
-        let mutant = *Mutant::ALL.iter().find(|it| it.test() == name).expect("a bug names it");
+        let mutant =
+            *Mutant::ALL.iter().find(|mutant| mutant.test() == name).expect("a bug names it");
         let result = catch_unwind(|| script(Cluster::with_rounds(Some(mutant))));
         assert!(result.is_err(), "{name} does not find {mutant:?}");
         found.insert(mutant);
     }
-    assert!(Mutant::ALL.iter().filter(|it| it.is_seldom()).eq(&found));
+    assert!(Mutant::ALL.iter().filter(|mutant| mutant.is_seldom()).eq(&found));
 }

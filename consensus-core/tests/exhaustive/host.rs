@@ -177,7 +177,8 @@ impl Host {
                 let had = self.recovered();
                 self.durable.retain(|(token, _)| *token >= before);
                 let has = self.recovered();
-                let (had, has) = (had.state(), has.state());
+                let had = had.state();
+                let has = has.state();
                 let promised = (had.term(), had.voted_for(), had.log());
                 if promised != (has.term(), has.voted_for(), has.log()) {
                     told.fault = Some(Fault::CompactedTooMuch);
@@ -194,7 +195,8 @@ impl Host {
     }
 
     fn judge(&self, before: &Raft) -> Option<Fault> {
-        let (old, new) = (before.state(), self.raft.state());
+        let old = before.state();
+        let new = self.raft.state();
         if new.term() < old.term() || new.committed() < old.committed() {
             return Some(Fault::WentBack);
         }

@@ -104,7 +104,8 @@ fn explore(bounds: Bounds) {
     );
     for (name, path) in checker.discoveries() {
         if checker.model().property(name).expectation.discovery_is_failure() {
-            let (state, actions) = (path.last_state().clone(), path.into_actions());
+            let state = path.last_state().clone();
+            let actions = path.into_actions();
             eprintln!("{name} is broken in {} steps: {actions:#?}\n{state:?}", actions.len());
         } else {
             eprintln!("{name}: in {} steps", path.into_actions().len());

@@ -215,7 +215,8 @@ impl Model for Cluster {
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        let (bounds, past) = (&self.bounds, &state.past);
+        let bounds = &self.bounds;
+        let past = &state.past;
         for (position, node) in state.nodes.iter().enumerate() {
             let leads = node.part == Part::Leader;
             if leads && past.heartbeats < bounds.heartbeats || !leads && node.term < bounds.terms {

@@ -83,7 +83,8 @@ impl Bug {
 
 /// Explores two proposers with different values. The first one may start again `again` times.
 fn explore(again: u32, bug: Bug) -> Found {
-    let (mut first, mut second) = (part(1, PROPOSER, again, bug), part(2, PROPOSER, 0, bug));
+    let mut first = part(1, PROPOSER, again, bug);
+    let mut second = part(2, PROPOSER, 0, bug);
     let mut letters = first.submit(b"x");
     letters.extend(second.submit(b"y"));
     let acceptors = (1..=ACCEPTORS).map(|node| part(node, ACCEPTOR, 0, bug)).collect();

@@ -99,7 +99,8 @@ impl Bug {
 /// Explores two proposers with different values in the first fast round. With `takes_over`, the
 /// second coordinator starts a ballot.
 fn explore(takes_over: bool, bug: Bug) -> Found {
-    let (mut first, mut second) = (part(1, PROPOSER, 1, bug), part(2, PROPOSER, 0, bug));
+    let mut first = part(1, PROPOSER, 1, bug);
+    let mut second = part(2, PROPOSER, 0, bug);
     let acceptors = (1..=ACCEPTORS).map(|node| part(node, ACCEPTOR, 0, bug)).collect();
     let mut letters = first.submit(b"x");
     letters.extend(second.submit(b"y"));

@@ -93,7 +93,8 @@ impl<P: Party> Part<P> {
     /// returned.
     pub(crate) fn step(&mut self, input: Input<P>) -> Vec<Letter<P>> {
         let now = Time::ZERO + Duration::from_secs(1_000) * self.ticked;
-        let (mut sent, mut inputs) = (Vec::new(), VecDeque::from([input]));
+        let mut sent = Vec::new();
+        let mut inputs = VecDeque::from([input]);
         while let Some(input) = inputs.pop_front() {
             let mut out = Effects::default();
             self.role.step(now, input, &mut out);
@@ -184,7 +185,8 @@ impl<P: Party> Search<P> {
             first.parts[place] = search.number(part);
         }
         let mut seen = std::collections::HashSet::from([fingerprint(&first)]);
-        let (mut queue, mut found) = (VecDeque::from([first]), Found::default());
+        let mut queue = VecDeque::from([first]);
+        let mut found = Found::default();
         let mut next = Vec::new();
         while let Some(state) = queue.pop_front() {
             found.broken = search.judge(state.sent, &mut found.outcomes);

@@ -62,7 +62,8 @@ fn refused_request_ends() {
 fn leadership_moves_once_if_the_answer_is_lost() {
     let mut driver = Driver::new();
     driver.client.route(Some(id(1)));
-    let (moved, kept) = (driver.call(hand_over(None)), driver.call(hand_over(Some(2))));
+    let moved = driver.call(hand_over(None));
+    let kept = driver.call(hand_over(Some(2)));
     assert_eq!(driver.sent.len(), 2);
     driver.sent.clear();
 

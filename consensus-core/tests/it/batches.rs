@@ -64,7 +64,8 @@ impl Group {
         let mut client =
             bug::client(Client::new(RetryTimes { retry_after: RETRY_AFTER, pause: PAUSE }));
         client.route(Some(id(1)));
-        let (results, requests) = (Vec::new(), Vec::new());
+        let results = Vec::new();
+        let requests = Vec::new();
         Self { client, replica: replica(BATCHES_FROM), now: Time::ZERO, results, requests }
     }
 
@@ -101,7 +102,7 @@ impl Group {
                     }
                     ClientEffect::Request { request, .. } => panic!("{request:?} was not called"),
                     ClientEffect::Finish { caller, result, .. } => {
-                        self.results.push((caller, result.map(|it| kv::number(&it.reply))));
+                        self.results.push((caller, result.map(|answer| kv::number(&answer.reply))));
                     }
                 }
             }
@@ -170,7 +171,7 @@ pub(crate) fn batch_with_unknown_outcome_is_not_split() {
         group.now = group.now + DEADLINE;
         group.serve(Some);
         let outcomes =
-            group.results.iter().map(|(_, it)| it.as_ref().err().map(CallError::outcome));
+            group.results.iter().map(|(_, result)| result.as_ref().err().map(CallError::outcome));
         assert_eq!(outcomes.collect::<Vec<_>>(), [Some(Outcome::Unknown); 2]);
         assert_eq!(group.additions(), 2);
     }
@@ -206,7 +207,8 @@ fn rest_of_a_batch_is_sent_one_by_one() {
 #[test]
 pub(crate) fn batch_ends_after_long_replies() {
     let mut replica = replica::<Pages>(BATCHES_FROM);
-    let batch = entry(&replica, Batch::encode(&[200_000_usize; 4].map(|it| kv::encode(&it))));
+    let batch =
+        entry(&replica, Batch::encode(&[200_000_usize; 4].map(|length| kv::encode(&length))));
     let reply = apply(&mut replica, batch).unwrap().unwrap();
     assert_eq!((BatchReplies::new(&reply).count(), replica.machine().written), (2, 2));
 }
@@ -215,7 +217,8 @@ pub(crate) fn batch_ends_after_long_replies() {
 #[test]
 fn too_long_reply_does_not_affect_the_others() {
     let mut replica = replica::<Pages>(BATCHES_FROM);
-    let batch = entry(&replica, Batch::encode(&[1, REPLY_BYTES_MAX, 2].map(|it| kv::encode(&it))));
+    let batch =
+        entry(&replica, Batch::encode(&[1, REPLY_BYTES_MAX, 2].map(|length| kv::encode(&length))));
     let reply = apply(&mut replica, batch).unwrap().unwrap();
     let expected = [Ok(&b"\xa1x"[..]), Err(Rejection::ReplyTooLarge), Ok(b"\xa2xx")];
     assert_eq!(BatchReplies::new(&reply).collect::<Vec<_>>(), expected);
@@ -224,7 +227,8 @@ fn too_long_reply_does_not_affect_the_others() {
 // Goal: each command counts for the limit of calls, and each caller is told when the client ends.
 #[test]
 fn callers_of_batches_are_counted() {
-    let (mut group, limit) = (Group::new(), SESSION_WINDOW as usize / 2);
+    let mut group = Group::new();
+    let limit = SESSION_WINDOW as usize / 2;
     group.call(vec![add(1); limit]);
     let busy = Err((CallError::Busy { limit }, 0));
     assert_eq!(group.client.call_in_batch(add(1), 0, NOON, group.now), busy);
@@ -260,7 +264,8 @@ pub(crate) fn command_that_reads_its_index_has_its_own_entry() {
 // Method: changes batches at random, and compares with a replica that gets the commands one by one.
 #[test]
 fn batch_equals_its_commands() {
-    let (mut random, mut accepted) = (ChaCha8Rng::seed_from_u64(1), 0);
+    let mut random = ChaCha8Rng::seed_from_u64(1);
+    let mut accepted = 0;
     let mut below = |limit: usize| random.next_u32() as usize % limit;
     for _ in 0..5_000 {
         let commands: Vec<Bytes> = (0..below(5)).map(|_| add(1 << below(40))).collect();
@@ -272,7 +277,8 @@ fn batch_equals_its_commands() {
                 _ => batch[at] ^= 1 << below(8),
             }
         }
-        let (mut together, mut alone) = (replica::<Kv>(BATCHES_FROM), replica::<Kv>(BATCHES_FROM));
+        let mut together = replica::<Kv>(BATCHES_FROM);
+        let mut alone = replica::<Kv>(BATCHES_FROM);
         let whole = entry(&together, batch.clone().into());
         let is_accepted = together.check(&whole).is_ok();
         let reply = apply(&mut together, whole);
@@ -283,7 +289,11 @@ fn batch_equals_its_commands() {
                 apply(&mut alone, single).unwrap()
             });
             let reply = reply.unwrap();
-            assert!(BatchReplies::new(&reply).map(|it| it.map(Bytes::copy_from_slice)).eq(replies));
+            assert!(
+                BatchReplies::new(&reply)
+                    .map(|result| result.map(Bytes::copy_from_slice))
+                    .eq(replies)
+            );
             accepted += 1;
         }
         assert_eq!(together.machine(), alone.machine());

@@ -151,7 +151,8 @@ pub(crate) fn corrected_clocks_let_nothing_expire() {
     let command = GroupCommand::Advance { to }.encoded().into();
     let session = SessionId(u64::from_le_bytes(opened.unwrap().as_ref().try_into().unwrap()));
     let in_session = |request, command| {
-        let (request, low) = (RequestId(request), RequestId(1));
+        let request = RequestId(request);
+        let low = RequestId(1);
         kv::envelope(wall(settled, 0), Body::InSession { session, request, low, command })
     };
     log = apply(in_session(1, command)).1;
@@ -198,21 +199,22 @@ pub(crate) fn time_never_passes_a_majority_of_clocks() {
         };
         let mut nodes: Vec<Clock> = (1..=count).map(make).collect();
         let mut said = vec![None; nodes.len()];
-        let (mut log, mut now) = (wall(0, 0), 0);
+        let mut log = wall(0, 0);
+        let mut now = 0;
         for _ in 0..400 {
             now += below(2_000);
             // The first `wrong` nodes have wrong clocks.
             if wrong > 0 && below(4) == 0 {
                 let ahead = below(10 * DAY as u64) as i64 - 5 * DAY;
-                let it = &mut nodes[below(wrong) as usize];
-                it.ahead = ahead;
+                let wrong_node = &mut nodes[below(wrong) as usize];
+                wrong_node.ahead = ahead;
                 // Some of them restart with that clock.
-                it.at_start = if below(2) == 0 { ahead } else { it.at_start };
+                wrong_node.at_start = if below(2) == 0 { ahead } else { wrong_node.at_start };
             }
-            for (it, said) in nodes.iter().zip(&mut said) {
+            for (node, said) in nodes.iter().zip(&mut said) {
                 if said.is_none() || below(3) > 0 {
                     let came = after(now + below(50));
-                    *said = Some((shown(now, it.at_start, it.ahead), came));
+                    *said = Some((shown(now, node.at_start, node.ahead), came));
                 }
             }
             now += 50;
@@ -220,9 +222,10 @@ pub(crate) fn time_never_passes_a_majority_of_clocks() {
             let heard = said.iter().zip(1..).filter_map(|(said, number)| {
                 said.map(|(reading, came)| (node(number), reading, came))
             });
-            let it = &mut nodes[leader];
-            it.knows.update(&voters(count), heard);
-            let stamped = it.knows.stamp(after(now), shown(now, it.at_start, it.ahead), log);
+            let leading = &mut nodes[leader];
+            leading.knows.update(&voters(count), heard);
+            let stamped =
+                leading.knows.stamp(after(now), shown(now, leading.at_start, leading.ahead), log);
             assert!(stamped <= wall(now, 0), "seed {seed}: {stamped:?} at {now}");
             log = log.max(stamped);
             assert!(log.0 + 50 >= NOON + now, "seed {seed}: {log:?} at {now}");

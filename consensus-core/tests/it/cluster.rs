@@ -52,7 +52,9 @@ impl Cluster {
     pub(crate) fn new(options: &Options) -> Self {
         let nodes: BTreeMap<_, _> = options.ids().map(|id| (id, Node::new(id, options))).collect();
         let mut observer = Observer::default();
-        nodes.values().for_each(|node| holds(observer.recovered(&node.raft)));
+        for node in nodes.values() {
+            holds(observer.recovered(&node.raft));
+        }
         Self {
             nodes,
             links: Links::default(),
@@ -259,9 +261,9 @@ impl Cluster {
         self.note(format!("{node} crashes"));
         let group = self.node(node).config.group();
         let host = self.node_mut(node);
-        (0..kept).for_each(|_| {
+        for _ in 0..kept {
             host.disk.write();
-        });
+        }
         host.disk.crash();
         host.held.clear();
         host.open.clear();
@@ -430,7 +432,8 @@ impl Cluster {
         assert_eq!(answer, &reply, "{id} answers otherwise at {index}");
 
         let what = decided.command.as_ref().map_or_else(|| "noop".into(), kv::describe);
-        let said = reply.as_ref().map_or_else(String::new, |it| format!(": {}", trace::reply(it)));
+        let said =
+            reply.as_ref().map_or_else(String::new, |answer| format!(": {}", trace::reply(answer)));
         self.note(format!("{id} applies {index} {what}{said}"));
         if let (Some(ticket), Some(reply)) = (decided.ticket, reply) {
             self.close(id, ticket);

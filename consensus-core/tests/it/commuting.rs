@@ -27,7 +27,8 @@ fn apply(replica: &mut Replica<Keyed<Store>>, command: Option<Bytes>) -> Option<
 // Method: each entry comes first once. Some acknowledge others, share a number, or are much later.
 #[test]
 pub(crate) fn order_of_keys_changes_nothing() {
-    let (early, late) = (WallTime(1), WallTime(2 * SESSION_LIFETIME.as_millis() as u64));
+    let early = WallTime(1);
+    let late = WallTime(2 * SESSION_LIFETIME.as_millis() as u64);
     let request = |key, request, low| Body::InSession {
         session: SessionId(1),
         request: RequestId(request),
@@ -59,7 +60,7 @@ pub(crate) fn order_of_keys_changes_nothing() {
         }
         let state = replica.machine().clone();
         apply(&mut replica, None);
-        let repeats = entries.clone().map(|it| apply(&mut replica, it));
+        let repeats = entries.clone().map(|entry| apply(&mut replica, entry));
         assert_eq!(replica.machine(), &state);
         (repeats, state, replica.now())
     };

@@ -85,13 +85,18 @@ impl<R: Deciding> Cluster<R> {
     }
 
     fn of(nodes: u64, seed: u64) -> Self {
-        let (now, hosts) = (Time::ZERO, BTreeMap::new());
+        let now = Time::ZERO;
+        let hosts = BTreeMap::new();
         let random = ChaCha8Rng::seed_from_u64(seed);
-        let (network, answers) = (Vec::new(), BTreeMap::new());
-        let (members, down) = (Members::new((1..=nodes).map(node)), BTreeSet::new());
+        let network = Vec::new();
+        let answers = BTreeMap::new();
+        let members = Members::new((1..=nodes).map(node));
+        let down = BTreeSet::new();
         let members = members.expect("tests have members");
         let mut cluster = Self { random, now, members, hosts, down, network, answers, tickets: 0 };
-        (1..=nodes).for_each(|id| cluster.start(node(id), Vec::new(), Token::default()));
+        for id in 1..=nodes {
+            cluster.start(node(id), Vec::new(), Token::default());
+        }
         cluster
     }
 
@@ -187,7 +192,8 @@ impl<R: Deciding> Cluster<R> {
 
     fn ask(&mut self, id: NodeId, name: &str, value: Option<&str>) -> Ticket {
         self.tickets += 1;
-        let (ticket, name) = (Ticket(self.tickets), Arc::from(name));
+        let ticket = Ticket(self.tickets);
+        let name = Arc::from(name);
         let control = match value {
             Some(value) => {
                 let command = Bytes::copy_from_slice(value.as_bytes());
@@ -226,11 +232,14 @@ fn each_name_keeps_one_value<R: Deciding>() {
                 let value = format!("{name}{round}");
                 asked.insert(cluster.ask(id, name, Some(&value)), name);
             }
-            (0..150).for_each(|_| cluster.advance(true));
+            for _ in 0..150 {
+                cluster.advance(true);
+            }
         }
         let mut told: BTreeMap<&str, Bytes> = BTreeMap::new();
         for (ticket, answer) in cluster.answers.clone() {
-            let (name, value) = (asked[&ticket], answer.expect("it was proposed"));
+            let name = asked[&ticket];
+            let value = answer.expect("it was proposed");
             assert!(value.starts_with(name.as_bytes()), "seed {seed}: {value:?} of {name}");
             assert_eq!(told.entry(name).or_insert_with(|| value.clone()), &value, "seed {seed}");
         }
@@ -241,7 +250,9 @@ fn each_name_keeps_one_value<R: Deciding>() {
                 assert_eq!(told.entry(name).or_insert_with(|| value.clone()), &value);
             }
         }
-        (1..=3).for_each(|id| cluster.crash(node(id)));
+        for id in 1..=3 {
+            cluster.crash(node(id));
+        }
         for (name, value) in told {
             let read = cluster.answer(node(2), name, None);
             assert_eq!(read, Some(value), "seed {seed}: {name} after all crashed");
@@ -299,7 +310,9 @@ fn old_records_can_be_released<R: Deciding>() {
             assert_eq!(cluster.hosts[&id].compacted, last.next());
         }
     }
-    (1..=3).for_each(|id| cluster.crash(node(id)));
+    for id in 1..=3 {
+        cluster.crash(node(id));
+    }
     assert_eq!(cluster.answer(node(3), "shards", Some("32")), Some(Bytes::from("16")));
     assert_eq!(cluster.answer(node(1), "open", None), None);
 }
@@ -315,7 +328,8 @@ fn decisions_are_made_while_a_minority_is_down<R: Deciding>() {
             let mut cluster = Cluster::<R>::of(nodes, first);
             cluster.down = (0..missing).map(|next| node((first + next - 1) % nodes + 1)).collect();
             let mut up = (1..=nodes).map(node).filter(|id| !cluster.down.contains(id));
-            let (one, other) = (up.next().expect("most are"), up.next_back().expect("most are"));
+            let one = up.next().expect("most are");
+            let other = up.next_back().expect("most are");
             assert_eq!(cluster.answer(one, "a", None), None);
             assert_eq!(cluster.answer(one, "a", Some("x")), Some(Bytes::from("x")));
             assert_eq!(cluster.answer(other, "b", Some("y")), Some(Bytes::from("y")));
@@ -336,9 +350,11 @@ fn delays<R: Deciding>(nodes: u64, asking: &[u64]) -> (u32, Bytes) {
     let ask = |id: &u64| cluster.ask(node(*id), "shards", Some(&id.to_string()));
     let tickets: Vec<Ticket> = asking.iter().map(ask).collect();
     for delays in 0..100 {
-        (1..=nodes).for_each(|id| cluster.sync(node(id)));
+        for id in 1..=nodes {
+            cluster.sync(node(id));
+        }
         let told: Vec<Bytes> =
-            tickets.iter().filter_map(|it| cluster.answers.get(it)?.clone()).collect();
+            tickets.iter().filter_map(|ticket| cluster.answers.get(ticket)?.clone()).collect();
         if told.len() == tickets.len() {
             assert!(told.iter().all(|value| *value == told[0]), "{told:?}");
             return (delays, told[0].clone());

@@ -88,7 +88,8 @@ impl RecordView for View {
     fn note(&mut self, record: &Record) {
         match record {
             Record::Vote { term, voted_for } => {
-                (self.term, self.voted_for) = (*term, *voted_for);
+                self.term = *term;
+                self.voted_for = *voted_for;
             }
             Record::Append { after, entries } => {
                 self.log.truncate(after.0 as usize);

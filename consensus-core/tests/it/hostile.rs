@@ -87,7 +87,8 @@ fn message(rng: &mut ChaCha8Rng, term: Term) -> Message {
         },
         5 => Message::Heartbeat { term, commit: Index(number(rng)), round: number(rng) },
         6 => {
-            let (round, priority) = (number(rng), u8::try_from(rng.next_u64() % 300).ok());
+            let round = number(rng);
+            let priority = u8::try_from(rng.next_u64() % 300).ok();
             let promise = rng.next_u64().checked_sub(1 << 63).map(Duration::from_nanos);
             Message::HeartbeatReply { term, round, priority, promise }
         }
@@ -100,7 +101,8 @@ fn message(rng: &mut ChaCha8Rng, term: Term) -> Message {
         }
         12 => Message::PreVoteReply { term, granted: rng.next_u64().is_multiple_of(2) },
         13 => {
-            let (snapshot, part) = (snapshot(rng), number(rng) as u32);
+            let snapshot = snapshot(rng);
+            let part = number(rng) as u32;
             Message::InstallSnapshot { term, snapshot, part, bytes: Bytes::from_static(b"part") }
         }
         14 => {
@@ -111,7 +113,8 @@ fn message(rng: &mut ChaCha8Rng, term: Term) -> Message {
             Message::SnapshotReply { term, result }
         }
         _ => {
-            let (last_index, last_term) = (Index(number(rng) / 4), Term(number(rng) / 4));
+            let last_index = Index(number(rng) / 4);
+            let last_term = Term(number(rng) / 4);
             Message::TimeoutNow { term, last_index, last_term }
         }
     }
@@ -321,7 +324,8 @@ fn impossible_entries_are_refused() {
     for terms in [vec![2, 1], vec![4], vec![0, 1]] {
         let mut host = Host::new();
         let entries = terms.into_iter().map(entry).collect();
-        let (prev_index, prev_term) = (Index::ZERO, Term(0));
+        let prev_index = Index::ZERO;
+        let prev_term = Term(0);
         let commit = Index(1);
         let effects = host.receive(
             id(2),
@@ -358,9 +362,12 @@ fn decode_as_anything(bytes: &Bytes) -> u64 {
 #[test]
 fn snapshot_that_contradicts_the_log_is_ignored() {
     let mut host = Host::new();
-    let (term, payload) = (Term(2), Payload::Command(Bytes::from_static(b"x")));
+    let term = Term(2);
+    let payload = Payload::Command(Bytes::from_static(b"x"));
     let entries = vec![Entry { term, payload }; 3];
-    let (prev_index, prev_term, commit) = (Index(0), Term(0), Index(3));
+    let prev_index = Index(0);
+    let prev_term = Term(0);
+    let commit = Index(3);
     host.receive(id(2), Message::Append { term, prev_index, prev_term, entries, commit });
     host.persisted();
     let membership = host.raft.state().membership().clone();

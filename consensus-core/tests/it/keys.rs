@@ -192,8 +192,9 @@ pub(crate) fn keys_count_in_batches() {
     assert!(replica.lacks_room_for_key(&entry("a", NOON, calls.clone()), 2));
     for (name, written) in [("first", 4), ("second", 6)] {
         let replies = apply(&mut replica, name, NOON, calls.clone()).unwrap();
-        let lengths =
-            Vec::from_iter(BatchReplies::new(&replies).map(|it| it.map(|it| it.len() - 1)));
+        let lengths = Vec::from_iter(
+            BatchReplies::new(&replies).map(|result| result.map(|reply| reply.len() - 1)),
+        );
         assert_eq!(lengths, [Ok(1), Ok(2), Ok(3), Ok(2), Err(Rejection::KeyReused), Ok(4)]);
         assert_eq!(write(&mut replica, "b", 2), Ok(kv::encode(&"xx")));
         assert_eq!(replica.machine().written, written);
@@ -229,13 +230,20 @@ pub(crate) fn new_entries_need_all_members() {
 // follows the last minute.
 #[test]
 pub(crate) fn keys_expire_by_the_lifetime_in_the_log() {
-    let (mut replica, mut saved, hour) = (raised(), Vec::new(), KEY_LIFETIME / 24);
-    (0..4_998).for_each(|key| drop(write(&mut replica, &key.to_string(), key % 200)));
+    let mut replica = raised();
+    let mut saved = Vec::new();
+    let hour = KEY_LIFETIME / 24;
+    for key in 0..4_998 {
+        _ = write(&mut replica, &key.to_string(), key % 200);
+    }
     apply(&mut replica, "set", NOON, GroupCommand::KeyLifetime(hour).encoded().into()).unwrap();
     replica.save(&mut saved).unwrap();
     for mut replica in [replica, Replica::restore(GroupId(3), &mut &*saved).unwrap()] {
-        let usage = [NOON, NOON + hour, NOON + hour * 2].map(|it| replica.key_usage(it));
-        assert_eq!(usage.map(|it| (it.kept, it.forecast)), [(5_000, 300_000), (5_000, 0), (0, 0)]);
+        let usage = [NOON, NOON + hour, NOON + hour * 2].map(|time| replica.key_usage(time));
+        assert_eq!(
+            usage.map(|usage| (usage.kept, usage.forecast)),
+            [(5_000, 300_000), (5_000, 0), (0, 0)]
+        );
         for key in 0..4_998 {
             let reply =
                 apply(&mut replica, &key.to_string(), NOON + hour, kv::encode(&(key % 200)));
@@ -250,7 +258,9 @@ pub(crate) fn keys_expire_by_the_lifetime_in_the_log() {
 // Goal: the leader sets a lifetime only if a majority, and each member that is up, has the setting.
 #[test]
 pub(crate) fn key_lifetime_changes_when_members_agree() {
-    let (replica, day, hour) = (raised(), KEY_LIFETIME, KEY_LIFETIME / 24);
+    let replica = raised();
+    let day = KEY_LIFETIME;
+    let hour = KEY_LIFETIME / 24;
     let release = |lifetime| Release::of::<Pages>(replica.program()).with_key_lifetime(lifetime);
     let members = Members::new([1, 2, 3].map(id)).unwrap().into();
     for (peers, up_to, is_set) in [

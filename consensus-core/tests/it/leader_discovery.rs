@@ -207,9 +207,11 @@ fn watched_is_the_connected_follower() {
 fn redirects_in_a_loop_end() {
     let mut client = TestClient::new(&[1]);
     assert_eq!(client.wait_until_due(), [call(1)]);
-    let (mut at, mut hops) = (1, 0);
+    let mut at = 1;
+    let mut hops = 0;
     while client.told(at, Some(3 - at)) == [call(3 - at)] {
-        (at, hops) = (3 - at, hops + 1);
+        at = 3 - at;
+        hops += 1;
         assert!(hops < 10, "it runs in circles");
     }
     assert_eq!(client.pass(WATCH / 2), []);
@@ -242,7 +244,9 @@ fn calls_go_only_to_a_node_that_reports_to_lead() {
     for seed in 0..300 {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let mut client = TestClient::new(&[1, 2]);
-        let (mut connected, mut called, mut route) = (None, None::<String>, None);
+        let mut connected = None;
+        let mut called = None::<String>;
+        let mut route = None;
         for _ in 0..300 {
             let leader = Some(rng.next_u64() % 5).filter(|leader| (1..=4).contains(leader));
             let moves = match (rng.next_u64() % 4, connected, called.take()) {
@@ -263,7 +267,8 @@ fn calls_go_only_to_a_node_that_reports_to_lead() {
                 match made {
                     Move::Call(address) => {
                         assert_eq!(route, None, "seed {seed}: who is routed to is not left");
-                        (connected, called) = (None, Some(address));
+                        connected = None;
+                        called = Some(address);
                     }
                     Move::Route(to) => {
                         found += u64::from(to.is_some());
@@ -351,7 +356,10 @@ fn programs_may_differ_in_optional_arguments() {
         assert_eq!(needed.1, caller.commands[0].arguments.len() > 1);
         let full = caller.fingerprints().next().expect("there is one");
         let mut known = called.commands[0].arguments.iter();
-        let is_part = caller.commands[0].arguments.iter().all(|it| known.any(|known| known == it));
+        let is_part = caller.commands[0]
+            .arguments
+            .iter()
+            .all(|argument| known.any(|known| known == argument));
         assert_eq!(called.accepted(optional).contains(&full), is_part, "{caller:?} {called:?}");
         assert_eq!(called.accepted(none), called.fingerprints().collect());
     }

@@ -78,7 +78,8 @@ pub(crate) fn has_order(history: &History, weakened: &[usize]) -> bool {
 /// Draws a history of few operations, with results that are often right.
 pub(crate) fn draw(rng: &mut ChaCha8Rng) -> History {
     let mut recorder = Recorder::default();
-    let (mut open, mut calls) = ([None, None, None], 0);
+    let mut open = [None, None, None];
+    let mut calls = 0;
     let values = ["a", "b"];
     while calls < 6 || open.iter().any(Option::is_some) {
         let process = (rng.next_u32() % 3) as usize;
@@ -113,7 +114,8 @@ pub(crate) fn draw(rng: &mut ChaCha8Rng) -> History {
 #[test]
 fn verdict_and_window_are_those_of_the_definition() {
     let mut rng = ChaCha8Rng::seed_from_u64(7);
-    let (mut orderable, mut small) = (0, 0);
+    let mut orderable = 0;
+    let mut small = 0;
     for _ in 0..4_000 {
         let history = draw(&mut rng);
         let verdict = check(&Cell, &history, STEPS_MAX);
@@ -145,7 +147,8 @@ fn verdict_and_window_are_those_of_the_definition() {
 /// outcome.
 fn draw_growing(rng: &mut ChaCha8Rng, calls_max: usize) -> History {
     let mut recorder = Recorder::default();
-    let (mut open, mut calls) = (vec![None; 4], 0);
+    let mut open = vec![None; 4];
+    let mut calls = 0;
     let counts = rng.next_u32().is_multiple_of(4);
     let mut pick = |below: u32| rng.next_u32() % below;
     while calls < calls_max || open.iter().any(Option::is_some) {

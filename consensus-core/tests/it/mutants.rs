@@ -64,7 +64,8 @@ fn scripts_find_multi_paxos_bugs() {
 
 /// Checks that the script of a bug fails with the bug, and passes without it.
 fn find(bug: Bug, protocol: &str, traced: fn(&str) -> io::Result<String>) {
-    let (folder, name) = (env!("CARGO_MANIFEST_DIR"), bug.pinned_by());
+    let folder = env!("CARGO_MANIFEST_DIR");
+    let name = bug.pinned_by();
     let path = PathBuf::from(folder).join("tests/scripts").join(protocol).join(name);
     let script = fs::read_to_string(&path).expect("the script is there");
     let leaves = |bug| bug::with(bug, || traced(&script).is_ok_and(|trace| trace == script));
@@ -78,7 +79,8 @@ fn find(bug: Bug, protocol: &str, traced: fn(&str) -> io::Result<String>) {
 fn tests_find_bugs() {
     let others = Bug::of_raft().filter(|bug| !matches!(bug, Bug::Raft(_)));
     for other in others.chain(Bug::of_sagas()).chain(Bug::of_transactions()) {
-        let (name, test) = (other.pinned_by(), test(other));
+        let name = other.pinned_by();
+        let test = test(other);
         assert!(bug::with(None, test).is_ok(), "{name} passes");
         assert!(bug::with(Some(other), test).is_err(), "{name} does not find {other}");
     }

@@ -98,7 +98,9 @@ impl Options {
             return Membership::default();
         }
         let members = Members::new((1..=self.nodes).map(id)).expect("a cluster has nodes");
-        self.witness.iter().fold(members.into(), |known: Membership, it| known.with_witness(*it))
+        self.witness
+            .iter()
+            .fold(members.into(), |known: Membership, witness| known.with_witness(*witness))
     }
 }
 
@@ -177,8 +179,10 @@ impl Node {
 
     /// Checks that the entries which the replica considers durable are on the disk.
     pub(crate) fn check_durable(&self) {
-        let (state, view) = (self.raft.state(), self.disk.view());
-        let (base, stable) = (state.log().base(), state.stable().0 as usize);
+        let state = self.raft.state();
+        let view = self.disk.view();
+        let base = state.log().base();
+        let stable = state.stable().0 as usize;
         let count = stable.saturating_sub(base.0 as usize);
         let terms = state.log().from(base.next()).iter().map(|entry| entry.term).take(count);
         assert!(
@@ -199,7 +203,8 @@ impl Node {
     pub(crate) fn recovered(&self) -> Raft {
         let raft = Raft::recover(self.config.clone(), self.now(), self.disk.records());
         let raft = raft.expect("a disk that lost nothing durable recovers");
-        let (state, view) = (raft.state(), self.disk.view());
+        let state = raft.state();
+        let view = self.disk.view();
         assert_eq!((state.term(), state.voted_for()), (view.term, view.voted_for));
         let base = state.log().base();
         let terms = state.log().from(base.next()).iter().map(|entry| entry.term);

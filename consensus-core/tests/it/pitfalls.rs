@@ -38,7 +38,8 @@ fn said_by_script(text: &str) -> String {
 
 /// Returns the comments that begin with `Goal:`.
 fn said_by_goals(text: &str) -> String {
-    let (mut said, mut within) = (Vec::new(), false);
+    let mut said = Vec::new();
+    let mut within = false;
     for line in text.lines().map(str::trim) {
         within = line.starts_with("// Goal:") || within && line.starts_with("//");
         if within {

@@ -106,7 +106,8 @@ impl goldenscript::Runner for Runner {
                 self.cluster.links_mut().duplicate(*from, *to, at.unwrap_or(0));
             }
             Verb::Forge { from, to, term, prev, log, commit } => {
-                let (term, Position(prev_index, prev_term)) = (Term(*term), *prev);
+                let term = Term(*term);
+                let Position(prev_index, prev_term) = *prev;
                 let entries = entries(prev_index, log.as_deref())?;
                 let commit = Index(*commit);
                 let append = Message::Append { term, prev_index, prev_term, entries, commit };
@@ -233,7 +234,8 @@ impl Runner {
     }
 
     fn run_for(&mut self, passed: Duration, stalled: Option<NodeId>) -> Result<(), Box<dyn Error>> {
-        let (all, step) = (self.all(), Options::default().heartbeat);
+        let all = self.all();
+        let step = Options::default().heartbeat;
         let mut left = passed;
         while !left.is_zero() {
             self.advance(&all, step);
@@ -304,7 +306,8 @@ impl Runner {
 
     fn members(&self, id: NodeId) -> String {
         let state = self.cluster.node(id).raft.state();
-        let (latest, committed) = (state.membership(), state.membership_at(state.committed()));
+        let latest = state.membership();
+        let committed = state.membership_at(state.committed());
         let known = if latest == committed { "committed" } else { "not committed" };
         format!("{id} [{}] {known}\n", latest.describe())
     }
@@ -315,8 +318,8 @@ impl Runner {
         let entries = state.log().from(first);
         let mut shown = String::new();
         for (index, entry) in (first.0..).map(Index).zip(entries) {
-            let (position, payload) =
-                (trace::position(index, entry.term), trace::payload(&entry.payload));
+            let position = trace::position(index, entry.term);
+            let payload = trace::payload(&entry.payload);
             let stable = if index <= state.stable() { " durable" } else { "" };
             let committed = if index <= state.committed() { " committed" } else { "" };
             writeln!(shown, "{id} {position} {payload}{stable}{committed}").expect("memory");
@@ -393,7 +396,8 @@ fn entries(after: Index, terms: Option<&str>) -> Result<Vec<Entry>, Box<dyn Erro
         if let Some((term, joins)) = term.split_once('+') {
             let joins: u64 = joins.parse()?;
             let members: Members = (1..joins).chain([joins]).filter_map(NodeId::new).collect();
-            let (term, payload) = (Term(term.parse()?), Payload::Membership(members.into()));
+            let term = Term(term.parse()?);
+            let payload = Payload::Membership(members.into());
             entries.push(Entry { term, payload });
             continue;
         }

@@ -49,8 +49,11 @@ impl Encodings {
 }
 
 fn of_raft(all: &mut Encodings) {
-    let (term, command) = (TERM, Bytes::from_static(b"command"));
-    let (last_index, last_term, commit) = (INDEX, Term(8), Index(990));
+    let term = TERM;
+    let command = Bytes::from_static(b"command");
+    let last_index = INDEX;
+    let last_term = Term(8);
+    let commit = Index(990);
     let entries: Vec<Entry> = [
         Payload::NoOp,
         Payload::Command(command.clone()),
@@ -119,7 +122,8 @@ fn of_multi_paxos(all: &mut Encodings) {
     let ballot = Ballot { era: Index(4), round: Round(3), node: node(2) };
     let value = Value::Command(Bytes::from_static(b"command"));
     let values = || vec![Value::NoOp, value.clone(), Value::Membership(membership())].into();
-    let (first, chosen) = (INDEX, Index(990));
+    let first = INDEX;
+    let chosen = Index(990);
     let vote = Vote { slot: INDEX, ballot, value: value.clone() };
     let messages: [(&str, RoleId, Message); 8] = [
         ("canvass", ACCEPTOR, Message::Canvass { ballot }),
@@ -159,8 +163,11 @@ fn of_multi_paxos(all: &mut Encodings) {
 }
 
 fn of_clients(all: &mut Encodings) {
-    let (at, command) = (WallTime(1_700_000_000_000), Bytes::from_static(b"command"));
-    let (session, request, low) = (SessionId(4), RequestId(9), RequestId(7));
+    let at = WallTime(1_700_000_000_000);
+    let command = Bytes::from_static(b"command");
+    let session = SessionId(4);
+    let request = RequestId(9);
+    let low = RequestId(7);
     let key = Bytes::from_static(b"order-17");
     let envelopes = [
         ("open", Body::Open),

@@ -244,7 +244,8 @@ pub(crate) fn command_unknown_to_a_member_is_refused() {
     for program in [Program::of::<Store>(), all] {
         let replica = replica(program);
         let mut releases = releases(&[(2, former()), (3, program)]);
-        let (known, unknown) = (entry(Index(1), put("1")), entry(Index(1), delete()));
+        let known = entry(Index(1), put("1"));
+        let unknown = entry(Index(1), delete());
         assert!(releases.accept(&replica, || membership.clone(), &put("1")).is_ok());
         assert!(releases.accept(&replica, || membership.clone(), &delete()).is_err());
         assert!(releases.admit(&replica, (here, || membership.clone()), &known).is_ok());

@@ -68,7 +68,8 @@ impl Log {
         low: u64,
         command: &Command,
     ) -> Reply {
-        let (request, low) = (RequestId(request), RequestId(low));
+        let request = RequestId(request);
+        let low = RequestId(low);
         let command = kv::encode(command);
         self.apply(kv::envelope(at, Body::InSession { session, request, low, command }))
     }
@@ -286,7 +287,8 @@ fn replicas_agree_on_anything() {
                 2 => kv::keyed(&key, at, &command),
                 _ => {
                     let session = SessionId(below(30));
-                    let (request, low) = (RequestId(below(8)), RequestId(below(8)));
+                    let request = RequestId(below(8));
+                    let low = RequestId(below(8));
                     let command = kv::encode(&command);
                     kv::envelope(at, Body::InSession { session, request, low, command })
                 }

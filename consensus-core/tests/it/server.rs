@@ -109,7 +109,9 @@ impl Leader {
 
     /// Passes on an input, commits what is proposed, and returns the answers to requests.
     fn step(&mut self, input: Input<(), ()>) -> Answers {
-        let (mut effects, mut outputs, mut answers) = (Vec::new(), Vec::new(), Vec::new());
+        let mut effects = Vec::new();
+        let mut outputs = Vec::new();
+        let mut answers = Vec::new();
         for input in [input, Input::Work { commands: usize::MAX }, Input::Flush] {
             self.server.step(Now { time: Time::ZERO, node: &self.view }, input, &mut effects);
         }
@@ -117,22 +119,23 @@ impl Leader {
             match effect {
                 Effect::Protocol(ProtocolInput::Submit(all)) => {
                     let indexes = self.server.replica().applied().0 + 1..;
-                    let all = indexes.zip(all).map(|(index, it)| Decided {
+                    let all = indexes.zip(all).map(|(index, submission)| Decided {
                         index: Index(index),
-                        command: Some(it.command),
-                        ticket: Some(it.ticket),
+                        command: Some(submission.command),
+                        ticket: Some(submission.ticket),
                     });
                     outputs.push(ProtocolOutput::Apply(Vec::from_iter(all).into_iter()));
                 }
                 Effect::Protocol(ProtocolInput::Read(all)) => {
-                    outputs.extend(all.iter().map(|it| ProtocolOutput::ReadReady {
-                        ticket: it.ticket,
+                    outputs.extend(all.iter().map(|read| ProtocolOutput::ReadReady {
+                        ticket: read.ticket,
                         at: self.read_index,
                     }))
                 }
                 Effect::Protocol(ProtocolInput::Behind(is_behind)) => self.is_behind = is_behind,
-                Effect::Respond((), response) => answers
-                    .push(response.result.map(|it| rmp_serde::from_slice(&it.reply).unwrap())),
+                Effect::Respond((), response) => answers.push(
+                    response.result.map(|answer| rmp_serde::from_slice(&answer.reply).unwrap()),
+                ),
                 _ => {}
             }
         }

@@ -31,7 +31,9 @@ fn report(plan: &Plan) -> Report {
 #[test]
 fn faults_break_nothing() {
     let runs = 200;
-    let (mut counts, mut asked, mut answered) = (Counts::default(), 0, 0);
+    let mut counts = Counts::default();
+    let mut asked = 0;
+    let mut answered = 0;
     for seed in 0..runs {
         let report = report(&plan(seed));
         let failure = report.failure.map(|failure| (failure.to_string(), failure.evidence));
@@ -161,7 +163,8 @@ impl Adversary<Raft> for Liar {
             }
             Message::Rest { commit, .. } => Message::RestReply { term, commit },
             Message::Heartbeat { round, .. } => {
-                let (priority, promise) = (Some(255), None);
+                let priority = Some(255);
+                let promise = None;
                 Message::HeartbeatReply { term, round, priority, promise }
             }
             Message::PreVote { .. } => Message::PreVoteReply { term, granted: true },

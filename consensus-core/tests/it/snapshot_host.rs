@@ -112,7 +112,8 @@ impl SnapshotHost {
             Order::Store { from, snapshot, part, bytes } => {
                 let received = self.store.receive(snapshot, part, &bytes);
                 let received = received.expect("memory does not fail");
-                let (next, whole) = (received.next, received.whole);
+                let next = received.next;
+                let whole = received.whole;
                 self.reports.push_back(Report::Stored { from, snapshot, next, whole });
             }
             Order::Prune { used } => self.prunes.push_back(used),

@@ -32,7 +32,8 @@ impl SingleReplica {
     /// Runs a step, and makes all its records durable. Returns the snapshot that is due, if there
     /// is one.
     fn step(&mut self, now: Time, input: Input<Raft>) -> Option<Cut> {
-        let (mut next, mut taken) = (Some(input), None);
+        let mut next = Some(input);
+        let mut taken = None;
         while let Some(input) = next.take() {
             let mut out = Effects::default();
             self.raft.step(now, input, &mut out);
@@ -52,7 +53,8 @@ impl SingleReplica {
     fn until_taken(&mut self, bytes: usize) -> (u64, Cut) {
         for count in 1..=1_000 {
             self.submitted += 1;
-            let (ticket, command) = (Ticket(self.submitted), Bytes::from(vec![7; bytes]));
+            let ticket = Ticket(self.submitted);
+            let command = Bytes::from(vec![7; bytes]);
             let submission = Submission { ticket, command };
             if let Some(cut) = self.step(Time::ZERO, Input::Submit(vec![submission])) {
                 return (count, cut);

@@ -72,7 +72,8 @@ pub(crate) fn message(message: &Message) -> String {
                 Some(priority) => format!(" priority={priority}"),
                 None => " unfit".into(),
             };
-            let promise = promise.map_or_else(String::new, |it| format!(" promise={it:?}"));
+            let promise =
+                promise.map_or_else(String::new, |promise| format!(" promise={promise:?}"));
             format!("HeartbeatReply@{term} round={round}{priority}{promise}")
         }
         Message::ReadIndex { id, lease, .. } => {

@@ -109,8 +109,10 @@ fn list_in_the_wrong_order_stands_beside_the_appends() {
 
 /// Draws a history that has an order, with up to eight operations at the same time.
 fn draw(rng: &mut ChaCha8Rng, length: usize) -> History {
-    let (mut state, mut running) = (Cell.initial(), Vec::<(usize, Option<Value>)>::new());
-    let (mut history, mut now) = (History::new(), 0);
+    let mut state = Cell.initial();
+    let mut running = Vec::<(usize, Option<Value>)>::new();
+    let mut history = History::new();
+    let mut now = 0;
     while history.len() < length || !running.is_empty() {
         now += 1;
         if history.len() < length && running.len() < 8 && rng.next_u32().is_multiple_of(2) {

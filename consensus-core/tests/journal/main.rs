@@ -275,7 +275,8 @@ fn begin_third(disk: &mut MemoryDisk) {
 // other payloads.
 #[test]
 fn a_batch_of_another_history_is_refused() {
-    let (written, twin) = (Written::new(ID, 2, 0), Written::new(ID, 2, 1));
+    let written = Written::new(ID, 2, 0);
+    let twin = Written::new(ID, 2, 1);
     let [_, last] = &written.files()[..] else { panic!("there are two segments") };
     let stale = twin.disk.contents(last).expect("they are alike");
     for batch in written.ends.windows(2).map(|ends| ends[0].0..ends[1].0) {

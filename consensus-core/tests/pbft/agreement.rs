@@ -24,8 +24,9 @@ use crate::{
 pub(crate) fn quorums_share_a_correct_replica() {
     for replicas in 1..=16 {
         let config = config_in(1, verifier(replicas, 1, "tests", "map"));
-        let (all, quorum, faulty) =
-            (replicas as usize, config.quorum(), (replicas as usize - 1) / 3);
+        let all = replicas as usize;
+        let quorum = config.quorum();
+        let faulty = (replicas as usize - 1) / 3;
         assert!(2 * quorum - all > faulty, "{replicas}");
         assert!(quorum <= all - faulty, "{replicas}");
     }
@@ -182,9 +183,9 @@ pub(crate) fn proposals_wait_for_the_disk() {
     replica.receive(2, Message::Request(request(2, "a")));
     replica.crash_after(|message| matches!(message, Message::PrePrepare(..)));
     replica.receive(2, Message::Request(request(2, "b")));
-    assert!(
-        replica.has_sent(|it| matches!(it, Message::PrePrepare(it, _) if it.body.sequence.0 == 2))
-    );
+    assert!(replica.has_sent(
+        |sent| matches!(sent, Message::PrePrepare(signed, _) if signed.body.sequence.0 == 2)
+    ));
 }
 
 // Goal: a digest covers the order of the requests and their signatures (PBFT-P21). No batch has the
@@ -202,7 +203,8 @@ fn digests_cover_the_whole_batch() {
 // (PBFT-P08), and nothing beyond its window.
 #[test]
 fn backups_accept_more_than_primaries_propose() {
-    let (mut leading, mut backup) = (Replica::new(1), Replica::new(2));
+    let mut leading = Replica::new(1);
+    let mut backup = Replica::new(2);
     for number in 1..=8 {
         leading.decide(batch(&number.to_string()));
     }
@@ -244,7 +246,9 @@ fn backups_compare_their_proposals() {
     let (mut second, mut third) = (Replica::new(2), Replica::new(3));
     second.propose(&batch("a"));
     second.prepare(3, third.propose(&batch("b")));
-    second.sent().into_iter().for_each(|(message, _)| third.receive(2, message));
+    for (message, _) in second.sent() {
+        third.receive(2, message);
+    }
     assert!(third.has_suspected());
     third.restart();
     assert!(third.process.state().evidence().map(Evidence::replica).eq([id(1)]));

@@ -77,7 +77,9 @@ pub(crate) fn watermark_needs_a_quorum() {
     let tells_proof = |replica: &Replica| {
         let mut replica = replica.clone();
         replica.leave_for(2);
-        replica.has_sent(|it| matches!(it, Message::ViewChange(it) if !it.body.prepared.is_empty()))
+        replica.has_sent(
+            |sent| matches!(sent, Message::ViewChange(signed) if !signed.body.prepared.is_empty()),
+        )
     };
     let lie = config(4).sign(Executed(Sequence(400)));
     replica.receive(4, Message::Watermark(Watermark { votes: vec![lie.clone(); 3] }));
@@ -120,7 +122,8 @@ pub(crate) fn checkpoint_needs_a_quorum() {
 // Goal: a replica fetches only a snapshot that a quorum has signed, and stores no wrong part of it.
 #[test]
 pub(crate) fn wrong_state_is_not_restored() {
-    let (mut source, mut replica) = (with_checkpoint(), Replica::new(2));
+    let mut source = with_checkpoint();
+    let mut replica = Replica::new(2);
     let stable = source.process.state().stable().clone();
     let unproven =
         StableCheckpoint { checkpoints: stable.checkpoints[..2].to_vec(), ..stable.clone() };
@@ -128,7 +131,7 @@ pub(crate) fn wrong_state_is_not_restored() {
     for (proof, is_valid) in [(unproven, false), (without_clients, false), (stable, true)] {
         replica.receive(3, Message::Stable(proof));
         replica.wait(TIMEOUT);
-        assert_eq!(replica.has_sent(|it| matches!(it, Message::FetchState(..))), is_valid);
+        assert_eq!(replica.has_sent(|sent| matches!(sent, Message::FetchState(..))), is_valid);
     }
     for part in 0..2 {
         source.receive(2, Message::FetchState(SNAPSHOT, part));
@@ -138,7 +141,10 @@ pub(crate) fn wrong_state_is_not_restored() {
             [(StatePart { bytes: "wrong".into(), ..right.clone() }, false), (right, true)]
         {
             replica.receive(3, Message::StatePart(sent));
-            assert_eq!(has_ordered(&replica, |it| matches!(it, Order::Store { .. })), is_right);
+            assert_eq!(
+                has_ordered(&replica, |order| matches!(order, Order::Store { .. })),
+                is_right
+            );
         }
     }
     replica.input(Input::Snapshot(Report::Stored {
@@ -175,7 +181,7 @@ fn diverged_state_is_replaced() {
     replica.decide(batch("a"));
     replica.receive(3, Message::Stable(with_checkpoint().process.state().stable().clone()));
     replica.wait(TIMEOUT);
-    assert!(replica.has_sent(|it| *it == Message::FetchState(SNAPSHOT, 0)));
+    assert!(replica.has_sent(|sent| *sent == Message::FetchState(SNAPSHOT, 0)));
     replica.input(Input::Snapshot(Report::Stored {
         from: id(3),
         snapshot: SNAPSHOT,

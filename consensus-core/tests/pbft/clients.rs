@@ -28,7 +28,8 @@ fn request_of(client: u64, number: u64, entry: Bytes) -> Request {
 // the backups alike, and starts no timer (PBFT-P14).
 #[test]
 pub(crate) fn harmful_commands_are_refused() {
-    let (session, last) = (SessionId(1), RequestId(u64::MAX));
+    let session = SessionId(1);
+    let last = RequestId(u64::MAX);
     let entries = [
         Bytes::from_static(b"no envelope"),
         keyed(vec![7]),
@@ -41,7 +42,8 @@ pub(crate) fn harmful_commands_are_refused() {
     ];
     let forged = Request { signature: request(4, "b").signature, ..request(4, "a") };
     for bad in entries.map(|entry| request_of(4, 1, entry)).into_iter().chain([forged]) {
-        let (mut leading, mut backup) = (Replica::new(1), Replica::new(2));
+        let mut leading = Replica::new(1);
+        let mut backup = Replica::new(2);
         leading.receive(4, Message::Request(bad.clone()));
         assert!(leading.effects.is_empty());
         backup.receive(4, Message::Request(bad.clone()));
@@ -186,8 +188,8 @@ pub(crate) fn reply_needs_a_correct_replica() {
     });
     let mut answers = Vec::new();
     let sent = client.poll(Time::ZERO, NOW, &mut answers).expect("it is sent").clone();
-    let (lie, old) =
-        (config(4).sign(reply_to(&sent, "wrong")), reply_to(&request(CLIENT, "b"), "wrong"));
+    let lie = config(4).sign(reply_to(&sent, "wrong"));
+    let old = reply_to(&request(CLIENT, "b"), "wrong");
     let right = |from| config(from).sign(reply_to(&sent, "right"));
     for reply in [
         lie.clone(),
@@ -210,7 +212,8 @@ pub(crate) fn reply_needs_a_correct_replica() {
 // Goal: if the replies are lost for good, the calls are given back with an unknown outcome.
 #[test]
 fn unanswered_request_is_given_up() {
-    let (mut client, mut answers) = (RemoteClient::new(signer(CLIENT), 1), Vec::new());
+    let mut client = RemoteClient::new(signer(CLIENT), 1);
+    let mut answers = Vec::new();
     client.push(Attempted {
         attempt: Attempt(8),
         request: consensus_core::client::Request::Propose(command("a")),

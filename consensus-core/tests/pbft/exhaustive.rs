@@ -79,13 +79,16 @@ fn vote_in(message: &Message) -> Option<(bool, PrePrepare)> {
 /// Returns what a replica has done, without the signers of its proofs.
 fn summary(replica: &Replica) -> Digest {
     let facts = replica.records.iter().filter_map(|(_, record)| match record {
-        Record::Accepted(it) if it.body.sequence.0 == 1 => Some((0, it.body.encoded())),
-        Record::Prepared(it) => Some((1, it.pre_prepare.body.encoded())),
-        Record::Decided(it) => Some((2, it.proposal()?.digest.encoded())),
-        Record::ViewChange(_) => Some((3, Vec::new())),
-        Record::NewView(it) => {
-            Some((4, it.body.pre_prepares.iter().flat_map(|it| it.body.encoded()).collect()))
+        Record::Accepted(accepted) if accepted.body.sequence.0 == 1 => {
+            Some((0, accepted.body.encoded()))
         }
+        Record::Prepared(prepared) => Some((1, prepared.pre_prepare.body.encoded())),
+        Record::Decided(decided) => Some((2, decided.proposal()?.digest.encoded())),
+        Record::ViewChange(_) => Some((3, Vec::new())),
+        Record::NewView(new_view) => Some((
+            4,
+            new_view.body.pre_prepares.iter().flat_map(|signed| signed.body.encoded()).collect(),
+        )),
         _ => None,
     });
     digest_of(facts.map(|(kind, bytes)| [vec![kind], bytes].concat()).collect::<BTreeSet<_>>())
@@ -144,7 +147,7 @@ impl Model {
             }
             for digest in self.digests.map(Some).into_iter().chain([None]) {
                 let pre_prepares =
-                    digest.map(|it| propose(proposal(1, 1, it))).into_iter().collect();
+                    digest.map(|digest| propose(proposal(1, 1, digest))).into_iter().collect();
                 let new_view =
                     NewView { view: View(1), view_changes: chosen.clone(), pre_prepares };
                 steps.push(vec![Message::NewView(config(self.faulty).sign(new_view))]);
@@ -164,15 +167,15 @@ impl Model {
         };
         let first: Vec<_> = messages.iter().copied().filter(of_first_view).collect();
         let mut known = self.beginnings.borrow_mut();
-        let known = known.entry(digest_of(first.iter().map(|it| it.encoded())));
+        let known = known.entry(digest_of(first.iter().map(|message| message.encoded())));
         let mut steps = known
             .or_insert_with(|| self.beginnings(&first).into_iter().map(Step::new).collect())
             .clone();
         let mut votes: BTreeMap<_, Vec<Message>> = BTreeMap::new();
         for message in messages {
             match vote_in(message) {
-                Some((kind, it)) => {
-                    votes.entry((kind, it.view, it.digest)).or_default().push(message.clone())
+                Some((kind, vote)) => {
+                    votes.entry((kind, vote.view, vote.digest)).or_default().push(message.clone())
                 }
                 None => steps.push(Step::new(vec![message.clone()])),
             }
@@ -186,12 +189,13 @@ impl Model {
     /// If two correct replicas decide differently.
     fn explore(&self) -> (usize, BTreeSet<u64>) {
         let replicas = (1..=4)
-            .filter(|it| *it != self.faulty)
-            .map(|it| Local::new(it, Replica::new(it), BTreeMap::new()));
+            .filter(|node| *node != self.faulty)
+            .map(|node| Local::new(node, Replica::new(node), BTreeMap::new()));
         let mut open = vec![replicas.collect::<Vec<_>>()];
         let timeout = [3, 4].map(|from| Message::Suspect(config(from).sign(Suspect(View(1)))));
         let always = [timeout.to_vec(), vec![Message::Request(request(1, "a"))]].map(Step::new);
-        let (mut seen, mut views) = (BTreeSet::new(), BTreeSet::new());
+        let mut seen = BTreeSet::new();
+        let mut views = BTreeSet::new();
         while let Some(group) = open.pop() {
             let records = group.iter().flat_map(|local| &local.replica.records);
             let decided: Vec<PrePrepare> = records
@@ -200,8 +204,11 @@ impl Model {
                     _ => None,
                 })
                 .collect();
-            assert!(decided.iter().all(|it| it.digest == decided[0].digest), "{decided:?}");
-            views.extend(decided.iter().map(|it| it.view.0));
+            assert!(
+                decided.iter().all(|proposal| proposal.digest == decided[0].digest),
+                "{decided:?}"
+            );
+            views.extend(decided.iter().map(|proposal| proposal.view.0));
             for step in self.steps(&group).iter().chain(&always) {
                 for (at, local) in group.iter().enumerate() {
                     let mut tried = local.next.borrow_mut();
@@ -211,7 +218,7 @@ impl Model {
                     let Some(after) = after else { continue };
                     let mut next = group.clone();
                     next[at] = Rc::clone(after);
-                    if seen.insert(next.iter().map(|it| it.summary).collect::<Vec<_>>()) {
+                    if seen.insert(next.iter().map(|local| local.summary).collect::<Vec<_>>()) {
                         open.push(next);
                     }
                 }
@@ -234,7 +241,8 @@ impl Local {
 
     /// Returns the state after the replica has received messages; `None` if it has written nothing.
     fn deliver(&self, from: u64, messages: &[Message]) -> Option<Rc<Self>> {
-        let (mut replica, mut sent) = (self.replica.clone(), Vec::new());
+        let mut replica = self.replica.clone();
+        let mut sent = Vec::new();
         for message in messages {
             replica.receive(from, message.clone());
             sent.extend(replica.sent());
@@ -250,8 +258,10 @@ impl Local {
             Message::ViewChange(change) => change.signer == id(self.number),
             other => matches!(other, Message::NewView(_)) || vote_in(other).is_some(),
         };
-        let sent =
-            sent.into_iter().filter(|(it, _)| is_modelled(it)).map(|(it, _)| (it.encoded(), it));
+        let sent = sent
+            .into_iter()
+            .filter(|(message, _)| is_modelled(message))
+            .map(|(message, _)| (message.encoded(), message));
         Some(Self::new(self.number, replica, self.sent.clone().into_iter().chain(sent).collect()))
     }
 }

@@ -85,8 +85,10 @@ pub(crate) fn config_in(number: u64, verifier: Verifier) -> Config {
     let mut byzantine = ByzantineConfig::new::<Texts>(Signer::new(key(number), verifier));
     byzantine.watermark_every = 4;
     let mut config = LogConfig::new(id(number), GroupId::named("map"), members);
-    (config.election_timeout, config.heartbeat) = (TIMEOUT, TIMEOUT / 10);
-    (config.byzantine, config.bug) = (Some(byzantine), bug::current().map(Bug::Pbft));
+    config.election_timeout = TIMEOUT;
+    config.heartbeat = TIMEOUT / 10;
+    config.byzantine = Some(byzantine);
+    config.bug = bug::current().map(Bug::Pbft);
     Config::new(&config).expect("it is valid")
 }
 

@@ -8,7 +8,8 @@ use crate::bug;
 #[test]
 fn tests_find_bugs() {
     for mutant in Mutant::ALL {
-        let (name, test) = (mutant.test(), test(*mutant));
+        let name = mutant.test();
+        let test = test(*mutant);
         assert!(bug::with(None, test).is_ok(), "{name} passes");
         assert!(bug::with(Some(*mutant), test).is_err(), "{name} does not find {mutant:?}");
     }

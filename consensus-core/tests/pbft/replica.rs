@@ -124,7 +124,8 @@ impl Replica {
 
     /// Restarts with only the records that a message of the last step has waited for.
     pub(crate) fn crash_after(&mut self, is_it: impl Fn(&Message) -> bool) {
-        let (_, after) = self.sent().into_iter().find(|(it, _)| is_it(it)).expect("it was sent");
+        let (_, after) =
+            self.sent().into_iter().find(|(message, _)| is_it(message)).expect("it was sent");
         self.records.retain(|(token, _)| Some(*token) <= after);
         self.restart();
     }

@@ -61,7 +61,7 @@ fn gaps_get_null_requests() {
     let mut replica = Replica::new(2);
     let last = proposal(0, 3, batch("a").digest());
     let new_view = begin_second_view(&mut replica, [(3, Vec::new()), (4, vec![last])]);
-    let digests: Vec<_> = new_view.pre_prepares.iter().map(|it| it.body.digest).collect();
+    let digests: Vec<_> = new_view.pre_prepares.iter().map(|signed| signed.body.digest).collect();
     assert_eq!(digests, [Batch::null(), Batch::null(), last.digest]);
 }
 
@@ -145,7 +145,7 @@ fn silent_primary_is_replaced() {
         replica
             .effects
             .iter()
-            .filter(|it| matches!(it, Effect::Send { message: Message::Request(_), .. }))
+            .filter(|effect| matches!(effect, Effect::Send { message: Message::Request(_), .. }))
             .count()
     };
     replica.input(Input::Submit(vec![Submission { ticket: Ticket(1), command: command("a") }]));
@@ -246,15 +246,20 @@ fn former_primary_begins_afresh() {
         replica.receive(from, Message::ViewChange(view_change(from, 4, Vec::new())));
     }
     let expected = proposal(4, 1, batch("a").digest());
-    assert!(replica.has_sent(|it| matches!(it, Message::PrePrepare(it, _) if it.body == expected)));
+    assert!(replica.has_sent(
+        |sent| matches!(sent, Message::PrePrepare(signed, _) if signed.body == expected)
+    ));
 }
 
 // Goal: the backups follow a primary that shuts down at once.
 #[test]
 fn primary_can_end_its_view() {
-    let (mut leading, mut backup) = (Replica::new(1), Replica::new(3));
+    let mut leading = Replica::new(1);
+    let mut backup = Replica::new(3);
     leading.input(Input::Control(Control::Resign(Ticket(1))));
-    leading.sent().into_iter().for_each(|(message, _)| backup.receive(1, message));
+    for (message, _) in leading.sent() {
+        backup.receive(1, message);
+    }
     assert_eq!(backup.view(), 1);
 }
 
@@ -279,8 +284,11 @@ fn others_follow_a_replica_that_has_left() {
         let statements = statements.as_flattened();
         for earlier in statements.iter().map(Some).chain([None]) {
             for later in statements {
-                let (mut first, mut other) = (Replica::new(2), Replica::new(3));
-                earlier.into_iter().for_each(|it| other.receive(faulty, it.clone()));
+                let mut first = Replica::new(2);
+                let mut other = Replica::new(3);
+                if let Some(message) = earlier {
+                    other.receive(faulty, message.clone());
+                }
                 first.receive(2, Message::Request(request(2, "a")));
                 first.wait(TIMEOUT);
                 first.receive(faulty, later.clone());
@@ -294,7 +302,9 @@ fn others_follow_a_replica_that_has_left() {
                     other.wait(TIMEOUT);
                     for (message, _) in other.sent() {
                         first.receive(3, message);
-                        first.sent().into_iter().for_each(|(it, _)| other.receive(2, it));
+                        for (message, _) in first.sent() {
+                            other.receive(2, message);
+                        }
                     }
                 }
                 assert_eq!(other.view(), 1, "{earlier:?}, then {later:?}");

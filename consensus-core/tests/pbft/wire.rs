@@ -26,8 +26,10 @@ fn messages() -> Vec<Message> {
     let proposal = proposal(0, 1, batch.digest());
     let stable = crate::checkpoints::with_checkpoint().process.state().stable().clone();
     let change = view_change(2, 1, vec![prepared(proposal)]);
-    let (view_changes, pre_prepares) = (vec![change.clone()], vec![propose(proposal)]);
-    let (sequence, view) = (Sequence(4), View(1));
+    let view_changes = vec![change.clone()];
+    let pre_prepares = vec![propose(proposal)];
+    let sequence = Sequence(4);
+    let view = View(1);
     vec![
         Message::Request(request(1, "a")),
         Message::PrePrepare(propose(proposal), Some(batch.clone())),

@@ -104,7 +104,8 @@ impl User {
     }
 
     pub(crate) fn learn(&self, span: &Span, owner: &Owner) {
-        let (mut shared, root) = (self.shared(), GroupId::named(root_of(&owner.name).0));
+        let mut shared = self.shared();
+        let root = GroupId::named(root_of(&owner.name).0);
         Arc::make_mut(shared.routes.get_mut(&self.node).unwrap().get_mut(&root).unwrap())
             .learn(span, owner);
     }
@@ -120,14 +121,16 @@ impl User {
             match self.send(owner.group(), ask.clone()).await {
                 Err(CallError::Moved(Outcome::NotApplied)) => {}
                 result => {
-                    return result.map(|it| read_value(&it).unwrap()).map_err(|it| it.outcome());
+                    return result
+                        .map(|reply| read_value(&reply).unwrap())
+                        .map_err(|error| error.outcome());
                 }
             }
-            let own: Option<Option<Ownership>> = self.ask(&owner, EffectQuery::Ownership).await;
-            own.iter()
-                .flatten()
-                .flat_map(|it| it.owners(&owner.name))
-                .for_each(|(span, it)| self.learn(span, &it));
+            let answer: Option<Option<Ownership>> = self.ask(&owner, EffectQuery::Ownership).await;
+            let Some(ownership) = answer.flatten() else { continue };
+            for (span, new_owner) in ownership.owners(&owner.name) {
+                self.learn(span, &new_owner);
+            }
         }
         Err(Outcome::NotApplied)
     }
@@ -139,7 +142,9 @@ impl User {
     }
 
     pub(crate) async fn run_any(mut self) {
-        let (key, other, kind) = (self.any_key(), self.any_key(), self.below(16));
+        let key = self.any_key();
+        let other = self.any_key();
+        let kind = self.below(16);
         let number = self.shared().history.begin(key, kind > 2);
         let result = match kind {
             0..=2 => self.call(key, read(query(key))).await,
@@ -177,29 +182,35 @@ impl User {
     }
 
     async fn scan(&self, root: GroupId) -> Option<()> {
-        let (known, mut found, mut next) =
-            (self.shared().history.seen.clone(), Vec::new(), Some(String::new()));
+        let known = self.shared().history.seen.clone();
+        let mut found = Vec::new();
+        let mut next = Some(String::new());
         while let Some(start) = next {
-            let (range, mut pages) =
-                (KeyRange { start, limit: 4, ..KeyRange::default() }, Vec::new());
+            let range = KeyRange { start, limit: 4, ..KeyRange::default() };
+            let mut pages = Vec::new();
             for (span, owner) in self.routes(root).owners.parts() {
                 pages.push(
                     self.ask::<KeyPage>(owner, EffectQuery::Scan(range.clone()).within(&span))
                         .await?,
                 );
             }
-            let count = pages.iter().flat_map(|it| &it.entries).count();
+            let count = pages.iter().flat_map(|page| &page.entries).count();
             assert_eq!(
-                BTreeSet::from_iter(pages.iter().flat_map(|it| &it.entries)).len(),
+                BTreeSet::from_iter(pages.iter().flat_map(|page| &page.entries)).len(),
                 count,
                 "a scan has a key twice"
             );
             let page = KeyPage::merge(pages, range.limit);
-            found.extend(page.entries.into_iter().map(|it| it.0));
+            found.extend(page.entries.into_iter().map(|(key, _)| key));
             next = page.next;
         }
-        for (key, _) in known.iter().filter(|(key, it)| **it > 0 && root_of_key(key) == root) {
-            assert_eq!(found.iter().filter(|it| it == key).count(), 1, "a scan has each key once");
+        for (key, _) in known.iter().filter(|(key, count)| **count > 0 && root_of_key(key) == root)
+        {
+            assert_eq!(
+                found.iter().filter(|found_key| found_key == key).count(),
+                1,
+                "a scan has each key once"
+            );
         }
         Some(())
     }
@@ -217,13 +228,13 @@ impl User {
                     };
                     assert_eq!(page.after, *after, "a cursor stays valid");
                     cursor.set(&span, page.upto);
-                    for it in page.items.iter().filter(|it| it.kind() == Kind::Event) {
+                    for event in page.items.iter().filter(|entry| entry.kind() == Kind::Event) {
                         self.shared()
                             .history
                             .events
-                            .entry(it.key_text().into())
+                            .entry(event.key_text().into())
                             .or_default()
-                            .push(read_value(it.value()).unwrap());
+                            .push(read_value(event.value()).unwrap());
                     }
                 }
             }

@@ -68,10 +68,13 @@ impl Model {
             transfers: 0,
             calls: 0,
         };
-        zones.into_iter().for_each(|zone| _ = model.add(zone));
-        let regions = (0..regions).map(|it| (format!("f.{it}"), RegionKeys::all())).collect();
+        for zone in zones {
+            model.add(zone);
+        }
+        let regions =
+            (0..regions).map(|number| (format!("f.{number}"), RegionKeys::all())).collect();
         model.execute(Command::AddFamily { by: id(1), family: "f".into(), regions, replicas: 3 });
-        model.bytes = model.map.regions.keys().map(|it| (*it, MIB)).collect();
+        model.bytes = model.map.regions.keys().map(|group| (*group, MIB)).collect();
         model
     }
 
@@ -93,17 +96,21 @@ impl Model {
     fn reports(&mut self) -> Reports {
         for (group, region) in &self.map.regions {
             let up = Vec::from_iter(
-                region.wanted().map(|it| it.node).filter(|it| !self.down.contains(it)),
+                region
+                    .wanted()
+                    .map(|replica| replica.node)
+                    .filter(|node| !self.down.contains(node)),
             );
             if up.len() * 2 <= region.wanted().count() {
                 self.leaders.remove(group);
-            } else if self.leaders.get(group).is_none_or(|it| !up.contains(it)) {
+            } else if self.leaders.get(group).is_none_or(|leader| !up.contains(leader)) {
                 self.leaders.insert(*group, up[0]);
             }
         }
         let mut reports = self.nodes.clone();
         for (group, leader) in &self.leaders {
-            let keys = self.map.regions.get(group).map(|it| it.keys.clone()).unwrap_or_default();
+            let keys =
+                self.map.regions.get(group).map(|region| region.keys.clone()).unwrap_or_default();
             let size = Size {
                 epoch: keys.epoch,
                 calls: self.calls / self.leaders.len() as u64,
@@ -118,38 +125,42 @@ impl Model {
         }
         reports
             .into_iter()
-            .filter(|(it, _)| !self.down.contains(it))
-            .map(|(node, it)| (node, Arc::new(it)))
+            .filter(|(node, _)| !self.down.contains(node))
+            .map(|(node, report)| (node, Arc::new(report)))
             .collect()
     }
 
     /// Ends the running moves, and runs a round. Returns whether that has planned anything.
     fn step(&mut self) -> bool {
-        let ending = self.map.regions.iter().filter(|(_, it)| {
-            it.moving.is_some_and(|it| it.to.is_none_or(|to| !self.down.contains(&to)))
+        let ending = self.map.regions.iter().filter(|(_, region)| {
+            region.moving.is_some_and(|moving| moving.to.is_none_or(|to| !self.down.contains(&to)))
         });
         for command in Vec::from_iter(ending.map(|(group, region)| {
-            let (voters, removed) =
-                region.replicas.iter().partition(|it| region.wanted().any(|wanted| wanted == **it));
+            let (voters, removed) = region
+                .replicas
+                .iter()
+                .partition(|replica| region.wanted().any(|wanted| wanted == **replica));
             Command::Committed { group: *group, voters, removed }
         })) {
             self.execute(command);
         }
-        for plan in Vec::from_iter(self.map.regions.values().filter_map(|it| it.hand_over.clone()))
+        for plan in
+            Vec::from_iter(self.map.regions.values().filter_map(|region| region.hand_over.clone()))
         {
             self.execute(Command::Ended(plan.source, plan.id, Ok(())));
         }
         self.now = self.now + Duration::from_secs(1);
-        let (reports, mut copies) = (self.reports(), BTreeMap::<NodeId, usize>::new());
+        let reports = self.reports();
+        let mut copies = BTreeMap::<NodeId, usize>::new();
         let actions = self.driver.plan(self.now, &self.map, &self.members(), &reports);
         for action in actions.clone() {
             if let Action::Send(Command::Move(group, _, change)) = action {
                 self.moves.push((group, change));
-                change
-                    .to
-                    .into_iter()
-                    .flat_map(|to| [to, self.leaders[&group]])
-                    .for_each(|it| *copies.entry(it).or_default() += 1);
+                if let Some(to) = change.to {
+                    for node in [to, self.leaders[&group]] {
+                        *copies.entry(node).or_default() += 1;
+                    }
+                }
             }
             match action {
                 Action::Send(command) => self.execute(command),
@@ -159,7 +170,10 @@ impl Model {
                 }
             }
         }
-        assert!(copies.values().all(|it| *it <= LIMITS.copies_max), "a node has too many copies");
+        assert!(
+            copies.values().all(|count| *count <= LIMITS.copies_max),
+            "a node has too many copies"
+        );
         !actions.is_empty()
     }
 
@@ -172,24 +186,25 @@ impl Model {
         self.map
             .regions
             .iter()
-            .filter(|(_, it)| it.replica_on(node).is_some())
-            .map(|(it, _)| self.bytes[it])
+            .filter(|(_, region)| region.replica_on(node).is_some())
+            .map(|(group, _)| self.bytes[group])
             .sum()
     }
 
     fn leaders_on(&self, node: NodeId) -> usize {
-        self.leaders.values().filter(|it| **it == node).count()
+        self.leaders.values().filter(|leader| **leader == node).count()
     }
 
     fn fewest_zones(&self) -> usize {
-        let zones = self.map.regions.values().map(|it| {
-            BTreeSet::from_iter(it.wanted().map(|it| &self.map.nodes[&it.node].zone)).len()
+        let zones = self.map.regions.values().map(|region| {
+            BTreeSet::from_iter(region.wanted().map(|replica| &self.map.nodes[&replica.node].zone))
+                .len()
         });
         zones.min().unwrap()
     }
 
     fn assert_even(&self) {
-        let up = Vec::from_iter(self.nodes.keys().filter(|it| !self.down.contains(it)));
+        let up = Vec::from_iter(self.nodes.keys().filter(|node| !self.down.contains(node)));
         for node in &up {
             assert!(
                 self.bytes_on(**node) * up.len() as u64 * 4
@@ -207,15 +222,17 @@ impl Model {
 #[test]
 fn fifty_nodes_share_ten_thousand_regions() {
     // Goal: a new node gets little more than its share, and a dead one is made up for.
-    let (mut model, mut random) =
-        (Model::new((1..50).map(|it| it % 5), 10_000, None), Random::new(1, 0));
-    model.bytes.values_mut().for_each(|it| *it = 8 * MIB + random.below(24 * MIB));
+    let mut model = Model::new((1..50).map(|number| number % 5), 10_000, None);
+    let mut random = Random::new(1, 0);
+    for bytes in model.bytes.values_mut() {
+        *bytes = 8 * MIB + random.below(24 * MIB);
+    }
     model.settle();
     model.moves.clear();
     model.add(0);
     model.settle();
     model.assert_even();
-    let moved: u64 = model.moves.iter().map(|(it, _)| model.bytes[it]).sum();
+    let moved: u64 = model.moves.iter().map(|(group, _)| model.bytes[group]).sum();
     let share = model.bytes.values().sum::<u64>() * 3 / 50;
     assert!((share * 9 / 10..=share * 12 / 10).contains(&moved), "{moved} for {share}");
     model.down.insert(id(7));
@@ -229,7 +246,9 @@ fn three_nodes_grow_to_nine() {
     // Goal: bytes and leaders become even, with and without zones. No new node is flooded.
     for zones in [3, 9] {
         let mut model = Model::new(0..3, 64, None);
-        (3..9).for_each(|it| _ = model.add(it % zones));
+        for number in 3..9 {
+            model.add(number % zones);
+        }
         model.settle();
         model.assert_even();
         assert!(model.moves.len() <= 128 * 12 / 10);
@@ -245,9 +264,13 @@ fn the_driver_comes_to_rest() {
             let mut random = Random::new(seed, 0);
             let mut model =
                 Model::new((0..3).map(|_| random.below(4)), 1 + seed as usize % 20, bug);
-            model.bytes.values_mut().for_each(|it| *it = random.below(seed * MIB));
+            for bytes in model.bytes.values_mut() {
+                *bytes = random.below(seed * MIB);
+            }
             *model.bytes.values_mut().next().unwrap() += 2 * MIB;
-            (0..=seed % 5).for_each(|_| _ = model.add(random.below(4)));
+            for _ in 0..=seed % 5 {
+                model.add(random.below(4));
+            }
             model.settle();
         }
     });
@@ -263,7 +286,7 @@ fn balancing_keeps_the_zones() {
             model.step();
             assert_eq!(model.fewest_zones(), 3);
         }
-        assert!(new.iter().all(|it| model.bytes_on(*it) >= 9 * MIB));
+        assert!(new.iter().all(|node| model.bytes_on(*node) >= 9 * MIB));
     });
 }
 
@@ -286,7 +309,8 @@ fn an_outdated_plan_is_ignored() {
     // Goal: two drivers each remove the fourth replica, and choose different ones. Three stay.
     pins(Mutant::OldPlanAccepted, |bug| {
         let mut model = Model::new(0..3, 1, bug);
-        let (group, to) = (GroupId::named("f.0"), Some(model.add(3)));
+        let group = GroupId::named("f.0");
+        let to = Some(model.add(3));
         model.execute(Command::Pause(true));
         for (generation, from, to) in
             [(1, None, to), (3, Some(id(1)), None), (3, Some(id(2)), None)]
@@ -309,7 +333,7 @@ fn a_drain_goes_first_and_ends_although_zones_suffer() {
     model.execute(Command::Drain(id(1), true));
     model.add(2);
     model.settle();
-    assert!(model.moves[..40].iter().all(|(_, it)| it.reason == Reason::Drain));
+    assert!(model.moves[..40].iter().all(|(_, moving)| moving.reason == Reason::Drain));
     assert_eq!((model.bytes_on(id(1)), model.fewest_zones()), (0, 2));
     model.execute(Command::Drain(id(1), false));
     model.settle();
@@ -323,7 +347,9 @@ fn a_rolling_update_moves_nothing() {
     model.nodes.get_mut(&id(1)).unwrap().release = 1;
     for node in [2, 3, 4].map(id) {
         model.down.insert(node);
-        (0..15).for_each(|_| _ = model.step());
+        for _ in 0..15 {
+            model.step();
+        }
         model.down.clear();
         model.nodes.get_mut(&node).unwrap().release = 1;
         model.settle();
@@ -335,12 +361,18 @@ fn a_rolling_update_moves_nothing() {
 fn copies_keep_to_their_rate() {
     // Goal: regions of 128 MiB reach a node once in four seconds. A move to a lost node is undone.
     let mut model = Model::new(0..3, 40, None);
-    model.bytes.values_mut().for_each(|it| *it = 128 * MIB);
+    for bytes in model.bytes.values_mut() {
+        *bytes = 128 * MIB;
+    }
     let new = model.add(3);
-    (0..39).for_each(|_| _ = model.step());
+    for _ in 0..39 {
+        model.step();
+    }
     assert_eq!(model.moves.len(), 10);
     model.down.insert(new);
-    (0..13).for_each(|_| _ = model.step());
+    for _ in 0..13 {
+        model.step();
+    }
     assert_eq!(model.bytes_on(new), 9 * 128 * MIB);
 }
 
@@ -348,10 +380,10 @@ fn copies_keep_to_their_rate() {
 fn other_groups_get_even_leaders_unless_they_have_priorities() {
     // Goal: one of five nodes leads 15 groups that are no regions.
     let mut model = Model::new(0..5, 0, None);
-    model.leaders = (0..15).map(|it| (GroupId(it), id(1))).collect();
+    model.leaders = (0..15).map(|group| (GroupId(group), id(1))).collect();
     model.nodes.get_mut(&id(2)).unwrap().prioritized = vec![GroupId(14)];
     model.settle();
-    assert_eq!([1, 2, 3, 4, 5].map(|it| model.leaders_on(id(it))), [3; 5]);
+    assert_eq!([1, 2, 3, 4, 5].map(|node| model.leaders_on(id(node))), [3; 5]);
     assert_eq!(model.leaders[&GroupId(14)], id(1));
 }
 
@@ -360,7 +392,9 @@ fn a_node_without_the_family_is_made_up_for() {
     // Goal: a node runs a program that lacks the family. After `dead_after` it has no replicas.
     let mut model = Model::new(0..5, 20, None);
     model.nodes.get_mut(&id(1)).unwrap().families = Default::default();
-    (0..15).for_each(|_| _ = model.step());
+    for _ in 0..15 {
+        model.step();
+    }
     assert!(model.moves.is_empty());
     model.settle();
     assert_eq!(model.bytes_on(id(1)), 0);
@@ -381,7 +415,9 @@ fn a_busy_region_splits_and_merges_only_when_it_stays_quiet() {
             (0, 200, 2),
         ] {
             model.calls = calls;
-            (0..seconds).for_each(|_| _ = model.step());
+            for _ in 0..seconds {
+                model.step();
+            }
             assert_eq!(model.map.last_id, hand_overs);
         }
         assert_eq!((model.map.regions.len(), model.map.deleted.len()), (1, 1));

@@ -59,18 +59,18 @@ impl Pair {
             process,
             reply: Progress::Done,
         };
-        (0..2).for_each(|group| drop(pair.commit(group, Body::Open)));
-        for it in [raise(1), command("a", Add(0)), command("c", Add(0))] {
-            pair.apply(0, it).unwrap();
+        for group in 0..2 {
+            _ = pair.commit(group, Body::Open);
+        }
+        for entry in [raise(1), command("a", Add(0)), command("c", Add(0))] {
+            pair.apply(0, entry).unwrap();
         }
         pair
     }
 
     fn commit(&mut self, group: usize, body: Body) -> Reply {
-        let (index, command) = (
-            self.groups.get(NAMES[group]).applied().next(),
-            Some(Envelope { at: WallTime(self.clocks[group]), body }.encoded().into()),
-        );
+        let index = self.groups.get(NAMES[group]).applied().next();
+        let command = Some(Envelope { at: WallTime(self.clocks[group]), body }.encoded().into());
         self.groups.apply(NAMES[group], &Decided { index, command, ticket: None }).unwrap()
     }
 
@@ -104,7 +104,10 @@ impl Pair {
 
     fn deliver(&mut self, to: GroupId, step: &Step) -> Progress {
         let reply = self.apply(usize::from(to != GroupId::named(NAMES[0])), step.to_request());
-        reply.map_or_else(|it| Progress::Failed(it.to_string()), |it| read_value(&it).unwrap())
+        match reply {
+            Ok(bytes) => read_value(&bytes).unwrap(),
+            Err(error) => Progress::Failed(error.to_string()),
+        }
     }
 
     /// Runs the process until it has sent a certain step, waits, or ends.
@@ -127,8 +130,8 @@ impl Pair {
 
     /// Restarts a group from its snapshot. The source gets a new process.
     fn crash(&mut self, group: usize) {
-        let (mut bytes, mut replica) =
-            (Vec::new(), with_bug(STATE.replica(GroupId::named(NAMES[group])), self.groups.bug));
+        let mut bytes = Vec::new();
+        let mut replica = with_bug(STATE.replica(GroupId::named(NAMES[group])), self.groups.bug);
         self.groups.get(NAMES[group]).save(&mut bytes).unwrap();
         replica.load(&mut &bytes[..]).unwrap();
         *self.groups.get(NAMES[group]) = replica;
@@ -140,11 +143,10 @@ impl Pair {
     /// Returns the length of `c` in each group that serves it.
     fn lengths(&mut self) -> [Option<usize>; 2] {
         [0, 1].map(|at| {
-            let it = self.groups.get(NAMES[at]);
-            it.query(&query("c"))
-                .ok()
-                .filter(|_| at == 0 || it.ownership().is_some())
-                .map(|it| read_value(&it).unwrap())
+            let replica = self.groups.get(NAMES[at]);
+            let reply = replica.query(&query("c")).ok()?;
+            let is_serving = at == 0 || replica.ownership().is_some();
+            is_serving.then(|| read_value(&reply).unwrap())
         })
     }
 }
@@ -163,24 +165,31 @@ struct Search {
 impl Search {
     /// Returns the number of runs from here.
     fn visit(mut self) -> usize {
-        let (mut runs, lengths, source) = (0, self.pair.lengths(), self.pair.source());
-        assert!(lengths.iter().flatten().all(|it| *it == self.length), "a read is stale");
+        let mut runs = 0;
+        let lengths = self.pair.lengths();
+        let source = self.pair.source();
+        assert!(lengths.iter().flatten().all(|length| *length == self.length), "a read is stale");
         if self.may_crash[source] {
-            runs += self.branch(|it| {
-                it.may_crash[source] = false;
-                it.pair.crash(source);
+            runs += self.branch(|branch| {
+                branch.may_crash[source] = false;
+                branch.pair.crash(source);
             });
         }
-        if let Some(owner) = lengths.iter().position(Option::is_some).filter(|_| self.may_write) {
-            runs += self.branch(|it| {
-                it.may_write = false;
-                it.length += usize::from(it.pair.apply(owner, command("c", Add(1))).is_ok());
+        if let Some(owner) = lengths.iter().position(Option::is_some)
+            && self.may_write
+        {
+            runs += self.branch(|branch| {
+                branch.may_write = false;
+                let reply = branch.pair.apply(owner, command("c", Add(1)));
+                if reply.is_ok() {
+                    branch.length += 1;
+                }
             });
         }
         if let Some((to, step)) = &self.late {
-            runs += self.branch(|it| {
-                it.late = None;
-                it.pair.deliver(*to, step);
+            runs += self.branch(|branch| {
+                branch.late = None;
+                branch.pair.deliver(*to, step);
             });
         }
         let (to, step) = match self.pair.next() {
@@ -211,13 +220,16 @@ impl Search {
             [(false, false), (true, false), (true, true)].into_iter().filter(|_| self.may_fail);
         let runs: usize = faults
             .map(|(arrives, is_answered)| {
-                self.branch(|it| {
-                    (it.may_fail, it.late) =
-                        (false, (arrives == is_answered).then(|| (to, step.clone())));
-                    it.pair.reply = arrives
-                        .then(|| it.pair.deliver(to, step))
-                        .filter(|_| is_answered)
-                        .unwrap_or(Progress::Failed(String::new()));
+                self.branch(|branch| {
+                    branch.may_fail = false;
+                    branch.late = (arrives == is_answered).then(|| (to, step.clone()));
+                    branch.pair.reply = Progress::Failed(String::new());
+                    if arrives {
+                        let reply = branch.pair.deliver(to, step);
+                        if is_answered {
+                            branch.pair.reply = reply;
+                        }
+                    }
                 })
             })
             .sum();
@@ -236,7 +248,8 @@ impl Search {
 fn every_order_of_a_hand_over_is_safe() {
     // Goal: in a split and in a merge, the invariants hold and the key ends up with one owner.
     let search = |bug| {
-        let (split, mut merge) = (Pair::new(bug), Pair::new(bug));
+        let split = Pair::new(bug);
+        let mut merge = Pair::new(bug);
         merge.finish();
         [split, merge].map(|pair| {
             Search {
@@ -251,7 +264,7 @@ fn every_order_of_a_hand_over_is_safe() {
         })
     };
     assert!(search(None).iter().all(|runs| *runs > 10_000));
-    for bug in Mutant::ALL.iter().filter(|it| it.test() == "every_order_of_a_hand_over_is_safe") {
+    for bug in Mutant::ALL.iter().filter(|bug| bug.test() == "every_order_of_a_hand_over_is_safe") {
         assert!(std::panic::catch_unwind(|| search(Some(*bug))).is_err(), "{bug:?} is not found");
     }
 }
@@ -306,8 +319,9 @@ fn regions_with_different_times_stay_apart() {
 fn an_emptied_group_keeps_its_decisions() {
     // Goal: the driver must not delete it while a participant may still ask.
     pins(Mutant::FinishedTooEarly, |bug| {
-        let (mut pair, id, participants) =
-            (Pair::new(bug), TransactionId(1), vec![Participant::Group(GroupId(7))]);
+        let mut pair = Pair::new(bug);
+        let id = TransactionId(1);
+        let participants = vec![Participant::Group(GroupId(7))];
         pair.finish();
         pair.transact(
             1,
@@ -333,18 +347,21 @@ fn versions_stay_equal() {
     // Goal: a raise has no effect during a hand-over, and groups of different versions do not merge.
     pins(Mutant::RaisedDuringCopy, |bug| {
         let mut pair = Pair::new(bug);
-        pair.run_to(|it| *it == Action::Freeze);
+        pair.run_to(|action| *action == Action::Freeze);
         pair.apply(0, raise(2)).unwrap();
         pair.finish();
         pair.apply(0, raise(2)).unwrap();
-        assert!(matches!(pair.run_to(|_| false), Next::Ended(Err(it)) if it.contains("versions")));
+        assert!(
+            matches!(pair.run_to(|_| false), Next::Ended(Err(reason)) if reason.contains("versions"))
+        );
     });
 }
 
 #[test]
 fn a_lock_that_stays_aborts_the_split() {
     // Goal: commands wait for `freeze_max` at most, and a restart does not end the freeze.
-    let (mut pair, calls) = (Pair::new(None), vec![Call::Command(command("d", Add(1)))]);
+    let mut pair = Pair::new(None);
+    let calls = vec![Call::Command(command("d", Add(1)))];
     pair.transact(
         0,
         TransactionCommand::Prepare {
@@ -360,14 +377,18 @@ fn a_lock_that_stays_aborts_the_split() {
     restarted.crash(0);
     assert_eq!(restarted.apply(0, command("c", Add(1))), Err(Rejection::Locked));
     pair.now = pair.now + Duration::from_secs(1);
-    assert!(matches!(pair.run_to(|_| false), Next::Ended(Err(it)) if it.contains("freeze_max")));
+    assert!(
+        matches!(pair.run_to(|_| false), Next::Ended(Err(reason)) if reason.contains("freeze_max"))
+    );
     pair.apply(0, command("c", Add(1))).unwrap();
 }
 
 #[test]
 fn disks_of_any_two_moments_have_a_key_once_or_report_its_loss() {
     // Goal: `recover` gets the two groups from all moments of a split and a merge.
-    let (mut pair, mut moments, mut losses) = (Pair::new(None), Vec::new(), 0);
+    let mut pair = Pair::new(None);
+    let mut moments = Vec::new();
+    let mut losses = 0;
     for _ in 0..2 {
         while let Next::Send(..) = pair.run_to(|_| true) {
             moments.push(pair.groups.clone());
@@ -377,11 +398,16 @@ fn disks_of_any_two_moments_have_a_key_once_or_report_its_loss() {
     for (a, b) in moments.iter().flat_map(|a| moments.iter().map(move |b| (a, b))) {
         let mut copies = [a.replicas[NAMES[0]].copy(), b.replicas[NAMES[1]].copy()];
         let (settled, gaps) =
-            settle(Layout::Range, &copies.each_ref().map(|it| it.ownership().cloned()));
-        copies.iter_mut().zip(&settled).for_each(|(copy, it)| copy.settle(it));
-        assert_eq!(copies.iter().filter(|it| it.query(&query("c")).is_ok()).count(), 1);
-        assert_eq!(copies.iter().filter(|it| states(it).contains_key("c")).count() + gaps.len(), 1);
-        assert!(copies.iter().all(|it| it.ownership().unwrap().phase == Phase::Idle));
+            settle(Layout::Range, &copies.each_ref().map(|copy| copy.ownership().cloned()));
+        for (copy, ownership) in copies.iter_mut().zip(&settled) {
+            copy.settle(ownership);
+        }
+        assert_eq!(copies.iter().filter(|copy| copy.query(&query("c")).is_ok()).count(), 1);
+        assert_eq!(
+            copies.iter().filter(|copy| states(copy).contains_key("c")).count() + gaps.len(),
+            1
+        );
+        assert!(copies.iter().all(|copy| copy.ownership().unwrap().phase == Phase::Idle));
         assert!(gaps.is_empty() || !std::ptr::eq(a, b), "copies of one moment are whole");
         losses += gaps.len();
     }

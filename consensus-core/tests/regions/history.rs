@@ -57,13 +57,16 @@ impl History {
             Vec::from_iter(
                 (1..)
                     .zip(&lists[self.calls[number].key].numbers)
-                    .filter(|(_, it)| **it == number)
-                    .map(|(it, _)| it),
+                    .filter(|(_, added)| **added == number)
+                    .map(|(place, _)| place),
             )
         };
-        for (number, call) in self.calls.iter().enumerate().filter(|(_, it)| it.is_command) {
+        for (number, call) in self.calls.iter().enumerate().filter(|(_, call)| call.is_command) {
             let places = places(number);
-            assert!(places.iter().all(|it| *it > call.seen), "a command precedes an earlier call");
+            assert!(
+                places.iter().all(|place| *place > call.seen),
+                "a command precedes an earlier call"
+            );
             match call.result {
                 Ok(place) => assert_eq!(places, [place], "an answered command is applied once"),
                 Err(Outcome::Applied) => {
@@ -81,8 +84,11 @@ impl History {
         for key in KEYS {
             assert_eq!(self.events[key], lists[key].numbers, "the subscriber has each event once");
             for sender in lists.values() {
-                let sent = sender.sent.iter().filter(|it| self.calls[**it].key == key);
-                assert!(sent.map(|it| places(*it)).is_sorted(), "messages overtake each other");
+                let sent = sender.sent.iter().filter(|number| self.calls[**number].key == key);
+                assert!(
+                    sent.map(|number| places(*number)).is_sorted(),
+                    "messages overtake each other"
+                );
             }
         }
     }

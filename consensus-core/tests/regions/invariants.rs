@@ -28,7 +28,11 @@ pub(crate) struct Groups {
 impl Clone for Groups {
     fn clone(&self) -> Self {
         Self {
-            replicas: self.replicas.iter().map(|(name, it)| (name.clone(), it.copy())).collect(),
+            replicas: self
+                .replicas
+                .iter()
+                .map(|(name, replica)| (name.clone(), replica.copy()))
+                .collect(),
             decided: self.decided.clone(),
             ..*self
         }
@@ -53,16 +57,17 @@ impl Groups {
             .into_iter()
             .filter(|(key, _)| self.layout.is_in(key.as_bytes(), span));
         let timers =
-            replica.effects().timers().iter().filter(|it| self.layout.is_in(it.key(), span));
+            replica.effects().timers().iter().filter(|timer| self.layout.is_in(timer.key(), span));
         (lists.collect(), timers.cloned().collect(), replica.versions())
     }
 
     pub(crate) fn apply(&mut self, name: &str, entry: &Decided) -> Option<Reply> {
         let replica = self.get(name);
-        let (before, reply, after) =
-            (replica.ownership().cloned(), replica.apply(entry), replica.ownership().cloned());
+        let before = replica.ownership().cloned();
+        let reply = replica.apply(entry);
+        let after = replica.ownership().cloned();
         assert!(
-            states(replica).values().all(|it| !it.has_gone_back),
+            states(replica).values().all(|list| !list.has_gone_back),
             "an index or a time decreases"
         );
         if let Some((before, after)) = before.zip(after).filter(|(a, b)| a != b) {
@@ -76,7 +81,7 @@ impl Groups {
         match (&before.phase, &after.phase) {
             (_, Phase::Released(_)) => {
                 let span = &after.given.as_ref().unwrap().span;
-                for key in KEYS.iter().filter(|it| self.layout.is_in(it.as_bytes(), span)) {
+                for key in KEYS.iter().filter(|key| self.layout.is_in(key.as_bytes(), span)) {
                     assert!(
                         self.replicas[name]
                             .lock_holder(&Parts::of_key(Some(Key::new(key))))
@@ -106,7 +111,7 @@ impl Groups {
             self.replicas
                 .iter()
                 .filter(|(name, _)| root_of(name).0 == root)
-                .map(|(_, it)| it.ownership().cloned()),
+                .map(|(_, replica)| replica.ownership().cloned()),
         );
         let mut is_owned = SpanMap::new(false);
         for own in all.iter().flatten() {
@@ -117,20 +122,23 @@ impl Groups {
                 _ => None,
             };
             for span in own.span.iter().chain(staged) {
-                assert!(is_owned.within(span).all(|(_, it)| !it), "two groups have a position");
+                assert!(
+                    is_owned.within(span).all(|(_, is_taken)| !is_taken),
+                    "two groups have a position"
+                );
                 is_owned.set(span, true);
             }
         }
         assert_eq!(is_owned.only(), Some(&true), "each position is owned, or staged and released");
         let (_, gaps) =
-            self.bug.map_or_else(|| settle(self.layout, &all), |it| it.settle(self.layout, &all));
+            self.bug.map_or_else(|| settle(self.layout, &all), |bug| bug.settle(self.layout, &all));
         assert_eq!(gaps, [], "a backup has each position");
     }
 
     /// Returns the states of all groups, while no hand-over runs.
     pub(crate) fn lists(&self) -> BTreeMap<String, List> {
         let mut all = BTreeMap::new();
-        for (key, list) in self.replicas.values().flat_map(|it| states(it).clone()) {
+        for (key, list) in self.replicas.values().flat_map(|replica| states(replica).clone()) {
             assert!(all.insert(key, list).is_none(), "two groups keep a key");
         }
         all

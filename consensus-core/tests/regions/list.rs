@@ -70,21 +70,22 @@ impl StateMachine for List {
     fn apply(&mut self, cx: &mut Cx, Command::Run { change }: Command) -> usize {
         self.has_gone_back |= cx.index() < self.index || cx.time() < self.time;
         let is_new = self.index == 0;
-        (self.index, self.time) = (cx.index(), cx.time());
-        let add = |it| Command::Run { change: Change::Add(it) };
+        self.index = cx.index();
+        self.time = cx.time();
+        let add = |number| Command::Run { change: Change::Add(number) };
         cx.typed(|cx: &mut Cx<Self>| match change {
-            Change::Add(it) => {
-                self.numbers.push(it);
-                cx.emit(it);
+            Change::Add(number) => {
+                self.numbers.push(number);
+                cx.emit(number);
             }
-            Change::AddLater(it) => cx.schedule(
-                it.to_string(),
-                cx.time() + Duration::from_millis(it as u64 * 97 % 2_000),
-                add(it),
+            Change::AddLater(number) => cx.schedule(
+                number.to_string(),
+                cx.time() + Duration::from_millis(number as u64 * 97 % 2_000),
+                add(number),
             ),
-            Change::Send(to, it) => {
-                self.sent.push(it);
-                cx.send(Target::<Self>::named("f").at(to), add(it));
+            Change::Send(to, number) => {
+                self.sent.push(number);
+                cx.send(Target::<Self>::named("f").at(to), add(number));
             }
             Change::Toggle if is_new => {}
             Change::Toggle => cx.delete(),
@@ -122,6 +123,8 @@ pub(crate) fn states(replica: &AnyReplica) -> &BTreeMap<String, List> {
 }
 
 pub(crate) fn with_bug(mut replica: Box<AnyReplica>, bug: Option<Mutant>) -> Box<AnyReplica> {
-    bug.into_iter().for_each(|it| replica.set_range_bug(it));
+    if let Some(bug) = bug {
+        replica.set_range_bug(bug);
+    }
     replica
 }

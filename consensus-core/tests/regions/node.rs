@@ -57,7 +57,10 @@ impl NodeView for View<'_> {
     }
 
     fn peer_clocks(&self) -> Vec<(NodeId, ClockReading, Time)> {
-        self.membership().members().map(|it| (it, self.clocks(self.now), self.now)).collect()
+        self.membership()
+            .members()
+            .map(|member| (member, self.clocks(self.now), self.now))
+            .collect()
     }
 
     fn membership(&self) -> Membership {
@@ -87,7 +90,7 @@ impl NodeView for View<'_> {
 
 impl<P: LogProtocol> Hosted<P> {
     pub(crate) fn status(&self) -> Option<(ReplicaId, Status)> {
-        self.roles.as_ref().map(|it| (it.id, it.process.status()))
+        self.roles.as_ref().map(|roles| (roles.id, roles.process.status()))
     }
 
     /// Passes an input to the server, and lets it work.
@@ -101,13 +104,14 @@ impl<P: LogProtocol> Hosted<P> {
             let own = self
                 .roles
                 .as_ref()
-                .map(|it| it.process.status().membership)
-                .filter(|it| !it.is_empty());
+                .map(|roles| roles.process.status().membership)
+                .filter(|membership| !membership.is_empty());
             ReplicaId::nodes_of(&own.unwrap_or_else(|| {
-                self.led.iter().flat_map(|it| it.voters.clone()).collect::<Members>().into()
+                self.led.iter().flat_map(|led| led.voters.clone()).collect::<Members>().into()
             }))
         };
-        let (view, mut out) = (View { now, members: &members, routes }, Vec::new());
+        let view = View { now, members: &members, routes };
+        let mut out = Vec::new();
         let now = server::Now { time: now, node: &view };
         self.server.step(now, input, &mut out);
         // A snapshot is taken before the next entry is applied.
@@ -130,9 +134,13 @@ impl<P: LogProtocol> Roles<P> {
         seed: u64,
     ) -> Self {
         let mut config = LogConfig::new(id.member(), group, first);
-        (config.election_timeout, config.heartbeat) = (TIMEOUT, TIMEOUT / 3);
-        (config.seed, config.reads_from, config.rests) = (seed, seed >> 2, false);
-        (config.snapshot_entries, config.tail_entries) = (10 + seed % 100, seed % 7);
+        config.election_timeout = TIMEOUT;
+        config.heartbeat = TIMEOUT / 3;
+        config.seed = seed;
+        config.reads_from = seed >> 2;
+        config.rests = false;
+        config.snapshot_entries = 10 + seed % 100;
+        config.tail_entries = seed % 7;
         let process = P::recover(P::configure(&config).unwrap(), now, records).unwrap();
         Self { id, process, orders: Vec::new(), unsynced: Vec::new(), held: Vec::new() }
     }
@@ -144,7 +152,8 @@ impl<P: LogProtocol> Roles<P> {
         input: Input<P>,
         sent: &mut Vec<(ReplicaId, P::Message)>,
     ) -> Vec<ProtocolOutput> {
-        let (mut effects, mut outputs) = (Effects::default(), Vec::new());
+        let mut effects = Effects::default();
+        let mut outputs = Vec::new();
         self.process.step(now, input, &mut effects);
         for effect in effects.drain() {
             match effect {
@@ -164,13 +173,13 @@ impl<P: LogProtocol> Roles<P> {
                 }
                 Effect::Done { ticket } => outputs.push(ProtocolOutput::Done { ticket }),
                 Effect::Route { leader } => outputs.push(ProtocolOutput::Route {
-                    leader: leader.map(|it| ReplicaId::from(it).node),
+                    leader: leader.map(|member| ReplicaId::from(member).node),
                 }),
                 Effect::Snapshot(Order::Take(cut)) => {
                     outputs.push(ProtocolOutput::TakeSnapshot(cut))
                 }
-                Effect::Snapshot(Order::Restore(it)) => {
-                    outputs.push(ProtocolOutput::RestoreSnapshot(it))
+                Effect::Snapshot(Order::Restore(snapshot)) => {
+                    outputs.push(ProtocolOutput::RestoreSnapshot(snapshot))
                 }
                 Effect::Snapshot(order) => self.orders.push(order),
                 Effect::Compact { .. } => {}

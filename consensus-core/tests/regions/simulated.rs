@@ -10,14 +10,15 @@ fn run<P: LogProtocol>() {
     #[expect(clippy::disallowed_methods, reason = "it chooses the seeds")]
     let seeds = std::env::var("REGION_SEEDS").unwrap_or_else(|_| "0..60".into());
     let (first, end) = seeds.split_once("..").unwrap();
-    let (seeds, mut deleted, mut answered) =
-        (first.parse::<u64>().unwrap()..end.parse().unwrap(), 0, 0);
+    let seeds = first.parse::<u64>().unwrap()..end.parse().unwrap();
+    let mut deleted = 0;
+    let mut answered = 0;
     let mut released = 0;
     for seed in seeds.clone() {
         let world = catch_unwind(|| World::<P>::run(seed, None, None))
             .unwrap_or_else(|_| panic!("seed {seed} fails"));
-        (deleted, answered) =
-            (deleted + world.deleted.len(), answered + world.shared.borrow().history.answered);
+        deleted += world.deleted.len();
+        answered += world.shared.borrow().history.answered;
         released += world.groups.decided.values().flatten().count();
     }
     assert!(
@@ -43,15 +44,16 @@ fn regions_move_under_multi_paxos() {
 #[test]
 fn known_bugs_are_found() {
     // Goal: some seed fails with each bug.
-    for bug in Mutant::ALL.iter().filter(|it| it.test() == "known_bugs_are_found") {
+    for bug in Mutant::ALL.iter().filter(|bug| bug.test() == "known_bugs_are_found") {
         assert!(
             (0..300)
                 .any(|seed| catch_unwind(|| World::<Raft>::run(seed, Some(*bug), None)).is_err()),
             "{bug:?} is not found"
         );
     }
-    for bug in
-        consensus_core::ranges::Mutant::ALL.iter().filter(|it| it.test() == "known_bugs_are_found")
+    for bug in consensus_core::ranges::Mutant::ALL
+        .iter()
+        .filter(|bug| bug.test() == "known_bugs_are_found")
     {
         assert!(
             (0..300)

@@ -37,8 +37,8 @@ impl Snapshots {
     }
 
     pub(crate) fn load(&mut self, is_wanted: impl Fn(&Manifest) -> bool) -> Box<AnyReplica> {
-        let (manifest, mut replica) =
-            (self.1.manifests().find(|it| is_wanted(it)).unwrap().clone(), STATE.replica(self.0));
+        let manifest = self.1.manifests().find(|manifest| is_wanted(manifest)).unwrap().clone();
+        let mut replica = STATE.replica(self.0);
         self.with_disk(|disk| Reader::new(disk, manifest).load(&mut replica)).unwrap();
         replica
     }

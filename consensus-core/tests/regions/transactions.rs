@@ -34,12 +34,12 @@ impl User {
         }
         let reply =
             self.send(group, Ask::Command(GroupCommand::Transaction(entry).encoded().into())).await;
-        reply.map(|it| Answer::decode_all(it).unwrap()).map_err(|it| it.outcome())
+        reply.map(|bytes| Answer::decode_all(bytes).unwrap()).map_err(|error| error.outcome())
     }
 
     /// Adds a number to each of two keys. With an idempotency key, it is sent three times.
     pub(crate) async fn transact(mut self, keys: [&'static str; 2]) {
-        let numbers = keys.map(|it| self.shared().history.begin(it, true));
+        let numbers = keys.map(|key| self.shared().history.begin(key, true));
         self.shared().history.transactions.push(numbers);
         let name = (self.below(2) == 0).then(|| format!("{}{}", self.any_key(), numbers[0]));
         for _ in 0..if name.is_some() { 3 } else { 1 } {
@@ -70,13 +70,11 @@ impl User {
                 .or_default()
                 .push(Call::Command(command(key, Change::Add(number))));
         }
-        let (id, expires) = (
-            TransactionId(self.below(u64::MAX).into()),
-            wall(self.shared().now) + Duration::from_secs(1),
-        );
-        let (last, key) =
-            (*branches.keys().last()?, name.map(|it| TransactionKey::claim(it.as_bytes(), 0)));
-        let home = name.map_or(last, |it| self.owner(it).group());
+        let id = TransactionId(self.below(u64::MAX).into());
+        let expires = wall(self.shared().now) + Duration::from_secs(1);
+        let last = *branches.keys().last()?;
+        let key = name.map(|name| TransactionKey::claim(name.as_bytes(), 0));
+        let home = name.map_or(last, |name| self.owner(name).group());
         if let Some(key) = key.clone()
             && let Answer::Repeated { .. } =
                 self.enter(home, Entry::Begin { id, key }).await.ok()?
@@ -84,8 +82,9 @@ impl User {
             return Some(Verdict::Committed);
         }
         let own = (home == last).then(|| branches.remove(&home)).flatten();
-        let (groups, mut effects, mut verdict) =
-            (Vec::from_iter(branches.keys().copied()), Vec::new(), None);
+        let groups = Vec::from_iter(branches.keys().copied());
+        let mut effects = Vec::new();
+        let mut verdict = None;
         let roles = groups.iter().map(|_| Role::Group).chain(own.iter().map(|_| Role::Home));
         let mut coordinator = Coordinator::start(roles.collect(), true, false, &mut effects);
         // The coordinator may fail before any effect.
@@ -109,10 +108,8 @@ impl User {
                     ),
                 ),
                 Effect::Commit => {
-                    let (calls, participants) = (
-                        own.clone().unwrap_or_default(),
-                        groups.iter().copied().map(Participant::Group).collect(),
-                    );
+                    let calls = own.clone().unwrap_or_default();
+                    let participants = groups.iter().copied().map(Participant::Group).collect();
                     Event::Decided(vote(
                         &self
                             .enter(
@@ -135,8 +132,8 @@ impl User {
                 {
                     Event::Finished(at)
                 }
-                Effect::Answer(it) => {
-                    verdict = Some(it);
+                Effect::Answer(answer) => {
+                    verdict = Some(answer);
                     continue;
                 }
                 // The leaders do the rest.
@@ -159,8 +156,8 @@ impl User {
             }
             Action::Finish { id, participants } => {
                 for participant in participants {
-                    let Participant::Group(it) = participant else { unreachable!() };
-                    self.enter(it, Entry::Finish { id, decision: Decision::Commit }).await?;
+                    let Participant::Group(branch) = participant else { unreachable!() };
+                    self.enter(branch, Entry::Finish { id, decision: Decision::Commit }).await?;
                 }
                 self.enter(group, Entry::Forget { ids: vec![id] }).await
             }

@@ -105,7 +105,9 @@ impl<P: LogProtocol> World<P> {
             world.tick(tick);
         }
         world.has_faults = false;
-        (1..=NODES).for_each(|it| world.execute(Command::Drain(id(it), false)));
+        for node in 1..=NODES {
+            world.execute(Command::Drain(id(node), false));
+        }
         let rests = (0..8_000).any(|tick| {
             world.tick(tick);
             tick > 160 && world.is_at_rest()
@@ -139,7 +141,7 @@ impl<P: LogProtocol> World<P> {
             now: Time::ZERO,
             random: Random::new(seed, 0),
             has_faults: true,
-            nodes: members.members().map(|it| (it, node())).collect(),
+            nodes: members.members().map(|member| (member, node())).collect(),
             network: Vec::new(),
             unsharded: seed.is_multiple_of(3).then(|| members.clone()),
             members,
@@ -157,15 +159,19 @@ impl<P: LogProtocol> World<P> {
                 range_bug,
             ),
         };
-        (1..=NODES).for_each(|it| world.forget_routes(id(it)));
+        for node in 1..=NODES {
+            world.forget_routes(id(node));
+        }
         for root in ROOTS {
             world.tasks.push(Box::pin(world.user(id(1)).subscribe(GroupId::named(root))));
         }
-        (1..=NODES).for_each(|it| world.execute(register(id(it), it % (3 + seed % 4))));
+        for node in 1..=NODES {
+            world.execute(register(id(node), node % (3 + seed % 4)));
+        }
         world.execute(Command::AddFamily {
             by: id(1),
             family: "f".into(),
-            regions: ROOTS.map(|it| (it.into(), RegionKeys::all())).into(),
+            regions: ROOTS.map(|root| (root.into(), RegionKeys::all())).into(),
             replicas: 3,
         });
         world.maps = vec![world.map()];
@@ -179,11 +185,18 @@ impl<P: LogProtocol> World<P> {
     fn execute(&mut self, command: Command) {
         let mut map = RegionMap::clone(&self.map());
         map.execute(command, &self.members, &|_| self.unsharded.is_some());
-        self.names.extend(map.regions.iter().map(|(id, it)| (*id, it.name.clone())));
-        for group in map.deleted.iter().filter(|it| self.shared.borrow_mut().deleted.insert(**it)) {
-            let Some(it) = self.groups.replicas.remove(&self.names[group]) else { continue };
-            assert!(it.has_finished_all(), "a deleted group has an unfinished transaction");
-            assert!(it.ownership().is_none_or(|it| it.span.is_none()), "a deleted group has keys");
+        self.names.extend(map.regions.iter().map(|(id, region)| (*id, region.name.clone())));
+        for group in &map.deleted {
+            let is_newly_deleted = self.shared.borrow_mut().deleted.insert(*group);
+            if !is_newly_deleted {
+                continue;
+            }
+            let Some(replica) = self.groups.replicas.remove(&self.names[group]) else { continue };
+            assert!(replica.has_finished_all(), "a deleted group has an unfinished transaction");
+            assert!(
+                replica.ownership().is_none_or(|ownership| ownership.span.is_none()),
+                "a deleted group has keys"
+            );
         }
         self.maps.push(Rc::new(map));
     }
@@ -193,8 +206,8 @@ impl<P: LogProtocol> World<P> {
     }
 
     fn forget_routes(&self, node: NodeId) {
-        let routes =
-            ROOTS.map(|it| (GroupId::named(it), Arc::new(Routes::new(self.groups.layout, it))));
+        let routes = ROOTS
+            .map(|root| (GroupId::named(root), Arc::new(Routes::new(self.groups.layout, root))));
         self.shared.borrow_mut().routes.insert(node, routes.into());
     }
 
@@ -220,18 +233,20 @@ impl<P: LogProtocol> World<P> {
     }
 
     fn inject_faults(&mut self) {
-        let (node, other, group) = (self.any_node(), self.any_node(), self.any_region());
-        let (until, generation) = (
-            self.now + self.random.between(TICK, TIMEOUT * 8),
-            self.map().regions[&group].generation,
-        );
+        let node = self.any_node();
+        let other = self.any_node();
+        let group = self.any_region();
+        let until = self.now + self.random.between(TICK, TIMEOUT * 8);
+        let generation = self.map().regions[&group].generation;
         match self.random.below(200) {
             0 | 1 => {
                 let map = self.random.place(self.maps.len());
                 self.forget_routes(node);
                 let node = self.node(node);
-                (node.hosted, node.reports, node.down_until, node.map) =
-                    (BTreeMap::new(), BTreeMap::new(), until, map);
+                node.hosted = BTreeMap::new();
+                node.reports = BTreeMap::new();
+                node.down_until = until;
+                node.map = map;
             }
             2 => self.node(node).cut_until = until,
             3 => self.driver = (node, Driver::new(LIMITS)),
@@ -239,7 +254,7 @@ impl<P: LogProtocol> World<P> {
             5..=7 => self.execute(Command::Cancel(group, generation)),
             26..=45 if self.map().regions.len() < 5 => {
                 let at = self.groups.layout.position(self.user(node).any_key().as_bytes());
-                let nodes = (0..3).map(|it| id(1 + (node.number() + it) % NODES)).collect();
+                let nodes = (0..3).map(|offset| id(1 + (node.number() + offset) % NODES)).collect();
                 self.execute(Command::Split {
                     source: (group, self.map().regions[&group].keys.epoch),
                     at,
@@ -265,7 +280,8 @@ impl<P: LogProtocol> World<P> {
     }
 
     fn start_call(&mut self, node: NodeId, group: GroupId, caller: Caller, ask: Ask) {
-        let may_batch = matches!(&ask, Ask::Command(it) if with_key_of(it, |_| ()).is_some());
+        let may_batch =
+            matches!(&ask, Ask::Command(command) if with_key_of(command, |_| ()).is_some());
         self.serve(node, group, server::Input::Call { ask, caller, deadline: None, may_batch });
     }
 
@@ -273,14 +289,16 @@ impl<P: LogProtocol> World<P> {
         let mut lines = vec![String::new()];
         for (group, region) in &self.map().regions {
             lines.push(format!("{region:?}"));
-            for (id, it) in self.nodes.values().filter_map(|it| it.hosted.get(group)?.status()) {
+            for (id, status) in
+                self.nodes.values().filter_map(|node| node.hosted.get(group)?.status())
+            {
                 lines.push(format!(
                     "  {id:?}: {} of {:?}, {} of {}, {}",
-                    it.role,
-                    it.leader,
-                    it.committed,
-                    it.last,
-                    it.membership.describe()
+                    status.role,
+                    status.leader,
+                    status.committed,
+                    status.last,
+                    status.membership.describe()
                 ));
             }
         }
@@ -288,32 +306,40 @@ impl<P: LogProtocol> World<P> {
     }
 
     fn is_at_rest(&self) -> bool {
-        self.now.since(self.planned_at) > Duration::from_secs(3)
-            && self.map().regions.values().all(|it| {
-                it.moving.is_none()
-                    && it.replicas.len() == 3
-                    && it.hand_over.is_none()
-                    && it.keys.span.is_some()
-            })
-            && self.tasks.len() == ROOTS.len()
-            && self.groups.replicas.values().all(|it| {
-                it.has_finished_all()
-                    && it.effects().outbox().is_empty()
-                    && it.effects().timers().is_empty()
-            })
-            && self.nodes.values().all(|it| it.map + 1 == self.maps.len())
+        let is_driver_idle = self.now.since(self.planned_at) > Duration::from_secs(3);
+        let are_regions_settled = self.map().regions.values().all(|region| {
+            region.moving.is_none()
+                && region.replicas.len() == 3
+                && region.hand_over.is_none()
+                && region.keys.span.is_some()
+        });
+        let only_subscribers_run = self.tasks.len() == ROOTS.len();
+        let is_work_finished = self.groups.replicas.values().all(|replica| {
+            replica.has_finished_all()
+                && replica.effects().outbox().is_empty()
+                && replica.effects().timers().is_empty()
+        });
+        let are_maps_current = self.nodes.values().all(|node| node.map + 1 == self.maps.len());
+        is_driver_idle
+            && are_regions_settled
+            && only_subscribers_run
+            && is_work_finished
+            && are_maps_current
     }
 
     fn check_end(&mut self) {
         self.execute(Command::Pause(true));
-        let (last, before) = (self.maps.len() - 1, self.shared.borrow().history.answered);
+        let last = self.maps.len() - 1;
+        let before = self.shared.borrow().history.answered;
         for node in (1..=NODES).map(id) {
             self.node(node).map = last;
             for key in KEYS {
                 self.tasks.push(Box::pin(self.user(node).add(key)));
             }
         }
-        (0..100).for_each(|tick| self.tick(tick));
+        for tick in 0..100 {
+            self.tick(tick);
+        }
         let history = &self.shared.borrow().history;
         assert_eq!(
             history.answered - before,
@@ -324,11 +350,11 @@ impl<P: LogProtocol> World<P> {
         for (group, hosted) in self
             .nodes
             .values()
-            .flat_map(|it| &it.hosted)
-            .filter(|(_, it)| it.roles.is_some() && it.route.is_none())
+            .flat_map(|node| &node.hosted)
+            .filter(|(_, hosted)| hosted.roles.is_some() && hosted.route.is_none())
         {
             let [own, first] = [hosted.server.replica(), &self.groups.replicas[&self.names[group]]]
-                .map(|it| (states(it), it.ownership(), it.effects().digest()));
+                .map(|replica| (states(replica), replica.ownership(), replica.effects().digest()));
             assert_eq!(own, first, "replicas are equal");
         }
     }
@@ -357,11 +383,14 @@ impl<P: LogProtocol> World<P> {
         self.shared.borrow_mut().now = self.now;
         for _ in 0..3 {
             self.poll_tasks();
-            let mut due = Vec::from_iter(self.network.extract_if(.., |it| it.0 <= self.now));
+            let mut due =
+                Vec::from_iter(self.network.extract_if(.., |(due_at, ..)| *due_at <= self.now));
             due.retain(|(_, from, to, _)| {
                 from == to || self.nodes[from].cut_until.max(self.nodes[to].cut_until) <= self.now
             });
-            due.into_iter().for_each(|(_, from, to, packet)| self.deliver(from, to, packet));
+            for (_, from, to, packet) in due {
+                self.deliver(from, to, packet);
+            }
         }
         for node in (1..=NODES).map(id) {
             if self.nodes[&node].down_until <= self.now && (tick + node.number()).is_multiple_of(3)
@@ -372,7 +401,9 @@ impl<P: LogProtocol> World<P> {
                 self.sync(node, group);
                 self.step(node, group, Input::Tick);
                 let server = &self.nodes[&node].hosted[&group].server;
-                if server.needs_ticks() || server.wake_at().is_some_and(|it| it <= self.now) {
+                if server.needs_ticks()
+                    || server.wake_at().is_some_and(|wake_at| wake_at <= self.now)
+                {
                     self.serve(node, group, server::Input::Tick);
                 }
             }
@@ -382,11 +413,8 @@ impl<P: LogProtocol> World<P> {
     fn deliver(&mut self, sender: NodeId, node: NodeId, packet: Packet<P::Message>) {
         match packet {
             Packet::Message { group, from, to, message } => {
-                if self
-                    .hosted(node, group)
-                    .and_then(|it| it.roles.as_ref())
-                    .is_some_and(|it| it.id == to)
-                {
+                let roles = self.hosted(node, group).and_then(|hosted| hosted.roles.as_ref());
+                if roles.is_some_and(|roles| roles.id == to) {
                     self.step(node, group, Input::Receive { from: from.member(), message });
                     if self.random.below(4) > 0 {
                         self.sync(node, group);
@@ -410,14 +438,16 @@ impl<P: LogProtocol> World<P> {
     fn sync(&mut self, node: NodeId, group: GroupId) {
         let orders = self
             .hosted(node, group)
-            .and_then(|it| Some(std::mem::take(&mut it.roles.as_mut()?.orders)));
+            .and_then(|hosted| Some(std::mem::take(&mut hosted.roles.as_mut()?.orders)));
         for order in orders.into_iter().flatten() {
             if let Some(report) = self.snapshots(node, group).carry_out(order) {
                 self.step(node, group, Input::Snapshot(report));
             }
         }
         let Node { hosted, records, .. } = self.node(node);
-        let Some(roles) = hosted.get_mut(&group).and_then(|it| it.roles.as_mut()) else { return };
+        let Some(roles) = hosted.get_mut(&group).and_then(|hosted| hosted.roles.as_mut()) else {
+            return;
+        };
         let (Some(&(upto, _)), from) = (roles.unsynced.last(), roles.id) else { return };
         records.entry(from.storage(group)).or_default().append(&mut roles.unsynced);
         for (to, message) in std::mem::take(&mut roles.held) {
@@ -427,12 +457,16 @@ impl<P: LogProtocol> World<P> {
     }
 
     fn step(&mut self, node: NodeId, group: GroupId, input: Input<P>) {
-        let (now, mut sent) = (self.now, Vec::new());
-        let Some(roles) = self.hosted(node, group).and_then(|it| it.roles.as_mut()) else { return };
-        let (from, outputs) = (roles.id, roles.step(now, input, &mut sent));
-        if outputs.iter().any(|it| matches!(it, server::ProtocolOutput::Done { .. })) {
+        let now = self.now;
+        let mut sent = Vec::new();
+        let Some(roles) = self.hosted(node, group).and_then(|hosted| hosted.roles.as_mut()) else {
+            return;
+        };
+        let from = roles.id;
+        let outputs = roles.step(now, input, &mut sent);
+        if outputs.iter().any(|output| matches!(output, server::ProtocolOutput::Done { .. })) {
             let members = roles.process.status().membership;
-            self.retired.extend(members.retired().map(|it| (group, it.into())));
+            self.retired.extend(members.retired().map(|member| (group, member.into())));
         }
         for (to, message) in sent {
             self.send(node, to.node, Packet::Message { group, from, to, message });
@@ -449,7 +483,7 @@ impl<P: LogProtocol> World<P> {
         let effects = hosted.serve(self.now, &self.shared.borrow().routes[&node], input);
         let copy = effects
             .iter()
-            .any(|it| matches!(it, Effect::TakeSnapshot(_)))
+            .any(|effect| matches!(effect, Effect::TakeSnapshot(_)))
             .then(|| hosted.server.replica().copy());
         for effect in effects {
             match effect {
@@ -459,7 +493,8 @@ impl<P: LogProtocol> World<P> {
                     self.serve(node, group, server::Input::Flush);
                 }
                 Effect::RestoreSnapshot(wanted) => {
-                    let state = self.snapshots(node, group).load(|it| it.id() == wanted);
+                    let state =
+                        self.snapshots(node, group).load(|manifest| manifest.id() == wanted);
                     self.serve(
                         node,
                         group,
@@ -474,7 +509,7 @@ impl<P: LogProtocol> World<P> {
                     self.send(node, to, Packet::Response(group, response))
                 }
                 Effect::Finish { caller, result, .. } => {
-                    self.finish(node, group, caller, result.map(|it| it.reply))
+                    self.finish(node, group, caller, result.map(|answer| answer.reply))
                 }
                 Effect::Refuse(caller, server::Refusal::NoTransactions(_)) => {
                     self.finish(node, group, caller, Err(CallError::Locked))
@@ -485,10 +520,15 @@ impl<P: LogProtocol> World<P> {
                     self.tasks
                         .push(Box::pin(async move { drop(user.recover(group, *action).await) }));
                 }
-                Effect::Deliver(it) => {
-                    let server::Receiver::Group(to, command) = it.receiver else { unreachable!() };
+                Effect::Deliver(delivery) => {
+                    let server::Receiver::Group(to, command) = delivery.receiver else {
+                        unreachable!()
+                    };
                     let slot = Slot::default();
-                    self.hosted(node, group).unwrap().deliveries.push((it.id, Rc::clone(&slot)));
+                    self.hosted(node, group)
+                        .unwrap()
+                        .deliveries
+                        .push((delivery.id, Rc::clone(&slot)));
                     self.shared.borrow_mut().calls.push((node, to, Ask::Command(command), slot));
                 }
                 Effect::Note(Event::CaughtUp(is_so)) => {
@@ -541,15 +581,20 @@ impl<P: LogProtocol> World<P> {
         }
         let map = Rc::clone(&self.maps[self.nodes[&node].map]);
         self.node(node).file.follow(node, &map);
-        self.node(node).hosted.retain(|it, _| !map.deleted.contains(it));
-        map.regions.keys().for_each(|group| self.update_replica(node, *group));
-        for (it, span) in map.regions.values().filter_map(|it| Some((it, it.keys.span.as_ref()?))) {
-            self.user(node).learn(span, &Owner { name: it.name.clone(), epoch: it.keys.epoch });
+        self.node(node).hosted.retain(|group, _| !map.deleted.contains(group));
+        for group in map.regions.keys() {
+            self.update_replica(node, *group);
+        }
+        for region in map.regions.values() {
+            let Some(span) = &region.keys.span else { continue };
+            self.user(node)
+                .learn(span, &Owner { name: region.name.clone(), epoch: region.keys.epoch });
         }
         self.report(node);
         let recent =
             self.nodes[&node].reports.iter().filter(|(_, (at, _))| self.now.since(*at) < TIMEOUT);
-        let reports: Reports = recent.map(|(node, (_, it))| (*node, Arc::clone(it))).collect();
+        let reports: Reports =
+            recent.map(|(node, (_, report))| (*node, Arc::clone(report))).collect();
         let leaders = leaders(&reports);
         for group in map.regions.keys() {
             self.route(node, *group, leaders.get(group).copied());
@@ -569,7 +614,7 @@ impl<P: LogProtocol> World<P> {
                     let to = map
                         .regions
                         .get(&group)
-                        .and_then(|it| it.replica_on(to))
+                        .and_then(|region| region.replica_on(to))
                         .map(ReplicaId::member);
                     self.start_call(
                         node,
@@ -584,15 +629,18 @@ impl<P: LogProtocol> World<P> {
 
     /// A process goes on after its node has lost the leadership, which must be safe.
     fn begin_hand_over(&mut self, node: NodeId, group: GroupId, map: &RegionMap) {
-        let (layout, bytes, hosted) =
-            (self.groups.layout, 60 << self.random.below(8), self.hosted(node, group).unwrap());
-        let Some(plan) = map.regions[&group].hand_over.as_ref().filter(|it| it.source == group)
+        let layout = self.groups.layout;
+        let bytes = 60 << self.random.below(8);
+        let hosted = self.hosted(node, group).unwrap();
+        let Some(plan) = map.regions[&group].hand_over.as_ref().filter(|plan| plan.source == group)
         else {
-            return hosted.hand_over = None;
+            hosted.hand_over = None;
+            return;
         };
-        if hosted.hand_over.as_ref().is_none_or(|it| it.0 != plan.id)
-            && hosted.status().is_some_and(|(id, it)| it.leader == Some(id.member()))
-        {
+        let is_new_plan = hosted.hand_over.as_ref().is_none_or(|(plan_id, ..)| *plan_id != plan.id);
+        let is_leader =
+            hosted.status().is_some_and(|(id, status)| status.leader == Some(id.member()));
+        if is_new_plan && is_leader {
             hosted.hand_over = Some((
                 plan.id,
                 HandOver::new(plan.clone(), layout, TIMEOUT * 3).with_page_bytes(bytes),
@@ -603,24 +651,29 @@ impl<P: LogProtocol> World<P> {
 
     /// Lets callers, hand-overs and deliveries go on.
     fn poll_tasks(&mut self) {
-        self.tasks.retain_mut(|it| {
-            it.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending()
+        self.tasks.retain_mut(|task| {
+            task.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending()
         });
-        let (mut calls, mut ended, mut delivered) =
-            (std::mem::take(&mut self.shared.borrow_mut().calls), Vec::new(), Vec::new());
+        let mut calls = std::mem::take(&mut self.shared.borrow_mut().calls);
+        let mut ended = Vec::new();
+        let mut delivered = Vec::new();
         for (node, (group, hosted)) in self
             .nodes
             .iter_mut()
-            .flat_map(|(node, it)| it.hosted.iter_mut().map(move |it| (*node, it)))
+            .flat_map(|(node, host)| host.hosted.iter_mut().map(move |hosted| (*node, hosted)))
         {
-            for (id, slot) in hosted.deliveries.extract_if(.., |it| result_in(&it.1).is_some()) {
-                let upto = result_in(&slot).unwrap().map_or(0, |it| read_value(&it).unwrap());
+            for (id, slot) in
+                hosted.deliveries.extract_if(.., |(_, slot)| result_in(slot).is_some())
+            {
+                let upto = result_in(&slot).unwrap().map_or(0, |reply| read_value(&reply).unwrap());
                 delivered.push((node, *group, server::Input::Delivered { id, upto }));
             }
             let Some((id, process, slot)) = &mut hosted.hand_over else { continue };
             let Some(reply) = result_in(slot) else { continue };
-            let reply = reply
-                .map_or_else(|it| Progress::Failed(it.to_string()), |it| read_value(&it).unwrap());
+            let reply = match reply {
+                Ok(bytes) => read_value(&bytes).unwrap(),
+                Err(error) => Progress::Failed(error.to_string()),
+            };
             match hosted.server.hand_over(self.now, process, &reply) {
                 None | Some(Next::Wait) => {}
                 Some(Next::Send(to, step, _)) => {
@@ -661,7 +714,7 @@ impl<P: LogProtocol> World<P> {
         };
         self.node(node).hosted.insert(group, hosted);
         self.serve(node, group, server::Input::Replace(None));
-        for peer in (1..=NODES).map(id).filter(|it| *it != node) {
+        for peer in (1..=NODES).map(id).filter(|peer| *peer != node) {
             self.serve(
                 node,
                 group,
@@ -677,9 +730,10 @@ impl<P: LogProtocol> World<P> {
         let stored = self.nodes[&node]
             .file
             .running(group, self.unsharded.is_some() && root_of(&self.names[&group]).1 == 0);
-        let wanted = stored.as_ref().map(|it| ReplicaId { node, generation: it.generation });
+        let wanted =
+            stored.as_ref().map(|stored| ReplicaId { node, generation: stored.generation });
         if let Some(old) =
-            self.hosted(node, group).unwrap().roles.take_if(|it| Some(it.id) != wanted)
+            self.hosted(node, group).unwrap().roles.take_if(|roles| Some(roles.id) != wanted)
         {
             assert!(self.retired.contains(&(group, old.id)), "a member's replica is deleted");
             self.deleted.insert((group, old.id));
@@ -707,7 +761,7 @@ impl<P: LogProtocol> World<P> {
         self.hosted(node, group).unwrap().roles = Some(roles);
         let state = cut.as_ref().map_or_else(
             || STATE.replica(group),
-            |cut| self.snapshots(node, group).load(|it| it.cut == *cut),
+            |cut| self.snapshots(node, group).load(|manifest| manifest.cut == *cut),
         );
         let new = NewReplica {
             state: with_bug(state, self.groups.bug),
@@ -719,7 +773,7 @@ impl<P: LogProtocol> World<P> {
             .snapshots(node, group)
             .saved()
             .into_iter()
-            .filter(|it| cut.as_ref().is_none_or(|cut| it.id.index >= cut.index))
+            .filter(|saved| cut.as_ref().is_none_or(|cut| saved.id.index >= cut.index))
         {
             self.step(node, group, Input::Snapshot(snapshot::Report::Saved(saved)));
         }
@@ -746,18 +800,22 @@ impl<P: LogProtocol> World<P> {
             }
         }
         let report = Arc::new(report);
-        (1..=NODES).for_each(|to| self.send(node, id(to), Packet::Report(Arc::clone(&report))));
+        for to in 1..=NODES {
+            self.send(node, id(to), Packet::Report(Arc::clone(&report)));
+        }
     }
 
     fn route(&mut self, node: NodeId, group: GroupId, leader: Option<(NodeId, &Led)>) {
-        let (hosted, (leader, led)) = (self.hosted(node, group).unwrap(), leader.unzip());
+        let hosted = self.hosted(node, group).unwrap();
+        let (leader, led) = leader.unzip();
         hosted.led = led.cloned().or_else(|| hosted.led.take());
-        let serves =
-            hosted.status().is_some_and(|(id, it)| id.serves(&it.membership, it.term, led));
+        let serves = hosted
+            .status()
+            .is_some_and(|(id, status)| id.serves(&status.membership, status.term, led));
         let route = (!serves).then(|| Route {
             leader,
             reachable: None,
-            rules: hosted.led.as_ref().map(|it| (it.versions, it.key_lifetime)),
+            rules: hosted.led.as_ref().map(|led| (led.versions, led.key_lifetime)),
         });
         if std::mem::replace(&mut hosted.route, route.clone()) != route {
             self.serve(node, group, server::Input::Forward(route.map(Box::new)));
@@ -768,9 +826,9 @@ impl<P: LogProtocol> World<P> {
         let hosted = self.hosted(node, group).unwrap();
         let leading = hosted
             .status()
-            .filter(|(id, it)| it.leader == Some(id.member()) && !hosted.is_stepping);
+            .filter(|(id, status)| status.leader == Some(id.member()) && !hosted.is_stepping);
         let (request, command) = match leading
-            .and_then(|(id, it)| map.regions[&group].next_step(id, &it.membership, reports))
+            .and_then(|(id, status)| map.regions[&group].next_step(id, &status.membership, reports))
         {
             None | Some(Step::Await(_)) => return,
             Some(Step::Transfer(to)) => (Admin::Transfer { to: Some(to.member()) }, None),

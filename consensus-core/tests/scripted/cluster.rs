@@ -57,7 +57,7 @@ impl<P: Scripted> Node<P> {
         let records = self
             .records
             .iter()
-            .map(|(token, it)| (*token, P::Record::decode_all(it.clone()).unwrap()));
+            .map(|(token, bytes)| (*token, P::Record::decode_all(bytes.clone()).unwrap()));
         P::stored_log(P::configure(&self.config).unwrap(), records.collect()).unwrap()
     }
 
@@ -87,12 +87,13 @@ pub(crate) fn id(node: u64) -> NodeId {
 }
 
 fn check(verdict: Result<(), Broken>) {
-    verdict.unwrap_or_else(|it| panic!("{}: {:?}", it.what, it.evidence));
+    verdict.unwrap_or_else(|violation| panic!("{}: {:?}", violation.what, violation.evidence));
 }
 
 impl<P: Scripted> Cluster<P> {
     pub(crate) fn new(configs: impl Iterator<Item = LogConfig>) -> Self {
-        let (mut nodes, mut judge) = (BTreeMap::new(), P::Judge::default());
+        let mut nodes = BTreeMap::new();
+        let mut judge = P::Judge::default();
         for config in configs {
             let process =
                 P::recover(P::configure(&config).unwrap(), Time::ZERO, Vec::new()).unwrap();
@@ -137,13 +138,18 @@ impl<P: Scripted> Cluster<P> {
 
     pub(crate) fn fingerprint(&self) -> u64 {
         let mut out = DefaultHasher::new();
-        self.nodes.values().for_each(|it| it.fingerprint().hash(&mut out));
-        self.links.iter().filter(|(_, it)| !it.is_empty()).for_each(|it| it.hash(&mut out));
+        for node in self.nodes.values() {
+            node.fingerprint().hash(&mut out);
+        }
+        for link in self.links.iter().filter(|(_, queue)| !queue.is_empty()) {
+            link.hash(&mut out);
+        }
         out.finish()
     }
 
     pub(crate) fn step(&mut self, node: u64, input: Input<P>) {
-        let (mut out, mut reports) = (Effects::default(), Vec::new());
+        let mut out = Effects::default();
+        let mut reports = Vec::new();
         let Node { process, now, .. } = self.node(node);
         process.step(*now, input, &mut out);
         check(self.judge.stepped(&self.nodes[&node].process, out.as_slice()));
@@ -160,7 +166,7 @@ impl<P: Scripted> Cluster<P> {
                     self.send(node, to.node.number(), message.encoded().into())
                 }
                 Effect::Apply(entries) => {
-                    for command in entries.iter().filter_map(|it| it.command.as_ref()) {
+                    for command in entries.iter().filter_map(|entry| entry.command.as_ref()) {
                         let text =
                             String::from_utf8_lossy(command).rsplit(' ').next().unwrap().to_owned();
                         self.note(|| format!("n{node} applies {text}"));
@@ -178,7 +184,9 @@ impl<P: Scripted> Cluster<P> {
         if !self.nodes[&node].is_slow {
             self.sync(node);
         }
-        reports.into_iter().for_each(|it| self.step(node, Input::Snapshot(it)));
+        for report in reports {
+            self.step(node, Input::Snapshot(report));
+        }
     }
 
     fn send(&mut self, from: u64, to: u64, bytes: Bytes) {
@@ -218,7 +226,9 @@ impl<P: Scripted> Cluster<P> {
     /// Makes all records of a node durable.
     pub(crate) fn sync(&mut self, node: u64) {
         let own = self.node(node);
-        let Some(&(upto, _)) = own.records.last().filter(|it| it.0 > own.durable) else { return };
+        let Some(&(upto, _)) = own.records.last().filter(|(token, _)| *token > own.durable) else {
+            return;
+        };
         own.durable = upto;
         check(self.judge.durable(id(node), upto));
         for (_, to, bytes) in std::mem::take(&mut self.node(node).held) {
@@ -236,11 +246,13 @@ impl<P: Scripted> Cluster<P> {
         };
         let records = Vec::from_iter(own.records.iter().map(read));
         own.process = P::recover(P::configure(&own.config).unwrap(), own.now, records).unwrap();
-        (own.held, own.applied, own.is_slow) = (Vec::new(), Vec::new(), false);
+        own.held = Vec::new();
+        own.applied = Vec::new();
+        own.is_slow = false;
         let first = own.process.snapshot().map_or(Index::ZERO, |Cut { index, .. }| index);
         let snapshots = own.snapshots.clone();
         check(self.judge.recovered(&self.nodes[&node].process));
-        for saved in snapshots.into_iter().filter(|it| it.id.index >= first) {
+        for saved in snapshots.into_iter().filter(|saved| saved.id.index >= first) {
             if saved.id.index == first {
                 self.order(node, Order::Restore(saved.id));
             }
@@ -256,11 +268,11 @@ impl<P: Scripted> Cluster<P> {
 
     /// Delivers the first message of a link, unless its description contains `stop`.
     pub(crate) fn deliver(&mut self, (from, to): (u64, u64), stop: Option<&str>) -> bool {
-        let Some(link) = self.links.get_mut(&(from, to)).filter(|it| !it.is_empty()) else {
+        let Some(link) = self.links.get_mut(&(from, to)).filter(|link| !link.is_empty()) else {
             return false;
         };
         let message = P::Message::decode_all(link[0].clone()).unwrap();
-        if stop.is_some_and(|it| P::describe_message(&message).contains(it)) {
+        if stop.is_some_and(|pattern| P::describe_message(&message).contains(pattern)) {
             return false;
         }
         link.pop_front();
@@ -273,15 +285,17 @@ impl<P: Scripted> Cluster<P> {
     pub(crate) fn settle(&mut self, nodes: &[u64], stop: Option<&str>) {
         let links =
             Vec::from_iter(nodes.iter().flat_map(|from| nodes.iter().map(|to| (*from, *to))));
-        let ends =
-            (0..10_000).any(|_| links.iter().filter(|it| self.deliver(**it, stop)).count() == 0);
+        let ends = (0..10_000)
+            .any(|_| links.iter().filter(|link| self.deliver(**link, stop)).count() == 0);
         assert!(ends, "messages cause each other without end");
     }
 
     /// Lets time pass for these nodes. Their messages to other nodes are lost.
     pub(crate) fn run(&mut self, nodes: &[u64], milliseconds: u64, stop: Option<&str>) {
         for _ in 0..milliseconds / 100 {
-            nodes.iter().for_each(|it| self.tick(*it, 100));
+            for node in nodes.iter() {
+                self.tick(*node, 100);
+            }
             self.settle(nodes, stop);
         }
         self.links.retain(|(from, to), _| !nodes.contains(from) || nodes.contains(to));

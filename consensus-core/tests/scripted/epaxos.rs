@@ -61,14 +61,14 @@ fn damaged_messages_cause_no_panic() {
 // Goal: `recover` with all disks keeps each acknowledged command, although no disk has all.
 #[test]
 fn disks_share_their_commits() {
-    let mut cluster = Cluster::<EPaxos>::new((1..=3).map(|it| script::config(it, 3, None)));
+    let mut cluster = Cluster::<EPaxos>::new((1..=3).map(|node| script::config(node, 3, None)));
     cluster.run(&[1, 2, 3], 100, None);
     for (owner, command) in [("1", "k:a"), ("2", "l:b")] {
         script::carry_out(&mut cluster, "put", &[owner, command], None);
         cluster.settle(&[1, 2], Some("Commit"));
         cluster.links.clear();
     }
-    let mut logs = [1, 2, 3].map(|it| cluster.node(it).stored_log());
+    let mut logs = [1, 2, 3].map(|node| cluster.node(node).stored_log());
     let commands = |log: &StoredLog| log.entries.iter().flatten().count();
     assert_eq!(logs.each_ref().map(commands), [1, 1, 0]);
     StoredLog::combine(&mut logs.each_mut());
@@ -77,12 +77,14 @@ fn disks_share_their_commits() {
 
 /// Returns the slowest of 500 puts a second at five sites, in ms. A round trip takes 100 ms.
 fn slowest(puts: usize, keys: usize, crash: Option<(Duration, usize)>) -> u128 {
-    let put = |it: usize| (Duration::from_millis(2 * it as u64), it % 5, (it % keys).to_string());
+    let put = |number: usize| {
+        (Duration::from_millis(2 * number as u64), number % 5, (number % keys).to_string())
+    };
     let delays = vec![vec![Duration::from_millis(50); 5]; 5];
     let sites = Sites { delays, puts: (0..puts).map(put).collect(), crash, ..Sites::default() };
     let times = sites.run::<EPaxos>().unwrap().into_iter().zip(&sites.puts);
     let of_survivors = times.filter(|(_, put)| crash.is_none_or(|(_, site)| site != put.1));
-    of_survivors.map(|(it, _)| it.unwrap().as_millis()).max().unwrap()
+    of_survivors.map(|(latency, _)| latency.unwrap().as_millis()).max().unwrap()
 }
 
 // Goal: without conflicts a put takes one round trip, also while a busy node dies.

@@ -28,8 +28,9 @@ pub(crate) fn simulate<P: Scripted, S: StateMachine>(workload: &dyn Workload<S>)
 
 /// Changes a byte in the messages of a run. Each one must be refused, or handled without a panic.
 pub(crate) fn damage_messages<P: Scripted>() {
-    let mut cluster = Cluster::<P>::new((1..=3).map(|it| config(it, 3, None)));
-    let (mut random, mut handled) = (ChaCha8Rng::seed_from_u64(1), 0);
+    let mut cluster = Cluster::<P>::new((1..=3).map(|node| config(node, 3, None)));
+    let mut random = ChaCha8Rng::seed_from_u64(1);
+    let mut handled = 0;
     let mut below = |limit: usize| random.next_u32() as usize % limit;
     for _ in 0..1_000 {
         let node = ["1", "2", "3"][below(3)];
@@ -40,12 +41,12 @@ pub(crate) fn damage_messages<P: Scripted>() {
             _ => {}
         }
         for ((from, to), link) in cluster.links.clone() {
-            let Some(mut bytes) = link.front().map(|it| it.to_vec()) else { continue };
+            let Some(mut bytes) = link.front().map(|message| message.to_vec()) else { continue };
             let place = below(bytes.len());
             bytes[place] = [0, 1, 7, 0x7f, 0xff][below(5)];
             if let Ok(message) = P::Message::decode_all(bytes.into()) {
-                let (mut process, out) =
-                    (cluster.nodes[&to].process.clone(), &mut Effects::default());
+                let mut process = cluster.nodes[&to].process.clone();
+                let out = &mut Effects::default();
                 process.step(Time::ZERO, Input::Receive { from: id(from), message }, out);
                 handled += 1;
             }

@@ -47,7 +47,7 @@ pub(crate) fn find_bugs<P: Scripted>(folder: &str) {
         })
         .is_ok()
     };
-    let scripted = P::bugs().into_iter().filter(|it| it.pinned_by().ends_with(".txt"));
+    let scripted = P::bugs().into_iter().filter(|bug| bug.pinned_by().ends_with(".txt"));
     assert_eq!(Vec::from_iter(scripted.filter(is_missed)), []);
 }
 
@@ -60,15 +60,19 @@ impl<P: Scripted> goldenscript::Runner for Runner<P> {
         if command.name == "cluster" {
             let voters: u64 = words[0].parse()?;
             let spares = arguments.take_key("spares").map_or(Ok(0), str::parse)?;
-            self.cluster =
-                Some(Cluster::new((1..=voters + spares).map(|it| config(it, voters, self.bug))));
+            self.cluster = Some(Cluster::new(
+                (1..=voters + spares).map(|node| config(node, voters, self.bug)),
+            ));
             return Ok(String::new());
         }
         let cluster = self.cluster.as_mut().ok_or("there is no cluster")?;
         match &*command.name {
             "search" => return Ok(search::search(cluster, &words)),
-            "expect" => std::iter::from_fn(|| arguments.next_key())
-                .for_each(|it| expect(cluster, &words, it)),
+            "expect" => {
+                while let Some(expectation) = arguments.next_key() {
+                    expect(cluster, &words, expectation);
+                }
+            }
             verb => {
                 cluster.trace = Some(Vec::new());
                 carry_out(cluster, verb, &words, arguments.take_key("until"));
@@ -83,14 +87,17 @@ impl<P: Scripted> goldenscript::Runner for Runner<P> {
 pub(crate) fn config(node: u64, voters: u64, bug: Option<Bug>) -> LogConfig {
     let members = Members::new((1..=voters).map(id)).filter(|_| node <= voters);
     let mut config = LogConfig::new(id(node), GroupId(1), members.unwrap_or_default());
-    (config.append_bytes_max, config.tail_entries, config.rests, config.bug) = (1, 0, false, bug);
+    config.append_bytes_max = 1;
+    config.tail_entries = 0;
+    config.rests = false;
+    config.bug = bug;
     config
 }
 
 fn nodes<P: Scripted>(cluster: &Cluster<P>, words: &[&str]) -> Vec<u64> {
     match words {
         [] => cluster.nodes.keys().copied().collect(),
-        _ => words.iter().map(|it| it.parse().unwrap()).collect(),
+        _ => words.iter().map(|word| word.parse().unwrap()).collect(),
     }
 }
 
@@ -102,7 +109,7 @@ fn expect<P: Scripted>(cluster: &Cluster<P>, words: &[&str], (what, expected): (
             "seen" => node.seen.clone(),
             "pruned" => Some(node.has_pruned.to_string()),
             "role" => Some(node.process.status().role.to_owned()),
-            "leader" => node.process.status().leader.map(|it| it.number().to_string()),
+            "leader" => node.process.status().leader.map(|leader| leader.number().to_string()),
             _ => panic!("{what} cannot be expected"),
         };
         assert_eq!(actual.as_deref().unwrap_or("none"), expected, "{what} of n{number}");
@@ -119,15 +126,18 @@ pub(crate) fn carry_out<P: Scripted>(
     let link = || (number(0), number(1));
     let count = |cluster: &Cluster<P>| {
         words.get(2).map_or_else(
-            || cluster.links.get(&link()).map_or(0, |it| it.len()),
-            |it| it.parse().unwrap(),
+            || cluster.links.get(&link()).map_or(0, |queue| queue.len()),
+            |count| count.parse().unwrap(),
         )
     };
-    let (ticket, contact) = (Ticket(1), "address".to_owned());
+    let ticket = Ticket(1);
+    let contact = "address".to_owned();
     let change = |change| P::admin(ticket, Admin::Change(change));
     match verb {
         "tick" => {
-            nodes(cluster, &words[1..]).into_iter().for_each(|it| cluster.tick(it, number(0)))
+            for node in nodes(cluster, &words[1..]) {
+                cluster.tick(node, number(0));
+            }
         }
         "run" => cluster.run(&nodes(cluster, &words[1..]), number(0), until),
         "settle" => cluster.settle(&nodes(cluster, words), until),
@@ -139,22 +149,39 @@ pub(crate) fn carry_out<P: Scripted>(
             let link = cluster.links.entry(link()).or_default();
             link.extend(link.front().cloned());
         }
-        "slow" => nodes(cluster, words).into_iter().for_each(|it| cluster.node(it).is_slow = true),
-        "sync" => nodes(cluster, words).into_iter().for_each(|it| cluster.sync(it)),
-        "restart" => nodes(cluster, words).into_iter().for_each(|it| cluster.restart(it)),
+        "slow" => {
+            for node in nodes(cluster, words) {
+                cluster.node(node).is_slow = true;
+            }
+        }
+        "sync" => {
+            for node in nodes(cluster, words) {
+                cluster.sync(node);
+            }
+        }
+        "restart" => {
+            for node in nodes(cluster, words) {
+                cluster.restart(node);
+            }
+        }
         "snapshot" => {
-            nodes(cluster, words).into_iter().for_each(|it| cluster.step(it, P::take_snapshot()))
+            for node in nodes(cluster, words) {
+                cluster.step(node, P::take_snapshot());
+            }
         }
         "put" => {
             let submissions =
-                words[1..].iter().map(|it| Submission { ticket, command: P::entry(it) });
+                words[1..].iter().map(|word| Submission { ticket, command: P::entry(word) });
             cluster.step(number(0), Input::Submit(submissions.collect()));
         }
         "read" => {
             cluster.step(number(0), P::read(vec![Read { ticket, level: ReadLevel::Linearizable }]))
         }
-        "silent" => (1..words.len())
-            .for_each(|it| cluster.step(number(0), P::presence(id(number(it)), false))),
+        "silent" => {
+            for place in 1..words.len() {
+                cluster.step(number(0), P::presence(id(number(place)), false));
+            }
+        }
         "transfer" => {
             cluster.step(number(0), P::admin(ticket, Admin::Transfer { to: Some(id(number(1))) }))
         }

@@ -22,7 +22,7 @@ struct Search<'a> {
 
 /// Returns the number of states, and the orders of commands at the ends.
 pub(crate) fn search<P: Scripted>(cluster: &Cluster<P>, steps: &[&str]) -> String {
-    let sequences = steps.iter().map(|it| it.split(" > ").collect()).collect();
+    let sequences = steps.iter().map(|step| step.split(" > ").collect()).collect();
     let mut search = Search {
         sequences,
         done: [0; 8],
@@ -39,15 +39,16 @@ impl Search<'_> {
         if !self.seen.insert((cluster.fingerprint(), self.done)) {
             return;
         }
-        let links = cluster.links.iter().filter(|(_, it)| !it.is_empty()).map(|(it, _)| *it);
+        let links =
+            cluster.links.iter().filter(|(_, queue)| !queue.is_empty()).map(|(link, _)| *link);
         // The other nodes cannot give a node with a message on each link another choice. So its
         // next step can come first, and all ends are still reached.
         let has_all = |node: &u64| {
-            links.clone().filter(|it| it.1 == *node).count() + 1 == cluster.nodes.len()
+            links.clone().filter(|(_, to)| to == node).count() + 1 == cluster.nodes.len()
         };
         let only = cluster.nodes.keys().copied().find(has_all);
         let mut successors = Vec::new();
-        for link in links.filter(|it| only.is_none_or(|node| node == it.1)) {
+        for link in links.filter(|(_, to)| only.is_none_or(|node| node == *to)) {
             let mut next = cluster.clone();
             self.path.push(Err(link));
             next.deliver(link, None);
@@ -63,9 +64,10 @@ impl Search<'_> {
         for (place, sequence) in self.sequences.iter().enumerate() {
             let Some(step) = sequence.get(self.done[place]) else { continue };
             let words = Vec::from_iter(step.split(' '));
-            if only.is_none_or(|it| it.to_string() == words[if words[0] == "tick" { 2 } else { 1 }])
-            {
-                let (mut next, mut done) = (cluster.clone(), self.done);
+            let node_place = if words[0] == "tick" { 2 } else { 1 };
+            if only.is_none_or(|node| node.to_string() == words[node_place]) {
+                let mut next = cluster.clone();
+                let mut done = self.done;
                 self.path.push(Ok(step));
                 carry_out(&mut next, words[0], &words[1..], None);
                 done[place] += 1;
@@ -88,11 +90,13 @@ impl Search<'_> {
         let has_ended = (0..100).any(|_| {
             cluster.run(&all, 100, None);
             let first = cluster.nodes[&1].process.status().committed;
-            let mut statuses = cluster.nodes.values().map(|it| it.process.status());
-            statuses.all(|it| it.leader.is_some() && (it.committed, it.last) == (first, first))
+            let mut statuses = cluster.nodes.values().map(|node| node.process.status());
+            statuses.all(|status| {
+                status.leader.is_some() && (status.committed, status.last) == (first, first)
+            })
         });
         assert!(has_ended, "the nodes do not converge");
-        self.results.extend(cluster.nodes.values().map(|it| it.applied.join(" ")));
+        self.results.extend(cluster.nodes.values().map(|node| node.applied.join(" ")));
     }
 }
 

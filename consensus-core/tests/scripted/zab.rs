@@ -43,7 +43,8 @@ fn damaged_messages_cause_no_panic() {
 #[test]
 fn counters_do_not_wrap() {
     let vote = |index, bug| {
-        let (config, mut out) = (script::config(1, 3, bug), Effects::default());
+        let config = script::config(1, 3, bug);
+        let mut out = Effects::default();
         let cut = Cut { index: Index(index), term: 1, membership: config.membership.clone() };
         let records = Vec::from_iter((1..).map(Token).zip(Zab::first_records(&cut)));
         let mut process =

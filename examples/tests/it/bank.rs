@@ -47,9 +47,10 @@ fn money_survives_the_death_of_nodes() {
     let mut cluster = Cluster::start_bank(3);
     // The nodes open the accounts one by one, and move no money before all are open.
     eventually("all accounts are open", TIME_LIMIT, || {
-        total(&cluster, 1).filter(|it| *it == TOTAL)
+        total(&cluster, 1).filter(|sum| *sum == TOTAL)
     });
-    let (begun, mut reads) = (Instant::now(), 0);
+    let begun = Instant::now();
+    let mut reads = 0;
     for victim in cluster.ids().cycle() {
         let killed = Instant::now();
         cluster.kill(victim);

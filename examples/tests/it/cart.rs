@@ -23,19 +23,22 @@ struct Carts {
 
 impl Carts {
     fn start(flags: &[&str]) -> Self {
-        let (dir, base) = (tempfile::tempdir().expect("a temporary directory"), free_base());
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let base = free_base();
         let mut command = cart_command();
         command.current_dir(dir.path()).stdin(Stdio::null());
         command.args(["dev", "--data", ".", "--base-port", &base.to_string()]).args(flags);
         let carts = Self { dev: Process::start(&mut command, dir.path(), "dev"), base, dir };
-        (1..=3).for_each(|id| carts.await_ready(id));
+        for id in 1..=3 {
+            carts.await_ready(id);
+        }
         carts
     }
 
     fn await_ready(&self, id: u16) {
         eventually(&format!("node {id} is ready"), TIME_LIMIT, || {
             let answer = Http::new().get(loopback(self.base + id), "/readyz?group=carts", &[]);
-            answer.ok().filter(|it| it.status == 200)
+            answer.ok().filter(|response| response.status == 200)
         });
     }
 
@@ -106,8 +109,8 @@ fn both_sides_of_a_cut_take_writes() {
     }
 
     carts.ok("dev cut 1 2,3");
-    let (node, put) =
-        (loopback(carts.base + 1), "/v1/groups/carts/keys/alice/commands/put?item=cap");
+    let node = loopback(carts.base + 1);
+    let put = "/v1/groups/carts/keys/alice/commands/put?item=cap";
     let headers = [("Consensus-Write", "quorum"), ("Consensus-Deadline", "300ms")];
     let problem = Http::new().send("POST", node, put, &headers, "").expect("an answer").problem();
     assert_eq!((&*problem.code, &*problem.outcome), ("CX104", "unknown"));
@@ -151,10 +154,12 @@ fn carts_outlive_their_disks() {
     carts.ok("call carts put item=pen --key alice --write all");
     carts.kill(3);
     carts.ok("call carts put item=ink --key alice --write quorum");
-    let (join, listen) = (loopback(carts.base + 101), loopback(carts.base + 104));
+    let join = loopback(carts.base + 101);
+    let listen = loopback(carts.base + 104);
     let new = carts.serve(4, &format!("--data node-4 --join {join} --listen {listen}"));
     let replaced = eventually("node 4 can replace node 3", TIME_LIMIT, || {
-        Some(carts.run(&format!("replace 3 4 {listen} --yes"))).filter(|it| it.code == Some(0))
+        Some(carts.run(&format!("replace 3 4 {listen} --yes")))
+            .filter(|output| output.code == Some(0))
     });
     assert!(replaced.out.contains("only n3 has stored are lost"), "{replaced:?}");
     eventually("node 4 counts", TIME_LIMIT, || (carts.data(4)["is_counted"] == true).then_some(()));

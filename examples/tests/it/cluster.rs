@@ -162,7 +162,8 @@ impl Cluster {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let nodes = (0..nodes).map(|_| Node::new(false)).collect();
         let protocol = env::var(PROTOCOL).unwrap_or_else(|_| "raft".to_owned());
-        let (changes_placement, decisions) = (false, "paxos");
+        let changes_placement = false;
+        let decisions = "paxos";
         Self { program, protocol, changes_placement, decisions, nodes, dir, _lock: lock }
     }
 
@@ -341,17 +342,22 @@ impl Cluster {
 
     /// Starts all nodes and waits until all are ready.
     pub(crate) fn start_all(&mut self) {
-        self.ids().for_each(|id| self.start_node(id));
+        for id in self.ids() {
+            self.start_node(id);
+        }
         self.await_ready();
     }
 
     /// Starts a second process of a node, on a copy of its data directory and on other ports.
     /// Returns the process and its HTTP address.
     pub(crate) fn start_copy(&self, id: u64) -> (Process, SocketAddr) {
-        let (data, http, peer) = (self.dir.path().join("copy"), free_address(), free_address());
+        let data = self.dir.path().join("copy");
+        let http = free_address();
+        let peer = free_address();
         copy(&self.data(id), &data);
-        let (data, http_text, peer) =
-            (data.display().to_string(), http.to_string(), peer.to_string());
+        let data = data.display().to_string();
+        let http_text = http.to_string();
+        let peer = peer.to_string();
         let elsewhere = [("--data", &*data), ("--http", &*http_text), ("--listen", &*peer)];
         let mut command = serve(self.restart_flags(id), &elsewhere);
         (Process::start(&mut command, &self.dir.path().join("logs"), "copy"), http)
@@ -364,8 +370,12 @@ impl Cluster {
 
     /// Kills all nodes with SIGKILL, before any of them can react to the end of another.
     pub(crate) fn kill_all(&mut self) {
-        self.ids().for_each(|id| signal(self.process(id).pid(), Signal::Stop));
-        self.ids().for_each(|id| self.kill(id));
+        for id in self.ids() {
+            signal(self.process(id).pid(), Signal::Stop);
+        }
+        for id in self.ids() {
+            self.kill(id);
+        }
     }
 
     /// Waits until all running nodes report that they are ready.
@@ -375,7 +385,10 @@ impl Cluster {
             if running {
                 let address = self.http(id);
                 eventually(&format!("node {id} is ready"), TIME_LIMIT, || {
-                    Http::new().get(address, "/readyz", &[]).ok().filter(|it| it.status == 200)
+                    Http::new()
+                        .get(address, "/readyz", &[])
+                        .ok()
+                        .filter(|response| response.status == 200)
                 });
             }
         }
@@ -416,7 +429,7 @@ impl Cluster {
             let term = statuses.iter().map(|(_, status)| status.term).max()?;
             let in_term = || statuses.iter().filter(|(_, status)| status.term == term);
             let (leader, _) =
-                in_term().find(|(_, it)| matches!(&*it.role, "leader" | "primary"))?;
+                in_term().find(|(_, status)| matches!(&*status.role, "leader" | "primary"))?;
             let following = in_term().filter(|(_, status)| status.leader == Some(*leader)).count();
             (following > self.nodes.len() / 2).then_some(*leader)
         })

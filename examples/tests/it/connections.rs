@@ -42,7 +42,8 @@ fn too_many_connections_are_refused() {
     let mut early = connect(address);
     assert!(ask(&mut early, "/livez").is_some_and(|answer| answer.contains("200 OK")));
     let mut served = 0;
-    let (mut refusals, mut clients) = (Vec::new(), Vec::new());
+    let mut refusals = Vec::new();
+    let mut clients = Vec::new();
     for _ in 0..120 {
         let mut client = connect(address);
         match ask(&mut client, "/v1/groups") {
@@ -54,7 +55,10 @@ fn too_many_connections_are_refused() {
         clients.push(client);
     }
     assert!((40..100).contains(&served), "{served} are served");
-    assert!(refusals.iter().all(|it| it.contains("429") && it.contains("CX110")), "{refusals:?}");
+    assert!(
+        refusals.iter().all(|refusal| refusal.contains("429") && refusal.contains("CX110")),
+        "{refusals:?}"
+    );
     assert!(!refusals.is_empty());
     assert!(ask(&mut early, "/livez").is_some_and(|answer| answer.contains("200 OK")));
     assert!(cluster.process(1).ended().is_none());

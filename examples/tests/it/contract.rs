@@ -18,7 +18,8 @@ fn a_query_sees_every_add_that_was_answered() {
     let cluster = Cluster::start(3);
     let nodes = cluster.addresses();
     for round in 0..50 {
-        let (adder, reader) = (nodes[round % 3], nodes[(round + 1 + round / 3 % 2) % 3]);
+        let adder = nodes[round % 3];
+        let reader = nodes[(round + 1 + round / 3 % 2) % 3];
         let total = http::add(adder, 1);
         assert_eq!(total, round as i64 + 1);
         assert_eq!(http::value(reader), total, "added on {adder}, read on {reader}");
@@ -198,7 +199,8 @@ fn arguments_can_be_in_the_url() {
 #[test]
 fn a_wrong_method_is_refused() {
     let cluster = Cluster::start(1);
-    let (node, http) = (cluster.http(1), Http::new());
+    let node = cluster.http(1);
+    let http = Http::new();
     let all = ["GET", "POST", "PUT", "PATCH", "DELETE"];
     for (path, right) in [(ADD, "POST"), (GET, "GET"), ("/v1/status", "GET"), ("/livez", "GET")] {
         for wrong in all.iter().filter(|method| **method != right) {
@@ -228,7 +230,8 @@ fn head_is_answered_as_get_without_a_body() {
 #[test]
 fn a_body_that_is_too_large_is_refused() {
     let cluster = Cluster::start(1);
-    let (node, http) = (cluster.http(1), Http::new());
+    let node = cluster.http(1);
+    let http = Http::new();
     for length in [5_000_000, 4 << 20] {
         let body = " ".repeat(length) + r#"{"by":1}"#;
         let answer = http.send("POST", node, ADD, &[], &body).expect("the node answers");
@@ -243,7 +246,8 @@ fn a_body_that_is_too_large_is_refused() {
 #[test]
 fn an_invalid_deadline_is_refused() {
     let cluster = Cluster::start(1);
-    let (node, http) = (cluster.http(1), Http::new());
+    let node = cluster.http(1);
+    let http = Http::new();
     let add = |deadline: &str| {
         let answer = http.add(node, 1, &[("Consensus-Deadline", deadline)]);
         answer.expect("the node answers")

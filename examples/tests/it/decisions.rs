@@ -53,7 +53,8 @@ fn propose(
     answered: &Mutex<BTreeSet<u64>>,
     stop: &AtomicBool,
 ) -> Vec<(u64, Value)> {
-    let (http, mut answers) = (Http::new(), Vec::new());
+    let http = Http::new();
+    let mut answers = Vec::new();
     for turn in client.. {
         if stop.load(Ordering::Relaxed) {
             break;
@@ -81,11 +82,14 @@ fn propose(
 // too slow to decide twenty names in that time.
 fn decisions_survive_kills(protocol: &'static str) {
     let mut cluster = Cluster::start_deciding_by(3, protocol);
-    let (name, stop) = (Arc::new(AtomicU64::new(1)), Arc::new(AtomicBool::new(false)));
+    let name = Arc::new(AtomicU64::new(1));
+    let stop = Arc::new(AtomicBool::new(false));
     let answered = Arc::new(Mutex::new(BTreeSet::new()));
     let clients: Vec<_> = (0..3)
         .map(|client| {
-            let (nodes, name, stop) = (cluster.addresses(), Arc::clone(&name), Arc::clone(&stop));
+            let nodes = cluster.addresses();
+            let name = Arc::clone(&name);
+            let stop = Arc::clone(&stop);
             let answered = Arc::clone(&answered);
             thread::spawn(move || propose(&nodes, client, &name, &answered, &stop))
         })

@@ -55,7 +55,10 @@ impl Dev {
 
     fn await_ready(&self, id: u16) {
         eventually(&format!("node {id} is ready"), TIME_LIMIT, || {
-            Http::new().get(self.http(id), "/readyz", &[]).ok().filter(|it| it.status == 200)
+            Http::new()
+                .get(self.http(id), "/readyz", &[])
+                .ok()
+                .filter(|response| response.status == 200)
         });
     }
 
@@ -158,8 +161,10 @@ fn dev_runs_the_given_number_of_nodes() {
 // Method: add, interrupt, start again on the same directory, read.
 #[test]
 fn dev_keeps_its_data_in_the_given_directory() {
-    let (base, data) = (free_base(), tempfile::tempdir().expect("a temporary directory"));
-    let (port, data) = (base.to_string(), data.path().display().to_string());
+    let base = free_base();
+    let data = tempfile::tempdir().expect("a temporary directory");
+    let port = base.to_string();
+    let data = data.path().display().to_string();
     let flags = ["--base-port", &*port, "--data", &*data];
     let mut dev = Dev::start(3, base, &flags);
     assert_eq!(http::add(dev.http(1), 5), 5);
@@ -271,11 +276,12 @@ fn dev_refuses_impossible_numbers() {
 fn counter_without_arguments_runs_a_node() {
     let _ports = default_ports();
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let (node, call) = (loopback(4701), |arguments: &[&str]| {
+    let node = loopback(4701);
+    let call = |arguments: &[&str]| {
         let done = run(command_in(dir.path()).args(arguments));
         assert_eq!(done.code, Some(0), "{arguments:?}: {done:?}");
         done.out
-    });
+    };
     for total in 1..=3 {
         let mut process = Process::start(&mut command_in(dir.path()), dir.path(), "alone");
         eventually("the node is ready", TIME_LIMIT, || {

@@ -50,7 +50,10 @@ fn old_disks_are_refused() {
         answer.refused(503, "CX172");
         let status = http::get(cluster.http(id), "/v1/status").json();
         assert_eq!(status["standing"], "refused");
-        assert!(status["refusal"].as_str().is_some_and(|it| it.contains("older copy")), "{status}");
+        assert!(
+            status["refusal"].as_str().is_some_and(|refusal| refusal.contains("older copy")),
+            "{status}"
+        );
     }
     cluster.await_log(3, &["older copy of its disk"]);
 
@@ -99,7 +102,8 @@ fn members_that_have_all_moved_find_each_other() {
     for id in [2, 3] {
         assert_eq!(cluster.spare(), id);
         cluster.start_node(id);
-        let (id, to) = (id.to_string(), cluster.http(1).to_string());
+        let id = id.to_string();
+        let to = cluster.http(1).to_string();
         eventually("the node is added", TIME_LIMIT, || {
             let done = run(counter_command().args(["add", &id, "--yes", "--addr", &to]));
             (done.code == Some(0)).then_some(())
@@ -107,7 +111,9 @@ fn members_that_have_all_moved_find_each_other() {
     }
     cluster.settle();
     cluster.kill_all();
-    cluster.ids().for_each(|id| cluster.move_to(id, free_address()));
+    for id in cluster.ids() {
+        cluster.move_to(id, free_address());
+    }
     cluster.start_all();
     cluster.settle();
     assert_eq!(http::value(cluster.http(3)), 5);

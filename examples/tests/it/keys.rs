@@ -116,7 +116,9 @@ fn a_key_with_another_body_is_refused() {
 #[test]
 fn the_format_of_a_body_does_not_matter() {
     let cluster = Cluster::start(1);
-    let (node, http, key) = (cluster.http(1), Http::new(), [("Idempotency-Key", "k")]);
+    let node = cluster.http(1);
+    let http = Http::new();
+    let key = [("Idempotency-Key", "k")];
     let post = |path: &str, body: &str| {
         http.send("POST", node, path, &key, body).expect("the node answers").number()
     };
@@ -131,7 +133,8 @@ fn the_format_of_a_body_does_not_matter() {
 #[test]
 fn an_invalid_key_is_refused() {
     let cluster = Cluster::start(1);
-    let (node, long) = (cluster.http(1), "k".repeat(10_000));
+    let node = cluster.http(1);
+    let long = "k".repeat(10_000);
     for (key, reason) in [("", "1 to"), (&*long, "1 to"), ("schlüssel", "ASCII")] {
         let detail = http::add_keyed(node, 1, key).refused(400, "CX161");
         assert!(detail.contains(reason), "{detail}");

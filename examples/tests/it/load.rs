@@ -59,9 +59,12 @@ impl Load {
     /// Starts clients that add continuously, and one that reads. Each request goes to the next
     /// node.
     pub(crate) fn start(nodes: &[SocketAddr], clients: usize) -> Self {
-        let (stop, known) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicI64::new(0)));
+        let stop = Arc::new(AtomicBool::new(false));
+        let known = Arc::new(AtomicI64::new(0));
         let adder = |number: usize| {
-            let (nodes, stop, known) = (nodes.to_owned(), Arc::clone(&stop), Arc::clone(&known));
+            let nodes = nodes.to_owned();
+            let stop = Arc::clone(&stop);
+            let known = Arc::clone(&known);
             thread::spawn(move || Client::new(nodes, number).add_until(&stop, &known))
         };
         let adders = (0..clients).map(adder).collect();
@@ -115,13 +118,15 @@ impl Client {
 
     /// Adds, and repeats the request with the same key until the answer is definite.
     fn add(&mut self, by: i64, key: &str) -> Add {
-        let (begun, mut sent) = (Instant::now(), 0);
+        let begun = Instant::now();
+        let mut sent = 0;
         loop {
             sent += 1;
             let node = self.next_node();
             match self.http.add(node, by, &[("Idempotency-Key", key)]) {
                 Ok(answer) if answer.status == 200 => {
-                    let (total, ended) = (answer.number(), Instant::now());
+                    let total = answer.number();
+                    let ended = Instant::now();
                     return Add { by, total, begun, ended, sent };
                 }
                 Ok(answer) => {
@@ -176,7 +181,8 @@ impl History {
     /// that were answered before it.
     pub(crate) fn check(&self) {
         assert!(!self.adds.is_empty(), "no add was answered");
-        let (mut total, mut latest_begun) = (0, self.begun);
+        let mut total = 0;
+        let mut latest_begun = self.begun;
         for add in &self.adds {
             total += add.by;
             assert_eq!(add.total, total, "an add was applied twice or lost before {add:?}");

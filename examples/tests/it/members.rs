@@ -72,7 +72,8 @@ fn a_node_that_moves_is_found() {
     cluster.settle();
     let moved = cluster.ids().find(|id| *id != cluster.leader()).expect("there are followers");
     cluster.kill(moved);
-    let (former, elsewhere) = (cluster.peer(moved).to_string(), free_address());
+    let former = cluster.peer(moved).to_string();
+    let elsewhere = free_address();
     cluster.move_to(moved, elsewhere);
     cluster.start_node_with(moved, &[]);
     cluster.await_ready();
@@ -133,7 +134,8 @@ fn a_directory_of_a_founder_or_of_a_joined_node_stays_one() {
             assert!(done.err.contains(word), "{word:?} is missing in {}", done.err);
         }
     };
-    let (first_peer, second_peer) = (cluster.peer(1).to_string(), cluster.peer(second).to_string());
+    let first_peer = cluster.peer(1).to_string();
+    let second_peer = cluster.peer(second).to_string();
     let listen = |address: &str| ("--listen", address.to_owned());
     let join = || ("--join", second_peer.clone());
     refused(1, vec![join(), listen(&first_peer)], &["founded a cluster", "--join", "--data"]);

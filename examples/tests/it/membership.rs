@@ -97,7 +97,7 @@ fn await_reachable(node: SocketAddr, members: &[u64]) {
     eventually(&format!("{node} receives messages from {members:?}"), TIME_LIMIT, || {
         let known = Http::new().get(node, "/v1/members", &[]).ok()?.json();
         let is_up = |id: &u64| {
-            let known = known["members"].as_array()?.iter().find(|it| it["id"] == *id)?;
+            let known = known["members"].as_array()?.iter().find(|member| member["id"] == *id)?;
             (known["up"] == true).then_some(())
         };
         members.iter().map(is_up).collect::<Option<Vec<()>>>()
@@ -145,7 +145,9 @@ fn grows_and_shrinks_under_load() {
     assert_eq!(http::value(cluster.http(left[0])), history.sum());
 
     cluster.kill_all();
-    cluster.ids().for_each(|id| cluster.start_node_again(id));
+    for id in cluster.ids() {
+        cluster.start_node_again(id);
+    }
     await_voters(&cluster, &left);
     assert_eq!(http::value(cluster.http(left[1])), history.sum());
     for gone in [former, other] {
@@ -191,7 +193,8 @@ fn a_wiped_node_is_replaced() {
         cluster.status(wiped).is_none_or(|status| status.committed == 0)
     });
     // Adding the node again under its old id would break its promises in the same way.
-    let (http, old) = (cluster.http(sound[0]), wiped.to_string());
+    let http = cluster.http(sound[0]);
+    let old = wiped.to_string();
     refused(http, &["replace", &old, &old, &cluster.peer(wiped).to_string()], "CX135");
 
     let fourth = start_spare(&mut cluster);
@@ -210,7 +213,9 @@ fn a_wiped_node_is_replaced() {
     assert!(said.contains("is already done"), "{said}");
 
     cluster.kill_all();
-    cluster.ids().for_each(|id| cluster.start_node_again(id));
+    for id in cluster.ids() {
+        cluster.start_node_again(id);
+    }
     await_voters(&cluster, &whole);
     assert_eq!(http::value(cluster.http(fourth)), history.sum());
     let reason =

@@ -79,7 +79,8 @@ fn checkouts_end_although_processes_are_killed() {
     eprintln!("{out}");
     assert_eq!(code, Some(0), "{out}");
     assert_eq!(number(&out, "orders placed", 0), 60);
-    let (completed, compensated) = (number(&out, "completed", 0), number(&out, "compensated", 0));
+    let completed = number(&out, "completed", 0);
+    let compensated = number(&out, "compensated", 0);
     assert_eq!(completed + compensated, 60, "{out}");
     assert!(completed > 0 && compensated > 0, "{out}");
     assert_eq!((number(&out, "stuck", 0), number(&out, "unknown", 0)), (0, 0), "{out}");
@@ -126,7 +127,8 @@ pub(crate) struct Shop {
 impl Shop {
     /// Starts all services, and waits until all answer.
     pub(crate) fn open(flags: &[&str]) -> Self {
-        let (lock, base) = (MachineLock::shared(), free_base());
+        let lock = MachineLock::shared();
+        let base = free_base();
         let dir = tempfile::tempdir().expect("a temporary directory");
         let mut command = command_in(dir.path());
         command.args(["dev", "--base-port", &base.to_string()]).args(flags);

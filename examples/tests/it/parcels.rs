@@ -63,7 +63,8 @@ fn exists(config: &str, schema: &str) -> bool {
 #[test]
 fn parcels_are_sent_once_although_the_database_is_killed() {
     let Some(server) = Server::start() else { return };
-    let (_lock, config) = (MachineLock::exclusive(), server.config());
+    let _lock = MachineLock::exclusive();
+    let config = server.config();
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut command = command_in(dir.path());
     command.args(["load", "--base-port", &free_base().to_string(), "--postgres", config]);
@@ -85,7 +86,8 @@ fn parcels_are_sent_once_although_the_database_is_killed() {
     eprintln!("{out}");
     assert_eq!(code, Some(0), "{out}");
     assert!(out.contains("the books agree, order by order"), "{out}");
-    let (completed, compensated) = (number(&out, "completed", 0), number(&out, "compensated", 0));
+    let completed = number(&out, "completed", 0);
+    let compensated = number(&out, "compensated", 0);
     assert_eq!(completed + compensated, 60, "{out}");
     let services = out.split("SERVICE").nth(1).unwrap_or_default();
     assert!(number(services, "shipping", 0) > 0, "shipping was killed: {out}");

@@ -64,7 +64,8 @@ impl Peer {
 
     fn hello(self, version: u32, to: u64) -> Hello {
         let Self { cluster, id: from, incarnation } = self;
-        let (magic, features) = ("consensus-peer", Vec::new());
+        let magic = "consensus-peer";
+        let features = Vec::new();
         Hello { magic, version, cluster, from, incarnation, to, features }
     }
 }

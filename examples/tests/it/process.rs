@@ -226,7 +226,8 @@ impl Process {
         standard_error: impl FnOnce(File) -> Stdio,
     ) -> Self {
         fs::create_dir_all(logs).expect("a directory for logs");
-        let (out, log) = (logs.join(format!("{name}.out")), logs.join(format!("{name}.log")));
+        let out = logs.join(format!("{name}.out"));
+        let log = logs.join(format!("{name}.log"));
         let open = |path: &Path| -> File {
             let file = OpenOptions::new().create(true).append(true).open(path);
             file.expect("a file for the output")
@@ -342,7 +343,8 @@ fn copy_once(from: &Path, to: &Path) -> std::io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
-        let (path, copied) = (entry.path(), to.join(entry.file_name()));
+        let path = entry.path();
+        let copied = to.join(entry.file_name());
         if path.is_dir() {
             copy_once(&path, &copied)?;
         } else {

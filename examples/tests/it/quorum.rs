@@ -38,10 +38,13 @@ fn check_isolated_node(victims: impl FnOnce(&Cluster, u64) -> Vec<u64>) {
     let survivor = cluster.ids().find(|id| !victims.contains(id)).expect("one survives");
     victims.iter().for_each(|id| cluster.kill(*id));
 
-    let (node, http) = (cluster.http(survivor), Http::new());
-    let (mut not_applied, mut unknown) = (Vec::new(), Vec::new());
+    let node = cluster.http(survivor);
+    let http = Http::new();
+    let mut not_applied = Vec::new();
+    let mut unknown = Vec::new();
     for by in [2, 4, 8] {
-        let (begun, key) = (Instant::now(), format!("add-{by}"));
+        let begun = Instant::now();
+        let key = format!("add-{by}");
         let headers = [("Consensus-Deadline", "1s"), ("Idempotency-Key", &*key)];
         let answer = http.add(node, by, &headers).expect("the survivor answers");
         let took = begun.elapsed();

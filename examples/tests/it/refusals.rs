@@ -89,7 +89,8 @@ fn a_data_directory_of_another_is_refused() {
     cluster.await_directory();
     assert_eq!(http::add(cluster.http(1), 1), 1);
     let data = cluster.data(1).display().to_string();
-    let (http, peer) = (free_address().to_string(), format!("1={}", free_address()));
+    let http = free_address().to_string();
+    let peer = format!("1={}", free_address());
     let elsewhere = [("--http", &*http), ("--peers", &*peer)];
     refused_with(&cluster, &elsewhere, 1, "CX403", &[&data, "in use by another process", "--data"]);
     assert_eq!(http::add(cluster.http(1), 1), 2, "the node that runs is not disturbed");
@@ -114,7 +115,8 @@ fn changed_members_are_refused() {
     let mut cluster = Cluster::start(3);
     assert_eq!(http::add(cluster.http(1), 1), 1);
     cluster.kill_all();
-    let (data, all) = (cluster.data(1).display().to_string(), cluster.peers());
+    let data = cluster.data(1).display().to_string();
+    let all = cluster.peers();
     let more = format!("{all},4={}", free_address());
     let fewer = all.rsplit_once(',').map(|(fewer, _)| fewer).expect("three peers");
     let alone = format!("1={}", cluster.peer(1));
@@ -252,7 +254,8 @@ fn a_missing_journal_is_refused() {
     let mut cluster = Cluster::start(1);
     assert_eq!(http::add(cluster.http(1), 7), 7);
     cluster.kill(1);
-    let (journal, aside) = (cluster.data(1).join("journal"), cluster.dir().join("aside"));
+    let journal = cluster.data(1).join("journal");
+    let aside = cluster.dir().join("aside");
     let card = cluster.data(1).join("identity.json");
     let noted = fs::read_to_string(&card).expect("the card can be read");
     let mut old: serde_json::Value = serde_json::from_str(&noted).expect("the card is JSON");

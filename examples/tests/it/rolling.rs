@@ -35,9 +35,12 @@ struct ClientResults {
 /// started and hosts no group yet, may refuse a call without applying it, or not be reachable. Any
 /// other error is a failed call.
 fn add_until(stop: &AtomicBool, nodes: &[SocketAddr], client: usize) -> ClientResults {
-    let (http, mut results, mut turn) = (Http::new(), ClientResults::default(), client);
+    let http = Http::new();
+    let mut results = ClientResults::default();
+    let mut turn = client;
     while !stop.load(Ordering::SeqCst) {
-        let (begun, key) = (Instant::now(), format!("client-{client}-add-{}", results.adds));
+        let begun = Instant::now();
+        let key = format!("client-{client}-add-{}", results.adds);
         loop {
             turn += 1;
             match http.add(nodes[turn % nodes.len()], 1, &[("Idempotency-Key", &key)]) {
@@ -64,9 +67,11 @@ fn add_until(stop: &AtomicBool, nodes: &[SocketAddr], client: usize) -> ClientRe
 #[test]
 fn no_call_fails_while_nodes_restart_in_turn() {
     let mut cluster = Cluster::start_alone(3);
-    let (stop, nodes) = (Arc::new(AtomicBool::new(false)), cluster.addresses());
+    let stop = Arc::new(AtomicBool::new(false));
+    let nodes = cluster.addresses();
     let client = |number| {
-        let (stop, nodes) = (Arc::clone(&stop), nodes.clone());
+        let stop = Arc::clone(&stop);
+        let nodes = nodes.clone();
         thread::spawn(move || add_until(&stop, &nodes, number))
     };
     let clients: Vec<_> = (0..CLIENTS).map(client).collect();
@@ -80,7 +85,7 @@ fn no_call_fails_while_nodes_restart_in_turn() {
         cluster.await_ready();
     }
     stop.store(true, Ordering::SeqCst);
-    let results = clients.into_iter().map(|it| it.join().expect("a call failed"));
+    let results = clients.into_iter().map(|client| client.join().expect("a call failed"));
     let results: Vec<ClientResults> = results.collect();
     let adds: u64 = results.iter().map(|result| result.adds).sum();
     let refused: u64 = results.iter().map(|result| result.refused).sum();

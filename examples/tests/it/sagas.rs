@@ -178,7 +178,8 @@ fn sagas_survive_the_death_of_their_leader() {
         let taken = u64::from(kill * (ORDERS / KILLS - 2));
         let killed = eventually("orders are under way", TIME_LIMIT, || {
             let leader = cluster.leader();
-            let (node, is_at_work) = (cluster.http(leader), |it: &Value| it["records"] != 1);
+            let node = cluster.http(leader);
+            let is_at_work = |saga: &Value| saga["records"] != 1;
             let (begun, _) = counts(node).filter(|(begun, _)| *begun >= taken)?;
             let under_way = unfinished(node)?.iter().any(is_at_work);
             (under_way || begun >= u64::from(ORDERS)).then_some(leader)
@@ -201,7 +202,8 @@ fn sagas_survive_the_death_of_their_leader() {
     cluster.start_all();
     let id = stuck["id"].as_str().expect("it has an id");
     let listed = eventually("it is listed", TIME_LIMIT, || {
-        Some(tool(nodes[1], &["list", "orders", "--stuck"])).filter(|it| it.out.contains(id))
+        Some(tool(nodes[1], &["list", "orders", "--stuck"]))
+            .filter(|output| output.out.contains(id))
     });
     assert!(listed.out.contains("the door is locked"), "{listed:?}");
     let shown = tool(nodes[2], &["show", "orders", id]);

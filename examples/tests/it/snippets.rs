@@ -38,28 +38,28 @@ fn links_of_the_manual_lead_somewhere() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let contents = fs::read_to_string(root.join("docs/README.md")).unwrap();
     let anchor = |heading: &str| {
-        heading
-            .trim_start_matches(['#', ' '])
-            .to_lowercase()
-            .replace(' ', "-")
-            .replace(|it: char| !it.is_alphanumeric() && !"-_".contains(it), "")
+        heading.trim_start_matches(['#', ' ']).to_lowercase().replace(' ', "-").replace(
+            |character: char| !character.is_alphanumeric() && !"-_".contains(character),
+            "",
+        )
     };
     let mut broken = Vec::new();
-    for folder in ["", "docs", "docs/protocols"].map(|it| root.join(it)) {
-        let files = fs::read_dir(&folder).unwrap().map(|it| it.unwrap().path());
-        for page in files.filter(|it| it.extension().is_some_and(|it| it == "md")) {
+    for folder in ["", "docs", "docs/protocols"].map(|folder| root.join(folder)) {
+        let files = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path());
+        for page in files.filter(|path| path.extension().is_some_and(|extension| extension == "md"))
+        {
             let name = page.file_name().unwrap().to_str().unwrap();
             assert!(contents.contains(&format!("{name})")), "docs/README.md lacks {name}");
             let text = fs::read_to_string(&page).unwrap();
             let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
-            for link in links.filter(|it| !it.starts_with("http")) {
+            for link in links.filter(|link| !link.starts_with("http")) {
                 let (file, place) = link.split_once('#').unwrap_or((link, ""));
                 let target = folder.join(if file.is_empty() { name } else { file });
                 let has_heading = || {
                     fs::read_to_string(&target)
                         .unwrap()
                         .lines()
-                        .any(|it| it.starts_with('#') && anchor(it) == place)
+                        .any(|line| line.starts_with('#') && anchor(line) == place)
                 };
                 if !target.exists() || !place.is_empty() && !has_heading() {
                     broken.push(format!("{name}: {link}"));
@@ -73,10 +73,10 @@ fn links_of_the_manual_lead_somewhere() {
 /// Returns the pitfall codes in a text, such as `RAFT-P17`.
 fn codes(text: &str) -> impl Iterator<Item = &str> {
     text.match_indices("-P").filter_map(|(at, _)| {
-        let is_code = |it: &char| it.is_ascii_uppercase();
+        let is_code = |letter: &char| letter.is_ascii_uppercase();
         let letters = text[..at].chars().rev().take_while(is_code).count();
         let code = text.get(at - letters..at + 4)?;
-        let has_number = code.bytes().rev().take(2).all(|it| it.is_ascii_digit());
+        let has_number = code.bytes().rev().take(2).all(|byte| byte.is_ascii_digit());
         (letters > 1 && has_number).then_some(code)
     })
 }

@@ -48,8 +48,10 @@ fn witness_keeps_votes_and_no_data() {
     cluster.await_ready();
     let witness = cluster.spare();
     cluster.start_node_with(witness, SNAPSHOT_EVERY);
-    let (id, address) = (witness.to_string(), cluster.peer(witness).to_string());
-    let (first, own) = (cluster.http(1), cluster.http(witness));
+    let id = witness.to_string();
+    let address = cluster.peer(witness).to_string();
+    let first = cluster.http(1);
+    let own = cluster.http(witness);
     let added = eventually("the witness is added", TIME_LIMIT, || {
         let done = run_command(first, &["add", &id, &address, "--witness", "--yes"]);
         (done.code == Some(0)).then_some(done)

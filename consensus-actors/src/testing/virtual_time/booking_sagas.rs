@@ -154,7 +154,8 @@ struct Inner {
 impl Services {
     /// Starts the services. Also returns a function that creates a node's access to them.
     pub(super) fn open(mut random: Random) -> (Self, impl Fn(u64) -> ServiceClient) {
-        let (services, (to, mut asked)) = (Self::default(), mpsc::unbounded_channel());
+        let services = Self::default();
+        let (to, mut asked) = mpsc::unbounded_channel();
         let at_work = services.clone();
         spawn_local(async move {
             while let Some(asked) = asked.recv().await {
@@ -255,7 +256,8 @@ impl Services {
             of.map(|(_, times)| *times).sum::<u32>()
         };
         for step in 0..STEPS {
-            let (done, undone) = (count(step, Op::Action), count(step, Op::Undo));
+            let done = count(step, Op::Action);
+            let undone = count(step, Op::Undo);
             let whole = match ended {
                 Saga::Completed(_) => (done, undone) == (1, 0),
                 Saga::Compensated { .. } if step < UNDONE => done <= 1 && undone == done,

@@ -120,7 +120,8 @@ pub(super) async fn call(
     let paused_time =
         || run_state.as_ref().map_or(Duration::ZERO, |run_state| run_state.paused_time());
     let at = world.history.borrow_mut().begin(ask);
-    let (began, before) = (Instant::now(), paused_time());
+    let began = Instant::now();
+    let before = paused_time();
     let padding = || "x".repeat(300);
     let result = match ask {
         // Without a token, the notes that are sent together share an entry.

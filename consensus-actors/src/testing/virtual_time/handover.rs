@@ -53,10 +53,12 @@ fn leader_whose_disk_stalls_hands_over() {
 fn call_takes_no_longer_while_the_lead_is_handed_over() {
     paused(async {
         let (world, ..) = three_nodes().await;
-        let (over, slowest) = (Rc::new(Cell::new(false)), Rc::new(Cell::new(Duration::ZERO)));
+        let over = Rc::new(Cell::new(false));
+        let slowest = Rc::new(Cell::new(Duration::ZERO));
         let caller = |number: u64| {
             let node = world.running_node(number % 3 + 1).expect("the node is running");
-            let (over, slowest) = (Rc::clone(&over), Rc::clone(&slowest));
+            let over = Rc::clone(&over);
+            let slowest = Rc::clone(&slowest);
             spawn_local(async move {
                 let mut calls = 0;
                 while !over.get() {

@@ -102,7 +102,8 @@ fn link_keeps_the_order() {
         let mut random = Random::new(1);
         let network = TestNetwork::new(random.fork());
         let [from, to] = [1, 2].map(|node| NodeRun { node, generation: 1 });
-        let (dispatch, numbers) = (Dispatch::default(), Arc::new(ReceivedNumbers::default()));
+        let dispatch = Dispatch::default();
+        let numbers = Arc::new(ReceivedNumbers::default());
         dispatch.add(GroupId(1), Arc::clone(&numbers) as Arc<dyn GroupReceiver>);
         let listening = spawn_local(listen(
             Box::new(network.listen(to)),
@@ -112,7 +113,8 @@ fn link_keeps_the_order() {
             Arc::<NoClients>::default(),
         ));
         let peer = NodeId::new(2).expect("positive");
-        let (to, queue) = ((peer, address(2).to_string()), Arc::new(Queue::new(&Limits::REAL)));
+        let to = (peer, address(2).to_string());
+        let queue = Arc::new(Queue::new(&Limits::REAL));
         let link = Link::launch(
             Dialer::new(network.of(from), None),
             identity(1, 2),

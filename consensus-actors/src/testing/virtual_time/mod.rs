@@ -257,7 +257,8 @@ fn thirty_seeds_under_multi_paxos() {
     let tally = run_seeds(Protocol::MultiPaxos, SEEDS_OF_MULTI_PAXOS);
     let share = SEEDS / SEEDS_OF_MULTI_PAXOS * 2;
     for (what, least) in ENOUGH {
-        let (times, least) = (tally.of(what), least / share);
+        let times = tally.of(what);
+        let least = least / share;
         let all = only_seed().is_some() || times >= least;
         assert!(all, "{what}: {times} times, and not {least}; all: {tally:#?}");
     }

@@ -101,7 +101,8 @@ impl StateMachine for NameList {
         assert!(now >= self.now, "time in the log went back");
         self.names.push(name);
         self.batched += u64::from(std::mem::replace(&mut self.index, cx.index()) == cx.index());
-        (self.digest, self.now) = (digest(self.digest, name), now);
+        self.digest = digest(self.digest, name);
+        self.now = now;
         self.standing(name)
     }
 
@@ -136,6 +137,7 @@ impl Command for Note {
 
 /// Creates the greeting of a client for a group that has a chronicle.
 pub(super) fn greeting(group: &str) -> Greeting {
-    let (name, interface) = (NameList::NAME, NameList::INTERFACE);
+    let name = NameList::NAME;
+    let interface = NameList::INTERFACE;
     Greeting::of(group, name, interface, NameList::optional_arguments)
 }

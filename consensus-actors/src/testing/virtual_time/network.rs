@@ -226,7 +226,8 @@ impl TestNetwork {
         let Some(peer) = inner.ports.get(&node).map(|port| port.node_run) else {
             return Attempt::Refused;
         };
-        let (there, back) = (inner.next_pipe, inner.next_pipe + 1);
+        let there = inner.next_pipe;
+        let back = inner.next_pipe + 1;
         inner.next_pipe += 2;
         inner.pipes.insert(there, Pipe::new(from, peer, Direction::FromCaller));
         inner.pipes.insert(back, Pipe::new(peer, from, Direction::ToCaller));
@@ -288,7 +289,9 @@ impl Network for NetworkOfRun {
     }
 
     fn dial(&self, address: &str) -> Dialing {
-        let (network, node_run, address) = (self.network.clone(), self.node_run, address.parse());
+        let network = self.network.clone();
+        let node_run = self.node_run;
+        let address = address.parse();
         Box::pin(async move {
             sleep(Duration::from_millis(1)).await;
             match network.connect(node_run, address.expect("tests have addresses without names")) {

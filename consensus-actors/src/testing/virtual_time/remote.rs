@@ -48,7 +48,8 @@ async fn write_until_blocked(
     request: &Request,
     time_limit: Duration,
 ) -> (u64, Option<io::Error>) {
-    let (mut taken, mut attempt) = (0, 0);
+    let mut taken = 0;
+    let mut attempt = 0;
     loop {
         connection.write_frame(|body| {
             for _ in 0..requests {
@@ -133,7 +134,8 @@ fn silent_client_is_disconnected() {
             let world = Rc::clone(&world);
             async move {
                 let mut connection = connect_raw(&world, leader).await;
-                let (begun, mut told) = (Instant::now(), 0);
+                let begun = Instant::now();
+                let mut told = 0;
                 while begun.elapsed() < Duration::from_secs(100) {
                     match timeout(Duration::from_secs(20), connection.next(true)).await {
                         Ok(Ok(Event::Received(_))) => told += 1,

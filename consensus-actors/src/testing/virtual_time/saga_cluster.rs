@@ -62,7 +62,8 @@ impl SagaCluster {
             Rc::new(RefCell::new(without_trips.iter().copied().collect::<BTreeSet<_>>()));
         let ignore = Rc::clone(&without_trips);
         let work: Work = Rc::new(move |node| {
-            let (of_nodes, service_client) = (Rc::clone(&of_nodes), service_client(node.id()));
+            let of_nodes = Rc::clone(&of_nodes);
+            let service_client = service_client(node.id());
             let knows = !ignore.borrow().contains(&node.id());
             Box::pin(async move {
                 let hosting = node.sagas(TRIPS).with(service_client).protocol(protocol);
@@ -80,7 +81,8 @@ impl SagaCluster {
         for node in world.ids() {
             world.start(node).await;
         }
-        let (orders, over) = (RefCell::default(), Cell::new(false));
+        let orders = RefCell::default();
+        let over = Cell::new(false);
         let random = RefCell::new(random);
         let cluster = Rc::new(Self { world, services, sagas, orders, without_trips, random, over });
         cluster.leader().await;

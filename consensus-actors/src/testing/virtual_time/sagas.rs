@@ -52,13 +52,15 @@ fn run(seed: u64, protocol: Protocol) -> (Trace, Tally) {
 
 /// Runs the clusters of some seeds with random faults, or only that of `PAUSED_SEED`.
 fn run_seeds(protocol: Protocol) {
-    let number = |name| std::env::var(name).ok().map(|it| it.parse().expect("it is a number"));
+    let number = |name| std::env::var(name).ok().map(|text| text.parse().expect("it is a number"));
     let mut tally = Tally::default();
     match number("PAUSED_SEED") {
         Some(seed) => tally.merge(&run(seed, protocol).1),
         None => {
             let seeds = 0..number("PAUSED_SAGA_SEEDS").unwrap_or(SEEDS);
-            seeds.for_each(|seed| tally.merge(&run(seed, protocol).1));
+            for seed in seeds {
+                tally.merge(&run(seed, protocol).1);
+            }
             for (what, least) in ENOUGH {
                 assert!(tally.of(what) >= least, "{what}: not {least} times; all: {tally:#?}");
             }
@@ -172,7 +174,7 @@ fn node_with_the_types_takes_over() {
             let Saga::Stuck { step: None, cause, .. } = told else { panic!("{told:?}") };
             assert!(cause.contains("on the executor; register the type"), "{cause}");
             let stuck = knows.stuck(None).await.expect("it serves");
-            assert_eq!(stuck.iter().map(|it| it.id).collect::<Vec<_>>(), [run.id()]);
+            assert_eq!(stuck.iter().map(|saga| saga.id).collect::<Vec<_>>(), [run.id()]);
             cluster.await_end(1).await;
             assert_eq!(cluster.leader().await, 1);
 
@@ -279,7 +281,9 @@ fn partitioned_executor_requests_nothing_new() {
 // all trips have ended.
 #[test]
 fn failed_sync_ends_the_executor() {
-    for (sync, protocol) in [1, 3, 7].into_iter().flat_map(|it| Protocol::ALL.map(|of| (it, of))) {
+    for (sync, protocol) in
+        [1, 3, 7].into_iter().flat_map(|sync| Protocol::ALL.map(|protocol| (sync, protocol)))
+    {
         paused(async {
             let cluster = SagaCluster::open(3, protocol, Random::new(12 + sync)).await;
             cluster.order_many(0..40).await;

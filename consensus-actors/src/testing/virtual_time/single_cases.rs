@@ -343,7 +343,8 @@ fn decided(index: Index, name: u64) -> Decided {
 /// Starts a replica alone and sends it a read, which becomes ready at index 1. Checks that the read
 /// waits.
 async fn reading() -> (Addr<Replica<NameList>>, JoinHandle<Result<Standing>>) {
-    let (node, protocol) = (NodeId::new(1).expect("positive"), Arc::new(Tickets::default()));
+    let node = NodeId::new(1).expect("positive");
+    let protocol = Arc::new(Tickets::default());
     let replica = start_replica(node, &protocol);
     let client = Client::from(replica.clone());
     replica.do_send(Mail::Outputs(vec![ProtocolOutput::Route { leader: Some(node) }]));
@@ -415,7 +416,8 @@ fn mailbox_of_a_replica_is_bounded() {
 fn backlog_of_a_replica_is_bounded() {
     const ENTRIES_MAX: u64 = 1 << 18;
     paused(async {
-        let (node, protocol) = (NodeId::new(1).expect("positive"), Arc::new(Tickets::default()));
+        let node = NodeId::new(1).expect("positive");
+        let protocol = Arc::new(Tickets::default());
         let replica = start_replica(node, &protocol);
         let decided = |index| Decided { index: Index(index), command: None, ticket: None };
         let decide = |entries: std::ops::RangeInclusive<u64>| {

@@ -136,7 +136,9 @@ impl World {
     /// Creates a cluster of `size` nodes. None of them is started.
     pub(super) fn new(size: u64, random: Random) -> Rc<Self> {
         let machines = Machines::new(random);
-        (1..=size).for_each(|node| machines.add(node));
+        for node in 1..=size {
+            machines.add(node);
+        }
         Rc::new(Self {
             machines,
             history: RefCell::default(),
@@ -239,7 +241,9 @@ impl World {
     /// Informs the group on a running node that the node is about to end. Returns true once the
     /// node no longer leads.
     pub(super) async fn resign(&self, node: u64) -> bool {
-        let group = self.running_node(node).and_then(|it| it.node.shared.catalog.group(GROUP).ok());
+        let group = self
+            .running_node(node)
+            .and_then(|running| running.node.shared.catalog.group(GROUP).ok());
         group.expect("the node is running").resign().await.unwrap_or_default()
     }
 
@@ -247,7 +251,9 @@ impl World {
     pub(super) fn leader(&self) -> Option<u64> {
         let leads = |node: &u64| self.status(*node).filter(|status| status.role == "leader");
         let ids = self.ids().into_iter();
-        ids.filter_map(|node| leads(&node).map(|status| (status.term, node))).max().map(|it| it.1)
+        ids.filter_map(|node| leads(&node).map(|status| (status.term, node)))
+            .max()
+            .map(|(_, node)| node)
     }
 
     /// Returns the states of all nodes that are running.

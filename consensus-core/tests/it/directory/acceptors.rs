@@ -56,11 +56,15 @@ pub(super) fn run<P: Protocol>(seed: u64, mutant: Option<Mutant>) {
     };
     world.start_set();
     for new in 6..=8 {
-        (0..300).for_each(|_| world.act());
+        for _ in 0..300 {
+            world.act();
+        }
         let members = changed(&world.directory().members().clone(), node(new), &mut world.random);
         world.execute(Command::Follow(members));
     }
-    (0..300).for_each(|_| world.act());
+    for _ in 0..300 {
+        world.act();
+    }
     world.finish();
 }
 
@@ -70,7 +74,8 @@ impl<P: Protocol> World<P> {
     }
 
     fn recover(&self, node: NodeId, set: u64, records: Vec<(Token, P::Record)>) -> P {
-        let acceptors = self.log.iter().map(Directory::acceptors).find(|it| it.number() == set);
+        let acceptors =
+            self.log.iter().map(Directory::acceptors).find(|acceptors| acceptors.number() == set);
         let config = P::configure(node, acceptors.unwrap().members().clone());
         self.mutant.into_iter().fold(P::recover(config, self.now, records).unwrap(), P::with_mutant)
     }
@@ -78,8 +83,10 @@ impl<P: Protocol> World<P> {
     fn start_set(&mut self) {
         let acceptors = self.directory().acceptors().clone();
         for node in acceptors.members().voters() {
-            let (set, applied) = (acceptors.number(), self.log.len() - 1);
-            let (process, records) = (self.recover(node, set, Vec::new()), Vec::new());
+            let set = acceptors.number();
+            let applied = self.log.len() - 1;
+            let process = self.recover(node, set, Vec::new());
+            let records = Vec::new();
             self.hosts.push(Host {
                 node,
                 set,
@@ -96,7 +103,9 @@ impl<P: Protocol> World<P> {
         let mut next = self.directory().clone();
         next.execute(command);
         let is_new_set = next.acceptors().number() != self.directory().acceptors().number();
-        next.acceptors().values().iter().for_each(|(name, value)| self.results.add(name, value));
+        for (name, value) in next.acceptors().values().iter() {
+            self.results.add(name, value);
+        }
         self.log.push(next);
         if is_new_set {
             self.start_set();
@@ -110,7 +119,7 @@ impl<P: Protocol> World<P> {
                 let (from, to, message) =
                     self.network.swap_remove(self.random.place(self.network.len()));
                 let Host { node: from, set, .. } = self.hosts[from];
-                let to = self.hosts.iter().position(|it| (it.node, it.set) == (to, set));
+                let to = self.hosts.iter().position(|host| (host.node, host.set) == (to, set));
                 if self.random.below(6) > 0 {
                     self.step(to.unwrap(), Input::Receive { from, message });
                 }
@@ -158,7 +167,9 @@ impl<P: Protocol> World<P> {
         host.durable += self.random.place(host.records.len() - host.durable + 1);
         host.records.truncate(host.durable);
         host.held.clear();
-        let (node, set, records) = (host.node, host.set, host.records.clone());
+        let node = host.node;
+        let set = host.set;
+        let records = host.records.clone();
         self.hosts[at].process = self.recover(node, set, records);
         self.follow(at);
     }
@@ -171,14 +182,16 @@ impl<P: Protocol> World<P> {
             let votes = process.seal();
             if *set < acceptors.number() {
                 process.conclude(acceptors);
-            } else if acceptors.awaited().any(|it| it == *node) {
+            } else if acceptors.awaited().any(|awaited| awaited == *node) {
                 self.reports.extend(acceptors.report(*node, &votes));
             }
         }
     }
 
     fn step(&mut self, at: usize, input: Input<P>) {
-        let (host, mut out, mut answers) = (&mut self.hosts[at], Effects::default(), Vec::new());
+        let host = &mut self.hosts[at];
+        let mut out = Effects::default();
+        let mut answers = Vec::new();
         host.process.step(self.now, input, &mut out);
         for effect in out.drain() {
             match effect {
@@ -187,13 +200,17 @@ impl<P: Protocol> World<P> {
                 Effect::Send { to, message, .. } => self.network.push((at, to.node, message)),
                 Effect::Apply(all) => {
                     answers.extend(
-                        all.iter().filter_map(|it| P::on_result(host.node, it, &mut self.results)),
+                        all.iter().filter_map(|result| {
+                            P::on_result(host.node, result, &mut self.results)
+                        }),
                     );
                 }
                 _ => {}
             }
         }
-        answers.into_iter().for_each(|answer| self.step(at, Input::Control(answer)));
+        for answer in answers {
+            self.step(at, Input::Control(answer));
+        }
     }
 
     /// Replaces all voters without faults. Then the directory has all results, and nothing is open.
@@ -203,11 +220,15 @@ impl<P: Protocol> World<P> {
         for at in (0..self.hosts.len()).chain(0..self.hosts.len()) {
             self.hosts[at].applied = self.log.len() - 1;
             self.follow(at);
-            std::mem::take(&mut self.reports).into_iter().for_each(|it| self.execute(it));
+            for report in std::mem::take(&mut self.reports) {
+                self.execute(report);
+            }
             self.step(at, Input::Tick);
         }
         let acceptors = self.directory().acceptors();
         assert_eq!(*acceptors.members(), voters([9]));
-        self.hosts.iter().for_each(|host| host.process.check_end(acceptors, &self.results));
+        for host in &self.hosts {
+            host.process.check_end(acceptors, &self.results);
+        }
     }
 }

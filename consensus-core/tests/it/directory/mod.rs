@@ -38,7 +38,8 @@ fn changed(members: &Membership, new: NodeId, random: &mut Random) -> Membership
 /// Checks that runs pass, and that each known bug of this test makes one fail.
 #[expect(clippy::disallowed_methods, reason = "the environment sets the number of runs")]
 fn search(test: &str, seeds: u64, run: fn(u64, Option<Mutant>)) {
-    let seeds = std::env::var("DIRECTORY_SEEDS").map_or(seeds, |it| it.parse().expect("a number"));
+    let seeds =
+        std::env::var("DIRECTORY_SEEDS").map_or(seeds, |text| text.parse().expect("a number"));
     let fails = |seed, mutant| std::panic::catch_unwind(|| run(seed, mutant)).is_err();
     assert_eq!((0..seeds).find(|seed| fails(*seed, None)), None, "this seed fails");
     for mutant in Mutant::ALL.iter().filter(|mutant| mutant.test() == test) {

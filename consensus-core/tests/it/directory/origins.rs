@@ -64,8 +64,11 @@ impl World {
         let members = self.members().clone();
         let [at, peer] = [(); 2].map(|()| self.random.place(self.nodes.len()));
         let Node { id: peer, view, directory, .. } = &self.nodes[peer];
-        let (peer, peer_view, peer_directory) = (*peer, *view, directory.clone());
-        let (node, group) = (&mut self.nodes[at], self.random.place(GROUPS));
+        let peer = *peer;
+        let peer_view = *view;
+        let peer_directory = directory.clone();
+        let node = &mut self.nodes[at];
+        let group = self.random.place(GROUPS);
         let founding = Founding::new(node.id, self.history[node.view].clone());
         let founding = self.mutant.into_iter().fold(founding, Founding::with_mutant);
         match (self.random.below(6), node.directory.clone()) {
@@ -80,9 +83,11 @@ impl World {
             (4, None) => node.directory = founding.found(&node.answers),
             (5, None) if node.view == 0 => node.origins[group] = Some(Origin::Founders),
             (_, Some(first)) if members.is_member(node.id) && first.is_member(node.id) => {
-                let groups = (0..GROUPS).filter(|it| node.origins[*it] == Some(Origin::Founders));
-                let groups = groups.map(|it| GroupId(it as u64)).collect();
-                let (id, founders) = (GroupId(group as u64), Members::default());
+                let groups =
+                    (0..GROUPS).filter(|group| node.origins[*group] == Some(Origin::Founders));
+                let groups = groups.map(|group| GroupId(group as u64)).collect();
+                let id = GroupId(group as u64);
+                let founders = Members::default();
                 self.state.execute(Command::Enroll { node: node.id, first, founders, groups });
                 self.state.execute(Command::Follow(self.history[node.view].clone()));
                 self.state.execute(Command::AddGroups(vec![(id, true)]));
@@ -95,8 +100,9 @@ impl World {
 
     fn check(&self) {
         let members = || self.nodes.iter().filter(|node| self.members().is_member(node.id));
-        let first =
-            members().filter_map(|it| it.directory.as_ref().filter(|first| first.is_member(it.id)));
+        let first = members().filter_map(|member| {
+            member.directory.as_ref().filter(|first| first.is_member(member.id))
+        });
         assert!(first.is_sorted_by(|a, b| a == b), "members have different directories");
         for group in 0..GROUPS {
             let origins = members().filter_map(|node| node.origins[group].as_ref());

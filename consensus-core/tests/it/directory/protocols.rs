@@ -110,10 +110,11 @@ impl Protocol for Transactions<paxos_commit::Role> {
     ) -> Option<HostControl> {
         let participants: Members =
             set.members().voters().filter(|_| random.below(3) == 0).collect();
-        let (number, transaction) =
-            (results.unprepared.len(), Transaction::new(node, participants)?);
+        let number = results.unprepared.len();
+        let transaction = Transaction::new(node, participants)?;
         results.unprepared.push(transaction.participants().voters().collect());
-        let (id, ticket) = (TransactionId(number as u128), Ticket(number as u64));
+        let id = TransactionId(number as u128);
+        let ticket = Ticket(number as u64);
         Some(HostControl::Begin { id, ticket, transaction })
     }
 
@@ -124,7 +125,7 @@ impl Protocol for Transactions<paxos_commit::Role> {
                 let unprepared = &mut results.unprepared[id.0 as usize];
                 let refuses =
                     (id.0 as u64 + node.number()).is_multiple_of(9) || !unprepared.contains(&node);
-                unprepared.retain(|it| *it != node || refuses);
+                unprepared.retain(|waiting| *waiting != node || refuses);
                 let (vote, note) =
                     if refuses { (Vote::Aborted, "") } else { (Vote::Prepared, "work") };
                 Some(HostControl::Vote { id, vote, note: note.into() })

@@ -95,7 +95,8 @@ impl StateMachine for Actor {
 
 impl Actor {
     fn step(&mut self, step: Step, cx: &mut Cx<Self>) -> Result<(), String> {
-        let (run, millis) = (|steps| Command::Run { steps }, Duration::from_millis);
+        let run = |steps| Command::Run { steps };
+        let millis = Duration::from_millis;
         match step {
             Step::Note(note) => self.notes.push(note),
             Step::Number => self.notes.push(cx.number()),

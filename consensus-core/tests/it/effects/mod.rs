@@ -187,7 +187,7 @@ pub(crate) fn transaction_has_effects_only_at_its_commit() {
     node.finish(1, Commit);
     node.finish(2, Abort);
     assert_eq!((node.notes("a"), node.notes("c")), (vec![first], vec![first + 1]));
-    assert_eq!(Vec::from_iter(node.tables().events().iter().map(|it| it.value()[0])), [3, 1]);
+    assert_eq!(Vec::from_iter(node.tables().events().iter().map(|event| event.value()[0])), [3, 1]);
     assert!(node.tables().timers().is_empty() && node.tables().outbox().is_empty());
 }
 
@@ -207,7 +207,9 @@ pub(crate) fn deleted_key_has_no_state_and_no_timers() {
     let mut node = Node::before_raise(1);
     node.commit(command("o", [Require])).unwrap();
     node.raise();
-    ["a", "b", "c"].into_iter().for_each(|key| node.run(key, [Note(0), timer(1, 100)]));
+    for key in ["a", "b", "c"] {
+        node.run(key, [Note(0), timer(1, 100)]);
+    }
     node.run("a", [Delete, timer(2, 100)]);
     node.call(Ask::Command(EffectCommand::Delete("b".into()).to_request()));
     node.run("d", [Require]);
@@ -220,7 +222,9 @@ pub(crate) fn deleted_key_has_no_state_and_no_timers() {
 #[test]
 fn scan_waits_at_a_locked_key() {
     let mut node = Node::new(1);
-    ["a", "c"].into_iter().for_each(|key| node.run(key, [Note(0)]));
+    for key in ["a", "c"] {
+        node.run(key, [Note(0)]);
+    }
     node.prepare(1, "b", [Note(0)]);
     assert_eq!((scan(&node, ""), scan(&node, "b")), (Some(("a".into(), Some("b".into()))), None));
     node.finish(1, Commit);
@@ -231,13 +235,15 @@ fn scan_waits_at_a_locked_key() {
 // snapshot. A node that lags gives it nothing.
 #[test]
 pub(crate) fn pages_of_events_have_no_gaps() {
-    let (mut node, mut cursor, mut read) = (Node::new(1), 0, Vec::<u64>::new());
+    let mut node = Node::new(1);
+    let mut cursor = 0;
+    let mut read = Vec::<u64>::new();
     node.run("b", emit(5));
     let lagging = node.saved();
     node.run("a", emit(2_100));
     for _ in 0..3 {
         let page = node.tables().read_events(Some("a"), Start::After(cursor));
-        read.extend(page.items.iter().map(|it| read_value::<u64>(it.value()).unwrap()));
+        read.extend(page.items.iter().map(|event| read_value::<u64>(event.value()).unwrap()));
         cursor = page.upto;
         assert_eq!(lagging.effects().read_events(None, Start::After(cursor)).items, []);
         node.restart(0);
@@ -368,8 +374,11 @@ pub(crate) fn refused_message_becomes_a_dead_letter() {
     );
     from.deliver_all(&mut to);
     to.restart(0);
-    let letters = Vec::from_iter(to.tables().dead_letters().iter().map(|it| it.revision()));
-    assert_eq!([0, 0, 1].map(|it| to.order(EffectCommand::RetryLetter(letters[it]))), [1, 0, 0]);
+    let letters = Vec::from_iter(to.tables().dead_letters().iter().map(|letter| letter.revision()));
+    assert_eq!(
+        [0, 0, 1].map(|place| to.order(EffectCommand::RetryLetter(letters[place]))),
+        [1, 0, 0]
+    );
     assert_eq!((to.order(EffectCommand::DropLetter(letters[1])), to.notes("x")), (1, vec![2, 1]));
 }
 
@@ -391,7 +400,8 @@ fn timers_wait_for_room_in_the_outbox() {
     from.run("a", [Every(1, 100, vec![Tell("x".into(), vec![]); OUTBOX])]);
     from.wait(2_000);
     assert_eq!(from.tables().outbox().len(), OUTBOX);
-    let (counter, delivered) = (from.tables().counter(), from.deliver(&mut to));
+    let counter = from.tables().counter();
+    let delivered = from.deliver(&mut to);
     from.step(delivered);
     from.wait(500);
     assert!(from.tables().counter() > counter);
@@ -407,5 +417,8 @@ pub(crate) fn only_the_leader_calls_sinks() {
     node.wait(1_000);
     assert!(node.deliveries.is_empty());
     node.route(1);
-    assert_eq!(Vec::from_iter(node.deliveries.iter().map(|it| it.last.value()[0])), [1, 3]);
+    assert_eq!(
+        Vec::from_iter(node.deliveries.iter().map(|delivery| delivery.last.value()[0])),
+        [1, 3]
+    );
 }

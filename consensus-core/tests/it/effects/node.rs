@@ -108,7 +108,8 @@ impl Node {
 
     /// Returns what a snapshot restores.
     pub(super) fn saved(&self) -> Box<AnyReplica> {
-        let (mut bytes, mut replica) = (Vec::new(), empty(self.server.config().group));
+        let mut bytes = Vec::new();
+        let mut replica = empty(self.server.config().group);
         self.server.replica().save(&mut bytes).unwrap();
         replica.load(&mut &bytes[..]).unwrap();
         replica
@@ -137,7 +138,8 @@ impl Node {
     }
 
     pub(super) fn step(&mut self, input: Input<(), ()>) {
-        let (mut effects, mut outputs) = (Vec::new(), Vec::new());
+        let mut effects = Vec::new();
+        let mut outputs = Vec::new();
         for input in [input, Input::Work { commands: usize::MAX }, Input::Flush] {
             self.server.step(Now { time: self.now, node: &View }, input, &mut effects);
         }
@@ -145,18 +147,20 @@ impl Node {
         for effect in effects {
             match effect {
                 Effect::Protocol(ProtocolInput::Submit(all)) => {
-                    let all = (at.0 + 1..).zip(all).map(|(index, it)| Decided {
+                    let all = (at.0 + 1..).zip(all).map(|(index, submission)| Decided {
                         index: Index(index),
-                        command: Some(it.command),
-                        ticket: Some(it.ticket),
+                        command: Some(submission.command),
+                        ticket: Some(submission.ticket),
                     });
                     outputs.push(ProtocolOutput::Apply(Vec::from_iter(all).into_iter()));
                 }
                 Effect::Protocol(ProtocolInput::Read(all)) => outputs.extend(
-                    all.iter().map(|it| ProtocolOutput::ReadReady { ticket: it.ticket, at }),
+                    all.iter().map(|read| ProtocolOutput::ReadReady { ticket: read.ticket, at }),
                 ),
                 Effect::Deliver(delivery) => self.deliveries.push(*delivery),
-                Effect::Finish { result, .. } => self.results.push(result.map(|it| it.reply)),
+                Effect::Finish { result, .. } => {
+                    self.results.push(result.map(|answer| answer.reply))
+                }
                 Effect::Note(Event::Applied { reply, .. }) => self.replies.extend(reply),
                 _ => {}
             }
@@ -237,10 +241,14 @@ impl Node {
 
     pub(super) fn notes(&self, key: &str) -> Vec<u64> {
         let states = self.server.replica().machine().typed::<Keyed<Actor>>().states();
-        states.get(key).map(|it| it.notes.clone()).unwrap_or_default()
+        states.get(key).map(|state| state.notes.clone()).unwrap_or_default()
     }
 
     pub(super) fn ask<T: DeserializeOwned>(&self, query: EffectQuery) -> Option<T> {
-        self.server.replica().query(&query.to_request()).ok().map(|it| read_value(&it).unwrap())
+        self.server
+            .replica()
+            .query(&query.to_request())
+            .ok()
+            .map(|reply| read_value(&reply).unwrap())
     }
 }

@@ -51,7 +51,8 @@ fn failure<P: LogProtocol>(plan: Builder, seed: u64) -> Option<Failure> {
 
 #[expect(clippy::disallowed_methods, reason = "it only sets the number of runs")]
 fn check<P: LogProtocol>(faults: Faults, share: u64) {
-    let seeds = std::env::var("EFFECT_SEEDS").map_or(100, |it| it.parse::<u64>().unwrap()) / share;
+    let seeds =
+        std::env::var("EFFECT_SEEDS").map_or(100, |text| text.parse::<u64>().unwrap()) / share;
     let failed = (0..seeds)
         .filter_map(|seed| Some((seed, failure::<P>(Plan::builder().faults(faults), seed)?)));
     assert_eq!(Vec::from_iter(failed.take(3)), []);

@@ -112,7 +112,8 @@ fn nested(levels: u16) -> Option<Box<Nested>> {
 /// Applies a command under a new idempotency key.
 fn apply<S: StateMachine>(replica: &mut Replica<S>, command: Vec<u8>) -> Reply {
     let index = replica.applied().next();
-    let (key, digest) = (index.0.to_le_bytes().to_vec().into(), index.0.into());
+    let key = index.0.to_le_bytes().to_vec().into();
+    let digest = index.0.into();
     let body = Body::Keyed { key, digest, command: command.into() };
     let command = Some(kv::envelope(WallTime(5), body));
     replica.apply(&Decided { index, command, ticket: None }).expect("a command has a reply")
@@ -146,7 +147,8 @@ pub(crate) fn save<S: StateMachine>(
 /// reads back as another value. A value that reads back equal is never refused. Returns how many
 /// values were accepted in a state, and how many were refused.
 fn check<T: Shape>(_: PhantomData<T>) -> (u32, u32) {
-    let (mut taken, mut refused) = (0, 0);
+    let mut taken = 0;
+    let mut refused = 0;
     for seed in 0..200 {
         let value = T::draw(&mut ChaCha8Rng::seed_from_u64(seed));
         let plain = encoded(&value);
@@ -255,7 +257,8 @@ fn on_thread(stack_bytes: usize, test: impl FnOnce() + Send + 'static) {
 fn depth_of_commands_is_bounded() {
     on_thread(2 << 20, || {
         let look = |levels| JobCommand::Look { at: nested(levels).expect("there are some") };
-        let (deepest, deeper) = (look(COMMAND_DEPTH_MAX - 2), look(COMMAND_DEPTH_MAX - 1));
+        let deepest = look(COMMAND_DEPTH_MAX - 2);
+        let deeper = look(COMMAND_DEPTH_MAX - 1);
         let mut written = Vec::new();
         write_command(&mut written, &deepest).expect("it is not too deep");
         assert_eq!(written, encoded(&deepest));

@@ -49,7 +49,8 @@ impl<P: Tested> Delays<P> {
     /// one.
     fn delays_until_learned(&mut self) -> (u32, u32) {
         self.persist();
-        let (mut first, mut delays) = (None, 0);
+        let mut first = None;
+        let mut delays = 0;
         loop {
             let knows = self.0.nodes().filter(|(_, node)| node.applied.is_some()).count();
             if knows > 0 {

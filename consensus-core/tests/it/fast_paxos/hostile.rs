@@ -104,7 +104,8 @@ fn check_damaged_encodings<T: Encode + Decode + PartialEq + std::fmt::Debug>(
 fn encodings_are_read_back_or_refused() {
     let mut rng = ChaCha8Rng::seed_from_u64(1);
     for _ in 0..2_000 {
-        let (message, record) = (message(&mut rng), record(&mut rng));
+        let message = message(&mut rng);
+        let record = record(&mut rng);
         check_damaged_encodings(&message, &mut rng);
         check_damaged_encodings(&record, &mut rng);
         let length = rng.next_u64() % 60;
@@ -167,8 +168,10 @@ fn input(rng: &mut ChaCha8Rng, seat: RoleId, written: Token) -> Input<Role> {
 fn no_input_panics_a_role_or_breaks_a_promise() {
     for (round, seat) in (0..ROUNDS).flat_map(|round| Role::SEATS.map(|seat| (round, seat))) {
         let mut rng = ChaCha8Rng::seed_from_u64(round << 2 | u64::from(seat.0));
-        let (mut role, mut now) = (role(seat), Time::ZERO);
-        let (mut records, mut written) = (Vec::new(), Token::default());
+        let mut role = role(seat);
+        let mut now = Time::ZERO;
+        let mut records = Vec::new();
+        let mut written = Token::default();
         let mut said: Option<(Ballot, Option<Round>)> = None;
         for _ in 0..STEPS {
             now = now + std::time::Duration::from_millis(rng.next_u64() % 300);
@@ -226,7 +229,8 @@ fn ballot_of(round: u64, node: u64) -> Ballot {
 #[test]
 fn only_its_coordinator_can_use_a_ballot() {
     let mut role = role(ACCEPTOR);
-    let (ballot, value) = (ballot_of(1, 2), Bytes::from_static(b"x"));
+    let ballot = ballot_of(1, 2);
+    let value = Bytes::from_static(b"x");
     let fast = Proposal { round: Round::fast(ballot), value: value.clone() };
     assert!(receive(&mut role, id(2), Message::Accept { proposal: fast }).is_empty());
     receive(&mut role, id(2), Message::Prepare { ballot });

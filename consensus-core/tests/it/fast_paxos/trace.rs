@@ -48,13 +48,13 @@ impl Tested for Role {
             Message::Promise { ballot, voted: found } => {
                 format!("Promise {ballot} voted={}", voted(found.as_ref()))
             }
-            Message::Accept { proposal: it } => format!("Accept {}", proposal(it)),
+            Message::Accept { proposal: proposed } => format!("Accept {}", proposal(proposed)),
             Message::Any { ballot } => format!("Any {ballot}"),
-            Message::Propose { value: it } => format!("Propose {}", value(it)),
-            Message::Accepted { proposal: it } => format!("Accepted {}", proposal(it)),
+            Message::Propose { value: proposed } => format!("Propose {}", value(proposed)),
+            Message::Accepted { proposal: accepted } => format!("Accepted {}", proposal(accepted)),
             Message::Nack { ballot, promised } => format!("Nack {ballot} promised={promised}"),
             Message::Ask => "Ask".into(),
-            Message::Chosen { proposal: it } => format!("Chosen {}", proposal(it)),
+            Message::Chosen { proposal: chosen } => format!("Chosen {}", proposal(chosen)),
         }
     }
 
@@ -62,8 +62,8 @@ impl Tested for Role {
         match record {
             Record::Round(round) => format!("round {}", round.0),
             Record::Promised(ballot) => format!("promised {ballot}"),
-            Record::Voted(it) => format!("voted {}", proposal(it)),
-            Record::Chosen(it) => format!("chosen {}", proposal(it)),
+            Record::Voted(vote) => format!("voted {}", proposal(vote)),
+            Record::Chosen(chosen) => format!("chosen {}", proposal(chosen)),
         }
     }
 
@@ -75,7 +75,8 @@ impl Tested for Role {
                 format!("round={} {phase}{at}", proposer.round().0)
             }
             Self::Acceptor(acceptor) => {
-                let open = acceptor.open().map_or_else(String::new, |it| format!(" open={it}"));
+                let open =
+                    acceptor.open().map_or_else(String::new, |ballot| format!(" open={ballot}"));
                 let promised = acceptor.promised();
                 format!("promised={promised} voted={}{open}", voted(acceptor.voted()))
             }

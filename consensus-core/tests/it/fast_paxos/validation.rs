@@ -70,7 +70,8 @@ fn fast_quorums_that_do_not_intersect_are_refused() {
     for (count, fast) in [(5, 3), (3, 2), (7, 5)] {
         let acceptors = acceptors(count);
         let classic = paxos::Quorums::majorities(&acceptors);
-        let (prepare, all) = (classic.prepare(), count as usize);
+        let prepare = classic.prepare();
+        let all = count as usize;
         let refused = ConfigError::FastQuorumsApart { prepare, fast, acceptors: all };
         assert_eq!(Quorums::new(&acceptors, classic, fast), Err(refused.clone()));
         let told = format!("{prepare} + 2 x {fast} must be more than 2 x {count}");
@@ -92,7 +93,8 @@ fn fast_quorums_that_do_not_intersect_are_refused() {
 #[test]
 fn contradicting_records_are_refused() {
     let (early, late) = (ballot(2, 1), ballot(3, 1));
-    let (fast, classic) = (Round::fast(early), Round::classic(early));
+    let fast = Round::fast(early);
+    let classic = Round::classic(early);
     let all = [
         Record::Round(paxos::Round(1)),
         Record::Promised(early),
@@ -106,7 +108,7 @@ fn contradicting_records_are_refused() {
             Record::Promised(_) | Record::Voted(_) => ACCEPTOR,
             Record::Chosen(_) => LEARNER,
         };
-        assert_eq!(taken, Role::SEATS.map(|it| it == seat), "{record:?}");
+        assert_eq!(taken, Role::SEATS.map(|candidate| candidate == seat), "{record:?}");
     }
     let voted = |round, value| Record::Voted(proposal(round, value));
     assert!(recover(ACCEPTOR, &[voted(fast, b"x"), voted(classic, b"y")]).is_ok());

@@ -18,11 +18,15 @@ pub(super) fn message(verb: &Verb) -> Result<Addressed<Message>, Box<dyn Error>>
         kind, ballot, by, first, upto, last, base, chosen, round, promise, values, votes, ..
     } = verb else { return Err("nothing else forges".into()) };
     let slot = |slot: &Option<u64>| Index(slot.unwrap_or(0));
-    let (first, upto, last, base) = (slot(first), slot(upto), slot(last), slot(base));
-    let (chosen, values) = (slot(chosen), read_values(values.as_deref())?);
+    let first = slot(first);
+    let upto = slot(upto);
+    let last = slot(last);
+    let base = slot(base);
+    let chosen = slot(chosen);
+    let values = read_values(values.as_deref())?;
     let round = round.unwrap_or(0);
-    let ballot = ballot.map(|BallotArgument(it)| it).ok_or("of which ballot is it?");
-    let by = by.map(|BallotArgument(it)| it);
+    let ballot = ballot.map(|BallotArgument(ballot)| ballot).ok_or("of which ballot is it?");
+    let by = by.map(|BallotArgument(ballot)| ballot);
     let message = match kind.as_str() {
         "canvass" => Message::Canvass { ballot: ballot? },
         "support" => Message::Support { ballot: ballot?, chosen },
@@ -39,7 +43,7 @@ pub(super) fn message(verb: &Verb) -> Result<Addressed<Message>, Box<dyn Error>>
         }
         "heartbeat" => Message::Heartbeat { ballot: ballot?, round, chosen },
         "heartbeatreply" => {
-            let promise = promise.as_ref().map(|it| it.0);
+            let promise = promise.as_ref().map(|argument| argument.0);
             Message::HeartbeatReply { ballot: ballot?, round, promise, known: chosen, base }
         }
         "takeover" => Message::TakeOver { ballot: ballot? },

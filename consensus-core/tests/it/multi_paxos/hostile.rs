@@ -70,7 +70,8 @@ fn values(rng: &mut ChaCha8Rng) -> Values {
 
 fn votes(rng: &mut ChaCha8Rng, round: u64) -> Vec<Vote> {
     let vote = |rng: &mut ChaCha8Rng| {
-        let (slot, value) = (slot(rng), value(rng));
+        let slot = slot(rng);
+        let value = value(rng);
         Vote { slot, ballot: ballot(rng, round.saturating_sub(2)), value }
     };
     let mut votes: Vec<_> = (0..rng.next_u64() % 4).map(|_| vote(rng)).collect();
@@ -87,7 +88,9 @@ fn snapshot(rng: &mut ChaCha8Rng) -> SnapshotId {
 
 /// Draws a random message, between nodes or between the roles of one node.
 fn message(rng: &mut ChaCha8Rng, round: u64) -> Message {
-    let (ballot, first, chosen) = (ballot(rng, round), slot(rng), slot(rng));
+    let ballot = ballot(rng, round);
+    let first = slot(rng);
+    let chosen = slot(rng);
     match rng.next_u64() % 30 {
         0 => Message::Canvass { ballot },
         1 | 2 => {
@@ -98,7 +101,9 @@ fn message(rng: &mut ChaCha8Rng, round: u64) -> Message {
         5 | 6 => Message::Heartbeat { ballot, round: number(rng), chosen },
         7 => Message::Support { ballot, chosen },
         8..=10 => {
-            let (upto, last, base) = (slot(rng), slot(rng), slot(rng));
+            let upto = slot(rng);
+            let last = slot(rng);
+            let base = slot(rng);
             Message::Promise { ballot, first, votes: votes(rng, round), upto, last, base }
         }
         11 => Message::Nack { ballot, promised: self::ballot(rng, round) },
@@ -132,7 +137,8 @@ fn message(rng: &mut ChaCha8Rng, round: u64) -> Message {
         }
         27 if flip(rng) => Message::Abreast { upto: first },
         27 => {
-            let (era, membership) = (slot(rng), membership(rng));
+            let era = slot(rng);
+            let membership = membership(rng);
             Message::Known { chosen, base: first, era, membership }
         }
         28 => Message::Recall { first },
@@ -141,7 +147,8 @@ fn message(rng: &mut ChaCha8Rng, round: u64) -> Message {
 }
 
 fn record(rng: &mut ChaCha8Rng) -> Record {
-    let (ballot, slot) = (ballot(rng, 1), slot(rng));
+    let ballot = ballot(rng, 1);
+    let slot = slot(rng);
     match rng.next_u64() % 4 {
         0 => Record::Round(Round(number(rng))),
         1 => Record::Promised(ballot),
@@ -207,7 +214,8 @@ fn check_damaged_encodings<T: Encode + Decode + PartialEq + std::fmt::Debug>(
 fn encodings_are_read_back_or_refused() {
     let mut rng = ChaCha8Rng::seed_from_u64(1);
     for _ in 0..4_000 {
-        let (message, record) = (message(&mut rng, 1), record(&mut rng));
+        let message = message(&mut rng, 1);
+        let record = record(&mut rng);
         let remote = !message.is_local();
         let message = Addressed { seat: message.seat(), message };
         if remote {
@@ -231,7 +239,8 @@ fn answer(message: Message) -> Option<Message> {
     Some(match message {
         Message::Canvass { ballot } => Message::Support { ballot, chosen: Index::ZERO },
         Message::Prepare { ballot, first, .. } => {
-            let (votes, base) = (Vec::new(), Index::ZERO);
+            let votes = Vec::new();
+            let base = Index::ZERO;
             Message::Promise { ballot, first, votes, upto: Index::ZERO, last: base, base }
         }
         Message::Accept { ballot, first, values, .. } => {
@@ -339,7 +348,9 @@ fn no_input_panics_a_node_or_breaks_a_promise() {
     let mut steps_by_role = BTreeMap::new();
     for round in 0..ROUNDS {
         let mut rng = ChaCha8Rng::seed_from_u64(round);
-        let (mut process, mut now, mut said) = (process(), Time::ZERO, NodeHistory::default());
+        let mut process = process();
+        let mut now = Time::ZERO;
+        let mut said = NodeHistory::default();
         for _ in 0..STEPS {
             now = now + Duration::from_millis(rng.next_u64() % 300);
             let answer = said.asked.take().filter(|_| flip(&mut rng)).and_then(answer);
@@ -369,7 +380,8 @@ fn no_input_panics_a_node_or_breaks_a_promise() {
 // Method: such a node answers every request of a node that campaigns.
 #[test]
 fn answers_of_non_members_do_not_count() {
-    let (mut process, mut now) = (process(), Time::ZERO);
+    let mut process = process();
+    let mut now = Time::ZERO;
     for _ in 0..200 {
         now = now + Duration::from_millis(700);
         let mut out = Effects::default();

@@ -226,7 +226,8 @@ impl Runner {
     }
 
     fn run_for(&mut self, passed: Duration) -> Result<(), Box<dyn Error>> {
-        let (all, step) = (self.all(), Options::default().heartbeat);
+        let all = self.all();
+        let step = Options::default().heartbeat;
         let mut left = passed;
         while !left.is_zero() {
             self.advance(&all, step);

@@ -124,7 +124,8 @@ pub(super) struct Node {
 impl Node {
     /// Starts a node whose disk is empty.
     pub(super) fn new(id: NodeId, options: &Options) -> Self {
-        let (builder, group) = (options.builder(id), GroupId::named("test"));
+        let builder = options.builder(id);
+        let group = GroupId::named("test");
         let config = builder.clone().build().expect("test configurations are valid");
         Self {
             builder,
@@ -154,7 +155,8 @@ impl Node {
 
     /// Returns the state of its roles, for traces.
     pub(super) fn describe(&self) -> String {
-        let (status, mut promised) = (self.process.status(), None);
+        let status = self.process.status();
+        let mut promised = None;
         let mut votes = String::new();
         if let Some(Role::Acceptor(acceptor)) = self.process.role(ACCEPTOR) {
             promised = acceptor.promised();
@@ -164,8 +166,10 @@ impl Node {
                 }
             }
         }
-        let (role, promised) = (self.role_and_ballot(), trace::ballot(promised));
-        let (leader, chosen) = (crate::trace::node(status.leader), status.committed);
+        let role = self.role_and_ballot();
+        let promised = trace::ballot(promised);
+        let leader = crate::trace::node(status.leader);
+        let chosen = status.committed;
         let snapshot = status.snapshot;
         format!(
             "{role} leader={leader} promised={promised} chosen={chosen} snapshot={snapshot} \
@@ -201,7 +205,8 @@ impl Node {
     /// Starts the node again. Each start numbers its requests from another offset.
     pub(super) fn restart_from_disk(&mut self) {
         assert!(!self.up, "{:?} runs", self.process.node());
-        (self.up, self.clock) = (true, Duration::ZERO);
+        self.up = true;
+        self.clock = Duration::ZERO;
         self.builder = self.builder.clone().reads_from(self.starts * 100);
         self.starts += 1;
         self.process = self.recovered();

@@ -50,7 +50,9 @@ fn former_acceptor_gives_up_its_last_ballot() {
 #[test]
 fn faults_break_nothing() {
     let runs = 60;
-    let (mut counts, mut asked, mut answered) = (Counts::default(), 0, 0);
+    let mut counts = Counts::default();
+    let mut asked = 0;
+    let mut answered = 0;
     for seed in 0..runs {
         let report = report(&plan(seed));
         let failure = report.failure.map(|failure| (failure.to_string(), failure.evidence));

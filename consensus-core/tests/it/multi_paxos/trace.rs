@@ -35,7 +35,8 @@ fn value(value: &Value) -> String {
 fn values(first: Index, values: &[Value]) -> String {
     // A forged slot may be the highest number.
     let slots = (0..).zip(values);
-    let slots = slots.map(|(place, it)| format!("{} {}", first.0.wrapping_add(place), value(it)));
+    let slots =
+        slots.map(|(place, content)| format!("{} {}", first.0.wrapping_add(place), value(content)));
     format!("[{}]", slots.collect::<Vec<_>>().join(", "))
 }
 
@@ -47,23 +48,26 @@ pub(super) fn message(Addressed { message, .. }: &Addressed<Message>) -> String 
             let told = transfer.map_or_else(String::new, |by| format!(" told by {by}"));
             format!("Prepare {ballot} from {first}{told}")
         }
-        Message::Accept { ballot, first, values: it, chosen } => {
-            format!("Accept {ballot} {} chosen={chosen}", values(*first, it))
+        Message::Accept { ballot, first, values: proposed, chosen } => {
+            format!("Accept {ballot} {} chosen={chosen}", values(*first, proposed))
         }
         Message::Heartbeat { ballot, round, chosen } => {
             format!("Heartbeat {ballot} round={round} chosen={chosen}")
         }
         Message::Support { ballot, chosen } => format!("Support {ballot} chosen={chosen}"),
         Message::Promise { ballot, first, votes, upto, last, base } => {
-            let vote = |it: &Vote| format!("{}@{} {}", it.slot, it.ballot, value(&it.value));
+            let vote =
+                |vote: &Vote| format!("{}@{} {}", vote.slot, vote.ballot, value(&vote.value));
             let votes: Vec<_> = votes.iter().map(vote).collect();
-            let (votes, base) = (votes.join(", "), base.0);
+            let votes = votes.join(", ");
+            let base = base.0;
             format!("Promise {ballot} {first}..{upto} of {last} base={base} [{votes}]")
         }
         Message::Nack { ballot, promised } => format!("Nack {ballot} promised={promised}"),
         Message::Accepted { ballot, first, last } => format!("Accepted {ballot} {first}..{last}"),
         Message::HeartbeatReply { ballot, round, promise, .. } => {
-            let promise = promise.map_or_else(String::new, |it| format!(" promise={it:?}"));
+            let promise =
+                promise.map_or_else(String::new, |promise| format!(" promise={promise:?}"));
             format!("HeartbeatReply {ballot} round={round}{promise}")
         }
         Message::ReadIndex { id, lease } => {
@@ -74,8 +78,8 @@ pub(super) fn message(Addressed { message, .. }: &Addressed<Message>) -> String 
         Message::Learn { first, state } => {
             format!("Learn from {first}{}", if *state { " with state" } else { "" })
         }
-        Message::Learned { first, values: it, chosen } => {
-            format!("Learned {} chosen={chosen}", values(*first, it))
+        Message::Learned { first, values: learned, chosen } => {
+            format!("Learned {} chosen={chosen}", values(*first, learned))
         }
         Message::Offer { snapshot } => format!("Offer {snapshot}"),
         Message::Fetch { snapshot, part } => format!("Fetch {snapshot} part {part}"),
@@ -91,8 +95,8 @@ pub(super) fn message(Addressed { message, .. }: &Addressed<Message>) -> String 
         Message::Promised { ballot } => format!("Promised {ballot}"),
         Message::Abreast { upto } => format!("Abreast up to {upto}"),
         Message::Known { chosen, base, .. } => format!("Known up to {chosen} base={base}"),
-        Message::Voted { ballot, first, values: it, chosen } => {
-            format!("Voted {ballot} {} chosen={chosen}", values(*first, it))
+        Message::Voted { ballot, first, values: voted, chosen } => {
+            format!("Voted {ballot} {} chosen={chosen}", values(*first, voted))
         }
         Message::Chosen { ballot, upto } => format!("Chosen {ballot} up to {upto}"),
         Message::Settled { ballot, upto, .. } => format!("Settled {ballot} up to {upto}"),
@@ -104,8 +108,8 @@ pub(super) fn record(Entry { seat, record, .. }: &Entry<Record>) -> String {
     let what = match record {
         Record::Round(round) => format!("round {}", round.0),
         Record::Promised(ballot) => format!("promised {ballot}"),
-        Record::Accepted { ballot, first, values: it, chosen } => {
-            format!("accepted {ballot} {} chosen={chosen}", values(*first, it))
+        Record::Accepted { ballot, first, values: accepted, chosen } => {
+            format!("accepted {ballot} {} chosen={chosen}", values(*first, accepted))
         }
         Record::Forgotten { upto, promised, .. } => {
             format!("forgotten up to {upto} promised={}", ballot(*promised))

@@ -208,7 +208,8 @@ impl FromStr for BallotArgument {
         let (era, text) = text.split_once('/').unwrap_or(("0", text));
         let era = Index(era.parse().map_err(|_| "an era is a slot")?);
         let parse = |(round, node): (&str, &str)| {
-            let (round, node) = (Round(round.parse().ok()?), node.parse().ok()?);
+            let round = Round(round.parse().ok()?);
+            let node = node.parse().ok()?;
             Some(Self(Ballot { era, round, node }))
         };
         text.split_once('.').and_then(parse).ok_or("a ballot is written 3.2")

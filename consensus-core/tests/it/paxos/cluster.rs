@@ -121,7 +121,8 @@ pub(crate) fn line<P: Tested>(
     how: &str,
     to: NodeId,
 ) -> String {
-    let (from, to) = (trace::role_label(from, routed.from), trace::role_label(to, routed.to));
+    let from = trace::role_label(from, routed.from);
+    let to = trace::role_label(to, routed.to);
     format!("{from} {how} {to} {}", P::message(&routed.message))
 }
 
@@ -329,7 +330,8 @@ impl<P: Tested> Cluster<P> {
     pub(crate) fn crash(&mut self, node: NodeId) {
         self.note(format!("{node} crashes"));
         let host = self.node_mut(node);
-        (host.up, host.applied) = (false, None);
+        host.up = false;
+        host.applied = None;
         host.open.clear();
         host.ready.clear();
         for entry in host.roles.values_mut() {
@@ -342,7 +344,8 @@ impl<P: Tested> Cluster<P> {
     pub(crate) fn restart(&mut self, node: NodeId) {
         let host = self.node_mut(node);
         assert!(!host.up, "{node} runs");
-        (host.up, host.clock) = (true, Duration::ZERO);
+        host.up = true;
+        host.clock = Duration::ZERO;
         for seat in P::SEATS.iter().copied() {
             let config = (self.nodes[&node].config.clone(), seat);
             let records = self.role(node, seat).disk.records();
@@ -360,7 +363,8 @@ impl<P: Tested> Cluster<P> {
     fn step(&mut self, node: NodeId, seat: RoleId, input: Input<P>) {
         assert!(self.nodes[&node].up, "{node} is down and steps no more");
         self.judge.asked(node, &input);
-        let (now, mut out) = (self.nodes[&node].now(), Effects::default());
+        let now = self.nodes[&node].now();
+        let mut out = Effects::default();
         self.role_mut(node, seat).role.step(now, input, &mut out);
         let role = &self.nodes[&node].roles[&seat].role;
         holds(self.judge.stepped(role, out.as_slice()));

@@ -98,7 +98,8 @@ fn check_damaged_encodings<T: Encode + Decode + PartialEq + std::fmt::Debug>(
 fn encodings_are_read_back_or_refused() {
     let mut rng = ChaCha8Rng::seed_from_u64(1);
     for _ in 0..2_000 {
-        let (message, record) = (message(&mut rng), record(&mut rng));
+        let message = message(&mut rng);
+        let record = record(&mut rng);
         check_damaged_encodings(&message, &mut rng);
         check_damaged_encodings(&record, &mut rng);
         let length = rng.next_u64() % 60;
@@ -160,8 +161,10 @@ fn input(rng: &mut ChaCha8Rng, seat: RoleId, written: Token) -> Input<Role> {
 fn no_input_panics_a_role_or_breaks_a_promise() {
     for (round, seat) in (0..ROUNDS).flat_map(|round| Role::SEATS.map(|seat| (round, seat))) {
         let mut rng = ChaCha8Rng::seed_from_u64(round << 2 | u64::from(seat.0));
-        let (mut role, mut now) = (role(seat), Time::ZERO);
-        let (mut records, mut written) = (Vec::new(), Token::default());
+        let mut role = role(seat);
+        let mut now = Time::ZERO;
+        let mut records = Vec::new();
+        let mut written = Token::default();
         let mut said = (None, None);
         for _ in 0..STEPS {
             now = now + std::time::Duration::from_millis(rng.next_u64() % 300);

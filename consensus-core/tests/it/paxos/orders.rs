@@ -60,7 +60,8 @@ fn role(node: NodeId, seat: RoleId) -> Role {
 
 /// Runs a step of a role whose disk writes at once. Returns the messages that it sends.
 fn step(role: &mut Role, input: Input<Role>) -> Vec<RoutedMessage> {
-    let (mut sent, mut inputs) = (Vec::new(), VecDeque::from([input]));
+    let mut sent = Vec::new();
+    let mut inputs = VecDeque::from([input]);
     while let Some(input) = inputs.pop_front() {
         let mut out = Effects::default();
         role.step(Time::ZERO, input, &mut out);
@@ -111,7 +112,8 @@ impl Search {
         if let Some(known) = self.steps.get(&(role, number)) {
             return *known;
         }
-        let (before, mut role) = (role, self.roles[role as usize].clone());
+        let before = role;
+        let mut role = self.roles[role as usize].clone();
         let RoutedMessage { from, message, .. } = self.messages[number].clone();
         let sent = step(&mut role, Input::Receive { from, message });
         let done = (self.number(role), self.post(sent));
@@ -120,7 +122,8 @@ impl Search {
     }
 
     fn begin(&mut self, proposers: u64) -> State {
-        let (mut roles, mut sent) = ([0; 6], 0);
+        let mut roles = [0; 6];
+        let mut sent = 0;
         for node in 1..=3 {
             let mut proposer = role(id(node), PROPOSER);
             if node <= proposers {
@@ -173,7 +176,8 @@ impl Search {
 fn explore(proposers: u64) -> (usize, BTreeSet<BTreeSet<Bytes>>) {
     let mut search = Search::default();
     let first = search.begin(proposers);
-    let (mut seen, mut queue) = (BTreeSet::from([first]), VecDeque::from([first]));
+    let mut seen = BTreeSet::from([first]);
+    let mut queue = VecDeque::from([first]);
     let mut outcomes = BTreeSet::new();
     while let Some(state) = queue.pop_front() {
         let chosen = search.chosen(state.1);

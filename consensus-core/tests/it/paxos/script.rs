@@ -91,7 +91,9 @@ impl<P: Tested> Runner<P> {
     }
 
     fn advance(&mut self, nodes: &[NodeId], passed: Duration) {
-        nodes.iter().for_each(|node| self.cluster.tick(*node, passed));
+        for node in nodes.iter() {
+            self.cluster.tick(*node, passed);
+        }
     }
 
     /// Returns how many messages of a link a command selects.
@@ -126,7 +128,9 @@ impl<P: Tested> Runner<P> {
             let mut moved: usize = nodes.iter().map(|node| self.persist(*node)).sum();
             for ((from, to), count) in self.cluster.links().busy() {
                 if nodes.contains(&from) && nodes.contains(&to) {
-                    (0..count).for_each(|_| self.cluster.deliver(from, to, 0));
+                    for _ in 0..count {
+                        self.cluster.deliver(from, to, 0);
+                    }
                     moved += count;
                 }
             }
@@ -143,13 +147,16 @@ impl<P: Tested> Runner<P> {
             self.persist(*node);
         }
         for ((from, to), count) in self.cluster.links().busy() {
-            (0..count).for_each(|_| self.cluster.deliver(from, to, 0));
+            for _ in 0..count {
+                self.cluster.deliver(from, to, 0);
+            }
         }
         self.advance(&all, BEAT);
     }
 
     fn status(&self, id: NodeId) -> String {
-        let (_, node) = self.cluster.nodes().find(|(it, _)| *it == id).expect("it is there");
+        let (_, node) =
+            self.cluster.nodes().find(|(node_id, _)| *node_id == id).expect("it is there");
         let down = if node.up { "" } else { " down" };
         let applied = node.applied.as_ref().map_or_else(|| "nothing".into(), trace::value);
         let roles = node.roles.iter().map(|(seat, entry)| {

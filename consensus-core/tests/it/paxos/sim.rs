@@ -23,7 +23,9 @@ fn plan(seed: u64) -> Plan {
 // Method: seeded runs of twenty decisions each. The command `consensus sim` runs many more.
 fn no_fault_chooses_a_second_value<P: Deciding>() {
     let runs = 40;
-    let (mut counts, mut asked, mut told) = (Counts::default(), 0, 0);
+    let mut counts = Counts::default();
+    let mut asked = 0;
+    let mut told = 0;
     for seed in 0..runs {
         let report = decide::<P>(&plan(seed));
         let failure = report.failure.map(|failure| (failure.to_string(), failure.evidence));

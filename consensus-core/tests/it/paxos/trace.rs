@@ -65,11 +65,11 @@ impl Tested for Role {
             Message::Promise { ballot, accepted: found } => {
                 format!("Promise {ballot} accepted={}", accepted(found.as_ref()))
             }
-            Message::Accept { proposal: it } => format!("Accept {}", proposal(it)),
-            Message::Accepted { proposal: it } => format!("Accepted {}", proposal(it)),
+            Message::Accept { proposal: proposed } => format!("Accept {}", proposal(proposed)),
+            Message::Accepted { proposal: accepted } => format!("Accepted {}", proposal(accepted)),
             Message::Nack { ballot, promised } => format!("Nack {ballot} promised={promised}"),
             Message::Ask => "Ask".into(),
-            Message::Chosen { proposal: it } => format!("Chosen {}", proposal(it)),
+            Message::Chosen { proposal: chosen } => format!("Chosen {}", proposal(chosen)),
         }
     }
 
@@ -77,8 +77,8 @@ impl Tested for Role {
         match record {
             Record::Round(round) => format!("round {}", round.0),
             Record::Promised(ballot) => format!("promised {ballot}"),
-            Record::Accepted(it) => format!("accepted {}", proposal(it)),
-            Record::Chosen(it) => format!("chosen {}", proposal(it)),
+            Record::Accepted(accepted) => format!("accepted {}", proposal(accepted)),
+            Record::Chosen(chosen) => format!("chosen {}", proposal(chosen)),
         }
     }
 

@@ -85,7 +85,7 @@ fn contradicting_records_are_refused() {
             Record::Promised(_) | Record::Accepted(_) => ACCEPTOR,
             Record::Chosen(_) => LEARNER,
         };
-        assert_eq!(taken, Role::SEATS.map(|it| it == seat), "{record:?}");
+        assert_eq!(taken, Role::SEATS.map(|candidate| candidate == seat), "{record:?}");
     }
     let chosen = Record::Chosen(proposal(early, b"x"));
     for (seat, records) in [
@@ -151,7 +151,9 @@ impl Group {
     fn new() -> Self {
         let acceptors: Vec<Role> = (1..=3).map(Self::acceptor).collect();
         let mut observer = Observer::default();
-        acceptors.iter().for_each(|role| observer.recovered(role).expect("it is new"));
+        for role in acceptors.iter() {
+            observer.recovered(role).expect("it is new");
+        }
         Self { acceptors, observer }
     }
 

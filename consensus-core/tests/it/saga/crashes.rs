@@ -163,7 +163,8 @@ pub(crate) fn gap_is_refused() {
     let mut harness = Harness::begin(graph("a b<a"));
     harness.append();
     harness.serve("a");
-    let (epoch, last) = (harness.epoch, harness.ledger.log(ID).last().cloned().expect("it began"));
+    let epoch = harness.epoch;
+    let last = harness.ledger.log(ID).last().cloned().expect("it began");
     let next = last.seq.next();
     let ahead = harness.append_as(epoch, next.next(), last.clone());
     assert_eq!(ahead, Err(AppendError::OutOfPlace(next)));

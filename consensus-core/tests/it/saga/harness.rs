@@ -80,7 +80,8 @@ impl Harness {
     pub(crate) fn begin(graph: Arc<Graph>) -> Self {
         let mut ledger = bug::ledger(Ledger::default());
         let epoch = ledger.claim();
-        let (now, mut out) = (Time::ZERO, Vec::new());
+        let now = Time::ZERO;
+        let mut out = Vec::new();
         let input = Bytes::from_static(b"input");
         let saga = Saga::begin((ID, Arc::clone(&graph)), epoch, input, now, &mut out);
         let mut harness = Self {
@@ -233,7 +234,8 @@ impl Harness {
         self.epoch = self.ledger.claim();
         // The clock of the next executor is independent of this one's.
         self.now = Time::after_start(Duration::from_secs(1_000_000));
-        let (log, mut out) = (self.ledger.log(ID).to_vec(), Vec::new());
+        let log = self.ledger.log(ID).to_vec();
+        let mut out = Vec::new();
         let graph = Arc::clone(&self.graph);
         let saga = Saga::resume((ID, graph), self.epoch, &log, self.now, &mut out)?;
         self.saga = bug::saga(saga);

@@ -55,7 +55,8 @@ impl SagaStore {
     }
 
     fn ask_as(&mut self, saga: SagaId, keys: (&str, bool)) -> Result<SagaId, StartError> {
-        let (step, epoch) = (step(saga), self.epoch);
+        let step = step(saga);
+        let epoch = self.epoch;
         let child = SagaId::of_step(step);
         self.start_as(child, keys, Some(Parent { step, epoch })).map(|()| child)
     }
@@ -124,7 +125,8 @@ fn each_round_of_a_step_is_a_saga() {
     let first = store.ask(OUTER, "").unwrap();
     store.end(first);
     store.write(OUTER, Record::Rejected { step: STEP, cause: Bytes::new(), attempts: 1 });
-    let (step, epoch) = (EffectKey { round: 1, ..step(OUTER) }, store.epoch);
+    let step = EffectKey { round: 1, ..step(OUTER) };
+    let epoch = store.epoch;
     let second = SagaId::of_step(step);
     store.start_as(second, ("", false), Some(Parent { step, epoch })).unwrap();
     assert_eq!(store.begun(), [OUTER, first, second]);

@@ -185,7 +185,8 @@ pub(crate) fn completed_saga_is_revoked() {
         harness.play(&|_| false, Some(crash_at));
         assert_eq!(harness.verdict, Some(Verdict::Compensated(Reason::Revoked)), "{text}");
         harness.check_whole();
-        let undone = |name: &str| harness.done.iter().position(|it| *it == format!("undo {name}"));
+        let undone =
+            |name: &str| harness.done.iter().position(|action| *action == format!("undo {name}"));
         for (_, after) in harness.graph.steps() {
             for before in after.after.iter().filter_map(|id| harness.graph.step(*id)) {
                 assert!(undone(&after.name) < undone(&before.name), "{text}: {:?}", harness.done);

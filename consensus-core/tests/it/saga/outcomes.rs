@@ -233,7 +233,8 @@ fn next_executor_continues_the_count_from_the_log() {
 fn current_requests_are_reported() {
     let mut harness = Harness::begin(graph("a b<a"));
     let under_way = |harness: &Harness| harness.saga.under_way().collect::<Vec<_>>();
-    let (step, op) = (harness.id("a"), Op::Action);
+    let step = harness.id("a");
+    let op = Op::Action;
     let phase = Phase::Resting(harness.now);
     assert_eq!(under_way(&harness), [UnderWay { step, op, attempts: 0, phase }]);
     harness.append();

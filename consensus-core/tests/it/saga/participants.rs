@@ -136,7 +136,8 @@ fn refused_undo_runs_again_in_its_next_round() {
 pub(crate) fn replaced_executor_cannot_append() {
     let mut harness = Harness::begin(graph("a b<a"));
     harness.append();
-    let (old, last) = (harness.epoch, harness.ledger.log(ID).last().cloned().expect("it began"));
+    let old = harness.epoch;
+    let last = harness.ledger.log(ID).last().cloned().expect("it began");
     let new = harness.ledger.claim();
     let before = harness.ledger.clone();
     let appended = harness.append_as(old, last.seq.next(), last.clone());
@@ -177,7 +178,8 @@ fn decision_depends_only_on_the_row() {
     for seed in 0..200 {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut draw = |below: u32| random.next_u32() % below;
-        let (mut whole, mut rows) = (Barrier::default(), BTreeMap::<StepId, Row>::new());
+        let mut whole = Barrier::default();
+        let mut rows = BTreeMap::<StepId, Row>::new();
         let mut heard = Heard::default();
         for _ in 0..60 {
             let op = if draw(2) == 0 { Op::Action } else { Op::Undo };

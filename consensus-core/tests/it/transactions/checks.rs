@@ -22,7 +22,9 @@ fn entry(command: TransactionCommand) -> Bytes {
 }
 
 fn prepare(calls: Vec<Call>) -> TransactionCommand {
-    let (home, expires, waits) = (GroupId(9), EXPIRES, false);
+    let home = GroupId(9);
+    let expires = EXPIRES;
+    let waits = false;
     TransactionCommand::Prepare { id: ID, home, expires, waits, calls }
 }
 
@@ -34,7 +36,7 @@ fn calls_are_checked_before_they_are_in_the_log() {
     let check = |calls| group.replica.check(&entry(prepare(calls)));
     assert_eq!(check(vec![deposit("a", 1), Call::Query(query("a"))]), Ok(None));
     let credit = kv::encode(&ForKey("a".to_owned(), Command::Credit { amount: 1 }));
-    assert!(check(vec![Call::Command(credit)]).is_err_and(|it| it.contains("\"Credit\"")));
+    assert!(check(vec![Call::Command(credit)]).is_err_and(|error| error.contains("\"Credit\"")));
     let deep = Bytes::from([vec![0x91; 100_000], vec![0]].concat());
     assert!(check(vec![Call::Query(deep.clone())]).is_err());
     let read = TransactionQuery::Read(vec![deep]);
@@ -115,7 +117,8 @@ impl StateMachine for Plain {
 
 fn apply(replica: &mut Replica<Plain>, command: impl Into<Bytes>) -> Reply {
     let index = replica.applied().next();
-    let (key, command) = (Bytes::from(index.to_string()), command.into());
+    let key = Bytes::from(index.to_string());
+    let command = command.into();
     let entry = kv::envelope(NOON, Body::Keyed { key, digest: 0, command });
     replica.apply(&Decided { index, command: Some(entry), ticket: None }).expect("it has a reply")
 }

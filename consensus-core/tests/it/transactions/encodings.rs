@@ -48,11 +48,14 @@ fn key(random: &mut Random) -> TransactionKey {
 }
 
 fn command(random: &mut Random) -> TransactionCommand {
-    let (id_, expires, waits) = (id(random), WallTime(random.any()), random.happens(500_000));
+    let id_ = id(random);
+    let expires = WallTime(random.any());
+    let waits = random.happens(500_000);
     let id = id_;
     match random.below(8) {
         0 => {
-            let (home, calls) = (GroupId(random.any()), list(random, call));
+            let home = GroupId(random.any());
+            let calls = list(random, call);
             TransactionCommand::Prepare { id, home, expires, waits, calls }
         }
         1 => TransactionCommand::Commit {
@@ -82,7 +85,8 @@ fn query(random: &mut Random) -> TransactionQuery {
 }
 
 fn answer(random: &mut Random) -> Answer {
-    let (replies, call) = (list(random, bytes), random.any() as u32);
+    let replies = list(random, bytes);
+    let call = random.any() as u32;
     match random.below(13) {
         0 => Answer::Accepted { replies },
         1 => Answer::Refused { call, reply: bytes(random) },

@@ -29,7 +29,10 @@ pub(crate) fn locked_part_is_refused_or_waited_for() {
         Answer::Accepted { replies: balances([101]) }
     );
     assert_eq!(group.prepare(OTHER, vec![deposit("a", 2)]), Answer::Locked { by: ID });
-    let (home, expires, waits, calls) = (GroupId(9), EXPIRES, true, vec![deposit("a", 2)]);
+    let home = GroupId(9);
+    let expires = EXPIRES;
+    let waits = true;
+    let calls = vec![deposit("a", 2)];
     let waiting = TransactionCommand::Prepare { id: OTHER, home, expires, waits, calls };
     assert_eq!(group.try_transact(waiting.clone()), Err(Rejection::Locked));
     assert_eq!(
@@ -222,10 +225,13 @@ pub(crate) fn operators_decision_is_kept_until_it_is_forgotten() {
     // An answer of the home that was on its way for long: the home has forgotten the transaction.
     assert_eq!(group.finish(ID, Decision::Abort), Answer::Finished { overridden: None });
     group.restore();
-    let (decision, actual) = (Decision::Abort, Some(Decision::Commit));
-    let (home, expires) = (GroupId(9), EXPIRES);
+    let decision = Decision::Abort;
+    let actual = Some(Decision::Commit);
+    let home = GroupId(9);
+    let expires = EXPIRES;
     let waits_for = WaitsFor::Operator { decision, actual, home, expires };
-    let unfinished: Vec<_> = group.replica.unfinished().map(|it| (it.id, it.waits_for)).collect();
+    let unfinished: Vec<_> =
+        group.replica.unfinished().map(|open| (open.id, open.waits_for)).collect();
     assert_eq!(unfinished, [(ID, waits_for)]);
     group.transact(TransactionCommand::ForgetOverride { id: ID });
     assert!(group.replica.has_finished_all());
@@ -305,7 +311,8 @@ pub(crate) fn unreadable_branch_stops_the_replica() {
         let finish = GroupCommand::Transaction(TransactionCommand::Finish { id: ID, decision });
         let body =
             Body::Keyed { key: "finish".into(), digest: 0, command: finish.encoded().into() };
-        let (index, entry) = (replica.applied().next(), kv::envelope(group.now, body));
+        let index = replica.applied().next();
+        let entry = kv::envelope(group.now, body);
         replica.apply(&Decided { index, command: Some(entry), ticket: None });
         assert_eq!(replica.stopped().is_some(), decision == Decision::Commit);
         assert_eq!(replica.has_locks(), decision == Decision::Commit);
@@ -315,7 +322,8 @@ pub(crate) fn unreadable_branch_stops_the_replica() {
 // Goal: a branch in doubt asks for the decision every second, however long its timeout is.
 #[test]
 fn branch_in_doubt_keeps_asking() {
-    let (mut group, mut recovery) = (Group::new(1), Recovery::default());
+    let mut group = Group::new(1);
+    let mut recovery = Recovery::default();
     group.prepare(ID, vec![withdraw("a", 30)]);
     for second in 0..60 {
         let now = Time::after_start(Duration::from_secs(second));

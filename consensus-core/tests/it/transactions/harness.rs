@@ -128,7 +128,8 @@ impl Group {
 
     /// Creates a group that uses this version of the framework.
     pub(crate) fn of_framework(id: u64, framework: u32) -> Self {
-        let (id, mut to) = (GroupId(id), Versions::known(1));
+        let id = GroupId(id);
+        let mut to = Versions::known(1);
         let replica = bug::replica(Replica::new(id));
         let mut group = Self { id, replica, now: NOON, entries: 0 };
         to.framework = framework;
@@ -174,7 +175,8 @@ impl Group {
     /// Asks for a vote. The request does not wait for locks.
     pub(crate) fn prepare(&mut self, id: TransactionId, calls: Vec<Call>) -> Answer {
         let home = GroupId(9);
-        let (expires, waits) = (EXPIRES, false);
+        let expires = EXPIRES;
+        let waits = false;
         self.transact(TransactionCommand::Prepare { id, home, expires, waits, calls })
     }
 
@@ -229,7 +231,9 @@ pub(crate) fn commit(
     calls: Vec<Call>,
     participants: Vec<Participant>,
 ) -> TransactionCommand {
-    let (expires, waits, key) = (EXPIRES, false, None);
+    let expires = EXPIRES;
+    let waits = false;
+    let key = None;
     TransactionCommand::Commit {
         id,
         expires,
@@ -260,7 +264,8 @@ pub(crate) struct Run {
 
 impl Run {
     pub(crate) fn new(groups: usize, parts: Vec<Part>) -> Self {
-        let (mut out, roles) = (Vec::new(), parts.iter().map(|(_, role, _)| *role).collect());
+        let mut out = Vec::new();
+        let roles = parts.iter().map(|(_, role, _)| *role).collect();
         let coordinator = bug::coordinator(Coordinator::start(roles, false, false, &mut out));
         Self {
             groups: (1..=groups as u64).map(Group::new).collect(),
@@ -326,12 +331,14 @@ impl Run {
             Effect::Prepare { participant, waits } => {
                 let (group, _, calls) = part(participant);
                 self.is_home_prepared |= group == home;
-                let (expires, home) = (EXPIRES, self.groups[home].id);
+                let expires = EXPIRES;
+                let home = self.groups[home].id;
                 let prepare = TransactionCommand::Prepare { id: ID, home, expires, waits, calls };
                 Some(Event::Voted(participant, vote(self.groups[group].try_transact(prepare))))
             }
             Effect::Check(at) => {
-                let (since, queries) = (self.read_at, queries(at));
+                let since = self.read_at;
+                let queries = queries(at);
                 let query = TransactionQuery::IsUnchanged { since, queries };
                 let answer = self.groups[part(at).0].ask(&query);
                 Some(Event::Checked(at, answer == Ok(Answer::IsUnchanged(true))))
@@ -394,7 +401,9 @@ impl Run {
                     self.act(at, action);
                 }
             }
-            self.groups.iter_mut().for_each(|group| group.now = group.now + Duration::from_secs(1));
+            for group in self.groups.iter_mut() {
+                group.now = group.now + Duration::from_secs(1);
+            }
         }
     }
 
@@ -413,7 +422,7 @@ impl Run {
             Action::Finish { id, participants } => {
                 for participant in participants {
                     let Participant::Group(group) = participant else { continue };
-                    let group = self.groups.iter_mut().find(|it| it.id == group);
+                    let group = self.groups.iter_mut().find(|candidate| candidate.id == group);
                     group.expect("it is there").finish(id, Decision::Commit);
                 }
                 self.groups[at].transact(TransactionCommand::Forget { ids: vec![id] });

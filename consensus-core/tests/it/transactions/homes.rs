@@ -115,7 +115,9 @@ pub(super) fn key(key: &'static str, digest: u128) -> TransactionKey {
 #[test]
 pub(crate) fn later_attempt_supersedes_earlier_ones() {
     let mut home = Group::new(9);
-    let (first, second, third) = (TransactionId(1), TransactionId(2), TransactionId(3));
+    let first = TransactionId(1);
+    let second = TransactionId(2);
+    let third = TransactionId(3);
     let begin = |home: &mut Group, id, key: &TransactionKey| {
         home.transact(TransactionCommand::Begin { id, key: key.clone() })
     };

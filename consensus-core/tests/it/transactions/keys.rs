@@ -27,7 +27,8 @@ fn claim(digest: u128) -> TransactionKey {
 
 /// Runs an attempt as a node of the former release does.
 fn pay_as_before(former: &mut Group, id: u128) -> Answer {
-    let (id, key) = (TransactionId(id), key("order", 5));
+    let id = TransactionId(id);
+    let key = key("order", 5);
     match begin(former, id, &key) {
         Answer::Done => commit_with_key(former, id, &key),
         answer => answer,
@@ -57,7 +58,8 @@ fn is_repeat(answer: &Answer) -> bool {
 // Goal: a key is free for other calls until an attempt commits, and the earlier attempt is fenced.
 #[test]
 fn key_of_an_aborted_transaction_is_free() {
-    let (mut own, later) = (Group::new(1), TransactionId(8));
+    let mut own = Group::new(1);
+    let later = TransactionId(8);
     assert_eq!(KeyHome::of(&begin(&mut own, ID, &claim(5))), Some(KeyHome::Own));
     own.restore();
     assert_eq!(KeyHome::of(&begin(&mut own, later, &claim(6))), Some(KeyHome::Own));

@@ -25,7 +25,9 @@ fn submission(ticket: u64, command: TransactionCommand) -> Submission {
 }
 
 fn prepare(ticket: u64, id: TransactionId, waits: bool) -> Submission {
-    let (home, expires, calls) = (GroupId(9), EXPIRES, vec![deposit("a", 1)]);
+    let home = GroupId(9);
+    let expires = EXPIRES;
+    let calls = vec![deposit("a", 1)];
     submission(ticket, TransactionCommand::Prepare { id, home, expires, waits, calls })
 }
 
@@ -37,11 +39,14 @@ fn admit(queue: &mut LockQueue, group: &Group, submission: &Submission) -> Admis
 // that locks it. What waits continues in order when the account is free.
 #[test]
 fn requests_wait_in_order() {
-    let (mut queue, mut group) = (LockQueue::default(), Group::new(1));
+    let mut queue = LockQueue::default();
+    let mut group = Group::new(1);
     let first = prepare(1, ID, true);
     assert_eq!(admit(&mut queue, &group, &first), Admission::Propose(first));
     let waiting = [prepare(2, OTHER, true), submission(3, commit_that_waits())];
-    waiting.iter().for_each(|it| assert_eq!(admit(&mut queue, &group, it), Admission::Waits));
+    for waiter in waiting.iter() {
+        assert_eq!(admit(&mut queue, &group, waiter), Admission::Waits);
+    }
     let refused = admit(&mut queue, &group, &prepare(4, OTHER, false));
     assert_eq!(refused, Admission::Answered(Ticket(4), Answer::Locked { by: ID }));
 
@@ -60,7 +65,8 @@ fn requests_wait_in_order() {
 // Goal: the oldest request follows the entry that ends its lock, even if it was sent again last.
 #[test]
 fn oldest_request_follows_the_end_of_its_lock() {
-    let (mut queue, mut group) = (LockQueue::default(), Group::new(1));
+    let mut queue = LockQueue::default();
+    let mut group = Group::new(1);
     group.prepare(ID, vec![deposit("a", 1)]);
     let mut repeated = prepare(2, TransactionId(9), true);
     repeated.command = Envelope::no_later_than(repeated.command, WallTime(NOON.0 - 1));
@@ -90,7 +96,8 @@ fn commit_that_waits() -> TransactionCommand {
 // the first vote.
 #[test]
 fn transaction_does_not_wait_for_itself() {
-    let (mut queue, mut group) = (LockQueue::default(), Group::new(1));
+    let mut queue = LockQueue::default();
+    let mut group = Group::new(1);
     for waits in [false, true] {
         let again = prepare(2, ID, waits);
         assert_eq!(admit(&mut queue, &group, &again), Admission::Propose(again.clone()));
@@ -104,7 +111,8 @@ fn transaction_does_not_wait_for_itself() {
 // and commit later.
 #[test]
 fn commit_is_refused_by_the_log_only() {
-    let (mut queue, mut group) = (LockQueue::default(), Group::new(1));
+    let mut queue = LockQueue::default();
+    let mut group = Group::new(1);
     group.prepare(OTHER, vec![deposit("a", 1)]);
     let impatient = submission(1, commit(ID, vec![deposit("a", 1)], vec![]));
     assert_eq!(admit(&mut queue, &group, &impatient), Admission::Propose(impatient));
@@ -113,8 +121,11 @@ fn commit_is_refused_by_the_log_only() {
 // Goal: a call that nobody can read locks everything, and does no harm.
 #[test]
 fn unreadable_call_uses_the_whole_state() {
-    let (mut queue, group) = (LockQueue::default(), Group::new(1));
-    let (home, expires, waits) = (GroupId(9), EXPIRES, true);
+    let mut queue = LockQueue::default();
+    let group = Group::new(1);
+    let home = GroupId(9);
+    let expires = EXPIRES;
+    let waits = true;
     let calls = vec![Call::Command(kv::encode(&"?"))];
     let unreadable =
         submission(1, TransactionCommand::Prepare { id: ID, home, expires, waits, calls });

@@ -19,7 +19,8 @@ fn plan(faults: Faults) -> Plan {
 #[test]
 fn transactions_are_atomic_under_faults() {
     let plan = plan(TRANSACTION_FAULTS.into_iter().collect());
-    let (mut all, mut counts) = ([0; 9], Counts::default());
+    let mut all = [0; 9];
+    let mut counts = Counts::default();
     for seed in 0..300 {
         let (report, tally) = transactions_with_tally(&plan.with_seed(seed));
         assert_eq!(report.failure, None, "seed {seed}");

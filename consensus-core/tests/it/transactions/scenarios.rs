@@ -120,7 +120,7 @@ fn single_participant_commits_with_one_entry() {
 // * A group that is only read is asked once more, at the end, because it locks nothing (TPC-P08).
 #[test]
 fn cost_is_that_of_presumed_abort() {
-    let costs = |run: &Run| (run.groups.iter().map(|it| it.entries).collect(), run.messages);
+    let costs = |run: &Run| (run.groups.iter().map(|group| group.entries).collect(), run.messages);
     let mut committed = Run::transfer();
     committed.run();
     let per_participant = (2, 4);
@@ -152,9 +152,10 @@ fn participant_in_doubt_is_visible() {
     let participant = &mut run.groups[0];
     participant.now = LATER;
     participant.restore();
-    let (home, expires) = (consensus_core::GroupId(3), EXPIRES);
+    let home = consensus_core::GroupId(3);
+    let expires = EXPIRES;
     let unfinished: Vec<_> =
-        participant.replica.unfinished().map(|it| (it.id, it.waits_for)).collect();
+        participant.replica.unfinished().map(|open| (open.id, open.waits_for)).collect();
     assert_eq!(unfinished, [(ID, WaitsFor::Decision { home, expires })]);
     assert_eq!(participant.read("a"), Err(Rejection::Locked));
 }
