@@ -141,7 +141,7 @@ pub(crate) struct Clock {
 impl Clock {
     /// Starts a clock that ticks every `period`.
     pub(crate) fn launch(time: NodeClock, period: Duration) -> actix::Addr<Self> {
-        Self { time, period, receivers: Vec::new() }.start()
+        runtime::start_actor(Self { time, period, receivers: Vec::new() })
     }
 }
 

@@ -2,8 +2,9 @@
 
 use std::{future::poll_fn, io, pin::Pin, task::Poll};
 
+use actix::{Actor, Addr, Context};
 use consensus_core::msgpack::STATE_STACK_BYTES;
-use tokio::task::JoinHandle;
+use tokio::{runtime::Handle, task::JoinHandle};
 
 use crate::base::abort::AbortOnPanic;
 
@@ -19,6 +20,24 @@ pub(crate) fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> Jo
 pub(crate) fn spawn_users<T: 'static>(future: impl Future<Output = T> + 'static) -> JoinHandle<T> {
     let future: Pin<Box<dyn Future<Output = T>>> = Box::pin(future);
     actix_rt::spawn(future)
+}
+
+/// Starts a task on `runtime`. The future is boxed, as in [`spawn_users`].
+pub(crate) fn spawn_on(
+    runtime: &Handle,
+    future: impl Future<Output = ()> + Send + 'static,
+) -> JoinHandle<()> {
+    let future: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(future);
+    runtime.spawn(future)
+}
+
+/// Starts an actor on this thread. [`Actor::start`] would compile the runtime's code for a task
+/// again for each type of actor.
+pub(crate) fn start_actor<A: Actor<Context = Context<A>>>(actor: A) -> Addr<A> {
+    let task = Context::new().into_future(actor);
+    let address = task.address();
+    spawn_users(task);
+    address
 }
 
 /// Returns a future that ends the process if `future` panics. The panic would otherwise end only
@@ -44,7 +63,7 @@ pub(crate) fn with_state_stack<T>(spawn: impl Fn(usize) -> io::Result<T>) -> io:
 /// actix starts an actor that was never polled when it drops the actor. This happens if a node
 /// fails to start: its runtime has ended then, and a new task or timer would panic.
 pub(crate) fn is_running() -> bool {
-    tokio::runtime::Handle::try_current().is_ok()
+    Handle::try_current().is_ok()
 }
 
 /// Runs futures at the same time, in the caller's task. Returns their results in order.

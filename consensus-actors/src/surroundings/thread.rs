@@ -51,7 +51,7 @@ impl Thread {
         &self,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        let (sender, result) = mpsc::sync_channel(1);
+        let (sender, mut result) = oneshot::channel();
         self.0.run_and_wait(Box::new(move || {
             let _ = sender.send(job());
         }));
@@ -66,7 +66,9 @@ impl Thread {
     /// Starts an actor on the thread.
     pub(crate) fn start_actor<A: Actor<Context = Context<A>> + Send>(&self, actor: A) -> Addr<A> {
         let (sender, mailbox) = channel::channel(MAILBOX_CAPACITY);
-        self.0.run(Box::new(|| drop(Context::with_receiver(mailbox).run(actor))));
+        self.0.run(Box::new(|| {
+            runtime::spawn_users(Context::with_receiver(mailbox).into_future(actor));
+        }));
         Addr::new(sender)
     }
 

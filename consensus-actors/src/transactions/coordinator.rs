@@ -26,7 +26,7 @@ use crate::{
     base::{
         abort::AbortOnPanic,
         error::{Code, Error, Result},
-        runtime::guarded,
+        runtime::{self, guarded},
     },
     config::sharding::root_id,
     group::write_pause::WritePause,
@@ -93,7 +93,7 @@ impl Coordinator {
     pub(crate) fn launch(services: &Arc<TransactionServices>, write_pause: Arc<WritePause>) {
         let coordinator =
             Self { services: Arc::clone(services), write_pause, finished: SortedMap::new() };
-        services.set_coordinator(coordinator.start());
+        services.set_coordinator(runtime::start_actor(coordinator));
     }
 }
 
@@ -237,6 +237,6 @@ async fn run_once(
     let (ended, end) = oneshot::channel();
     let attempt = Attempt::new(plan, id, claimed, setbacks, deadline, (ended, coordinator.clone()));
     // It continues after the caller has its answer, until the participants have theirs.
-    crate::base::runtime::spawn(attempt.run());
+    runtime::spawn(attempt.run());
     end.await.map_err(|_| Error::stopping(Outcome::Unknown))
 }

@@ -30,6 +30,7 @@ use crate::{
         abort::AbortOnPanic,
         clock::NodeClock,
         error::{Code, Error, Result},
+        runtime,
         sync::lock,
     },
     net::transport::{
@@ -144,7 +145,7 @@ impl PeerRequests {
             requests: Requests::new(address(), links, first_number),
             features,
             failure_detector,
-            responder: responder.start(),
+            responder: runtime::start_actor(responder),
             locations: Mutex::default(),
             prepared_at: Mutex::default(),
         });
@@ -300,7 +301,7 @@ impl Handler<Requested> for Responder {
         let _guard = AbortOnPanic("responder");
         let Some(services) = self.services.upgrade() else { return };
         let respond = async move { reply_to.send(&carry_out(&services, request).await) };
-        ctx.spawn(crate::base::runtime::guarded(respond).into_actor(self));
+        ctx.spawn(runtime::guarded(respond).into_actor(self));
     }
 }
 

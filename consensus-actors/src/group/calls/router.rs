@@ -30,6 +30,7 @@ use super::{
 use crate::{
     base::{
         error::{Code, Error, Result},
+        runtime::spawn_on,
         sync::lock,
     },
     group::eventual::request::EventualOptions,
@@ -216,7 +217,7 @@ impl Router {
         let router = Arc::clone(self);
         let region = region.map(str::to_owned);
         let needed_since = Instant::now();
-        let task = self.runtime.spawn(async move {
+        let task = spawn_on(&self.runtime, async move {
             if repeats > 0 {
                 sleep((PAUSE_PER_REPEAT * repeats).min(PAUSE_MAX)).await;
             }
@@ -378,7 +379,8 @@ impl Retry {
         if !may_new_routes_help {
             return answer.send(Err(error));
         }
-        self.router.runtime.clone().spawn(async move {
+        let runtime = self.router.runtime.clone();
+        spawn_on(&runtime, async move {
             if !has_new_owner {
                 let called_region = self.sink.as_ref().map(|sink| sink.name());
                 self.router.refresh(called_region, self.repeats).await;

@@ -36,8 +36,8 @@ pub(crate) use self::{
 };
 use super::region::RegionReplica;
 use crate::{
-    group::calls::pending_call::PendingCall, net::transport::external_client::ExternalClient,
-    surroundings::Thread,
+    base::runtime, group::calls::pending_call::PendingCall,
+    net::transport::external_client::ExternalClient, surroundings::Thread,
 };
 
 /// The actor that holds a group's state on this node.
@@ -182,7 +182,7 @@ impl<S: StateMachine> Replica<S> {
         let replica = Self { host, state: PhantomData };
         ReplicaHandle::new(match thread {
             Some(thread) => thread.start_actor(replica),
-            None => replica.start(),
+            None => runtime::start_actor(replica),
         })
     }
 

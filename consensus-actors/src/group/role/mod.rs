@@ -28,7 +28,7 @@ use tracing::Span;
 
 use super::output_queue::OutputQueue;
 use crate::{
-    base::{abort::AbortOnPanic, clock::NodeClock},
+    base::{abort::AbortOnPanic, clock::NodeClock, runtime},
     group::role_slot::{RoleSlot, SlotRequest},
 };
 
@@ -243,7 +243,7 @@ impl<P: Hosted> Drop for RoleContext<P> {
 
 /// The actor of a role.
 pub(crate) struct RoleActor<P: Hosted, R: Role<P>> {
-    role: Box<R>,
+    role: R,
     /// `None` once the successor has it.
     context: Option<Box<RoleContext<P>>>,
     span: Span,
@@ -268,9 +268,10 @@ impl<P: Hosted, R: Role<P>> RoleActor<P, R> {
         let role_and_term = (status.role, status.term);
         span.in_scope(|| log_role(&status, first));
         context.publish(status);
-        let role = Box::new(role);
         let context = Some(context);
-        Self { role, context, span, role_and_term, inputs: Vec::new() }.start();
+        let mut actor = Self { role, context, span, role_and_term, inputs: Vec::new() };
+        let handle_inputs = Box::new(move |waker: &task::Waker| actor.handle_inputs(waker));
+        runtime::start_actor(AnyRoleActor { handle_inputs });
     }
 
     /// Handles all that waits in the slot. Returns `Ready` if this actor must end.
@@ -345,10 +346,15 @@ impl<P: Hosted, R: Role<P>> RoleActor<P, R> {
     }
 }
 
-// No field is pinned.
-impl<P: Hosted, R: Role<P>> Unpin for RoleActor<P, R> {}
+/// A [`RoleActor`] as actix runs it. It hides the role's type, so that the code of actix is compiled
+/// once for all roles.
+struct AnyRoleActor {
+    handle_inputs: Box<HandleInputs>,
+}
 
-impl<P: Hosted, R: Role<P>> Actor for RoleActor<P, R> {
+type HandleInputs = dyn FnMut(&task::Waker) -> Poll<()>;
+
+impl Actor for AnyRoleActor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
@@ -359,16 +365,16 @@ impl<P: Hosted, R: Role<P>> Actor for RoleActor<P, R> {
 /// Passes the inputs of the slot to the actor. The actor ends with this future.
 struct SlotReader;
 
-impl<P: Hosted, R: Role<P>> ActorFuture<RoleActor<P, R>> for SlotReader {
+impl ActorFuture<AnyRoleActor> for SlotReader {
     type Output = ();
 
     fn poll(
         self: Pin<&mut Self>,
-        actor: &mut RoleActor<P, R>,
-        _: &mut Context<RoleActor<P, R>>,
+        actor: &mut AnyRoleActor,
+        _: &mut Context<AnyRoleActor>,
         task: &mut task::Context<'_>,
     ) -> Poll<()> {
-        actor.handle_inputs(task.waker())
+        (actor.handle_inputs)(task.waker())
     }
 }
 

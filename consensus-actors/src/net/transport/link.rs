@@ -102,7 +102,7 @@ impl Link {
         (peer, address): (NodeId, String),
         queue: Arc<Queue>,
     ) -> Addr<Self> {
-        Self {
+        runtime::start_actor(Self {
             network,
             identity,
             peer,
@@ -116,8 +116,7 @@ impl Link {
             has_written: false,
             backoff: BACKOFF.0,
             generation: 0,
-        }
-        .start()
+        })
     }
 
     fn connect(&mut self, ctx: &mut Context<Self>) {

@@ -5,14 +5,13 @@ use std::{
     sync::Arc,
 };
 
-use actix::Actor;
 use consensus_core::{
     GroupId, Members,
     atomic_commit::{Transactions, three_phase},
 };
 
 use crate::{
-    base::{clock, error::Result},
+    base::{clock, error::Result, runtime},
     config::table::{ELECTION_TIMEOUT, HEARTBEAT},
     group::{
         role::{Labels, RoleContext},
@@ -52,7 +51,7 @@ impl NodeActor {
             waiting: BTreeMap::new(),
             last_ticket: 0,
         };
-        let host = host.start();
+        let host = runtime::start_actor(host);
         self.transactions.add_branch_host(home, host.clone());
         let sink = Box::new(RoleEffectSink {
             home,

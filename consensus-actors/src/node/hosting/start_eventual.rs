@@ -5,7 +5,6 @@ use std::{
     time::Duration,
 };
 
-use actix::Actor;
 use consensus_core::{
     GroupId, Index, LogConfig, LogProtocol,
     codec::Decode,
@@ -19,7 +18,10 @@ use super::{
     start_group::{NewGroup, damaged_journal_error, other_protocol_error, version_max},
 };
 use crate::{
-    base::error::{Code, Error, Result},
+    base::{
+        error::{Code, Error, Result},
+        runtime,
+    },
     config::{
         protocols::Protocol,
         table::{
@@ -88,12 +90,7 @@ impl NodeActor {
             self.start_on_one_slot::<Raft>(config, new).inspect_err(|_| self.groups.stop(&name))?;
         log_slot.set(Arc::clone(&log.inbox) as _).ok();
         let (has_seed, seeded) = oneshot::channel();
-        crate::base::runtime::spawn(follow_log(
-            log.clone(),
-            Arc::clone(&inbox),
-            seed_index,
-            has_seed,
-        ));
+        runtime::spawn(follow_log(log.clone(), Arc::clone(&inbox), seed_index, has_seed));
         Ok(Started {
             thread: None,
             protocol: Protocol::Eventual,
@@ -129,7 +126,7 @@ impl NodeActor {
         let (actor, shared) = EventualReplica::new(core, services);
         let actor = match thread {
             Some(thread) => thread.start_actor(actor),
-            None => actor.start(),
+            None => runtime::start_actor(actor),
         };
 
         let clock = self.time.clone();

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
-use actix::{Actor, Addr};
+use actix::Addr;
 use consensus_core::{GroupId, NodeId, journal::Recovered};
 use tokio::task::JoinHandle;
 
@@ -160,7 +160,7 @@ pub(crate) fn assemble(
         acceptors: Arc::clone(&actor.acceptors),
         directory: deps.directory,
         questions: Requests::new(peer_questions::address(), actor.links.clone(), first_number),
-        actor: actor.start(),
+        actor: runtime::start_actor(actor),
         surroundings,
         thread: deps.thread,
         stop_switch: StopSwitch::default(),

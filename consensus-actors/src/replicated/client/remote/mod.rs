@@ -55,6 +55,7 @@ use crate::{
         clock::{MachineTimeSource, NodeClock},
         duration::IntoDuration,
         error::{Code, Error, Result},
+        runtime::spawn_on,
     },
     config::{
         constants::CLIENT_KEY,
@@ -253,7 +254,7 @@ fn with_router(root: Arc<CallSender>, config: ClientConfig) -> Arc<dyn CallSink>
     let connect = move |name: &str| {
         let config = config.for_group(name);
         let (sender, calls) = config.channel(false);
-        runtime.spawn(ConnectionTask::new(config).serve(calls));
+        spawn_on(&runtime, ConnectionTask::new(config).serve(calls));
         Some(sender as _)
     };
     Router::new(root, Default::default(), config::DEFAULT_DEADLINE, Box::new(connect))
@@ -290,7 +291,7 @@ impl Search {
                                leave it out, and the client has a thread of its own";
                 Error::new(Code::Config, message)
             })?;
-            runtime.spawn(run);
+            spawn_on(&runtime, run);
         } else {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             let thread = std::thread::Builder::new().name("consensus-client".to_owned());
@@ -303,6 +304,7 @@ impl Search {
     async fn connect(self, tasks: &mut Vec<tokio::task::JoinHandle<()>>) -> Result<Sinks> {
         let Self { mut config, keys, deadline, is_family, is_keyed, is_mergeable } = self;
         let channel = |config: &ClientConfig| config.channel(keys.is_some());
+        let runtime = Handle::current();
         let mut size = 0;
         if is_family || is_mergeable && keys.is_none() {
             config.greeting = config.greeting.knowing_eventual().knowing_families();
@@ -321,7 +323,8 @@ impl Search {
             size = host.family_size;
             if host.is_eventual {
                 let (sender, calls) = channel(&config);
-                tasks.push(tokio::spawn(
+                tasks.push(spawn_on(
+                    &runtime,
                     EventualTask::new(config, is_family, (connection, host)).run(calls),
                 ));
                 return Ok(vec![sender]);
@@ -335,9 +338,11 @@ impl Search {
             let (sender, calls) = channel(&config);
             let (found, result) = oneshot::channel();
             tasks.push(match keys.clone() {
-                None => tokio::spawn(ConnectionTask::new(config).run(calls, (found, deadline))),
+                None => {
+                    spawn_on(&runtime, ConnectionTask::new(config).run(calls, (found, deadline)))
+                }
                 Some(keys) => {
-                    tokio::spawn(SigningTask::new(config, keys).run(calls, (found, deadline)))
+                    spawn_on(&runtime, SigningTask::new(config, keys).run(calls, (found, deadline)))
                 }
             });
             result.await.unwrap_or_else(|_| Err(failed_thread()))?;
