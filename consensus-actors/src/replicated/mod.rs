@@ -118,6 +118,22 @@ impl HostedType {
             }
         }
     }
+
+    /// Returns the type of a state of the framework that has no digest and no named operations.
+    /// It leaves out the code for JSON and schemas, which would be compiled and never run.
+    pub(crate) const fn of_internal<S: Replicated>() -> &'static Self {
+        &const {
+            assert!(S::INTERFACE.commands.is_empty() && S::INTERFACE.queries.is_empty());
+            Self {
+                digest: |_| None,
+                schema: || unreachable!("a schema is only reported with a digest"),
+                encode_command: |_, _| unreachable!("the interface has no commands"),
+                encode_query: |_, _| unreachable!("the interface has no queries"),
+                add_schemas: |_, _| {},
+                ..*Self::of::<S>()
+            }
+        }
+    }
 }
 
 /// A state of which a family has one for each key: `#[replica(keyed = String)]`.

@@ -32,7 +32,8 @@ macro_rules! routes {
         $name:ident($($parameter:literal),*): $method:ident $path:literal, $role:expr
             => $module:ident::$handler:ident $(($argument:ident))?;
     )+) => {
-        pub(crate) const ROUTES: &[RouteInfo] = &[$(RouteInfo {
+        // A `const` would compile all handlers again in each module that reads it.
+        pub(crate) static ROUTES: &[RouteInfo] = &[$(RouteInfo {
             name: stringify!($name),
             summary: $summary.trim_ascii(),
             method: stringify!($method),

@@ -257,11 +257,8 @@ impl ReplicaHost {
         let effects = self.replica().effects().digest();
         let report = move |state: &dyn AnyState| {
             let compute = || {
-                Some(Box::new(Report {
-                    index,
-                    schema: (kind.schema)(),
-                    digest: (kind.digest)(state)?.with_effects(effects),
-                }))
+                let digest = (kind.digest)(state)?.with_effects(effects);
+                Some(Box::new(Report { index, schema: (kind.schema)(), digest }))
             };
             me.input(Input::DigestComputed(catch_unwind(AssertUnwindSafe(compute)).ok().flatten()));
         };

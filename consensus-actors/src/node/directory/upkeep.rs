@@ -256,7 +256,7 @@ impl NodeActor {
         config.heartbeat = self.settings.get(&HEARTBEAT);
         config.append_bytes_max = config.append_bytes_max.min(directory.command_bytes());
         config.rests = self.settings.get(&REST);
-        let new = NewGroup::new(DIRECTORY, HostedType::of::<Directory>());
+        let new = NewGroup::new(DIRECTORY, HostedType::of_internal::<Directory>());
         let log = self.start_on_one_slot::<Raft>(config, new)?;
         directory.log.set(log.clone()).ok();
         crate::base::runtime::spawn(follow_state(directory, log));

@@ -85,7 +85,7 @@ impl NodeActor {
         };
         let recovered = self.recover_data(machine, &name, id)?;
         let (inbox, log_slot) = self.start_data(recovered, &name, id, kind.has_keys, thread);
-        let new = NewGroup::new(&name, HostedType::of::<Metadata>());
+        let new = NewGroup::new(&name, HostedType::of_internal::<Metadata>());
         let log =
             self.start_on_one_slot::<Raft>(config, new).inspect_err(|_| self.groups.stop(&name))?;
         log_slot.set(Arc::clone(&log.inbox) as _).ok();

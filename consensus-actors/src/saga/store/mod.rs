@@ -459,6 +459,8 @@ impl Replicated for SagaStore {
     const NAME: &'static str = "sagas";
     const KEEPS_SAGAS: bool = true;
 
+    // Inline, so that only programs with sagas compile it.
+    #[inline]
     fn state_digest(&self) -> Option<StateDigest> {
         StateDigest::of(self)
     }

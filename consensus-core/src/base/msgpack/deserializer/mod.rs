@@ -53,6 +53,8 @@ impl<'de> Deserializer<'de> {
         self.path.as_ref().map(ToString::to_string).unwrap_or_default()
     }
 
+    // An optimized crate reuses the copies of another crate only if they are never inlined.
+    #[inline(never)]
     fn visit<V: Visitor<'de>>(&mut self, wanted: Wanted, visitor: V) -> Result<V::Value, Error> {
         let item = match self.item(wanted) {
             Ok(item) => item,
