@@ -2,6 +2,8 @@
 
 use std::ffi::OsString;
 
+use consensus_core::sorted;
+
 use super::{
     layers::{Layers, Origin},
     setting_name::{SettingName, Spelling},
@@ -43,7 +45,7 @@ pub(super) fn read(
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value)))
         .filter(|(name, _)| name.starts_with(PREFIX) && !ADDITIONAL.contains(&&**name))
         .collect();
-    variables.sort();
+    sorted::sort(&mut variables);
     for (name, value) in variables {
         let origin = Origin::Environment(name.clone());
         let Ok(value) = value.into_string() else {

@@ -7,7 +7,7 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use consensus_core::saga::Graph;
+use consensus_core::{saga::Graph, sorted};
 
 /// Protects the file, which the tests of one program share.
 static FILE: Mutex<()> = Mutex::new(());
@@ -41,7 +41,7 @@ fn compare(graph: &Graph, path: &Path, update: bool) -> Result<(), String> {
     if update {
         let others = text.lines().filter(|line| !line.starts_with(&begin));
         let mut lines: Vec<&str> = others.chain([&*line]).collect();
-        lines.sort_unstable();
+        sorted::sort(&mut lines);
         let written = fs::write(path, lines.join("\n") + "\n");
         return written.map_err(|error| format!("{} cannot be written: {error}", path.display()));
     }

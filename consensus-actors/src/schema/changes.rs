@@ -38,7 +38,7 @@ pub(super) enum Verdict {
 }
 
 use Verdict::{Safe, SafeIf, Unsafe};
-use consensus_core::sorted::SortedSet;
+use consensus_core::sorted::{self, SortedSet};
 
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -78,7 +78,7 @@ pub(super) fn find_changes(locked: &Section, program: &Program) -> Vec<Change> {
         };
         changes.push(Change { verdict, what, why });
     }
-    changes.sort();
+    sorted::sort(&mut changes);
     changes
 }
 

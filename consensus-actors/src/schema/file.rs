@@ -12,7 +12,7 @@
 
 use std::{fmt, str::FromStr};
 
-use consensus_core::sorted::SortedMap;
+use consensus_core::sorted::{self, SortedMap};
 
 use super::shape::{Key, Lines};
 
@@ -126,7 +126,7 @@ pub(super) fn write(sections: &Sections) -> String {
             (key.sort_order(), key.to_string(), versions, line)
         };
         let mut all: Vec<_> = present.chain(former).map(named).collect();
-        all.sort();
+        sorted::sort(&mut all);
         for (_, key, versions, line) in all {
             let equals = if line.is_empty() { "" } else { " = " };
             text += &format!("{versions:<5} {key}{equals}{line}\n");

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use consensus_core::sorted::{SortedMap, SortedSet};
+use consensus_core::sorted::{self, SortedMap, SortedSet};
 use serde::de;
 
 use super::format::{Format, Id};
@@ -278,7 +278,7 @@ impl TypeTraces {
         let names = fields.listed.iter().copied().filter(|name| !fields.aliases.contains(name));
         let (mut refused, mut names): (Vec<_>, Vec<_>) =
             names.partition(|name| fields.refused.contains(name));
-        names.sort_by_key(|name| !fields.aliased.contains(name));
+        sorted::sort_by_key(&mut names, |name| !fields.aliased.contains(name));
         // Fields after a refused one are not read, so the refused fields come last and take turns.
         let first = root_number % refused.len().max(1);
         refused.rotate_left(first);

@@ -8,6 +8,8 @@ use std::{
     sync::Arc,
 };
 
+use consensus_core::sorted;
+
 use super::{
     SystemDisk,
     disk::{Disk, File, Kind, Open},
@@ -74,7 +76,7 @@ impl DiskPath {
     /// Returns the names in this directory, sorted.
     pub(crate) fn list(&self) -> io::Result<Vec<String>> {
         let mut names = self.disk.list(&self.path)?;
-        names.sort_unstable();
+        sorted::sort(&mut names);
         Ok(names)
     }
 

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use consensus_core::{
     GroupId, NodeId, Outcome, WallTime,
     codec::{Decode, DecodeError, Encode},
+    sorted,
     transaction::{self, TransactionCommand, TransactionId},
 };
 use serde::{Deserialize, Serialize};
@@ -205,7 +206,7 @@ impl PeerRequests {
                 && self.features.has(*peer, Feature::Participants) == Some(true)
                 && !self.failure_detector.is_silent(*peer)
         });
-        peers.sort_by_key(|peer| Some(*peer) != last);
+        sorted::sort_by_key(&mut peers, |peer| Some(*peer) != last);
         peers
     }
 

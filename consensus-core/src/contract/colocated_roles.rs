@@ -23,7 +23,7 @@ use bytes::Bytes;
 use crate::{
     base::{
         codec::{Decode, DecodeError, Encode, put_u64, take_u8, take_u64},
-        sorted::SortedMap,
+        sorted::{self, SortedMap},
         time::Time,
     },
     contract::{
@@ -355,7 +355,7 @@ impl<R: Roles> ColocatedRoles<R> {
             sequences.push((*seat, first, numbers.remove(seat).unwrap_or_default()));
             members.push((*seat, R::recover(R::configured(common, *seat), now, records)?));
         }
-        members.sort_by_key(|(seat, _)| *seat);
+        sorted::sort_by_key(&mut members, |(seat, _)| *seat);
         Ok(Self {
             node: R::node(common),
             members,

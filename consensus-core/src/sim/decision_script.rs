@@ -8,7 +8,7 @@ use super::{
     script::{Aim, Environment, FaultEvent, quorums},
 };
 use crate::{
-    base::time::Time,
+    base::{sorted, time::Time},
     protocols::sim_hooks::{
         fault::{Fault, Faults},
         random::Random,
@@ -160,7 +160,7 @@ fn draw_fault_events(
             fault_events.push(FaultEvent { at, fault, lasts: span, aim, pick: random.any() });
         }
     }
-    fault_events.sort_by_key(|fault_event| fault_event.at);
+    sorted::sort_by_key(&mut fault_events, |fault_event| fault_event.at);
     fault_events
 }
 
@@ -197,6 +197,6 @@ fn draw_planned_calls(
         };
         planned_calls.push(PlannedCall { at, proposes, node, time_limit });
     }
-    planned_calls.sort_by_key(|planned_call| planned_call.at);
+    sorted::sort_by_key(&mut planned_calls, |planned_call| planned_call.at);
     planned_calls
 }

@@ -3,6 +3,7 @@
 use std::{io, path::PathBuf, process::ExitCode, time::SystemTime};
 
 use clap::Args;
+use consensus_core::sorted;
 
 use super::{
     backup::{failure, print_next_steps},
@@ -125,7 +126,7 @@ fn print_copies(recovery: &Recovery) {
             rows.push([name.clone(), disk.identity.node.to_string(), snapshot, last, time, note]);
         }
     }
-    rows.sort();
+    sorted::sort(&mut rows);
     say(table(&["GROUP", "NODE", "SNAPSHOT", "LAST INDEX", "LAST COMMAND", "COPY"]).add_rows(rows));
 }
 

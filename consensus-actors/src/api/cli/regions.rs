@@ -6,6 +6,7 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
+use consensus_core::sorted;
 use serde::de::DeserializeOwned;
 
 use super::{
@@ -235,10 +236,10 @@ fn print_list(RegionList { paused, families, nodes, mut regions, .. }: RegionLis
     print_nodes(&nodes);
     let left_out = if all { 0 } else { regions.len().saturating_sub(ROWS_MAX) };
     // `false` sorts first, so serving regions without a leader come to the top.
-    regions.sort_by_key(|region| region.leader.is_some() || !region.serves);
+    sorted::sort_by_key(&mut regions, |region| region.leader.is_some() || !region.serves);
     if left_out > 0 {
         // The end of the list is cut off, so the regions that need no attention go there.
-        regions.sort_by_key(|region| {
+        sorted::sort_by_key(&mut regions, |region| {
             let is_quiet =
                 region.moving.is_none() && region.hand_over.is_none() && region.warning.is_none();
             (region.leader.is_some(), is_quiet)

@@ -2,7 +2,7 @@
 
 use std::{sync::LazyLock, time::Duration};
 
-use consensus_core::sorted::SortedMap;
+use consensus_core::sorted::{self, SortedMap};
 
 use super::Findings;
 use crate::{
@@ -582,7 +582,7 @@ impl<'a> Cluster<'a> {
         let peers = diagnosis.peers.iter();
         let peers = peers.filter_map(|peer| Some((peer.clock_offset_ms?, &peer.id)));
         let mut clocks: Vec<_> = peers.chain([(0, called)]).collect();
-        clocks.sort_by_key(|(offset, _)| *offset);
+        sorted::sort_by_key(&mut clocks, |(offset, _)| *offset);
         let (middle, reference) = clocks[clocks.len() / 2];
         let limit = diagnosis.clock_error_max_ms / 2;
         for (offset, node) in

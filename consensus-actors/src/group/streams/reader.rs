@@ -13,6 +13,7 @@ use consensus_core::{
     ReadLevel,
     client::Ask,
     effects::{EffectQuery, EventPage, Item, PAGE_LIMIT, Start},
+    sorted,
     spans::{Layout, Span, SpanMap},
 };
 
@@ -121,7 +122,7 @@ impl Reader {
                 }
             }
         }
-        readers.sort_unstable_by(|a, b| a.part.span.cmp(&b.part.span));
+        sorted::sort_by(&mut readers, |a, b| a.part.span.cmp(&b.part.span));
         Ok(readers)
     }
 

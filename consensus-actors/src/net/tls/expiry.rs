@@ -2,6 +2,7 @@
 //!
 //! Times are seconds since 1970.
 
+use consensus_core::sorted;
 use rustls::pki_types::CertificateDer;
 use x509_parser::{
     certificate::X509Certificate, error::X509Error, extensions::ParsedExtension,
@@ -21,7 +22,7 @@ pub(super) fn of_chain(
     let files = Files { chain: parse(chain), authorities: parse(authorities) };
     let holder = files.chain.first().expect("the chain was parsed before");
     let mut paths = files.lifetimes(holder, &[]);
-    paths.sort_unstable();
+    sorted::sort(&mut paths);
     let Some(&(_, first)) = paths.first() else { return end(holder) };
     // A path that is not valid yet counts only if it follows another one without a gap.
     paths.iter().fold(

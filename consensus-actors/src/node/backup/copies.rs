@@ -8,7 +8,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use consensus_core::{Index, NodeId, snapshot, sorted::SortedMap, transaction::WaitsFor};
+use consensus_core::{
+    Index, NodeId, snapshot,
+    sorted::{self, SortedMap},
+    transaction::WaitsFor,
+};
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::oneshot,
@@ -215,7 +219,7 @@ pub(super) async fn copy_everywhere(
     let requests = by_node.into_iter().map(|(holder, wanted)| copy_on(node, holder, wanted));
     let answers = runtime::join_all(requests).await.into_iter().collect::<Option<Vec<_>>>()?;
     let mut copies = Vec::from_iter(answers.into_iter().flatten());
-    copies.sort_unstable_by(|left, right| left.name.cmp(&right.name));
+    sorted::sort_by(&mut copies, |left, right| left.name.cmp(&right.name));
     Some(copies)
 }
 

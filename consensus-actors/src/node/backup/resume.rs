@@ -9,7 +9,7 @@ use consensus_core::{
     Outcome,
     effects::{EffectCommand, EffectQuery},
     regions::root_of,
-    sorted::SortedMap,
+    sorted::{self, SortedMap},
     spans::{Ownership, Phase, Span},
 };
 use tokio::time::{Instant, sleep};
@@ -103,7 +103,7 @@ async fn settled_span(group: &Group) -> Result<Option<SettledSpan>> {
 }
 
 fn covers_all_keys(mut spans: Vec<Span>) -> bool {
-    spans.sort_unstable_by(|one, other| one.start.cmp(&other.start));
+    sorted::sort_by(&mut spans, |one, other| one.start.cmp(&other.start));
     let mut covered_until = String::new();
     for Span { start, end } in spans {
         if start > covered_until {

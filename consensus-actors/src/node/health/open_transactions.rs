@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use consensus_core::{
-    GroupId,
+    GroupId, sorted,
     transaction::{Decision, Participant, Parts, Unfinished, WaitsFor},
 };
 
@@ -48,7 +48,7 @@ pub(in crate::node) async fn transactions_for_peer(
     only: Option<&str>,
 ) -> Vec<OpenTransaction> {
     let mut found = transactions_here(node, only, false).await;
-    found.sort_unstable_by_key(|transaction| std::cmp::Reverse(transaction.age_ms));
+    sorted::sort_by_key(&mut found, |transaction| std::cmp::Reverse(transaction.age_ms));
     found.truncate(SENT_MAX);
     found
 }

@@ -16,6 +16,7 @@ use consensus_core::{
     ReadLevel, Time,
     msgpack::read_value,
     sim::{Asked, Body, Change, Ended, Look, StoreFamily, history::Moment, in_true_time},
+    sorted,
 };
 use serde::Serialize;
 
@@ -43,7 +44,7 @@ struct Event {
 /// Any error of writing the file.
 pub fn write(path: &Path, history: &[Asked]) -> io::Result<()> {
     let mut events: Vec<(Moment, Event)> = history.iter().flat_map(events).flatten().collect();
-    events.sort_by_key(|(moment, _)| *moment);
+    sorted::sort_by_key(&mut events, |(moment, _)| *moment);
     let mut file = BufWriter::new(File::create(path)?);
     for (_, event) in &events {
         serde_json::to_writer(&mut file, event)?;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use consensus_core::{
     GroupId, Members, NodeId, Outcome,
     atomic_commit::Transaction,
-    sorted::SortedMap,
+    sorted::{self, SortedMap},
     transaction::{Decision, TransactionId, Vote},
 };
 use tokio::{
@@ -187,7 +187,7 @@ impl Attempt<'_> {
     async fn prepare_all(&self, branches: &[Branch], is_ordered: bool) -> Vec<PreparedBranch> {
         let mut order: Vec<usize> = (0..branches.len()).collect();
         if is_ordered {
-            order.sort_by_key(|at| branches.get(*at).map(|branch| &branch.name));
+            sorted::sort_by_key(&mut order, |at| branches.get(*at).map(|branch| &branch.name));
         }
         let mut prepared: Vec<Option<PreparedBranch>> = branches.iter().map(|_| None).collect();
         let mut running = Vec::new();

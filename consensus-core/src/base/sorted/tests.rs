@@ -65,3 +65,18 @@ fn a_set_behaves_as_a_tree() {
         assert!(set.iter().eq(&tree));
     }
 }
+
+#[test]
+fn sorting_agrees_with_the_standard_library() {
+    // Sorts every list of up to five keys below five. The positions show that ties keep their order.
+    for length in 0..=5 {
+        for digits in 0..5_u32.pow(length) {
+            let entry = |position| (digits / 5_u32.pow(position) % 5, position);
+            let mut values = Vec::from_iter((0..length).map(entry));
+            let mut expected = values.clone();
+            expected.sort_by_key(|(key, _)| *key);
+            sort_by_key(&mut values, |(key, _)| *key);
+            assert_eq!(values, expected);
+        }
+    }
+}

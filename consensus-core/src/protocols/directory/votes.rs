@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Mutant;
 use crate::{
-    base::bug_switch::Bugs,
+    base::{bug_switch::Bugs, sorted},
     contract::membership::voters::NodeId,
     protocols::{
         decisions::Decides,
@@ -100,7 +100,7 @@ impl Voting for fast_paxos::Role {
 /// those of a quorum, no other value can be chosen.
 pub fn pick_values(mut votes: Vec<DecisionVote>) -> Vec<(String, Bytes)> {
     // Sorting brings together the votes for one decision, and among these the equal ones.
-    votes.sort_unstable();
+    sorted::sort(&mut votes);
     let mut values = Vec::new();
     for decision in votes.chunk_by(|vote, next| vote.name == next.name) {
         let equal_votes = decision.chunk_by(|vote, next| vote == next);
@@ -115,7 +115,7 @@ pub fn pick_values(mut votes: Vec<DecisionVote>) -> Vec<(String, Bytes)> {
 /// Returns the transactions in which the last vote of each participant is `Prepared`.
 pub(super) fn pick_committed(mut votes: Vec<CommitVote>, bugs: Bugs<Mutant>) -> Vec<TransactionId> {
     // The order is by transaction, participant and rank, so a participant's latest vote is last.
-    votes.sort_unstable();
+    sorted::sort(&mut votes);
     let is_prepared = |votes: &[CommitVote]| match votes.last().and_then(|vote| vote.accepted) {
         Some((rank, _)) if !rank.is_chosen() && bugs.has(Mutant::OpenCommitsAborted) => false,
         Some((_, is_prepared)) => is_prepared,

@@ -16,7 +16,11 @@ use super::{
     state::State,
 };
 use crate::{
-    base::{node_mutant::Mutant as NodeMutant, sorted::SortedMap, time::Time},
+    base::{
+        node_mutant::Mutant as NodeMutant,
+        sorted::{self, SortedMap},
+        time::Time,
+    },
     contract::{membership::voters::NodeId, process::Effects},
 };
 
@@ -188,7 +192,7 @@ impl State {
         };
         let mut wanted: Vec<View> =
             self.config.keyring().replicas().filter_map(wanted_by).collect();
-        wanted.sort_unstable();
+        sorted::sort(&mut wanted);
         let faulty = if self.config.has_bug(Mutant::OneViewChangeJoined) {
             0
         } else {

@@ -9,7 +9,7 @@ use super::{
     record::Record,
     state::State,
 };
-use crate::contract::process::Effects;
+use crate::{base::sorted, contract::process::Effects};
 
 impl State {
     /// Tells the others how far this replica has executed, once in each interval.
@@ -36,7 +36,7 @@ impl State {
     fn count_executed(&mut self, vote: Signed<Executed>, out: &mut Effects<Pbft>) {
         self.executed_votes.insert(vote.signer, vote);
         let mut votes: Vec<_> = self.executed_votes.values().cloned().collect();
-        votes.sort_by_key(|vote| vote.body.0);
+        sorted::sort_by_key(&mut votes, |vote| vote.body.0);
         if let Some(slower) = votes.len().checked_sub(self.config.quorum()) {
             self.raise_watermark(Watermark { votes: votes.split_off(slower) }, out);
         }

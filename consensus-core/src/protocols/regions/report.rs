@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::ReplicaId;
 pub use crate::state::replica::Size;
 use crate::{
-    base::sorted::SortedMap,
+    base::sorted::{self, SortedMap},
     contract::{
         membership::{Membership, voters::NodeId},
         process::GroupId,
@@ -130,7 +130,7 @@ pub fn leaders(reports: &Reports) -> SortedMap<GroupId, (NodeId, &Led)> {
         claims.extend(report.led.iter().map(|(group, led)| (*group, (*node, led))));
     }
     // The highest term of a group comes last, and so replaces the others.
-    claims.sort_unstable_by_key(|(group, (node, led))| (*group, led.term, *node));
+    sorted::sort_by_key(&mut claims, |(group, (node, led))| (*group, led.term, *node));
     let mut leaders = SortedMap::new();
     for (group, leader) in claims {
         leaders.insert(group, leader);

@@ -12,7 +12,7 @@ use super::{
     byzantine::ByzantineScript, leases::Leases, plan::Plan, rollout::Rollout, workload::Body,
 };
 use crate::{
-    base::time::Time,
+    base::{sorted, time::Time},
     contract::read::ReadLevel,
     protocols::{
         leadership::PRIORITY_DEFAULT,
@@ -465,7 +465,7 @@ fn draw_fault_events(plan: &Plan, environment: &Environment) -> Vec<FaultEvent> 
             fault_events.push(FaultEvent { at, fault, lasts, aim, pick: random.any() });
         }
     }
-    fault_events.sort_by_key(|fault_event| fault_event.at);
+    sorted::sort_by_key(&mut fault_events, |fault_event| fault_event.at);
     fault_events
 }
 

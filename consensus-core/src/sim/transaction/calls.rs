@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::accounts::{Command, Query};
 use crate::{
+    base::sorted,
     protocols::sim_hooks::random::Random,
     state::{
         keyed::ForKey,
@@ -143,7 +144,7 @@ fn draw_transaction(random: &mut Random, amount: u64, key: Option<u64>) -> Trans
     let mut groups: Vec<usize> = (0..if only_reads { GROUPS } else { GROUPS + 1 }).collect();
     random.shuffle(&mut groups);
     groups.truncate(1 + random.place(4));
-    groups.sort_unstable();
+    sorted::sort(&mut groups);
     let mut parts: Vec<Part> = Vec::new();
     for group in groups {
         let is_read = only_reads || group != SERVICE && random.happens(250_000);
@@ -170,7 +171,9 @@ fn draw_transaction(random: &mut Random, amount: u64, key: Option<u64>) -> Trans
         home.group
     });
     let home = home.unwrap_or_else(|| random.place(GROUPS));
-    parts.sort_by_key(|part| (part.role == Role::Home, part.role != Role::Service, part.group));
+    sorted::sort_by_key(&mut parts, |part| {
+        (part.role == Role::Home, part.role != Role::Service, part.group)
+    });
     Transaction { parts, home, key }
 }
 

@@ -7,7 +7,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Counters, Layout, Mutant, Ownership, Phase, Span, SpanMap};
-use crate::{base::bug_switch::Bugs, state::replica::GroupCommand};
+use crate::{
+    base::{bug_switch::Bugs, sorted},
+    state::replica::GroupCommand,
+};
 
 /// What a copy owns in the new cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,7 +92,7 @@ fn winners(copies: &[Option<Ownership>], bugs: Bugs<Mutant>) -> SpanMap<Option<u
             claims.push(Claim { epoch: copy.last, owner: Some(index), span: span.clone() });
         }
     }
-    claims.sort_unstable();
+    sorted::sort(&mut claims);
     let mut winners = SpanMap::new(None);
     for claim in claims {
         winners.set(&claim.span, claim.owner);

@@ -10,7 +10,7 @@ use super::{
     places::{List, NodeAt, OfNode},
 };
 use crate::{
-    base::sorted::SortedMap,
+    base::sorted::{self, SortedMap},
     contract::{membership::voters::NodeId, process::GroupId},
     protocols::regions::Led,
 };
@@ -124,7 +124,7 @@ impl Round<'_> {
         // A node that does not stay counts as the busiest, so that it gives all its groups away.
         let load = |at: NodeAt| if self.nodes[at].stays { table[at].count } else { usize::MAX };
         let mut busiest_first = Vec::from_iter(table.places());
-        busiest_first.sort_by_key(|place| Reverse(load(*place)));
+        sorted::sort_by_key(&mut busiest_first, |place| Reverse(load(*place)));
 
         // The searches go breadth first. A node that one has reached is of no use to later ones.
         let mut reached_from = table.alike::<Option<NodeAt>>();

@@ -7,7 +7,10 @@ use super::{
     places::{NodeAt, RowAt},
 };
 use crate::{
-    base::{node_mutant::Mutant as NodeMutant, sorted::SortedMap},
+    base::{
+        node_mutant::Mutant as NodeMutant,
+        sorted::{self, SortedMap},
+    },
     contract::membership::voters::NodeId,
     protocols::regions::{Command, Move, Mutant, Reason},
 };
@@ -180,7 +183,7 @@ impl Round<'_> {
             }
             let need = Need { reason: Reason::Balance, from: Some(node.id), adds: true };
             let mut rows = node.rows.clone();
-            rows.sort_by_key(|at| Reverse(self.rows[*at].bytes));
+            sorted::sort_by_key(&mut rows, |at| Reverse(self.rows[*at].bytes));
             for at in rows {
                 let row = &self.rows[at];
                 if self.nodes[place].bytes <= capacity || row.bytes == 0 {
@@ -199,7 +202,7 @@ impl Round<'_> {
         let takes_part =
             |place: &NodeAt| self.nodes[*place].stays && self.nodes[*place].report.is_some();
         let mut heaviest_first = Vec::from_iter(self.nodes.places().filter(takes_part));
-        heaviest_first.sort_by_key(|place| Reverse(self.nodes[*place].weight));
+        sorted::sort_by_key(&mut heaviest_first, |place| Reverse(self.nodes[*place].weight));
         let lightest_first = Vec::from_iter(heaviest_first.iter().copied().rev());
 
         let total_weight: u64 = heaviest_first.iter().map(|place| self.nodes[*place].weight).sum();
@@ -211,7 +214,7 @@ impl Round<'_> {
                 continue;
             }
             // The moves to earlier targets have changed the weights.
-            heaviest_first.sort_by_key(|place| Reverse(self.nodes[*place].weight));
+            sorted::sort_by_key(&mut heaviest_first, |place| Reverse(self.nodes[*place].weight));
             for &from in &heaviest_first {
                 let Some(at) = self.region_to_balance(from, to, &mut balancing) else { continue };
                 if self.leader_may_copy(&self.rows[at], slots) {

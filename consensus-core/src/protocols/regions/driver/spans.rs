@@ -10,7 +10,7 @@ use super::{
     places::{NodeAt, RowAt},
 };
 use crate::{
-    base::{node_mutant::Mutant as NodeMutant, time::Time},
+    base::{node_mutant::Mutant as NodeMutant, sorted, time::Time},
     contract::process::GroupId,
     protocols::regions::{Command, Mutant, Size, root_of, splits::name_after_split},
     state::effects::EFFECTS_FROM,
@@ -202,7 +202,7 @@ impl<'a> Round<'a> {
                 by_position.push((root, span, at));
             }
         }
-        by_position.sort_unstable();
+        sorted::sort(&mut by_position);
 
         let pairs = by_position.iter().zip(by_position.iter().skip(1));
         for (&(_, _, lower), &(_, upper_span, upper)) in pairs {
