@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use consensus_core::{Capability, NodeId};
+use consensus_core::{Capability, NodeId, sorted::SortedMap};
 use rustls::pki_types::DnsName;
 
 use super::{
@@ -303,7 +303,7 @@ fn require<T: Typed>(
 /// because a node may start before the names of others exist.
 fn founders(given: &[(u64, Sourced<String>)]) -> Result<BTreeMap<NodeId, String>> {
     let mut peers = BTreeMap::new();
-    let mut by_address = BTreeMap::new();
+    let mut by_address = SortedMap::new();
     for (number, Sourced { value: text, origin }) in given {
         let source = peers_source_name(origin);
         check_address(text, origin, "peer")?;

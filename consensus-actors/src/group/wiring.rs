@@ -3,7 +3,6 @@
 
 use std::{
     any::Any,
-    collections::BTreeMap,
     sync::{Arc, Mutex},
     vec::Drain,
 };
@@ -17,6 +16,7 @@ use consensus_core::{
     releases::Release,
     server::{self, ProtocolInput, ProtocolOutput},
     snapshot::{Order, Report},
+    sorted::SortedMap,
 };
 use tokio::sync::oneshot;
 
@@ -192,7 +192,7 @@ pub(crate) struct GroupInput<C> {
     pub(crate) replica: ReplicaHandle,
     pub(crate) group_status: Arc<GroupStatus>,
     /// How many messages each peer has sent that this group's protocol cannot read.
-    pub(crate) unreadable_peers: Mutex<BTreeMap<NodeId, u32>>,
+    pub(crate) unreadable_peers: Mutex<SortedMap<NodeId, u32>>,
 }
 
 impl<C> GroupInput<C> {

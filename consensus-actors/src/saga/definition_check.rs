@@ -2,9 +2,9 @@
 //! definitions. If the leader lacks a definition and this node lacks none, it makes this node the
 //! leader.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
-use consensus_core::{CommitToken, GroupId, Index, NodeId};
+use consensus_core::{CommitToken, GroupId, Index, NodeId, sorted::SortedSet};
 use tokio::time::sleep;
 
 use super::{
@@ -31,7 +31,7 @@ pub(super) struct DefinitionCheck {
     group: Arc<Group>,
     definitions: Arc<Definitions>,
     /// The missing definitions that were logged already.
-    logged: BTreeSet<u128>,
+    logged: SortedSet<u128>,
     /// Whether a query to the group has succeeded. Before that, this node's replica may lag behind
     /// the group.
     has_synced: bool,
@@ -45,7 +45,7 @@ impl DefinitionCheck {
             client: context.client.clone(),
             group: Arc::clone(&context.group),
             definitions: Arc::clone(&context.definitions),
-            logged: BTreeSet::new(),
+            logged: SortedSet::new(),
             has_synced: false,
         }
     }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_core::{Index, saga::SagaId};
+use consensus_core::{Index, saga::SagaId, sorted::SortedMap};
 use tokio::sync::oneshot;
 
 use super::store::{News, Standing};
@@ -19,7 +19,7 @@ type Since<T> = (Index, oneshot::Sender<Result<T>>);
 #[derive(Default)]
 pub(super) struct SagaWaiters {
     sagas: BTreeMap<SagaId, Vec<Since<Standing>>>,
-    commands: BTreeMap<u64, Since<Option<String>>>,
+    commands: SortedMap<u64, Since<Option<String>>>,
 }
 
 impl SagaWaiters {

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use consensus_core::{
     GroupId, NodeId, Outcome, WallTime,
     codec::{Decode, DecodeError, Encode},
-    sorted,
+    sorted::{self, SortedMap},
     transaction::{self, TransactionCommand, TransactionId},
 };
 use serde::{Deserialize, Serialize};
@@ -121,7 +121,7 @@ pub(crate) struct PeerRequests {
     failure_detector: FailureDetector,
     responder: Addr<Responder>,
     /// The node that had each participant last.
-    locations: Mutex<BTreeMap<String, NodeId>>,
+    locations: Mutex<SortedMap<String, NodeId>>,
     /// The nodes that have prepared branches of transactions without a home group.
     prepared_at: Mutex<BTreeMap<(TransactionId, String), Location>>,
 }

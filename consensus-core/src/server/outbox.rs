@@ -45,7 +45,7 @@ pub(super) struct Outbox {
     seen: u64,
     /// The epoch of the group at that time.
     epoch: u64,
-    recipients: BTreeMap<(Kind, String), Recipient>,
+    recipients: SortedMap<(Kind, String), Recipient>,
     /// The id of the last delivery. It outlasts a term, since an answer may do so.
     last_id: u64,
     /// The messages that have arrived, and that the table may still have.

@@ -1,8 +1,9 @@
 //! `dev cut` and `dev heal`: cut and join the links between the nodes of a running `dev` cluster.
 
-use std::{collections::BTreeSet, process::ExitCode};
+use std::process::ExitCode;
 
 use clap::Subcommand;
+use consensus_core::sorted::SortedSet;
 
 use super::{
     call::print_error,
@@ -23,13 +24,13 @@ pub(super) enum DevVerb {
     Cut {
         /// The ids of the nodes on each side, with commas.
         #[arg(required = true, num_args = 2.., value_name = "NODES", value_parser = side)]
-        sides: Vec<BTreeSet<u16>>,
+        sides: Vec<SortedSet<u16>>,
     },
     /// Joins all links again.
     Heal,
 }
 
-fn side(text: &str) -> Result<BTreeSet<u16>, String> {
+fn side(text: &str) -> Result<SortedSet<u16>, String> {
     let ids = text.split(',').map(|id| id.trim().parse().ok().filter(|id| (1..100).contains(id)));
     ids.collect::<Option<_>>().ok_or_else(|| "write a side as the ids of nodes, such as 2,3".into())
 }
@@ -41,7 +42,7 @@ pub(super) fn run(verb: &DevVerb, base_port: u16) -> Result<ExitCode> {
         DevVerb::Heal => &[],
     };
     let members = members(base_port)?;
-    let mut named = BTreeSet::new();
+    let mut named = SortedSet::new();
     if let Some(id) = sides.iter().flatten().find(|id| !members.contains(id) || !named.insert(*id))
     {
         let message = format!("name each node once at most: {id} is not one of {}", list(&members));
@@ -65,7 +66,7 @@ pub(super) fn run(verb: &DevVerb, base_port: u16) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn list(ids: &BTreeSet<u16>) -> String {
+fn list(ids: &SortedSet<u16>) -> String {
     ids.iter().map(u16::to_string).collect::<Vec<_>>().join(",")
 }
 
@@ -74,7 +75,7 @@ fn endpoint(base_port: u16, id: u16) -> Result<Endpoint> {
 }
 
 /// Returns the members of all groups, as node 1 knows them, or node 2 if node 1 is down.
-fn members(base_port: u16) -> Result<BTreeSet<u16>> {
+fn members(base_port: u16) -> Result<SortedSet<u16>> {
     let status = |id| http::get(&endpoint(base_port, id)?, "/v1/status", &[]);
     let (_, status) = status(1).or_else(|_| status(2)).map_err(|_| {
         let message = "no `dev` cluster answers; start one, or give its --base-port";

@@ -1,9 +1,9 @@
 //! `GET /metrics`. Gauges are read anew for each request, so none outlives its peer or leader.
 
-use std::{cell::RefCell, collections::BTreeMap, time::Duration};
+use std::{cell::RefCell, time::Duration};
 
 use actix_web::{HttpResponse, web};
-use consensus_core::divergence::Verdict;
+use consensus_core::{divergence::Verdict, sorted::SortedMap};
 use metrics::{Label, describe_gauge, gauge, with_local_recorder};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
 use tokio::time::timeout;
@@ -38,7 +38,7 @@ const SUMMED: [&str; 10] = [
 ];
 
 /// The help and the value of each gauge, by its name and labels.
-type Combined = RefCell<BTreeMap<(&'static str, Vec<Label>), (&'static str, f64)>>;
+type Combined = RefCell<SortedMap<(&'static str, Vec<Label>), (&'static str, f64)>>;
 
 #[derive(Clone)]
 struct Gauges<'a> {

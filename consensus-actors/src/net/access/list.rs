@@ -1,7 +1,8 @@
 //! `access.toml`: the role of each client certificate and token.
 
-use std::{collections::BTreeMap, path::Path};
+use std::path::Path;
 
+use consensus_core::sorted::SortedMap;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
@@ -16,7 +17,7 @@ pub(crate) const ACCESS_FILE: &str = "access.toml";
 
 /// The callers, by name.
 #[derive(Debug, Default, PartialEq, Eq, Deserialize)]
-pub(crate) struct AccessList(BTreeMap<String, Grant>);
+pub(crate) struct AccessList(SortedMap<String, Grant>);
 
 #[derive(Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]

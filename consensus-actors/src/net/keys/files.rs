@@ -2,7 +2,6 @@
 //! own that only its owner and a group of this process can read.
 
 use std::{
-    collections::BTreeMap,
     fs::{self, OpenOptions},
     io::Write,
     os::unix::fs::{MetadataExt, OpenOptionsExt},
@@ -12,6 +11,7 @@ use std::{
 use consensus_core::{
     NodeId,
     pbft::{CLIENTS_MAX, Keyring, PublicKey, REPLICAS_MAX, SecretKey},
+    sorted::SortedMap,
 };
 use rustix::process::{getegid, getgroups};
 use serde::{Deserialize, Serialize};
@@ -30,9 +30,9 @@ pub(crate) const PUBLIC_FILE: &str = "public.json";
 #[serde(deny_unknown_fields)]
 struct PublicKeys {
     epoch: u64,
-    nodes: BTreeMap<u64, String>,
+    nodes: SortedMap<u64, String>,
     #[serde(default)]
-    clients: BTreeMap<String, String>,
+    clients: SortedMap<String, String>,
 }
 
 fn key_bytes(text: &str) -> Option<[u8; 32]> {
@@ -118,7 +118,7 @@ pub fn generate_keys(
     let mut public = if path.exists() {
         read_public(&path)?
     } else {
-        PublicKeys { epoch: 1, nodes: BTreeMap::new(), clients: BTreeMap::new() }
+        PublicKeys { epoch: 1, nodes: SortedMap::new(), clients: SortedMap::new() }
     };
     let mut secrets = Vec::new();
     let mut draw = |file: PathBuf, is_listed: bool| {

@@ -6,11 +6,11 @@
 //! ```
 
 use std::{
-    collections::BTreeMap,
     path::{Path, PathBuf},
     time::{Duration, SystemTime},
 };
 
+use consensus_core::sorted::SortedMap;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose,
@@ -41,7 +41,7 @@ pub(crate) struct Authority {
     /// Whether some holders still have certificates of an earlier authority.
     needs_renewal: bool,
     /// The alternative names of each holder. A client has none.
-    holders: BTreeMap<String, Vec<String>>,
+    holders: SortedMap<String, Vec<String>>,
 }
 
 impl Authority {

@@ -3,9 +3,9 @@
 //! Such a node does not report its program to its peers. But it checks the greeting of a client,
 //! and refuses a client that names an operation which the node does not know.
 
-use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
-use consensus_core::Form;
+use consensus_core::{Form, sorted::SortedMap};
 use tokio::time::timeout;
 
 use super::{
@@ -20,7 +20,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 const FORMS_MAX: usize = 16;
 
 /// The commands that a node knows, each with the optional arguments that it does not know.
-pub(crate) type Known = BTreeMap<&'static str, Vec<&'static str>>;
+pub(crate) type Known = SortedMap<&'static str, Vec<&'static str>>;
 
 /// Returns which of the `commands` the node at `address` knows. `name` is the group, and `machine`
 /// the name of its state machine.

@@ -315,7 +315,7 @@ fn region_names(path: &DiskPath, regions: &RegionFile) -> io::Result<Vec<String>
 fn settle_spans(survivors: &[Survivor], map: &RegionMap) -> io::Result<Spans> {
     let chosen = choose(survivors);
     let mut known = RegionFile::default();
-    let mut claims = BTreeMap::new();
+    let mut claims = SortedMap::new();
     for survivor in survivors {
         known.families.extend(survivor.regions.families.clone());
         known.splits.add(&survivor.regions.splits);

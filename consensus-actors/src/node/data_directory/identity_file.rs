@@ -47,7 +47,7 @@ pub(crate) struct IdentityFile {
     pub(in crate::node) listen: Option<String>,
     /// The address at which its peers reach this node.
     pub(in crate::node) address: Option<String>,
-    pub(in crate::node) peers: BTreeMap<NodeId, SavedPeer>,
+    pub(in crate::node) peers: SortedMap<NodeId, SavedPeer>,
     /// Whether the node ever wrote to its journal. The first release does not write this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::node) journal: Option<JournalState>,
@@ -96,7 +96,7 @@ impl IdentityFile {
             join: Vec::new(),
             listen: None,
             address: None,
-            peers: BTreeMap::new(),
+            peers: SortedMap::new(),
             journal: Some(JournalState::NotYet),
             retired: None,
             seed: None,

@@ -8,6 +8,7 @@ use std::{
 use consensus_core::{
     GroupId,
     regions::{LocalReplicas, RegionMap, root_of},
+    sorted::SortedMap,
     spans::Layout,
 };
 use serde::{Deserialize, Serialize};
@@ -29,7 +30,7 @@ const FILE: &str = "regions.json";
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct RegionFile {
     /// The families that this node never again hosts unsharded.
-    pub(crate) families: BTreeMap<String, Layout>,
+    pub(crate) families: SortedMap<String, Layout>,
     pub(crate) splits: Splits,
     pub(crate) replicas: LocalReplicas,
 }

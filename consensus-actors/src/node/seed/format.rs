@@ -13,7 +13,7 @@ use std::{
 };
 
 use bytes::{Buf, Bytes};
-use consensus_core::msgpack::read_value;
+use consensus_core::{msgpack::read_value, sorted::SortedMap};
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 
@@ -65,7 +65,7 @@ pub(crate) struct Header {
     /// The number of groups of each family.
     pub(crate) families: BTreeMap<String, u64>,
     /// The regions of each sharded family.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
     pub(crate) sharded: Sharded,
     #[serde(default, skip_serializing_if = "Splits::is_empty")]
     pub(crate) splits: Splits,

@@ -19,6 +19,7 @@ use consensus_core::{
     regions::RegionKeys,
     replica::{AnyReplica, StateType},
     snapshot::Cut,
+    sorted::SortedMap,
     spans::Settlement,
 };
 use serde::{Deserialize, Serialize};
@@ -55,7 +56,7 @@ pub(crate) struct Seed {
     pub(crate) key_epoch: Option<u64>,
     pub(crate) groups: BTreeSet<GroupId>,
     /// See [`Header::sharded`].
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
     pub(crate) sharded: Sharded,
     #[serde(default, skip_serializing_if = "Splits::is_empty")]
     pub(crate) splits: Splits,

@@ -1,17 +1,18 @@
 //! Which keys each copy of a region has in a new cluster.
 
-use std::{collections::BTreeMap, fmt};
+use std::fmt;
 
 use consensus_core::{
     GroupId,
     regions::{RegionMap, root_of},
+    sorted::SortedMap,
     spans::{Given, Layout, Ownership, Phase, Settlement, Span, settle},
 };
 
 use crate::{config::sharding::family_of, node::data_directory::region_file::Splits};
 
 /// The regions of each sharded family, by name.
-pub(crate) type Sharded = BTreeMap<String, BTreeMap<String, Settlement>>;
+pub(crate) type Sharded = SortedMap<String, SortedMap<String, Settlement>>;
 
 /// What a copy says of its keys.
 pub(crate) enum Claim {
@@ -64,15 +65,15 @@ impl Spans {
     /// Settles the copies of regions. `known` is what the old cluster has stored, and `map` is the
     /// newest map of it that is left.
     pub(crate) fn new(
-        layouts: &BTreeMap<String, Layout>,
+        layouts: &SortedMap<String, Layout>,
         known: &Splits,
-        copies: BTreeMap<String, Claim>,
+        copies: SortedMap<String, Claim>,
         map: &RegionMap,
     ) -> Self {
         let layout_of = |name: &str| {
             family_of(name).and_then(|family| layouts.get(family)).copied().unwrap_or_default()
         };
-        let mut roots = BTreeMap::<&str, RootCopies<'_>>::new();
+        let mut roots = SortedMap::<&str, RootCopies<'_>>::new();
         // A root comes before the regions whose names begin with its own.
         for (name, claim) in &copies {
             let (root, split_id) = root_of(name);

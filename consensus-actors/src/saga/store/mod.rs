@@ -19,6 +19,7 @@ use consensus_core::{
         AppendError, CoordinatorId, Entry, Epoch, Ledger, NestedSagas, Place, Record, SagaId, Seq,
         Start,
     },
+    sorted::SortedMap,
 };
 use serde::{Deserialize, Serialize};
 
@@ -121,9 +122,9 @@ pub(super) struct SagaStore {
     #[serde(skip)]
     records_starts: bool,
     /// The operators' commands that wait for the executor, by log index.
-    wishes: BTreeMap<u64, OperatorCommand>,
+    wishes: SortedMap<u64, OperatorCommand>,
     /// The answers to operators' commands: the reason if a command was refused.
-    granted: BTreeMap<u64, Option<String>>,
+    granted: SortedMap<u64, Option<String>>,
 }
 
 /// Returns a hash of a definition and an input.
@@ -325,7 +326,7 @@ impl SagaStore {
 }
 
 /// Counts a saga for the definition that it needs.
-fn count_need(needs: &mut BTreeMap<u128, Need>, cover: &SagaMeta) {
+fn count_need(needs: &mut SortedMap<u128, Need>, cover: &SagaMeta) {
     let SagaMeta { digest, definition, note, .. } = cover;
     let need = needs.entry(*digest).or_insert_with(|| Need {
         digest: *digest,
@@ -443,7 +444,7 @@ impl StateMachine for SagaStore {
             Query::List { after, stuck } => Answer::Rows(self.list(after, stuck)),
             Query::Look(saga) => Answer::Row(self.row(saga)),
             Query::Needs => {
-                let mut needs = BTreeMap::new();
+                let mut needs = SortedMap::new();
                 for cover in self.covers.values() {
                     count_need(&mut needs, cover);
                 }

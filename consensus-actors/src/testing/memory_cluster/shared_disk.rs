@@ -1,18 +1,18 @@
 //! A disk in memory that can be shared.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use consensus_core::journal::{Disk, DiskError, MemoryDisk};
+use consensus_core::{
+    journal::{Disk, DiskError, MemoryDisk},
+    sorted::SortedMap,
+};
 
 use crate::{base::sync::lock, storage::snapshots::SnapshotDisks};
 
 /// Returns a disk in memory for the snapshots of each group. Clones open the same disks.
 pub(crate) fn snapshot_disks() -> SnapshotDisks {
-    let disks = Mutex::new(BTreeMap::<_, SharedDisk>::new());
+    let disks = Mutex::new(SortedMap::<_, SharedDisk>::new());
     Arc::new(move |group| Ok(Box::new(lock(&disks).entry(group).or_default().clone()) as _))
 }
 

@@ -1,11 +1,14 @@
 //! The replicas of the data, and their quorums.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
 use super::call::Level;
-use crate::contract::membership::{Membership, voters::NodeId};
+use crate::{
+    base::sorted::SortedMap,
+    contract::membership::{Membership, voters::NodeId},
+};
 
 /// The nodes that are to store the data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,7 +33,7 @@ impl From<&Membership> for Members {
 pub struct View {
     pub(crate) number: u64,
     /// The voters, each with the view in which it became one.
-    pub(crate) voters: BTreeMap<NodeId, u64>,
+    pub(crate) voters: SortedMap<NodeId, u64>,
     pub(crate) learners: BTreeSet<NodeId>,
     /// The version of the program that all replicas have.
     pub(super) version: u32,

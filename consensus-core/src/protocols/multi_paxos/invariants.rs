@@ -56,7 +56,7 @@ struct Mirror {
 #[derive(Clone, Debug, Default)]
 pub struct Observer {
     /// The chosen configurations by slot. The first is the initial one.
-    configurations: BTreeMap<Index, Membership>,
+    configurations: SortedMap<Index, Membership>,
     /// The configuration of some node, for the sizes of quorums.
     config: Option<Config>,
     /// The slot of the configuration that a ballot has proposed, if any.

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::keys::{Digest, KeyId, PublicKey};
-use crate::{base::codec::put_u64, contract::membership::voters::NodeId};
+use crate::{
+    base::{codec::put_u64, sorted::SortedMap},
+    contract::membership::voters::NodeId,
+};
 
 /// The maximum number of replicas. It keeps a new view, which has a quorum of proofs for each open
 /// position, within one frame.
@@ -18,7 +21,7 @@ pub struct Keyring {
     epoch: u64,
     replicas: BTreeMap<NodeId, PublicKey>,
     /// All keys. Each replica is also the client for its own callers.
-    clients: BTreeMap<KeyId, PublicKey>,
+    clients: SortedMap<KeyId, PublicKey>,
 }
 
 /// The rule that a list of keys breaks.
@@ -52,7 +55,7 @@ impl Keyring {
         if clients.len() > CLIENTS_MAX {
             return Err(KeyringError::Clients);
         }
-        let all: BTreeMap<_, _> =
+        let all: SortedMap<_, _> =
             replicas.values().chain(clients).map(|key| (key.id(), *key)).collect();
         if all.len() < replicas.len() + clients.len() {
             return Err(KeyringError::SharedKey);

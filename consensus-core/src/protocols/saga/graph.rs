@@ -1,10 +1,14 @@
 //! The definition of a saga: its steps and their order.
 
-use std::{collections::BTreeSet, fmt, fmt::Write as _, time::Duration};
+use std::{
+    fmt::{self, Write as _},
+    time::Duration,
+};
 
 use serde::{Deserialize, Serialize};
 
 use super::retry::Retry;
+use crate::base::sorted::SortedSet;
 
 /// The maximum number of steps in a saga.
 pub const STEPS_MAX: usize = 256;
@@ -97,7 +101,7 @@ pub struct Graph {
     steps: Vec<Step>,
     pivot: Option<StepId>,
     /// For each step, all steps that it waits for, directly or indirectly.
-    ancestors: Vec<BTreeSet<StepId>>,
+    ancestors: Vec<SortedSet<StepId>>,
 }
 
 impl Graph {
@@ -144,7 +148,7 @@ impl Graph {
         let ancestors = Vec::new();
         let mut graph = Self { name, version, deadline, steps, pivot, ancestors };
         for at in 0..graph.steps.len() {
-            let direct: BTreeSet<StepId> = graph.before(StepId(at as u16)).collect();
+            let direct: SortedSet<StepId> = graph.before(StepId(at as u16)).collect();
             let through = direct.iter().filter_map(|step| graph.ancestors.get(step.place()));
             let all = through.flatten().chain(&direct).copied().collect();
             graph.ancestors.push(all);
@@ -246,7 +250,7 @@ impl Graph {
     /// Returns the names of the steps from which an edge to this step is drawn. Edges that follow
     /// from other edges are omitted.
     fn edge_sources(&self, id: StepId) -> impl Iterator<Item = &str> {
-        let before: BTreeSet<StepId> = self.before(id).collect();
+        let before: SortedSet<StepId> = self.before(id).collect();
         let is_indirect = |step: StepId| before.iter().any(|later| self.leads(step, *later));
         let direct: Vec<StepId> =
             before.iter().copied().filter(|step| !is_indirect(*step)).collect();

@@ -12,7 +12,10 @@ use serde::{
 use twox_hash::XxHash3_64;
 
 use crate::{
-    base::msgpack::{first_value, read_value},
+    base::{
+        msgpack::{first_value, read_value},
+        sorted::SortedSet,
+    },
     state::fields::encoded_fields,
 };
 
@@ -66,7 +69,7 @@ impl StateDigest {
 
     /// Returns the names of the fields that differ.
     pub(super) fn differences(&self, other: &Self) -> Vec<String> {
-        let names: BTreeSet<_> = self.fields.keys().chain(other.fields.keys()).collect();
+        let names: SortedSet<_> = self.fields.keys().chain(other.fields.keys()).collect();
         let differs =
             |name: &&String| !name.is_empty() && self.fields.get(*name) != other.fields.get(*name);
         names.into_iter().filter(differs).cloned().collect()

@@ -6,8 +6,6 @@
 mod digest;
 mod mutant;
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 
 pub use self::digest::StateDigest;
@@ -51,7 +49,7 @@ pub enum Verdict {
 /// The latest reports of a group's members.
 #[derive(Clone, Debug, Default)]
 pub struct Reports {
-    by_node: SortedMap<NodeId, BTreeMap<u64, Report>>,
+    by_node: SortedMap<NodeId, SortedMap<u64, Report>>,
     bugs: Bugs<Mutant>,
 }
 

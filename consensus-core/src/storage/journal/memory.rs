@@ -1,18 +1,19 @@
 //! A disk in memory that can crash, fill up and fail: for tests, the simulator, and journals that
 //! need not survive the process.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
 use super::{Disk, DiskError, Operation, segment::SECTOR_BYTES};
+use crate::base::sorted::{SortedMap, SortedSet};
 
 /// Files in memory. Only synced writes survive a [`crash`](Self::crash).
 #[derive(Clone, Debug, Default)]
 pub struct MemoryDisk {
-    files: BTreeMap<String, File>,
+    files: SortedMap<String, File>,
     capacity: Option<u64>,
-    failing: BTreeSet<Operation>,
+    failing: SortedSet<Operation>,
     /// The operation that reports a full disk on existing files.
     full: Option<Operation>,
     /// The number of operations that changed the disk.
