@@ -41,6 +41,7 @@ fn key(node: NodeId) -> SecretKey {
 
 impl ByzantineScript {
     /// Draws the faulty replicas, and keeps the environment within what the protocol tolerates.
+    #[cfg_attr(not(feature = "mutants"), inline)]
     pub(super) fn draw(plan: &Plan, environment: &mut Environment) -> Self {
         let mut random = Random::new(plan.seed(), FAULTY_REPLICAS);
         let mut faulty: Vec<NodeId> = (1..=plan.nodes()).filter_map(NodeId::new).collect();

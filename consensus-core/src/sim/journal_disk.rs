@@ -199,6 +199,7 @@ impl JournalDisk {
     ///
     /// # Errors
     /// [`JournalError`], and then the node cannot start.
+    #[cfg_attr(not(feature = "mutants"), inline)]
     pub(super) fn open(&mut self) -> Result<Vec<(Token, Bytes)>, JournalError> {
         let idle_disk = std::mem::take(&mut self.idle_disk);
         // If the journal cannot be opened, the disk is dropped too, since the node never opens it

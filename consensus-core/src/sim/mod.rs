@@ -168,6 +168,12 @@
 //! With five nodes and all checks on, a quarter of the time goes into copying and allocating
 //! messages and records, a tenth into the queue of events, and a twentieth into the invariants
 //! (`perf`). The rest is the code under test.
+//!
+//! # Build time
+//!
+//! Generic and inline functions are compiled only where they are called. So the worlds are generic,
+//! and other functions that need much code are inline, as are their callers. With the feature
+//! `mutants` they are not: our own tests use the optimized copies in this crate (`compiled.rs`).
 
 pub mod history;
 pub mod levels;

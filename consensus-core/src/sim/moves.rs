@@ -58,6 +58,7 @@ struct Family<'a> {
     queries: Vec<Bytes>,
 }
 
+#[cfg_attr(not(feature = "mutants"), inline)]
 fn run(
     state: &'static StateType,
     workload: &dyn AnyWorkload,
@@ -111,6 +112,7 @@ impl Family<'_> {
         if number == 0 { root } else { region }
     }
 
+    #[cfg_attr(not(feature = "mutants"), inline)]
     fn commit(&mut self, group: usize, body: replica::Body) -> Result<Reply, String> {
         self.now = self.now + STEP;
         let check = self.check;
@@ -122,6 +124,7 @@ impl Family<'_> {
         reply.ok_or_else(|| replica.stopped().map(ToString::to_string).unwrap_or_default())
     }
 
+    #[cfg_attr(not(feature = "mutants"), inline)]
     fn apply(&mut self, group: usize, command: Bytes) -> Result<Reply, String> {
         self.commit(group, replica::Body::Open)?.ok();
         let session = SessionId(self.group(group).applied().0);
@@ -129,6 +132,7 @@ impl Family<'_> {
         self.commit(group, replica::Body::InSession { session, request, low: request, command })
     }
 
+    #[cfg_attr(not(feature = "mutants"), inline)]
     fn answers(&mut self, group: usize) -> Vec<Reply> {
         let queries = Vec::from_iter(
             self.queries.iter().flat_map(|query| KEYS[1..].iter().map(|key| with_key(key, query))),
@@ -136,6 +140,7 @@ impl Family<'_> {
         queries.iter().map(|query| self.group(group).query(query)).collect()
     }
 
+    #[cfg_attr(not(feature = "mutants"), inline)]
     fn hand_over(
         &mut self,
         plan: &Plan,

@@ -121,6 +121,7 @@ impl Operations {
     }
 
     /// Records a new operation, and returns its number.
+    #[cfg_attr(not(feature = "mutants"), inline)]
     pub(super) fn begin(
         &mut self,
         now: Time,
@@ -167,6 +168,7 @@ impl Operations {
     }
 
     /// Records an identity under which an operation was sent.
+    #[cfg_attr(not(feature = "mutants"), inline)]
     pub(super) fn identify(&mut self, operation: usize, identity: Identity) {
         let Some(asked) = self.list.get_mut(operation) else { return };
         if !asked.identities.contains(&identity) {
@@ -230,6 +232,7 @@ impl Operations {
     }
 
     /// Returns when operations began and ended, in order.
+    #[cfg_attr(not(feature = "mutants"), inline)]
     pub(super) fn moments(&self) -> Vec<(Time, Moment)> {
         let began = self.list.iter().map(|asked| (asked.invoked_at, asked.invoked));
         let ended = self

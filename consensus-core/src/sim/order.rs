@@ -19,6 +19,7 @@ use crate::{base::time::Time, contract::read::ReadLevel};
 type LogPosition = (u64, usize, Moment, Option<Moment>);
 
 /// Checks that no operation that ended before another began comes after it in the log.
+#[cfg_attr(not(feature = "mutants"), inline)]
 pub(super) fn check_real_time(
     operations: &Operations,
     executed: &BTreeMap<Identity, Executed>,

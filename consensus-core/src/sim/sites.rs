@@ -76,6 +76,7 @@ impl Sites {
             .collect())
     }
 
+    #[cfg_attr(not(feature = "mutants"), inline)]
     fn adjust(&self, script: &mut Script) {
         let environment = &mut script.environment;
         let sites = 0..self.delays.len();

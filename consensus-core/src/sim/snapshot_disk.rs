@@ -98,6 +98,7 @@ impl SnapshotDisk {
     }
 
     /// Writes a snapshot of `replica`.
+    #[cfg_attr(not(feature = "mutants"), inline)]
     pub(super) fn save(
         &mut self,
         cut: Cut,
@@ -120,6 +121,7 @@ impl SnapshotDisk {
     }
 
     /// Reads a snapshot into a new replica.
+    #[cfg_attr(not(feature = "mutants"), inline)]
     pub(super) fn restore(
         &mut self,
         mut replica: Box<AnyReplica>,

@@ -105,6 +105,7 @@ impl StateMachine for Store {
     const VERSION: u32 = 2;
     const FIELDS: &'static [&'static str] = &["texts", "stamps", NEW_FIELD];
 
+    #[cfg_attr(not(feature = "mutants"), inline)]
     fn apply(&mut self, cx: &mut Cx, command: Change) -> Option<String> {
         match command {
             Change::Put { key, value } => {
@@ -199,6 +200,7 @@ impl Workload<Store> for StoreWorkload {
         Some(Program::former(1, NEW_COMMANDS).with_fields(&["texts", "stamps"]))
     }
 
+    #[cfg_attr(not(feature = "mutants"), inline)]
     fn describe(&self, body: &Body) -> String {
         let described = match body {
             Body::Command(bytes) => read_value::<Change>(bytes).map(|c| c.to_string()),
@@ -252,6 +254,7 @@ impl Workload<Keyed<Store>> for StoreFamily {
         StoreWorkload.former()
     }
 
+    #[cfg_attr(not(feature = "mutants"), inline)]
     fn describe(&self, body: &Body) -> String {
         StoreWorkload.describe(&Self::inner(body))
     }

@@ -42,6 +42,7 @@ struct Event {
 ///
 /// # Errors
 /// Any error of writing the file.
+#[cfg_attr(not(feature = "mutants"), inline)]
 pub fn write(path: &Path, history: &[Asked]) -> io::Result<()> {
     let mut events: Vec<(Moment, Event)> = history.iter().flat_map(events).flatten().collect();
     sorted::sort_by_key(&mut events, |(moment, _)| *moment);
@@ -54,6 +55,7 @@ pub fn write(path: &Path, history: &[Asked]) -> io::Result<()> {
 }
 
 /// Returns the event of a call, and that of its result if there is one.
+#[cfg_attr(not(feature = "mutants"), inline)]
 fn events(asked: &Asked) -> [Option<(Moment, Event)>; 2] {
     let Some((op, key, argument)) = called(&asked.body) else { return [None, None] };
     let event = |r#type, value, time: Time| {
@@ -102,6 +104,7 @@ fn nanoseconds(time: Duration) -> u64 {
 }
 
 /// Returns operation, key and value of a call, or `None` if the call does not concern texts.
+#[cfg_attr(not(feature = "mutants"), inline)]
 fn called(body: &Body) -> Option<(&'static str, String, Option<String>)> {
     match &StoreFamily::inner(body) {
         Body::Query(bytes) => {

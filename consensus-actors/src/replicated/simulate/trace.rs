@@ -12,6 +12,7 @@ use consensus_core::sim::Line;
 ///
 /// # Errors
 /// Any error of writing the file.
+#[cfg_attr(not(feature = "mutants"), inline)]
 pub fn write(path: &Path, lines: &[Line]) -> io::Result<()> {
     let mut file = BufWriter::new(File::create(path)?);
     for line in lines {

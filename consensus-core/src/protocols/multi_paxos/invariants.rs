@@ -80,6 +80,7 @@ impl Decree {
 
 impl Observer {
     /// Checks a node that was restored from its disk.
+    #[cfg_attr(not(feature = "mutants"), inline)]
     pub fn recovered(&mut self, process: &ColocatedRoles<Role>) -> Result<(), Violation> {
         let node = process.node();
         if let Some(Role::Proposer(proposer)) = process.role(PROPOSER)
@@ -259,6 +260,7 @@ impl Observer {
     ///
     /// # Errors
     /// The first [`Violation`] found.
+    #[cfg_attr(not(feature = "mutants"), inline)]
     pub fn durable(&mut self, node: NodeId, upto: Token) -> Result<(), Violation> {
         loop {
             let mirror = self.mirrors.entry(node).or_default();
@@ -287,6 +289,7 @@ impl Observer {
     }
 
     /// Counts durable votes.
+    #[cfg_attr(not(feature = "mutants"), inline)]
     fn voted(
         &mut self,
         node: NodeId,
@@ -328,6 +331,7 @@ impl Observer {
     }
 
     /// Checks a chosen value against the configurations that were chosen before and after it.
+    #[cfg_attr(not(feature = "mutants"), inline)]
     fn configured(
         &mut self,
         slot: Index,

@@ -253,6 +253,7 @@ fn describe(message: &Message) -> String {
 }
 
 impl Judge<ColocatedRoles<Role>> for Observer {
+    #[cfg_attr(not(feature = "mutants"), inline)]
     fn recovered(&mut self, process: &ColocatedRoles<Role>) -> Result<(), Broken> {
         Self::recovered(self, process).map_err(|violation| self.broken(&violation))
     }
@@ -277,6 +278,7 @@ impl Judge<ColocatedRoles<Role>> for Observer {
         Self::pending(self)
     }
 
+    #[cfg_attr(not(feature = "mutants"), inline)]
     fn durable(&mut self, node: NodeId, upto: Token) -> Result<(), Broken> {
         Self::durable(self, node, upto).map_err(|violation| self.broken(&violation))
     }

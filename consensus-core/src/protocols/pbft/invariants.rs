@@ -55,6 +55,7 @@ fn require(holds: bool, what: impl FnOnce() -> String) -> Result<(), Broken> {
 
 impl Observer {
     /// Checks a new record. Returns the facts in it.
+    #[cfg_attr(not(feature = "mutants"), inline)]
     fn check_record(&mut self, state: &State, record: &Record) -> Result<Vec<Fact>, Broken> {
         let node = state.config.id();
         match record {
@@ -101,6 +102,7 @@ impl Observer {
     }
 
     /// Checks agreement. If it is broken, the two proofs show which replicas have lied.
+    #[cfg_attr(not(feature = "mutants"), inline)]
     fn check_decision(
         &mut self,
         node: NodeId,
@@ -126,6 +128,7 @@ impl Observer {
 }
 
 impl DiskMirror {
+    #[cfg_attr(not(feature = "mutants"), inline)]
     fn add(&mut self, node: NodeId, fact: Fact) -> Result<(), Broken> {
         match fact {
             Fact::View(view) => self.view = self.view.max(view),
@@ -155,6 +158,7 @@ impl DiskMirror {
 }
 
 impl Judge<Pbft> for Observer {
+    #[cfg_attr(not(feature = "mutants"), inline)]
     fn recovered(&mut self, Pbft { state, .. }: &Pbft) -> Result<(), Broken> {
         let node = state.config.id();
         self.membership = state.config.log.membership.clone();
@@ -170,6 +174,7 @@ impl Judge<Pbft> for Observer {
         })
     }
 
+    #[cfg_attr(not(feature = "mutants"), inline)]
     fn stepped(
         &mut self,
         Pbft { state, .. }: &Pbft,
@@ -197,6 +202,7 @@ impl Judge<Pbft> for Observer {
         Vec::new()
     }
 
+    #[cfg_attr(not(feature = "mutants"), inline)]
     fn durable(&mut self, node: NodeId, upto: Token) -> Result<(), Broken> {
         let disk = self.replicas.entry(node).or_default();
         while let Some((_, fact)) = disk.unsynced.pop_front_if(|(token, _)| *token <= upto) {
@@ -214,6 +220,7 @@ impl Judge<Pbft> for Observer {
         Ok(())
     }
 
+    #[cfg_attr(not(feature = "mutants"), inline)]
     fn sent(&mut self, from: NodeId, _: NodeId, message: &Message) -> Result<(), Broken> {
         let disk = self.replicas.entry(from).or_default();
         let is_durable = match message {

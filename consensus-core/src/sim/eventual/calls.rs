@@ -191,6 +191,7 @@ impl<const LAZY: bool> World<'_, LAZY> {
 
 impl Call {
     /// Returns the command, if it is one of the built-in struct.
+    #[cfg_attr(not(feature = "mutants"), inline)]
     pub(super) fn command(&self) -> Option<Command> {
         read_value(self.body.as_ref()?.bytes()).ok()
     }

@@ -66,6 +66,7 @@ impl StateMachine for Basket {
 
     const INTERFACE: Interface = Interface { commands: &[], queries: &[] };
 
+    #[cfg_attr(not(feature = "mutants"), inline)]
     fn apply(&mut self, cx: &mut Cx, command: Command) {
         match command {
             Command::Insert(item) => _ = self.items.insert(cx, item),
@@ -84,6 +85,7 @@ impl StateMachine for Basket {
 }
 
 impl Mergeable for Basket {
+    #[cfg_attr(not(feature = "mutants"), inline)]
     fn load(field: &FieldReader<'_>) -> Result<Self, FieldError> {
         Ok(Self {
             items: field.field("items")?,
@@ -95,6 +97,7 @@ impl Mergeable for Basket {
         })
     }
 
+    #[cfg_attr(not(feature = "mutants"), inline)]
     fn store(&self, field: &mut FieldWriter<'_>) -> Result<(), FieldError> {
         field.field("items", &self.items)?;
         field.field("visits", &self.visits)?;
@@ -183,6 +186,7 @@ impl Seen<'_> {
 }
 
 /// Checks that an encoded state is what these changes must give.
+#[cfg_attr(not(feature = "mutants"), inline)]
 pub(super) fn check(state: &Bytes, changes: &[Change], seen: &Changes) -> Result<(), String> {
     use Command::{Draft, Insert, Note, Remove, RemoveStock, ResetVisits, Stock, Tag, Visit};
     let state: Basket = read_value(state).map_err(|error| error.to_string())?;

@@ -41,6 +41,7 @@ impl Participant {
 
     /// Carries out a request that the barrier has admitted. The service may also refuse it, or
     /// abort without an answer. Returns the answer.
+    #[cfg_attr(not(feature = "mutants"), inline)]
     pub(super) fn carry_out(
         &mut self,
         request: Request,

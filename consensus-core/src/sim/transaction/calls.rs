@@ -116,6 +116,7 @@ impl Transaction {
 }
 
 /// Draws what the caller with this `number` asks for. Without faults nothing is refused.
+#[cfg_attr(not(feature = "mutants"), inline)]
 pub(super) fn draw(random: &mut Random, number: u64, has_faults: bool) -> Ask {
     let most = if has_faults { 40 } else { 10 };
     let amount = 1 + random.below(most);
@@ -139,6 +140,7 @@ fn draw_account(random: &mut Random) -> usize {
     if random.happens(500_000) { 0 } else { random.place(ACCOUNTS) }
 }
 
+#[cfg_attr(not(feature = "mutants"), inline)]
 fn draw_transaction(random: &mut Random, amount: u64, key: Option<u64>) -> Transaction {
     let only_reads = random.happens(150_000);
     let mut groups: Vec<usize> = (0..if only_reads { GROUPS } else { GROUPS + 1 }).collect();

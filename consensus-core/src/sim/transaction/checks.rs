@@ -244,6 +244,7 @@ impl<const LAZY: bool> World<LAZY> {
 }
 
 /// Describes an entry and its reply.
+#[cfg_attr(not(feature = "mutants"), inline)]
 fn text(command: &Bytes, reply: &Reply) -> String {
     let answer = reply.as_ref().map(|reply| Answer::decode_all(reply.clone()));
     match GroupCommand::decode_all(command.clone()) {

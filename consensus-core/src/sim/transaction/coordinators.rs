@@ -335,6 +335,7 @@ impl<const LAZY: bool> World<LAZY> {
 impl Attempt {
     /// Returns the request for an effect: its receiver, its content, and when it is given up. The
     /// caller's answer is no request.
+    #[cfg_attr(not(feature = "mutants"), inline)]
     fn request(
         &mut self,
         id: TransactionId,
@@ -384,6 +385,7 @@ impl Attempt {
         Some(TransactionKey { key, digest: 7 })
     }
 
+    #[cfg_attr(not(feature = "mutants"), inline)]
     fn commit(&self, id: TransactionId) -> TransactionCommand {
         let parts = &self.transaction.parts;
         let home = parts.iter().find(|part| part.role == Role::Home);

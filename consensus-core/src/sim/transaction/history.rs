@@ -55,11 +55,13 @@ impl History {
         operation
     }
 
+    #[cfg_attr(not(feature = "mutants"), inline)]
     pub(super) fn read(&mut self, operation: Operation, account: usize, version: u64) {
         self.effective.insert(operation);
         self.readers.insert((account, version, operation));
     }
 
+    #[cfg_attr(not(feature = "mutants"), inline)]
     pub(super) fn write(&mut self, operation: Operation, account: usize, version: u64) {
         self.effective.insert(operation);
         self.writers.insert((account, version), operation);
@@ -69,6 +71,7 @@ impl History {
     ///
     /// # Errors
     /// The operations that must come before each other.
+    #[cfg_attr(not(feature = "mutants"), inline)]
     pub(super) fn check(&self) -> Result<(), Vec<String>> {
         let edges = self.edges();
         let mut before: BTreeMap<Node, usize> = BTreeMap::new();
@@ -99,6 +102,7 @@ impl History {
     }
 
     /// Returns which operation comes before which.
+    #[cfg_attr(not(feature = "mutants"), inline)]
     fn edges(&self) -> BTreeSet<(Node, Node)> {
         let mut edges = BTreeSet::new();
         let mut add = |from: Operation, to: Operation| {

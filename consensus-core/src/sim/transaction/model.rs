@@ -100,6 +100,7 @@ impl Model {
 
     // Transactions begin, and their callers are told how they ended.
 
+    #[cfg_attr(not(feature = "mutants"), inline)]
     pub(super) fn begin(&mut self, id: TransactionId, transaction: Arc<Transaction>, now: Time) {
         self.history.begin(Operation::Transaction(id), now);
         let has_readers = transaction.parts.iter().any(|part| part.role == Role::Reader);
@@ -124,6 +125,7 @@ impl Model {
     ///
     /// # Errors
     /// The contradiction, if it is not true.
+    #[cfg_attr(not(feature = "mutants"), inline)]
     pub(super) fn tell(
         &mut self,
         id: TransactionId,
@@ -152,6 +154,7 @@ impl Model {
     /// Compares what a transaction has read with the model. `replies` are those of its parts.
     ///
     /// If it only reads one group, its reads were compared when the group answered.
+    #[cfg_attr(not(feature = "mutants"), inline)]
     pub(super) fn note_reads(&mut self, id: TransactionId, replies: &[(Vec<Bytes>, Index)]) {
         let Some(record) = self.transactions.get(&id) else { return };
         let parts = &record.transaction.parts;
@@ -180,6 +183,7 @@ impl Model {
     // Operations take effect.
 
     /// Carries out steps, and returns their replies.
+    #[cfg_attr(not(feature = "mutants"), inline)]
     fn carry_out(&mut self, operation: Operation, site: Site, steps: &[Step]) -> Vec<Bytes> {
         let mut cx = Cx::new(id_of(site.group), site.index, site.now);
         let mut reply = |step: &Step| {
@@ -201,6 +205,7 @@ impl Model {
     }
 
     /// Carries out an operation without a transaction, and returns its reply.
+    #[cfg_attr(not(feature = "mutants"), inline)]
     pub(super) fn carry_out_alone(&mut self, site: Site, step: Step, now: Time) -> Bytes {
         let before = self.account(site.group, step.account).balance;
         let operation = self.history.add(now);
@@ -231,6 +236,7 @@ impl Model {
     }
 
     /// Returns the groups and accounts whose locks a transaction waits for.
+    #[cfg_attr(not(feature = "mutants"), inline)]
     pub(super) fn waits_for(&self, id: TransactionId) -> Vec<(usize, usize)> {
         let Some(record) = self.transactions.get(&id) else { return Vec::new() };
         let parts = record.transaction.parts.iter();
@@ -253,6 +259,7 @@ impl Model {
     ///
     /// # Errors
     /// The rule that this breaks.
+    #[cfg_attr(not(feature = "mutants"), inline)]
     pub(super) fn commit(
         &mut self,
         id: TransactionId,
@@ -335,6 +342,7 @@ impl Model {
     ///
     /// # Errors
     /// Operations of which each must come before another.
+    #[cfg_attr(not(feature = "mutants"), inline)]
     pub(super) fn check_order(&self) -> Result<(), Vec<String>> {
         self.history.check()
     }
