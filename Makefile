@@ -5,8 +5,8 @@
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
-# All crates, and the examples that need PostgreSQL.
-EVERYTHING := --workspace --features examples/postgres
+# All crates, and the examples that need PostgreSQL or the simulation of services.
+EVERYTHING := --workspace --features examples/postgres,examples/simulation
 
 # The quick tests for use during a change: the core's unit tests and golden scripts.
 # They compute little, so they are built without optimization.
@@ -66,6 +66,7 @@ soak: build-tests
 	REGION_SEEDS=0..10000 cargo test $(EVERYTHING) --test regions
 	cargo test $(EVERYTHING) --test scripted long_search
 	NODE_SEEDS=0..5000 cargo test --release -p consensus-actors --lib whole_nodes
+	CONSENSUS_SEEDS=1000 cargo test --release -p examples --features simulation --example auction money_is_constant
 	SEEDS=0..200 ops/tests/run test_operators
 
 # CI runs a sample of `soak`. The hash of the commit chooses which.
@@ -86,7 +87,7 @@ lint:
 	cargo clippy $(EVERYTHING) --all-targets -- -D warnings
 
 doc:
-	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --features consensus-actors/postgres
+	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --features consensus-actors/postgres,consensus-actors/simulation
 
 # Compiles the counter against the packaged crates, as a user's project would.
 packages:

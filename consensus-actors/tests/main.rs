@@ -18,6 +18,7 @@ mod postgres;
 mod releases;
 mod remote;
 mod sagas;
+mod service;
 mod sim;
 mod simulate;
 mod surroundings;

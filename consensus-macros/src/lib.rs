@@ -396,6 +396,10 @@ pub fn main(options: TokenStream, item: TokenStream) -> TokenStream {
 /// * `profile(network)`: a named set of faults. `Sim::profile` lists them.
 /// * `protocols(raft, pbft)`: the protocols to simulate; by default that of the state.
 /// * `crate = "path"`: the path of `consensus_actors`, if it cannot be found through the manifest.
+///
+/// # A whole service
+/// With `service = start_function`, the test is an `async` function that runs all actors of a
+/// program on simulated nodes. It has other options: see the module `consensus_actors::simulation`.
 #[proc_macro_attribute]
 pub fn simulate(options: TokenStream, item: TokenStream) -> TokenStream {
     simulate::expand(options.into(), item.into()).into()

@@ -287,7 +287,7 @@ impl NodeBuilder {
     }
 
     /// Replaces everything outside of the node.
-    #[cfg(test)]
+    #[cfg(feature = "simulation")]
     pub(crate) fn within(self, surroundings: Surroundings) -> Self {
         Self { surroundings: AssertUnwindSafe(surroundings), ..self }
     }

@@ -86,7 +86,8 @@ impl NodeClock {
     /// Creates the clock of a node that starts now.
     pub(crate) fn start(time_source: Arc<dyn TimeSource>) -> Self {
         let since_boot = time_source.since_boot();
-        let wall = time_source.wall();
+        // `reading` adds all skipped time, also that from before the start.
+        let wall = WallTime(time_source.wall().0 - time_source.skipped().as_millis() as u64);
         Self { started: Instant::now(), since_boot, wall, time_source }
     }
 

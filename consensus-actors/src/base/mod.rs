@@ -11,5 +11,6 @@ pub(crate) mod known_bugs;
 #[cfg(feature = "postgres")]
 pub(crate) mod postgres;
 pub(crate) mod runtime;
+pub(crate) mod simulation;
 pub(crate) mod suggest;
 pub(crate) mod sync;

@@ -37,6 +37,38 @@ pub use crate::{
     },
 };
 
+/// What `#[simulate(service = ..)]` uses.
+#[cfg(feature = "simulation")]
+pub mod service {
+    pub use crate::testing::service::{Allowed, Fault, Options, Script, TestResult};
+}
+
+/// Keeps the test of a service.
+#[cfg(feature = "simulation")]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __if_simulation {
+    ($test:item) => {
+        $test
+    };
+}
+
+/// Replaces the test of a service by an error, in a build of the tests.
+#[cfg(not(feature = "simulation"))]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __if_simulation {
+    ($test:item) => {
+        #[cfg(test)]
+        ::core::compile_error!(
+            "`#[simulate(service = ..)]` needs the feature `simulation`; add it with \
+             `cargo add --dev consensus-actors --features simulation`"
+        );
+    };
+}
+
+pub use __if_simulation as if_simulation;
+
 /// The properties that `#[derive(Replicated)]` reads from a state type. `#[replicated]` combines
 /// them with the commands to implement [`StateMachine`] and [`Replicated`].
 #[diagnostic::on_unimplemented(

@@ -9,6 +9,8 @@ pub mod http;
 pub mod network;
 pub mod prelude;
 pub mod scan;
+#[cfg(feature = "simulation")]
+pub mod simulation;
 pub mod support;
 pub mod transaction;
 

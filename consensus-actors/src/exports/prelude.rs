@@ -3,6 +3,8 @@
 pub use consensus_core::Rng as _;
 pub use serde::{Deserialize, Serialize};
 
+#[cfg(feature = "simulation")]
+pub use crate::simulation::ServiceSim;
 pub use crate::{
     Call, Client, Code, Cx, Deterministic, Error, Node, Outcome, Replica, Replicated, Sim,
     StateMachine, WallTime, command,

@@ -11,7 +11,10 @@ use consensus_core::{
 use tokio::sync::{mpsc, oneshot};
 
 use super::{calls::call::Call, registry::Groups};
-use crate::base::error::{Code, Error, Result};
+use crate::base::{
+    error::{Code, Error, Result},
+    simulation,
+};
 
 /// The way to the handler of a sink. The server limits the messages in flight.
 pub(crate) type SinkSender = mpsc::UnboundedSender<(GroupId, Item, oneshot::Sender<Result>)>;
@@ -28,6 +31,9 @@ pub(super) async fn deliver(
     from: GroupId,
     delivery: &Delivery,
 ) -> Result<u64> {
+    if let Some(simulation) = simulation::hooks() {
+        simulation.hold_message(&delivery.last).await;
+    }
     let missing =
         || Error::new(Code::UnknownGroup, "this node lacks the recipient; add it on all nodes");
     match &delivery.receiver {
@@ -47,7 +53,9 @@ pub(super) async fn deliver(
             // If the handler is gone, `answer` is dropped, which the next line reports.
             sink.send((from, delivery.last.clone(), answer)).ok();
             answered.await.map_err(|_| Error::application("the handler has panicked"))??;
-            Ok(delivery.last.revision())
+            let is_repeated = simulation::hooks()
+                .is_some_and(|simulation| simulation.repeats_sink_call(&delivery.last));
+            Ok(if is_repeated { 0 } else { delivery.last.revision() })
         }
     }
 }

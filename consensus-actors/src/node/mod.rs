@@ -55,7 +55,7 @@ pub(crate) mod lifecycle;
 use std::{net::SocketAddr, sync::Arc};
 
 use actix::{Addr, ArbiterHandle};
-use consensus_core::NodeId;
+use consensus_core::{NodeId, WallTime};
 
 use crate::{
     base::error::{Code, Error, Result},
@@ -146,6 +146,21 @@ impl Node {
         self.shared.id.number()
     }
 
+    /// Reads this node's wall clock. Unlike `SystemTime`, it follows the time of a simulation, and
+    /// [`MemoryCluster::advance`](crate::MemoryCluster::advance). A command uses `cx.time()`.
+    pub fn time(&self) -> WallTime {
+        self.shared.surroundings.clocks.wall()
+    }
+
+    /// Draws a random number, for example for an idempotency key. It comes from the operating
+    /// system, or in a simulation from the seed. A command uses `cx.rng()`.
+    ///
+    /// # Errors
+    /// If the operating system has no random numbers.
+    pub fn random(&self) -> Result<u128> {
+        Ok(self.shared.surroundings.platform.random_id()?)
+    }
+
     /// Returns the address at which the node serves HTTP, if it does.
     pub fn http(&self) -> Option<SocketAddr> {
         self.shared.http
@@ -162,7 +177,10 @@ impl Node {
     /// # }
     /// ```
     pub fn arbiter(&self) -> ArbiterHandle {
-        self.shared.thread.arbiter().expect("a node's actors have an arbiter")
+        self.shared
+            .thread
+            .arbiter()
+            .expect("a simulated node has no arbiter; use `actix_rt::spawn` or `tokio::spawn`")
     }
 
     /// Hosts a replica of the group `name`: `node.host::<Counter>("hits").await?` returns its typed
@@ -228,7 +246,7 @@ impl Node {
     pub fn stop(&self) {
         self.shared.stop_switch.stop_at_once();
         // The nodes of a cluster in memory share a thread, which that cluster ends.
-        if !matches!(self.shared.records, Records::Volatile) {
+        if !self.shared.is_in_memory() {
             self.shared.thread.join();
         }
         self.shared.identity.peer_table.close();
@@ -247,6 +265,11 @@ impl std::fmt::Debug for Node {
 }
 
 impl Shared {
+    /// Returns whether the node belongs to a `MemoryCluster`.
+    fn is_in_memory(&self) -> bool {
+        matches!(self.records, Records::Volatile)
+    }
+
     /// Records that the program has hosted all its groups.
     pub(crate) fn finish_hosting(&self) {
         self.catalog.set_complete();

@@ -12,7 +12,7 @@ use super::{
     executor::Attempt,
     unknown::with_reason,
 };
-use crate::surroundings::Thread;
+use crate::{base::simulation::as_program, surroundings::Thread};
 
 /// Reports the outcome of an attempt to the coordinator when it is dropped, so that each attempt is
 /// reported. The outcome is unknown if the attempt was dropped with its actor or its arbiter.
@@ -48,7 +48,7 @@ pub(super) fn launch(
         let key = report.call.key;
         // The step has a task of its own, so that its panic does not end this task.
         let work = with_reason(registered.definition.run(input, cx, output));
-        let mut work = crate::base::runtime::spawn_users(work);
+        let mut work = crate::base::runtime::spawn_users(as_program("saga", work));
         tokio::select! {
             biased;
             ended = timeout(limit, &mut work) => match ended {
@@ -82,5 +82,6 @@ pub(super) fn launch(
         }
         drop(report);
     };
-    thread.spawn(attempt);
+    // In a simulation, the time limit must run on the same clock as the step.
+    thread.spawn(as_program("saga", attempt));
 }

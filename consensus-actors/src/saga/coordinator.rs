@@ -3,12 +3,18 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use actix::{Actor, ActorContext, Addr, AsyncContext, Context, Handler, Message, SpawnHandle};
+use actix::{
+    Actor, ActorContext, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message,
+    SpawnHandle, WrapFuture,
+};
 use consensus_core::{
     CommitToken, GroupId, Index, NodeId, Time,
     saga::{AppendError, AttemptOutcome, Call, CoordinatorId, Entry, Epoch, Place, SagaId, Seq},
 };
-use tokio::sync::{broadcast, oneshot};
+use tokio::{
+    sync::{broadcast, oneshot},
+    time::sleep,
+};
 
 use super::{
     attempt,
@@ -24,7 +30,7 @@ use crate::{
         abort::AbortOnPanic,
         clock::NodeClock,
         error::{Code, Error, Result},
-        runtime,
+        runtime, simulation,
     },
     group::hosted::Group,
     replicated::client::Client,
@@ -49,6 +55,14 @@ pub(super) struct NodeContext {
     /// The arbiter on which steps run. Without one, steps run with the coordinator.
     pub(super) steps: Thread,
     pub(super) clock: NodeClock,
+}
+
+impl NodeContext {
+    /// Reads the clock for pauses and deadlines, which includes the time that a simulation skips.
+    fn now(&self) -> Time {
+        let skipped = simulation::hooks().map(|simulation| simulation.skipped());
+        self.clock.now() + skipped.unwrap_or_default()
+    }
 }
 
 pub(super) struct Coordinator {
@@ -239,14 +253,16 @@ impl Coordinator {
             ctx.cancel_future(timer);
         }
         let Some(due) = due else { return };
-        let timer = ctx.run_later(due.since(self.context.clock.now()), |coordinator, ctx| {
+        let time_left = due.since(self.context.now());
+        let waiting = simulation::as_program("saga", async move { sleep(time_left).await });
+        let timer = waiting.into_actor(self).map(|(), coordinator, ctx| {
             let _guard = AbortOnPanic("saga coordinator");
             coordinator.timer = None;
             let Role::Executing(executor, _) = &mut coordinator.role else { return };
-            executor.tick(coordinator.context.clock.now());
+            executor.tick(coordinator.context.now());
             coordinator.send_ready_work(ctx);
         });
-        self.timer = Some((due, timer));
+        self.timer = Some((due, ctx.spawn(timer)));
     }
 
     fn write(&self, facts: Vec<Fact>, ctx: &mut Context<Self>) {
@@ -367,7 +383,7 @@ impl Handler<Claimed> for Coordinator {
                 );
                 let NodeContext { definitions, common, .. } = &self.context;
                 let shared = (Arc::clone(definitions), Arc::clone(common));
-                let executor = ExecutorState::new(claim, shared, self.context.clock.now());
+                let executor = ExecutorState::new(claim, shared, self.context.now());
                 self.role = Role::Executing(Box::new(executor), broadcast::Sender::new(1));
                 self.send_ready_work(ctx);
                 self.query_news(ctx);
@@ -394,7 +410,7 @@ impl Handler<Written> for Coordinator {
         }
         match written {
             Ok(Ok(())) => {
-                executor.handle_written(self.context.clock.now());
+                executor.handle_written(self.context.now());
                 self.send_ready_work(ctx);
             }
             // The log is ahead of this executor, so the executor restarts from the log.
@@ -427,7 +443,7 @@ impl Handler<Replied> for Coordinator {
         let Role::Executing(executor, _) = &mut self.role else { return };
         if executor.epoch == call.epoch {
             executor.note_reason(&call, reason);
-            executor.handle_reply(&call, outcome, self.context.clock.now());
+            executor.handle_reply(&call, outcome, self.context.now());
             self.send_ready_work(ctx);
         }
     }
@@ -445,7 +461,7 @@ impl Handler<NewsReceived> for Coordinator {
                 if let Role::Executing(executor, _) = &mut self.role
                     && epoch == Some(executor.epoch)
                 {
-                    executor.handle_news(&news, self.context.clock.now());
+                    executor.handle_news(&news, self.context.now());
                 }
                 self.send_ready_work(ctx);
                 if self.must_query || news.more {
@@ -493,7 +509,7 @@ impl Handler<ReadLiveState> for Coordinator {
         let under_way = match &self.role {
             Role::Executing(executor, _) if self.leads() => {
                 let (under_way, reasons) = executor.under_way(saga);
-                Some(LiveRequests { now: self.context.clock.now(), under_way, reasons })
+                Some(LiveRequests { now: self.context.now(), under_way, reasons })
             }
             // Another node leads now, so this executor is about to be replaced.
             Role::Executing(..) | Role::Idle | Role::Claiming => None,

@@ -24,7 +24,7 @@ pub(crate) struct Memory {
 
 impl Memory {
     /// Returns made-up figures.
-    #[cfg(test)]
+    #[cfg(feature = "simulation")]
     pub(crate) fn new(used: u64, free: u64) -> Self {
         Self { used, free }
     }

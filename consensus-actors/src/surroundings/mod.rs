@@ -20,7 +20,7 @@ mod workers;
 
 use std::{path::PathBuf, sync::Arc};
 
-#[cfg(test)]
+#[cfg(feature = "simulation")]
 pub(crate) use self::thread::Executor;
 use self::{disk::Disk, network::Network};
 pub(crate) use self::{

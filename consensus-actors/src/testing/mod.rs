@@ -3,5 +3,10 @@
 #[cfg(test)]
 pub(crate) mod first_release_tests;
 pub(crate) mod memory_cluster;
+mod pending_work;
+#[cfg(feature = "simulation")]
+pub(crate) mod service;
+#[cfg(feature = "simulation")]
+mod simulator;
 #[cfg(test)]
 pub(crate) mod virtual_time;

@@ -15,6 +15,8 @@ use super::{
     service::ServiceBranch,
     services::TransactionServices,
 };
+#[cfg(feature = "simulation")]
+use crate::{base::simulation::Operation, group::calls::simulated};
 use crate::{
     base::{
         duration::IntoDuration,
@@ -302,11 +304,28 @@ impl<T> Transaction<T> {
         T: Parts,
     {
         let Self { home, protocol, calls, counts, key, timeout, .. } = self;
+        let calls = calls?;
+        #[cfg(feature = "simulation")]
+        let observed = simulated::begin(&|| calls.iter().map(describe).collect());
         let replies = match protocol {
-            CommitProtocol::TwoPhaseCommit => run(home, calls?, key, timeout).await?,
-            protocol => run_without_group(home, protocol, calls?, key, timeout).await?,
+            CommitProtocol::TwoPhaseCommit => run(home, calls, key, timeout).await,
+            protocol => run_without_group(home, protocol, calls, key, timeout).await,
         };
-        T::decode(&replies, &counts)
+        #[cfg(feature = "simulation")]
+        if let Some(call) = observed {
+            simulated::end(call, replies.as_deref())?;
+        }
+        T::decode(&replies?, &counts)
+    }
+}
+
+#[cfg(feature = "simulation")]
+fn describe(call: &PlannedCall) -> Operation {
+    match call {
+        PlannedCall::Group { sink, ask } => simulated::describe(&**sink, ask),
+        PlannedCall::Service { name, .. } => {
+            Operation { group: name.clone(), request: Vec::new(), is_command: true }
+        }
     }
 }
 

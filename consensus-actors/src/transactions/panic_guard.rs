@@ -12,7 +12,10 @@ use bytes::Bytes;
 use consensus_core::{Outcome, transaction::TransactionId};
 
 use super::participant::{BranchInfo, Participant, ParticipantFuture, Vote};
-use crate::base::error::{Code, Error, Result};
+use crate::base::{
+    error::{Code, Error, Result},
+    simulation::as_program,
+};
 
 /// Runs a future of the program. Returns `None` if it panics.
 pub(crate) async fn catch_panic<T>(work: impl Future<Output = T>) -> Option<T> {
@@ -29,7 +32,7 @@ pub(crate) struct PanicGuard<P>(pub(super) Arc<P>);
 
 /// Calls a method of a participant within its own future, so that any panic is caught.
 async fn guarded<T>(call: impl Future<Output = Result<T>>) -> Result<T> {
-    catch_panic(call).await.unwrap_or_else(|| {
+    catch_panic(as_program("participant", call)).await.unwrap_or_else(|| {
         let message = "the participant panicked; see the log of the node that has it";
         Err(Error::new(Code::Panicked, message).with_outcome(Outcome::Unknown))
     })

@@ -116,6 +116,10 @@ impl TransactionServices {
         lock(&self.services).get(name).cloned()
     }
 
+    pub(crate) fn services(&self) -> SortedMap<String, Arc<dyn Participant>> {
+        lock(&self.services).clone()
+    }
+
     pub(crate) fn set_in_doubt(&self, service: &str, branches: Option<usize>) {
         lock(&self.in_doubt).insert(service.to_owned(), branches);
     }

@@ -25,7 +25,10 @@ use crate::{
         divergence::{Report, Verdict},
         effects::Item,
         releases::Release,
-        replica::{AnyReplica, ClockReading, KEY_LIFETIME, KEYS_MAX, Reply, Versions},
+        replica::{
+            AnyReplica, ClockReading, KEY_LIFETIME, KEYS_MAX, Observation, Observer, Reply,
+            Versions,
+        },
         spans::{Layout, Routes},
         transaction::{Action, Heuristic},
     },
@@ -76,6 +79,8 @@ pub struct Config {
     pub command_bytes_max: usize,
     /// The latest version of the framework that this node reports. A simulation lowers it.
     pub framework_version: u32,
+    /// The function that the simulation of a service wants to be told of each command.
+    pub observer: Option<Observer>,
     /// The known bug of whole nodes that is put back.
     #[cfg(feature = "mutants")]
     pub node_bug: Option<NodeMutant>,
@@ -109,6 +114,7 @@ impl Config {
             root: None,
             command_bytes_max: super::COMMAND_BYTES_MAX,
             framework_version: crate::state::replica::FRAMEWORK_VERSION,
+            observer: None,
             is_first_release: false,
             #[cfg(feature = "mutants")]
             client_bug: None,
@@ -117,7 +123,13 @@ impl Config {
         }
     }
 
-    pub(super) fn node_bugs(&self) -> Bugs<NodeMutant> {
+    /// Gives a new or restored replica what a simulation has configured.
+    pub(super) fn prepare(&self, replica: &mut AnyReplica) {
+        replica.node_bugs = self.node_bugs();
+        replica.observation = self.observer.map(Observation::new);
+    }
+
+    fn node_bugs(&self) -> Bugs<NodeMutant> {
         #[cfg(feature = "mutants")]
         return Bugs::maybe(self.node_bug);
         #[cfg(not(feature = "mutants"))]

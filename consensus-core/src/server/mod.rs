@@ -133,7 +133,7 @@ struct Unsent<C> {
 impl<C, R> Server<C, R> {
     /// Creates a server that knows no leader yet.
     pub fn new(config: Config, mut replica: Box<AnyReplica>, out: &mut Effects<C, R>) -> Self {
-        replica.node_bugs = config.node_bugs();
+        config.prepare(&mut replica);
         let client = Client::new(config.timeouts).reading_from(config.node);
         #[cfg(feature = "mutants")]
         let client = match config.client_bug {

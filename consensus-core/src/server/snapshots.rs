@@ -88,7 +88,7 @@ impl<C, R> Server<C, R> {
                 for entry in self.backlog.entries() {
                     replica.look_ahead(entry);
                 }
-                replica.node_bugs = self.config.node_bugs();
+                self.config.prepare(&mut replica);
                 self.state = State::Present;
                 out.push(Effect::Free(mem::replace(&mut self.replica, replica)));
             }

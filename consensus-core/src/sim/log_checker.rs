@@ -360,7 +360,11 @@ impl<'a> Replay<'a> {
             let mut cx = Cx::new(group, index, now).with_version(program).with_counter(counter);
             let reply = match (&calls, &deleted) {
                 (Some(calls), _) => {
-                    return transactional::execute(state, Site { position, kept_fields }, calls);
+                    return transactional::execute(
+                        state,
+                        Site { position, kept_fields, observer: None },
+                        calls,
+                    );
                 }
                 (None, Some(key)) => {
                     cx.collected.key = key.clone();

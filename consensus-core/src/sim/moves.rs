@@ -152,6 +152,11 @@ impl Family<'_> {
         let mut reply = Progress::Done;
         let mut before = Vec::new();
         loop {
+            // A merge is refused while both regions have messages that wait. Those of the source
+            // stay, and move with their keys.
+            if plan.is_merge {
+                self.acknowledge_messages(0)?;
+            }
             let (group, step) = match process.step(Time::ZERO, self.group(source), reply) {
                 Next::Send(to, step, _) => {
                     (if to == plan.source { source } else { 1 - source }, step)
@@ -187,5 +192,15 @@ impl Family<'_> {
                 }
             }
         }
+    }
+
+    /// Empties the outbox of a group, as if its messages had arrived.
+    fn acknowledge_messages(&mut self, group: usize) -> Result<(), String> {
+        let outbox = self.group(group).effects().outbox();
+        let revisions = Vec::from_iter(outbox.iter().map(|message| message.revision()));
+        if !revisions.is_empty() {
+            self.apply(group, EffectCommand::Acknowledge(revisions).to_request())?.ok();
+        }
+        Ok(())
     }
 }

@@ -1,6 +1,5 @@
 //! The options of `#[simulate(..)]`.
 
-use proc_macro2::TokenStream;
 use quote::ToTokens;
 use syn::{Ident, LitInt, Path};
 
@@ -62,9 +61,9 @@ const FAULTS: [&str; 28] = [
 
 impl Options {
     /// Parses the options in the attribute's parentheses.
-    pub(crate) fn parse(tokens: TokenStream, errors: &mut Errors) -> Self {
+    pub(crate) fn parse(entries: Vec<Entry>, errors: &mut Errors) -> Self {
         let mut options = Self::default();
-        for entry in Entry::parse_all(tokens, errors) {
+        for entry in entries {
             match &*entry.key.to_string() {
                 "seeds" | "nodes" | "ops" | "clients" | "seconds" => {
                     let number = errors.take(entry.number());
@@ -88,12 +87,12 @@ impl Options {
 
 /// Returns the words of a list such as `faults(crash, drop)`. A word may still have a value, which
 /// the caller must refuse.
-fn words(entry: &Entry, errors: &mut Errors) -> Vec<Entry> {
+pub(super) fn words(entry: &Entry, errors: &mut Errors) -> Vec<Entry> {
     let words = errors.take(entry.list()).into_iter();
     words.flat_map(|list| Entry::parse_all(list, errors)).collect()
 }
 
-fn protocols(entry: &Entry, errors: &mut Errors) -> Vec<Ident> {
+pub(super) fn protocols(entry: &Entry, errors: &mut Errors) -> Vec<Ident> {
     let mut named = Vec::new();
     for word in words(entry, errors) {
         if protocols::check(&word.key, errors) && errors.take(word.flag()).is_some() {

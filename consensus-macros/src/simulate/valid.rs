@@ -29,7 +29,7 @@ pub(crate) fn test(function: ItemFn, errors: &mut Errors) -> Option<Test> {
         errors.at_with_help(test, message, "remove `#[test]`");
     }
     if let Some(asyncness) = &sig.asyncness {
-        let message = "a simulation is not `async`, because it runs in virtual time";
+        let message = "only the simulation of a service is `async`, and that needs `service = ..`";
         errors.at_with_help(asyncness, message, &form);
     }
     if !sig.generics.params.is_empty() {

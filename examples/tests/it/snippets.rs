@@ -16,7 +16,17 @@ fn snippets_are_compiled() {
         let path = folder.join(path);
         fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
     };
-    let examples = ["counter.rs", "queue.rs", "booking.rs", "locks.rs"].map(read);
+    let examples = [
+        "counter.rs",
+        "queue.rs",
+        "booking.rs",
+        "locks.rs",
+        "auction/house.rs",
+        "auction/states.rs",
+        "auction/tests.rs",
+        "../consensus-actors/tests/service/update.rs",
+    ]
+    .map(read);
     for page in ["../README.md", "../docs/guide.md", "../docs/testing.md"] {
         let text = read(page);
         let snippets: Vec<&str> = text.split("```rust\n").skip(1).collect();

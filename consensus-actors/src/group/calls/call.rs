@@ -276,7 +276,7 @@ impl<R, K> Call<R, K> {
         eventual.has_read_level = matches!(consistency, Some(ReadConsistency::At(_)));
         let after = consistency.and_then(|consistency| consistency.apply(&mut ask));
         let (answer, answered) = oneshot::channel();
-        sink.accept(PendingCall {
+        let call = PendingCall {
             ask,
             after,
             eventual,
@@ -284,7 +284,11 @@ impl<R, K> Call<R, K> {
             deadline,
             answer: super::pending_call::Responder::new(answer),
             parent: Parent::current(),
-        });
+        };
+        #[cfg(feature = "simulation")]
+        let answered = super::simulated::send(sink, call, answered);
+        #[cfg(not(feature = "simulation"))]
+        sink.accept(call);
         Ok(answered)
     }
 

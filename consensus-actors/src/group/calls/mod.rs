@@ -6,3 +6,5 @@ pub(crate) mod key_sink;
 pub(crate) mod node_request;
 pub(crate) mod pending_call;
 pub(crate) mod router;
+#[cfg(feature = "simulation")]
+pub(crate) mod simulated;

@@ -81,7 +81,7 @@ impl Keys {
     /// Returns the signer for a group.
     pub(crate) fn signer(&self, cluster: &str, group: GroupId) -> Signer {
         let verifier = Verifier::new(Arc::clone(&self.keyring), cluster, group);
-        #[cfg(test)]
+        #[cfg(feature = "simulation")]
         let verifier = with_cache_of_thread(verifier);
         Signer::new(self.secret.clone(), verifier)
     }
@@ -89,8 +89,12 @@ impl Keys {
 
 /// Lets simulated nodes, which share a thread, skip the verification of signatures that one of
 /// them has made. That would be most of their work.
-#[cfg(test)]
+#[cfg(feature = "simulation")]
 fn with_cache_of_thread(verifier: Verifier) -> Verifier {
+    let is_simulated = cfg!(test) || crate::base::simulation::hooks().is_some();
+    if !is_simulated {
+        return verifier;
+    }
     thread_local! {
         static FIRST: std::cell::OnceCell<Verifier> = const { std::cell::OnceCell::new() };
     }

@@ -13,6 +13,7 @@ use crate::{
     base::{
         error::{Code, Error, Result},
         runtime::{LocalFuture, spawn_users},
+        simulation,
     },
     group::calls::{
         call::{Call, Changes, ReadConsistency},
@@ -143,15 +144,15 @@ impl Singleton {
         if number == 0 || !self.leads() {
             return Ok(());
         }
-        let mut running = spawn_users(task(FencingToken {
-            group: self.group.id,
-            name: self.name.clone(),
-            number,
-        }));
+        let token = FencingToken { group: self.group.id, name: self.name.clone(), number };
+        let mut running = spawn_users(simulation::as_program("singleton", task(token)));
         while self.leads() && !self.latest_token().await.is_ok_and(|latest| latest > Some(number)) {
             if let Ok(ended) = timeout(CHECK_EVERY, &mut running).await {
                 return ended.map_err(Error::application)?;
             }
+        }
+        if let Some(simulation) = simulation::hooks() {
+            simulation.hold_cancellation(&self.name).await;
         }
         running.abort();
         Ok(())

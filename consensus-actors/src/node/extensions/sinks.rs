@@ -13,6 +13,7 @@ use crate::{
     base::{
         error::{Error, Result},
         runtime::{LocalFuture, spawn_users},
+        simulation::as_program,
     },
     group::{calls::encoding::decode, delivery::item_id},
     node::Node,
@@ -72,7 +73,8 @@ impl Node {
             Box::pin(async move {
                 let handler = handler();
                 while let Some((from, item, answer)) = messages.recv().await {
-                    let handled = timeout(CALL_TIME_LIMIT, handler(item_id(from, &item), item));
+                    let handling = as_program("sink", handler(item_id(from, &item), item));
+                    let handled = timeout(CALL_TIME_LIMIT, handling);
                     spawn_users(async {
                         _ = answer.send(handled.await.map_err(Error::application).flatten())
                     });

@@ -15,7 +15,6 @@ use crate::{
         data_directory::family_file::{self, FAMILIES_FILE, GROUPS_MAX, check_group_count},
         regions::hosting::has_begun,
     },
-    storage::journal::Records,
 };
 
 /// Returns the number of groups of a family. Stores it when this node hosts the family for the
@@ -48,7 +47,7 @@ pub(crate) async fn found_family(
     let configured = if protocol == Protocol::Eventual { 0 } else { configured };
     check_group_count(configured)
         .map_err(|reason| Error::new(Code::Config, format!("the family {name:?} {reason}")))?;
-    let is_volatile = matches!(node.records, Records::Volatile);
+    let is_volatile = node.is_in_memory();
     let disk_error = |error: io::Error| {
         let message =
             format!("cannot read or write {FAMILIES_FILE} in {}: {error}", data.display());

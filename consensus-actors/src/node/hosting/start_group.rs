@@ -304,6 +304,7 @@ impl NodeActor {
         {
             config.node_bug = crate::base::known_bugs::KnownBug::of_core();
         }
+        config.observer = crate::base::simulation::hooks().map(|simulation| simulation.observer());
         config.root = new.family.as_ref().map(|family| (root_id(&new.name), family.layout));
         config.deadline = settings.get(&DEADLINE);
         config.heartbeat = settings.get(&HEARTBEAT);

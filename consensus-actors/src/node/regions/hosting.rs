@@ -94,7 +94,9 @@ pub(in crate::node) fn sharding_of(
         (_, Some(placed)) => placed,
         (configured, None) => configured,
     };
-    group_config::check_sharding(&node_settings, name, node.identity.auth.is_some())
+    // A cluster in memory always has keys, in case that a group uses PBFT.
+    let has_keys = node.identity.auth.is_some() && !node.is_in_memory();
+    group_config::check_sharding(&node_settings, name, has_keys)
         .map_err(|reason| refusal(name, reason))?;
     Ok(sharding)
 }

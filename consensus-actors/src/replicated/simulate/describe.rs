@@ -9,7 +9,7 @@ use crate::base::json::Json;
 const CHARACTERS_MAX: usize = 80;
 
 /// Describes an encoded command or query.
-pub(super) fn operation(bytes: &[u8]) -> String {
+pub(crate) fn operation(bytes: &[u8]) -> String {
     let text = match read(bytes) {
         None => return unreadable(bytes),
         Some(Value::String(name)) => name,
@@ -22,7 +22,7 @@ pub(super) fn operation(bytes: &[u8]) -> String {
 }
 
 /// Describes an encoded reply.
-pub(super) fn reply(bytes: &[u8]) -> String {
+pub(crate) fn reply(bytes: &[u8]) -> String {
     read(bytes).map_or_else(|| unreadable(bytes), |value| shortened(value.to_string()))
 }
 

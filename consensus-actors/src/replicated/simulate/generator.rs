@@ -1,6 +1,6 @@
 //! The source of values for closures that generate operations.
 
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 use consensus_core::sim::Random;
 use serde::de::DeserializeOwned;
@@ -19,7 +19,7 @@ pub trait Whole: Copy + TryInto<i128> + TryFrom<i128> {}
 impl<T: Copy + TryInto<i128> + TryFrom<i128>> Whole for T {}
 
 impl<'a> Generator<'a> {
-    pub(super) fn new(random: &'a mut Random) -> Self {
+    pub(crate) fn new(random: &'a mut Random) -> Self {
         Self { random }
     }
 
@@ -36,6 +36,16 @@ impl<'a> Generator<'a> {
         let offset = width.checked_add(1).map_or(drawn, |width| drawn % width);
         let number = low.wrapping_add(offset as i128);
         T::try_from(number).ok().expect("a number between two others of its type fits")
+    }
+
+    /// Generates a whole number of a range without its end: `g.range(1..50)`.
+    ///
+    /// # Panics
+    /// As [`in_range`](Self::in_range).
+    pub fn range<T: Whole>(&mut self, range: Range<T>) -> T {
+        let end: i128 = range.end.try_into().ok().expect("the range fits into an i128");
+        let last = end.checked_sub(1).and_then(|last| T::try_from(last).ok());
+        self.in_range(range.start..=last.expect("an empty range has no number to draw"))
     }
 
     /// Returns one of the choices: `g.pick(&["red", "green"])`.

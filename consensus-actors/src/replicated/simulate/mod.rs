@@ -5,7 +5,7 @@
 //! the reports of runs.
 
 mod arbitrary;
-mod describe;
+pub(crate) mod describe;
 mod eventual;
 pub(crate) mod faults;
 mod fleet;
@@ -35,6 +35,11 @@ pub use self::{
     sim::{Checked, Sim},
     timeline::page,
     trace::write as write_trace,
+};
+#[cfg(feature = "simulation")]
+pub(crate) use self::{
+    report::report_directory,
+    sim::{SEED, seed_of_environment},
 };
 use crate::config::protocols::{Protocol, with_protocol};
 

@@ -84,13 +84,18 @@ fn repeat_lines(about: &About, report: &Report) -> Vec<String> {
 
 /// Writes the page that shows a run, and returns its path.
 pub(super) fn write_page(about: &About, report: &Report) -> Result<PathBuf, String> {
-    let folder = target_directory().join("simulate");
+    let folder = report_directory();
     // A title may have characters that a file name may not have.
     let name = about.title.replace(|letter: char| !letter.is_alphanumeric() && letter != '_', "-");
     let path = folder.join(format!("{name}.html"));
     let page = timeline::page(about, report);
     let written = fs::create_dir_all(&folder).and_then(|()| fs::write(&path, page));
     written.map(|()| path.clone()).map_err(|error| format!("{}: {error}", path.display()))
+}
+
+/// Returns the directory for the files that describe runs.
+pub(crate) fn report_directory() -> PathBuf {
+    target_directory().join("simulate")
 }
 
 /// Returns cargo's target directory: the directory above this program that has a `CACHEDIR.TAG`.

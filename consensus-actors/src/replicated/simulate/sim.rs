@@ -1,6 +1,6 @@
 //! [`Sim`]: the settings of a simulation, and its check.
 
-use std::{env, fmt, io::Write as _, panic::Location, thread, time::Duration};
+use std::{env, fmt, io::Write as _, panic::Location, path::PathBuf, thread, time::Duration};
 
 use consensus_core::{
     Capability,
@@ -17,7 +17,7 @@ use super::{
 use crate::{config::protocols::Protocol, replicated::Replicated};
 
 /// The environment variable that names the only seed to run.
-const SEED: &str = "CONSENSUS_SEED";
+pub(crate) const SEED: &str = "CONSENSUS_SEED";
 /// The length of a run with the usual rate of faults. A shorter run has the same number of faults
 /// in less time, since a simulation consists of many short runs.
 const USUAL_DURATION: Duration = Duration::from_secs(20);
@@ -300,6 +300,7 @@ impl<S: Replicated> Sim<S> {
             return Err(format!("{}: choose at least one seed and one protocol", self.title()));
         }
         let mut totals = Totals::default();
+        let mut pages = Vec::new();
         for protocol in &self.protocols {
             let checked = protocol.check_group(self.nodes, S::TRUSTED_FIELD);
             let checked = checked.and_then(|()| protocol.machine_of(S::NAME, S::MERGE).map(drop));
@@ -307,7 +308,7 @@ impl<S: Replicated> Sim<S> {
             checked.map_err(|reason| format!("{}: {reason}", self.title()))?;
             let runs = Runs { protocol: *protocol, plan: &plan, operations: &self.operations };
             match one {
-                Some(seed) => totals.add(&self.run_one(&runs, seed)?),
+                Some(seed) => totals.add(&self.run_one(&runs, seed, &mut pages)?),
                 None => totals.add(&self.run_all(&runs)?),
             }
         }
@@ -317,16 +318,16 @@ impl<S: Replicated> Sim<S> {
         }
         let Totals { operations, answered, counts, .. } = totals;
         let mut moves = 0;
-        if S::IS_KEYED
-            && self.protocols.iter().any(|protocol| {
-                *protocol != Protocol::Eventual
-                    && !protocol.is_byzantine()
-                    && protocol.has(Capability::Sharding)
-            })
-        {
+        if S::IS_KEYED && self.protocols.iter().copied().any(can_shard) {
             for seed in one.map_or(0..=self.seeds - 1, |seed| seed..=seed) {
                 moves += self.move_keys(seed)?;
             }
+        }
+        if let Some((seed, page)) = one.zip(pages.pop()) {
+            // Test harnesses do not capture this, and whoever runs one seed wants to see it.
+            let line =
+                format!("{}: seed {seed:#x} passes; timeline: {}", self.title(), page.display());
+            let _ = writeln!(std::io::stderr(), "{line}");
         }
         Ok(Checked { runs, operations, answered, moves, counts })
     }
@@ -363,18 +364,19 @@ impl<S: Replicated> Sim<S> {
         }
     }
 
-    /// Runs one seed, and prints the path of its page.
-    fn run_one(&self, runs: &Runs<'_, S>, seed: u64) -> Result<Totals, String> {
+    /// Runs one seed, and adds the path of its page to `pages`.
+    fn run_one(
+        &self,
+        runs: &Runs<'_, S>,
+        seed: u64,
+        pages: &mut Vec<PathBuf>,
+    ) -> Result<Totals, String> {
         let report = runs.run_one(seed)?;
         if report.failure.is_some() {
             return Err(self.failure(runs, seed)?);
         }
         let about = self.about(seed);
-        let page = report::write_page(&about, &report)?;
-        // Written directly to stderr, which test harnesses do not capture: a user who runs one seed
-        // wants to see this line.
-        let line = format!("{}: seed {seed:#x} passes; timeline: {}", about.title, page.display());
-        let _ = writeln!(std::io::stderr(), "{line}");
+        pages.push(report::write_page(&about, &report)?);
         let operations = report.operations;
         let answered = report.answered;
         Ok(Totals { operations, answered, counts: report.counts, failed: None })
@@ -426,6 +428,10 @@ impl<S: Replicated> Sim<S> {
     }
 }
 
+fn can_shard(protocol: Protocol) -> bool {
+    protocol != Protocol::Eventual && !protocol.is_byzantine() && protocol.has(Capability::Sharding)
+}
+
 /// Returns the name of the running test, if there is one. The test's thread has this name.
 fn test_name() -> Option<String> {
     let thread = thread::current();
@@ -434,7 +440,7 @@ fn test_name() -> Option<String> {
 }
 
 /// Returns the seed of `CONSENSUS_SEED`, if it is set.
-fn seed_of_environment() -> Result<Option<u64>, String> {
+pub(crate) fn seed_of_environment() -> Result<Option<u64>, String> {
     let Ok(text) = env::var(SEED) else { return Ok(None) };
     let number = match text.strip_prefix("0x") {
         Some(hexadecimal) => u64::from_str_radix(hexadecimal, 16),

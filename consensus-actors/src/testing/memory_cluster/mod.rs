@@ -19,13 +19,19 @@ use consensus_core::{
     journal::Recovered,
     sorted::SortedMap,
 };
+use tokio::{
+    sync::oneshot,
+    time::{Instant, sleep},
+};
 
+use super::pending_work;
 use crate::{
     api::builder::NodeBuilder,
     base::{
         clock::{NodeClock, NodeTimeSource, TimeSource},
         duration::IntoDuration,
         error::{Code, Error, Result},
+        runtime,
     },
     net::{
         keys::Keys,
@@ -47,7 +53,7 @@ use crate::{
 ///
 /// Its protocol, replicas and clients are those of a cluster of processes, without disks and
 /// sockets. So tests of a service with this cluster include elections, sessions and snapshots. All
-/// data is lost when the cluster ends.
+/// data is lost when the cluster ends. A sharded family keeps its first regions, on all nodes.
 ///
 /// ```
 /// # use consensus_actors::prelude::*;
@@ -149,6 +155,22 @@ impl MemoryCluster {
         Ok(())
     }
 
+    /// Waits until all messages have arrived, all due timers have fired, and all transactions and
+    /// sagas have ended. A saga that is stuck counts as ended.
+    ///
+    /// # Errors
+    /// [`Code::Deadline`] after 30 seconds, with what is unfinished.
+    pub async fn settle(&self) -> Result {
+        let nodes = Vec::from_iter(self.nodes.iter().map(|node| Arc::clone(&node.shared)));
+        let now = self.clocks.wall();
+        let (answer, answered) = oneshot::channel();
+        // The caller's runtime may have no timers, so the cluster's thread waits.
+        self.thread.call(move || {
+            runtime::spawn(async move { answer.send(await_rest(&nodes, now).await).ok() });
+        });
+        answered.await.map_err(|_| Error::stopping(consensus_core::Outcome::NotApplied))?
+    }
+
     /// Returns the nodes, in the order of their ids.
     pub fn nodes(&self) -> &[Node] {
         &self.nodes
@@ -172,6 +194,23 @@ impl Drop for MemoryCluster {
     fn drop(&mut self) {
         self.thread.stop();
         self.thread.join();
+    }
+}
+
+async fn await_rest(nodes: &[Arc<Shared>], now: WallTime) -> Result {
+    const PATIENCE: Duration = Duration::from_secs(30);
+    const LOOK_EVERY: Duration = Duration::from_millis(5);
+    let began = Instant::now();
+    loop {
+        let waiting = pending_work::all(nodes, now).await;
+        if waiting.is_empty() {
+            return Ok(());
+        }
+        if began.elapsed() > PATIENCE {
+            let message = format!("the cluster does not settle: {}", waiting.join("; "));
+            return Err(Error::new(Code::Deadline, message));
+        }
+        sleep(LOOK_EVERY).await;
     }
 }
 

@@ -8,7 +8,7 @@
 //!
 //! `search/` is the random search over everything that a node does. This file has long runs of a
 //! single group: a hundred clusters under Raft and thirty under Multi-Paxos, for ten virtual minutes
-//! each. Both use these parts:
+//! each. Both use the parts in `simulator`:
 //! * a network in memory that knows frames: it loses, delays and holds them, and cuts connections
 //!   in the middle of a frame;
 //! * a disk that loses what was not synced, fills up, fails and is slow;
@@ -32,26 +32,17 @@
 mod booking_sagas;
 mod callers;
 mod clocks;
-mod disk;
 mod faults;
 mod handover;
 mod history;
 mod leases;
 mod link_order;
-mod machines;
 mod name_list;
-mod network;
-mod pipe;
-mod platform;
-mod random;
 mod remote;
-mod run_state;
 mod saga_cluster;
 mod sagas;
 mod search;
 mod single_cases;
-mod skewed_clock;
-mod tally;
 mod world;
 
 use std::{
@@ -78,6 +69,7 @@ use self::{
     tally::Tally,
     world::World,
 };
+use super::simulator::{disk, machines, network, panics, platform, random, run_state, tally};
 use crate::config::protocols::Protocol;
 
 /// Simulated nodes never wait, so a large part of their time goes into allocations.

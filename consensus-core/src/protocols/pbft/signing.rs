@@ -67,7 +67,6 @@ impl Verifier {
     }
 
     /// Shares the cache of `other`, which may belong to another group or cluster.
-    #[cfg(feature = "mutants")]
     #[doc(hidden)]
     #[must_use]
     pub fn with_cache_of(self, other: &Self) -> Self {

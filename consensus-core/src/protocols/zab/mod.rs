@@ -31,6 +31,7 @@ mod leading;
 mod log_protocol;
 mod looking;
 mod message;
+#[cfg_attr(not(feature = "mutants"), expect(dead_code, reason = "some stand for bugs of Raft"))]
 mod mutant;
 mod state;
 

@@ -5,7 +5,7 @@ use std::mem;
 
 use bytes::Bytes;
 
-use super::{AnyState, GroupCommand, Mutant, Read, Rejection, Replica, Reply, StopReason};
+use super::{AnyState, Cause, GroupCommand, Mutant, Read, Rejection, Replica, Reply, StopReason};
 use crate::{
     base::{codec::to_compact, time::WallTime},
     contract::process::GroupId,
@@ -233,7 +233,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 if !is_latest && !self.bugs.has(Mutant::OldTokenAccepted) {
                     return Err(Rejection::Fenced);
                 }
-                return self.execute_encoded(&command);
+                return self.execute_encoded(&command, Cause::Call);
             }
             EffectCommand::Delete(key) => return self.delete(key),
             EffectCommand::Resume => mem::take(&mut self.effects.numbers.is_suspended).into(),
@@ -272,8 +272,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         Ok(self.effects.dead_letters.remove_revision(revision).is_some())
     }
 
-    fn execute_encoded(&mut self, command: &[u8]) -> Reply {
+    fn execute_encoded(&mut self, command: &[u8], cause: Cause) -> Reply {
         self.enter(command)?;
+        self.note_for_observer(command, cause);
         let Ok(Read::User(mut commands)) = self.read_users_command(command) else {
             return Err(Rejection::Malformed);
         };
@@ -287,7 +288,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
             // The command of an earlier timer may have cancelled this one.
             if self.effects.begin_firing(&timer, self.now) {
                 fired += 1;
-                if self.execute_encoded(&self.command_of(&timer)) == Err(Rejection::Panicked) {
+                let reply = self.execute_encoded(&self.command_of(&timer), Cause::Timer);
+                if reply == Err(Rejection::Panicked) {
                     tracing::error!(?timer, "the command of a timer panicked; it is not repeated");
                 }
             }
@@ -348,7 +350,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Applies a message, unless its state is locked. Returns the reply if that refuses the
     /// message.
     fn execute_message(&mut self, message: &Item) -> Result<Option<Bytes>, Rejection> {
-        Ok(match self.execute_encoded(message.value()) {
+        Ok(match self.execute_encoded(message.value(), Cause::Message) {
             Err(Rejection::Locked) => return Err(Rejection::Locked),
             Ok(reply) if !reply.starts_with(ERROR_PREFIX) => None,
             Ok(reply) if reply.len() <= REFUSAL_BYTES_MAX => Some(reply),

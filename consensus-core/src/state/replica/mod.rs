@@ -27,6 +27,7 @@ mod key_log;
 mod keyed_commands;
 mod keys;
 mod mutant;
+mod observer;
 mod pages;
 mod program;
 mod reading;
@@ -64,6 +65,9 @@ pub(crate) use keys::{scoped_to_state, unquoted, without_scope};
 pub use mutant::Mutant;
 #[cfg(not(feature = "mutants"))]
 pub(crate) use mutant::Mutant;
+#[doc(hidden)]
+pub use observer::{Cause, Observed, Observer, key_and_operation};
+pub(crate) use observer::{Observation, copy_for};
 pub(crate) use pages::CopyCursor;
 pub use program::{FRAMEWORK_VERSION, Program, Versions};
 pub use reply::{REPLY_BYTES_MAX, Rejection, Reply};
@@ -129,6 +133,8 @@ pub struct Replica<S: ?Sized> {
     size_sample: Option<Box<size_sample::SizeSample>>,
     hand_over_bugs: Bugs<HandOverMutant>,
     pub(crate) node_bugs: Bugs<NodeMutant>,
+    /// Only the simulation of a service observes a replica. It does not observe copies.
+    pub(crate) observation: Option<Box<Observation>>,
     /// Whether the part that a command changes is noted. Otherwise each command counts as a change
     /// of the whole state, for transactions that read it.
     notes_parts: bool,
@@ -174,6 +180,7 @@ impl Replica<()> {
             size_sample: None,
             hand_over_bugs: Bugs::default(),
             node_bugs: Bugs::default(),
+            observation: None,
             notes_parts: state_type.has_transactions(),
             scratch: Vec::new(),
             bugs: Bugs::default(),
@@ -205,6 +212,7 @@ impl Replica<()> {
             node_bugs: self.node_bugs,
             notes_parts: self.notes_parts,
             scratch: self.scratch,
+            observation: self.observation,
             bugs: self.bugs,
             machine,
         }
@@ -251,6 +259,7 @@ impl AnyReplica {
             node_bugs: self.node_bugs,
             notes_parts: self.notes_parts,
             scratch: Vec::new(),
+            observation: None,
             bugs: self.bugs,
             machine: (),
         }
@@ -535,10 +544,14 @@ impl<S: AnyState + ?Sized> Replica<S> {
         cx.bugs = self.node_bugs;
         // The first framework version accepts replies that decode to another value.
         let is_checked = self.versions.framework >= 1;
+        let reply_start = out.len();
         let reply = self.machine.apply_first(commands, &mut cx, is_checked, out);
         self.withhold_fields();
         if cx.collected.is_used || cx.collected.is_new_key {
             self.end_command(&mut cx);
+        }
+        if self.observation.is_some() {
+            self.tell_observer(reply.map(|()| out.get(reply_start..).unwrap_or_default()));
         }
         reply
     }

@@ -177,13 +177,14 @@ impl<S: AnyState + ?Sized> Replica<S> {
     pub(super) fn enter(&mut self, command: &[u8]) -> Result<(), Rejection> {
         self.check_operation(command, true)?;
         self.note_changed(command);
+        self.note_for_observer(command, super::Cause::Call);
         Ok(())
     }
 
     /// Returns whether [`Self::enter`] has anything to do.
     #[inline]
     pub(super) fn looks_at_keys(&self) -> bool {
-        self.region.is_some() || self.size_sample.is_some()
+        self.region.is_some() || self.size_sample.is_some() || self.observation.is_some()
     }
 
     /// Notes that the state of a command must be measured again, and copied again if it is moving.

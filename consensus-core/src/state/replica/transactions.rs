@@ -115,7 +115,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
             counter: self.counter(),
         };
         self.transactions.applied = self.applied;
-        let site = Site { position, kept_fields: self.kept_fields.as_deref() };
+        let observer = self.observation.as_ref().map(|observation| observation.observer);
+        let site = Site { position, observer, kept_fields: self.kept_fields.as_deref() };
         let answer = match self.transactions.apply(&mut self.machine, site, command) {
             Ok(answer) => answer,
             Err(Blocked) => return Err(Rejection::Locked),

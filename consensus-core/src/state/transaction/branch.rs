@@ -36,6 +36,14 @@ pub(crate) struct Site<'a> {
     pub(crate) position: Position,
     /// The fields of the state that keep their values; `None` if all do.
     pub(crate) kept_fields: Option<&'a [String]>,
+    pub(crate) observer: Option<crate::state::replica::Observer>,
+}
+
+impl Site<'_> {
+    /// Returns the site for a trial on a copy of the state, which is not observed.
+    pub(super) fn for_trial(self) -> Self {
+        Self { observer: None, ..self }
+    }
 }
 
 /// A prepared branch.

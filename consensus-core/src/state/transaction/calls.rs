@@ -9,7 +9,7 @@ use super::{
 };
 use crate::state::{
     effects::Collected,
-    replica::{AnyState, REPLY_BYTES_MAX, Rejection},
+    replica::{AnyState, Cause, Observed, REPLY_BYTES_MAX, Rejection, copy_for},
     state_machine::Cx,
 };
 
@@ -38,7 +38,7 @@ impl Replies {
 /// fails; then `state` must be dropped.
 pub(crate) fn carry_out<S: AnyState + ?Sized>(
     state: &mut S,
-    Site { position, kept_fields }: Site<'_>,
+    Site { position, kept_fields, observer }: Site<'_>,
     calls: &[Call],
 ) -> Result<(Vec<Bytes>, Collected), Answer> {
     let Position { group, index, now, version, counter } = position;
@@ -57,6 +57,12 @@ pub(crate) fn carry_out<S: AnyState + ?Sized>(
             state.keep_fields(kept);
         }
         state.end_command(&mut cx);
+        if let Some(observer) = observer {
+            let reply = applied.as_ref().map(|(reply, _)| &**reply).map_err(|rejection| *rejection);
+            let copy_state = &|| copy_for(state, command);
+            let cause = Cause::Transaction;
+            observer(Observed { group, index, time: now, cause, command, reply, copy_state });
+        }
         replies.push(match applied {
             Ok((reply, true)) => {
                 return Err(Answer::Refused { call: replies.list.len() as u32, reply });

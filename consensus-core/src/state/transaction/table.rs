@@ -275,7 +275,7 @@ impl TransactionTable {
         let tried = if self.bugs.has(Mutant::EffectAtPrepare) {
             carry_out(state, site, &calls)
         } else {
-            carry_out(&mut *state.copy(Some(&parts)), site, &calls)
+            carry_out(&mut *state.copy(Some(&parts)), site.for_trial(), &calls)
         };
         let replies = match tried {
             Ok(tried) => self.keep_numbers(tried),
@@ -341,7 +341,7 @@ impl TransactionTable {
             let tried = if leaves_changes {
                 carry_out(state, site, calls)
             } else {
-                carry_out(&mut *state.copy(Some(&parts)), site, calls)
+                carry_out(&mut *state.copy(Some(&parts)), site.for_trial(), calls)
             };
             let replies = match tried {
                 Ok(tried) => self.keep_numbers(tried),

@@ -1,6 +1,6 @@
 //! Runs one seed, and turns the first panic of any task or actor into the failure of that seed.
 
-use std::{cell::RefCell, fmt::Write, rc::Rc, sync::Once, time::Duration};
+use std::{fmt::Write, rc::Rc, time::Duration};
 
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::sleep;
@@ -13,9 +13,10 @@ use super::{
     timeline::{Line, Timeline, readable},
 };
 use crate::{
-    base::{abort, known_bugs::KnownBug},
+    base::known_bugs::KnownBug,
     testing::virtual_time::{
         machines::Machines,
+        panics,
         platform::{paused, spawn},
         random::{Random, Trace},
         tally::Tally,
@@ -27,11 +28,6 @@ const LAST_LINES: usize = 60;
 
 /// A run that takes longer than this hangs.
 const RUN_TIME_MAX: Duration = Duration::from_secs(1_500);
-
-thread_local! {
-    /// The first panic in the run on this thread.
-    static FAILURE: RefCell<Option<String>> = const { RefCell::new(None) };
-}
 
 /// What a run has shown.
 pub(super) struct Report {
@@ -61,9 +57,8 @@ pub(super) fn run_script(
     level: Level,
     script: impl AsyncFnOnce(Rc<Service>, Random) + 'static,
 ) -> Report {
-    record_panics();
     let began = processor_time();
-    let _contained = abort::contain_panics();
+    let _recording = panics::record();
     let mut report = paused(async {
         let timeline = Timeline::new(level);
         let _subscribed = tracing::subscriber::set_default(timeline.clone());
@@ -77,13 +72,11 @@ pub(super) fn run_script(
                 script(service, random).await;
             }
         });
-        while !run.is_finished() && FAILURE.with_borrow(Option::is_none) {
+        let hangs = || machines.moment() > RUN_TIME_MAX.as_millis() as u64;
+        while !run.is_finished() && panics::first().is_none() && !hangs() {
             sleep(Duration::from_millis(100)).await;
-            if machines.moment() > RUN_TIME_MAX.as_millis() as u64 {
-                FAILURE.set(Some("the run does not end".to_owned()));
-            }
         }
-        let failure = FAILURE.take();
+        let failure = hangs().then(|| "the run does not end".to_owned());
         let lines = timeline.take_lines();
         let (mut trace, tally) = machines.seen();
         lines.iter().for_each(|line| trace.note(&[], line.text.as_bytes()));
@@ -92,32 +85,13 @@ pub(super) fn run_script(
         machines.switch_off();
         Report { plan, failure, trace, tally, simulated, processor_time: Duration::ZERO, lines }
     });
-    report.failure = report.failure.or_else(|| FAILURE.take());
-    FAILURE.take();
+    report.failure = report.failure.or_else(|| Some(readable(panics::first()?.to_string())));
     report.processor_time = processor_time() - began;
     report
 }
 
 fn processor_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).expect("it is not negative")
-}
-
-/// Makes a panic within a run silent, and stores its message.
-fn record_panics() {
-    static ONCE: Once = Once::new();
-    ONCE.call_once(|| {
-        let usual_hook = std::panic::take_hook();
-        std::panic::set_hook(Box::new(move |panic| {
-            if !abort::are_panics_contained() {
-                return usual_hook(panic);
-            }
-            let place = panic.location().map(ToString::to_string).unwrap_or_default();
-            let message = readable(panic.payload_as_str().unwrap_or("a panic").to_owned());
-            FAILURE.with_borrow_mut(|failure| {
-                failure.get_or_insert_with(|| format!("{message} ({place})"));
-            });
-        }));
-    });
 }
 
 impl Report {

@@ -8,6 +8,7 @@ use std::{
 use consensus_core::WallTime;
 use tokio::time::Instant;
 
+use super::platform::now;
 use crate::base::clock::TimeSource;
 
 /// Noon of some day.
@@ -20,22 +21,37 @@ pub(super) struct SkewedClock {
     pub(super) offset: AtomicI64,
     /// How many milliseconds its machine has been suspended.
     pub(super) suspended: AtomicU64,
+    /// How many milliseconds the test has skipped.
+    pub(super) skipped: AtomicU64,
 }
 
 impl SkewedClock {
     pub(super) fn new(began: Instant) -> Self {
-        Self { began, offset: AtomicI64::new(0), suspended: AtomicU64::new(0) }
+        Self {
+            began,
+            offset: AtomicI64::new(0),
+            suspended: AtomicU64::new(0),
+            skipped: AtomicU64::new(0),
+        }
+    }
+
+    /// Returns what a correct clock would show.
+    pub(super) fn true_wall(&self) -> WallTime {
+        WallTime(NOON) + (now() - self.began) + self.skipped()
     }
 }
 
 impl TimeSource for SkewedClock {
     fn wall(&self) -> WallTime {
-        let now = NOON + self.began.elapsed().as_millis() as u64;
-        WallTime(now.saturating_add_signed(self.offset.load(Ordering::Relaxed)))
+        WallTime(self.true_wall().0.saturating_add_signed(self.offset.load(Ordering::Relaxed)))
     }
 
     fn since_boot(&self) -> Option<Duration> {
         let suspended = Duration::from_millis(self.suspended.load(Ordering::Relaxed));
-        Some(self.began.elapsed() + suspended)
+        Some(now() - self.began + suspended)
+    }
+
+    fn skipped(&self) -> Duration {
+        Duration::from_millis(self.skipped.load(Ordering::Relaxed))
     }
 }

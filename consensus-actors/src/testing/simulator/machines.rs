@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::{
     disk::TestDisk,
     network::{NodeRun, TestNetwork},
-    platform::{SimulatedPlatform, SimulatedThread},
+    platform::{SimulatedPlatform, SimulatedThread, now},
     random::{Random, Trace},
     run_state::RunState,
     skewed_clock::SkewedClock,
@@ -29,23 +29,23 @@ use crate::{
 };
 
 /// The data directory on each machine.
-pub(super) const DATA: &str = "/data";
+pub(crate) const DATA: &str = "/data";
 
 /// The numbers of machines without a node start here.
 const CLIENTS: u64 = 100;
 
 /// Returns the number of the machine of an external client.
-pub(super) fn client_machine(client: u64) -> u64 {
+pub(crate) fn client_machine(client: u64) -> u64 {
     CLIENTS + client
 }
 
-pub(super) fn is_client(machine: u64) -> bool {
+pub(crate) fn is_client(machine: u64) -> bool {
     machine >= CLIENTS
 }
 
 /// All machines of a test. A machine has the number of its node.
-pub(super) struct Machines {
-    pub(super) network: TestNetwork,
+pub(crate) struct Machines {
+    pub(crate) network: TestNetwork,
     began: Instant,
     random: RefCell<Random>,
     machines: RefCell<BTreeMap<u64, Machine>>,
@@ -67,16 +67,16 @@ struct Machine {
 
 /// A process with a node.
 #[derive(Clone)]
-pub(super) struct Process {
-    pub(super) node: Node,
-    pub(super) run_state: Arc<RunState>,
+pub(crate) struct Process {
+    pub(crate) node: Node,
+    pub(crate) run_state: Arc<RunState>,
     thread: Arc<SimulatedThread>,
 }
 
 impl Process {
     /// Starts a task on the node's thread. The future returns its result, or `None` if the process
     /// ends first.
-    pub(super) fn run<F: Future + 'static>(
+    pub(crate) fn run<F: Future + 'static>(
         &self,
         task: F,
     ) -> impl Future<Output = Option<F::Output>> + use<F> {
@@ -87,7 +87,7 @@ impl Process {
 }
 
 impl Machines {
-    pub(super) fn new(mut random: Random) -> Self {
+    pub(crate) fn new(mut random: Random) -> Self {
         Self {
             network: TestNetwork::new(random.fork()),
             began: Instant::now(),
@@ -98,7 +98,7 @@ impl Machines {
     }
 
     /// Adds a machine with an empty disk, a correct clock and plenty of memory.
-    pub(super) fn add(&self, machine: u64) {
+    pub(crate) fn add(&self, machine: u64) {
         let new = Machine {
             disk: TestDisk::new(self.random.borrow_mut().fork()),
             calendar: Arc::new(SkewedClock::new(self.began)),
@@ -111,65 +111,77 @@ impl Machines {
     }
 
     /// Returns the machines of external clients.
-    pub(super) fn clients(&self) -> Vec<u64> {
+    pub(crate) fn clients(&self) -> Vec<u64> {
         self.machines.borrow().keys().copied().filter(|machine| is_client(*machine)).collect()
     }
 
     /// Returns the process of a node, if it is running.
-    pub(super) fn process(&self, node: u64) -> Option<Process> {
+    pub(crate) fn process(&self, node: u64) -> Option<Process> {
         let process = self.with(node, |machine| machine.process.clone());
         process.filter(|process| !process.run_state.has_ended())
     }
 
     /// Returns for how long a node has been down.
-    pub(super) fn downtime(&self, node: u64) -> Duration {
+    pub(crate) fn downtime(&self, node: u64) -> Duration {
         self.with(node, |machine| machine.stopped_at).map_or(Duration::ZERO, |at| at.elapsed())
     }
 
-    pub(super) fn disk(&self, node: u64) -> TestDisk {
+    pub(crate) fn disk(&self, node: u64) -> TestDisk {
         self.with(node, |machine| machine.disk.clone())
     }
 
     /// Leaves the later processes of a node no room for a copy of a state.
-    pub(super) fn limit_memory(&self, node: u64) {
+    pub(crate) fn limit_memory(&self, node: u64) {
         self.with(node, |machine| machine.memory = Memory::new(1 << 30, 1 << 29));
     }
 
     /// Sets how many milliseconds a node's wall clock is fast.
-    pub(super) fn set_wall(&self, node: u64, offset: i64) {
+    pub(crate) fn set_wall(&self, node: u64, offset: i64) {
         self.with(node, |machine| machine.calendar.offset.store(offset, Ordering::Relaxed));
     }
 
     /// Acts as if a node's machine had been suspended for this time. The node's runtime does not
     /// notice it.
-    pub(super) fn suspend(&self, node: u64, lasts: Duration) {
+    pub(crate) fn suspend(&self, node: u64, lasts: Duration) {
         let calendar = self.with(node, |machine| Arc::clone(&machine.calendar));
         calendar.suspended.fetch_add(lasts.as_millis() as u64, Ordering::Relaxed);
     }
 
+    /// Moves all wall clocks forward, in a way that no node takes for an error of its clock.
+    pub(crate) fn skip(&self, duration: Duration) {
+        for machine in self.machines.borrow().values() {
+            machine.calendar.skipped.fetch_add(duration.as_millis() as u64, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns what a correct wall clock shows.
+    pub(crate) fn true_wall(&self) -> WallTime {
+        self.with(1, |machine| machine.calendar.true_wall())
+    }
+
     /// Reads a node's wall clock.
-    pub(super) fn wall(&self, node: u64) -> WallTime {
+    pub(crate) fn wall(&self, node: u64) -> WallTime {
         self.with(node, |machine| machine.calendar.wall())
     }
 
     /// Returns the time since the start of the test, in milliseconds.
-    pub(super) fn moment(&self) -> u64 {
-        self.began.elapsed().as_millis() as u64
+    pub(crate) fn moment(&self) -> u64 {
+        (now() - self.began).as_millis() as u64
     }
 
     /// Counts an event.
-    pub(super) fn count(&self, what: &'static str) {
+    pub(crate) fn count(&self, what: &'static str) {
         self.tally.borrow_mut().add(what, 1);
     }
 
     /// Returns the surroundings of a new process that has no node, such as a client or a tool.
-    pub(super) fn surroundings(&self, machine: u64) -> Surroundings {
+    pub(crate) fn surroundings(&self, machine: u64) -> Surroundings {
         self.start_process(machine, Limits::REAL).0
     }
 
     /// Starts a node that is not running, as a real one starts. Returns `None` if a fault of its
     /// disk ends the start.
-    pub(super) fn launch(
+    pub(crate) fn launch(
         &self,
         node: u64,
         builder: NodeBuilder,
@@ -178,7 +190,10 @@ impl Machines {
     ) -> Option<Process> {
         let (surroundings, run_state, thread) = self.start_process(node, limits);
         let builder = builder.id(node).data(DATA).within(surroundings.clone());
-        let settings = builder.validate().expect("the settings are valid");
+        let settings = builder
+            .validate()
+            .unwrap_or_else(|error| panic!("node {node} does not start: {error}"));
+        assert!(settings.http.is_none(), "a simulated node has no HTTP port; leave `http` out");
         match launch_with_keys(settings, surroundings, keys, crate::api::http::serve) {
             Ok(started) => {
                 let process = Process { node: started, run_state, thread };
@@ -226,7 +241,7 @@ impl Machines {
 
     /// Ends the process of a node if there is one, and decides what is left on its disk. If the
     /// whole machine has lost its power, data that was not synced may be lost.
-    pub(super) fn crash(&self, node: u64, loses_power: bool) {
+    pub(crate) fn crash(&self, node: u64, loses_power: bool) {
         if let Some(process) = self.with(node, |machine| machine.process.take()) {
             // The peers of a machine without power receive nothing, not even the end of the
             // connection.
@@ -239,13 +254,13 @@ impl Machines {
     }
 
     /// Ends all processes.
-    pub(super) fn switch_off(&self) {
+    pub(crate) fn switch_off(&self) {
         let all = Vec::from_iter(self.machines.borrow().keys().copied());
         all.into_iter().for_each(|machine| self.crash(machine, true));
     }
 
     /// Returns the hash of all that was sent and written, and the counts of events.
-    pub(super) fn seen(&self) -> (Trace, Tally) {
+    pub(crate) fn seen(&self) -> (Trace, Tally) {
         let (mut trace, mut tally) = self.network.seen();
         for machine in self.machines.borrow().values() {
             let (written, counted) = machine.disk.seen();

@@ -23,7 +23,7 @@ use crate::{
 
 /// A failure that happens at a later disk operation, and ends the run of the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum PlannedFailure {
+pub(crate) enum PlannedFailure {
     /// A write to the journal fails.
     FailedWrite,
     /// A sync of the journal fails, and the data that it had to write is lost.
@@ -36,7 +36,7 @@ pub(super) enum PlannedFailure {
 
 /// The disk of a node, which remains when the node crashes.
 #[derive(Clone)]
-pub(super) struct TestDisk(Arc<Mutex<Inner>>);
+pub(crate) struct TestDisk(Arc<Mutex<Inner>>);
 
 struct Inner {
     files: FileSystem,
@@ -53,7 +53,7 @@ struct Inner {
 
 impl TestDisk {
     /// Makes an empty disk.
-    pub(super) fn new(random: Random) -> Self {
+    pub(crate) fn new(random: Random) -> Self {
         Self(Arc::new(Mutex::new(Inner {
             files: FileSystem::new(),
             random,
@@ -67,61 +67,61 @@ impl TestDisk {
     }
 
     /// Returns the disk as one run of the node uses it. It fails once that run has ended.
-    pub(super) fn attach(&self, run_state: Arc<RunState>) -> Arc<dyn Disk> {
+    pub(crate) fn attach(&self, run_state: Arc<RunState>) -> Arc<dyn Disk> {
         Arc::new(AttachedDisk { disk: self.clone(), run_state })
     }
 
     /// Replaces all files with a copy of those on another disk.
-    pub(super) fn copy_from(&self, other: &Self) {
+    pub(crate) fn copy_from(&self, other: &Self) {
         lock(&self.0).files = lock(&other.0).files.clone();
     }
 
     /// Makes `planned_failure` happen at the `operations`-th suitable operation from now on.
-    pub(super) fn plan_failure(&self, planned_failure: PlannedFailure, operations: u64) {
+    pub(crate) fn plan_failure(&self, planned_failure: PlannedFailure, operations: u64) {
         lock(&self.0).planned_failure = Some((planned_failure, operations));
     }
 
     /// Removes the trap.
-    pub(super) fn cancel_failure(&self) {
+    pub(crate) fn cancel_failure(&self) {
         lock(&self.0).planned_failure = None;
     }
 
     /// Tells whether a trap has ended the run of the node.
-    pub(super) fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         lock(&self.0).last_failure.is_some()
     }
 
     /// Lets another program take all free space, or give it back. The node may use the space of the
     /// files that it removes meanwhile.
-    pub(super) fn set_full(&self, is_full: bool) {
+    pub(crate) fn set_full(&self, is_full: bool) {
         let mut inner = lock(&self.0);
         inner.capacity = is_full.then(|| inner.files.used_bytes());
     }
 
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         lock(&self.0).capacity.is_some()
     }
 
-    pub(super) fn is_slow(&self) -> bool {
+    pub(crate) fn is_slow(&self) -> bool {
         !lock(&self.0).sync_delay.is_zero()
     }
 
-    pub(super) fn used_bytes(&self) -> u64 {
+    pub(crate) fn used_bytes(&self) -> u64 {
         lock(&self.0).files.used_bytes()
     }
 
     /// Returns the names in a directory.
-    pub(super) fn list(&self, directory: impl AsRef<Path>) -> Vec<String> {
+    pub(crate) fn list(&self, directory: impl AsRef<Path>) -> Vec<String> {
         lock(&self.0).files.list(directory.as_ref()).unwrap_or_default()
     }
 
-    pub(super) fn set_sync_delay(&self, sync_delay: Duration) {
+    pub(crate) fn set_sync_delay(&self, sync_delay: Duration) {
         lock(&self.0).sync_delay = sync_delay;
     }
 
     /// Decides what is on the disk after its node crashed. If only the process ended, everything
     /// is. If the `machine` did, any sectors that were not synced may be lost.
-    pub(super) fn apply_crash(&self, machine: bool) {
+    pub(crate) fn apply_crash(&self, machine: bool) {
         let mut guard = lock(&self.0);
         let Inner { files, random, last_failure, planned_failure, tally, .. } = &mut *guard;
         *planned_failure = None;
@@ -137,7 +137,7 @@ impl TestDisk {
     }
 
     /// Returns the hash of all operations, and the counts of events.
-    pub(super) fn seen(&self) -> (Trace, Tally) {
+    pub(crate) fn seen(&self) -> (Trace, Tally) {
         let inner = lock(&self.0);
         (inner.trace, inner.tally.clone())
     }
@@ -296,7 +296,9 @@ impl File for OpenFile {
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.disk.with(|inner| {
-            inner.trace.note(&[self.inode, offset], bytes);
+            // A batch of the journal begins with its checksum, and a new file is all zeros.
+            let traced = if self.is_journal { &bytes[..bytes.len().min(64)] } else { bytes };
+            inner.trace.note(&[self.inode, offset], traced);
             if self.is_journal && inner.take_failure(&[PlannedFailure::FailedWrite]).is_some() {
                 return Err(io::Error::other("the write has failed"));
             }

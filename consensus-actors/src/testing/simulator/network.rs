@@ -29,14 +29,14 @@ use crate::{
 
 /// One run of a node, from its start to its end. Two runs of a node never share a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct NodeRun {
-    pub(super) node: u64,
-    pub(super) generation: u64,
+pub(crate) struct NodeRun {
+    pub(crate) node: u64,
+    pub(crate) generation: u64,
 }
 
 /// What happens to frames between separated nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum PartitionMode {
+pub(crate) enum PartitionMode {
     /// They are lost.
     Lose,
     /// They arrive when the separation ends.
@@ -45,16 +45,16 @@ pub(super) enum PartitionMode {
 
 /// The probabilities of faults, in thousandths of the frames.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Odds {
-    pub(super) loss: u64,
-    pub(super) delay: u64,
+pub(crate) struct Odds {
+    pub(crate) loss: u64,
+    pub(crate) delay: u64,
     /// The longest delay, in milliseconds.
-    pub(super) delay_max: u64,
+    pub(crate) delay_max: u64,
 }
 
 /// The network between all nodes.
 #[derive(Clone)]
-pub(super) struct TestNetwork(Arc<Mutex<Inner>>);
+pub(crate) struct TestNetwork(Arc<Mutex<Inner>>);
 
 struct Inner {
     began: Instant,
@@ -88,13 +88,13 @@ enum Attempt {
 }
 
 /// Returns the address that `node` listens on.
-pub(super) fn address(node: u64) -> SocketAddr {
+pub(crate) fn address(node: u64) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], 4_800 + node as u16))
 }
 
 impl TestNetwork {
     /// Creates a network without faults.
-    pub(super) fn new(random: Random) -> Self {
+    pub(crate) fn new(random: Random) -> Self {
         Self(Arc::new(Mutex::new(Inner {
             began: Instant::now(),
             random,
@@ -112,7 +112,7 @@ impl TestNetwork {
     }
 
     /// Opens the port of `node_run`, and resets connections that a former run left open.
-    pub(super) fn listen(&self, node_run: NodeRun) -> TestListener {
+    pub(crate) fn listen(&self, node_run: NodeRun) -> TestListener {
         let port = Port { node_run, waiting: VecDeque::new(), waker: None };
         let mut inner = lock(&self.0);
         let former = inner.ports.insert(node_run.node, port);
@@ -124,13 +124,13 @@ impl TestNetwork {
     }
 
     /// Returns the network as `node_run` uses it to connect to others.
-    pub(super) fn of(&self, node_run: NodeRun) -> Arc<dyn Network> {
+    pub(crate) fn of(&self, node_run: NodeRun) -> Arc<dyn Network> {
         Arc::new(NetworkOfRun { network: self.clone(), node_run })
     }
 
     /// Ends all connections of `node_run`. If `silently`, its peers do not notice this before the
     /// node is back.
-    pub(super) fn disconnect(&self, node_run: NodeRun, silently: bool) {
+    pub(crate) fn disconnect(&self, node_run: NodeRun, silently: bool) {
         let mut inner = lock(&self.0);
         let gone = match inner.ports.get(&node_run.node) {
             Some(port) if port.node_run == node_run => inner.ports.remove(&node_run.node),
@@ -142,40 +142,40 @@ impl TestNetwork {
     }
 
     /// Lets a new node answer at the address of a dead one too.
-    pub(super) fn pass_address_on(&self, dead: u64, new: u64) {
+    pub(crate) fn pass_address_on(&self, dead: u64, new: u64) {
         lock(&self.0).successors.insert(dead, new);
     }
 
     /// Sets the faults that all frames can have.
-    pub(super) fn set_odds(&self, odds: Odds) {
+    pub(crate) fn set_odds(&self, odds: Odds) {
         lock(&self.0).odds = odds;
     }
 
     /// Limits each connection of a node to so many bytes a second, or removes the limit.
-    pub(super) fn set_rate(&self, node: u64, rate: Option<u64>) {
+    pub(crate) fn set_rate(&self, node: u64, rate: Option<u64>) {
         let mut inner = lock(&self.0);
         inner.rates.remove(&node);
         inner.rates.extend(rate.map(|rate| (node, rate)));
     }
 
-    pub(super) fn rate(&self, node: u64) -> Option<u64> {
+    pub(crate) fn rate(&self, node: u64) -> Option<u64> {
         lock(&self.0).rates.get(&node).copied()
     }
 
     /// Returns whether frames pass between two nodes in both directions.
-    pub(super) fn connects(&self, one: u64, other: u64) -> bool {
+    pub(crate) fn connects(&self, one: u64, other: u64) -> bool {
         let partitioned = &lock(&self.0).partitioned;
         !partitioned.contains_key(&(one, other)) && !partitioned.contains_key(&(other, one))
     }
 
     /// Separates nodes, in the direction of each pair.
-    pub(super) fn partition(&self, pairs: &[(u64, u64)], mode: PartitionMode) {
+    pub(crate) fn partition(&self, pairs: &[(u64, u64)], mode: PartitionMode) {
         lock(&self.0).partitioned.extend(pairs.iter().map(|pair| (*pair, mode)));
     }
 
     /// Separates nodes in both directions if they are separated in one. TCP needs its
     /// acknowledgements, so no connection survives such a cut for long.
-    pub(super) fn cut_both_ways(&self) {
+    pub(crate) fn cut_both_ways(&self) {
         let partitioned = &mut lock(&self.0).partitioned;
         for ((from, to), mode) in partitioned.clone() {
             partitioned.entry((to, from)).or_insert(mode);
@@ -183,7 +183,7 @@ impl TestNetwork {
     }
 
     /// Ends the separation of all nodes.
-    pub(super) fn heal(&self) {
+    pub(crate) fn heal(&self) {
         let mut inner = lock(&self.0);
         inner.partitioned.clear();
         let due = Instant::now() + Duration::from_millis(1);
@@ -192,7 +192,7 @@ impl TestNetwork {
     }
 
     /// Cuts all connections between two nodes.
-    pub(super) fn cut(&self, one: u64, other: u64) {
+    pub(crate) fn cut(&self, one: u64, other: u64) {
         let mut guard = lock(&self.0);
         let Inner { pipes, tally, .. } = &mut *guard;
         for pipe in pipes.values_mut().filter(|pipe| pipe.is_between(one, other)) {
@@ -202,12 +202,12 @@ impl TestNetwork {
     }
 
     /// Cuts the connection from one node to another in the middle of the next frame.
-    pub(super) fn cut_within_frame(&self, from: u64, to: u64) {
+    pub(crate) fn cut_within_frame(&self, from: u64, to: u64) {
         lock(&self.0).cut_next_frame.insert((from, to));
     }
 
     /// Returns the hash of everything that was sent, and the counts of events.
-    pub(super) fn seen(&self) -> (Trace, Tally) {
+    pub(crate) fn seen(&self) -> (Trace, Tally) {
         let inner = lock(&self.0);
         (inner.trace, inner.tally.clone())
     }
@@ -304,7 +304,7 @@ impl Network for NetworkOfRun {
 }
 
 /// The port of one run of a node.
-pub(super) struct TestListener {
+pub(crate) struct TestListener {
     network: TestNetwork,
     node_run: NodeRun,
 }

@@ -12,12 +12,15 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::network::{NodeRun, TestNetwork};
+use super::{
+    network::{NodeRun, TestNetwork},
+    platform::now,
+};
 use crate::base::sync::lock;
 
 /// Whether a run of a node continues.
-pub(super) struct RunState {
-    pub(super) node_run: NodeRun,
+pub(crate) struct RunState {
+    pub(crate) node_run: NodeRun,
     network: TestNetwork,
     ended: AtomicBool,
     /// The first one runs the node's actors.
@@ -25,7 +28,7 @@ pub(super) struct RunState {
 }
 
 /// Whether a simulated thread may run.
-pub(super) struct ThreadState(Mutex<Schedule>);
+pub(crate) struct ThreadState(Mutex<Schedule>);
 
 struct Schedule {
     has_ended: bool,
@@ -36,15 +39,15 @@ struct Schedule {
 }
 
 impl RunState {
-    pub(super) fn new(node_run: NodeRun, network: TestNetwork) -> Arc<Self> {
+    pub(crate) fn new(node_run: NodeRun, network: TestNetwork) -> Arc<Self> {
         let ended = AtomicBool::new(false);
         Arc::new(Self { node_run, network, ended, threads: Mutex::default() })
     }
 
-    pub(super) fn add_thread(&self) -> Arc<ThreadState> {
+    pub(crate) fn add_thread(&self) -> Arc<ThreadState> {
         let thread = Arc::new(ThreadState(Mutex::new(Schedule {
             has_ended: self.has_ended(),
-            paused_until: Instant::now(),
+            paused_until: now(),
             paused_for: Duration::ZERO,
             waker: None,
         })));
@@ -53,43 +56,47 @@ impl RunState {
     }
 
     /// Ends the run. From this moment on, it reaches neither its peers nor its disk.
-    pub(super) fn end_run(&self, silently: bool) {
+    pub(crate) fn end_run(&self, silently: bool) {
         if !self.ended.swap(true, Ordering::Relaxed) {
             self.network.disconnect(self.node_run, silently);
             lock(&self.threads).iter().for_each(|thread| thread.end());
         }
     }
 
-    pub(super) fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.ended.load(Ordering::Relaxed)
     }
 
     /// Pauses all threads.
-    pub(super) fn pause(&self, pause: Duration) {
+    pub(crate) fn pause(&self, pause: Duration) {
         lock(&self.threads).iter().for_each(|thread| thread.pause(pause));
     }
 
+    pub(crate) fn is_paused(&self) -> bool {
+        lock(&self.threads)[0].paused_until() > now()
+    }
+
     /// Pauses the thread of the actors.
-    pub(super) fn pause_actors(&self, pause: Duration) {
+    pub(crate) fn pause_actors(&self, pause: Duration) {
         lock(&self.threads)[0].pause(pause);
     }
 
     /// Returns how long the actors have been paused so far.
-    pub(super) fn paused_time(&self) -> Duration {
+    pub(crate) fn paused_time(&self) -> Duration {
         let threads = lock(&self.threads);
         let schedule = lock(&threads[0].0);
-        schedule.paused_for - schedule.paused_until.saturating_duration_since(Instant::now())
+        schedule.paused_for - schedule.paused_until.saturating_duration_since(now())
     }
 }
 
 impl ThreadState {
-    pub(super) fn set_waker(&self, waker: &Waker) {
+    pub(crate) fn set_waker(&self, waker: &Waker) {
         lock(&self.0).waker.get_or_insert_with(|| waker.clone());
     }
 
-    pub(super) fn pause(&self, pause: Duration) {
+    pub(crate) fn pause(&self, pause: Duration) {
         let mut schedule = lock(&self.0);
-        let now = Instant::now();
+        let now = now();
         let present_end = schedule.paused_until.max(now);
         let later_end = present_end.max(now + pause);
         schedule.paused_for += later_end - present_end;
@@ -97,17 +104,17 @@ impl ThreadState {
         schedule.waker.iter().for_each(Waker::wake_by_ref);
     }
 
-    pub(super) fn paused_until(&self) -> Instant {
+    pub(crate) fn paused_until(&self) -> Instant {
         lock(&self.0).paused_until
     }
 
-    pub(super) fn end(&self) {
+    pub(crate) fn end(&self) {
         let mut schedule = lock(&self.0);
         schedule.has_ended = true;
         schedule.waker.take().into_iter().for_each(Waker::wake);
     }
 
-    pub(super) fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         lock(&self.0).has_ended
     }
 }

@@ -18,6 +18,7 @@ use std::{
 use actix::ArbiterHandle;
 use consensus_core::journal::JournalError;
 use tokio::{
+    runtime::{Builder, Handle, Runtime},
     task::{JoinHandle, LocalSet},
     time::{Instant, sleep, sleep_until},
 };
@@ -36,6 +37,7 @@ use crate::{
 const POLLS_AT_ONCE_MAX: u32 = 200_000;
 
 thread_local! {
+    static RUNTIME: RefCell<Option<Handle>> = const { RefCell::new(None) };
     /// The tasks of the test itself, which include one for each simulated thread.
     static TEST_TASKS: RefCell<Option<Rc<LocalSet>>> = const { RefCell::new(None) };
     /// The tasks of each simulated thread. They are not `Send`, so a `Thread` has only the key.
@@ -46,39 +48,71 @@ thread_local! {
 }
 
 /// Runs `test` on a paused clock, in this thread.
-pub(super) fn paused<T>(test: impl Future<Output = T>) -> T {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_time()
-        .start_paused(true)
-        .build()
-        .expect("a runtime without input and output");
-    let tasks = Rc::new(LocalSet::new());
-    TEST_TASKS.set(Some(Rc::clone(&tasks)));
-    let result = tasks.block_on(&runtime, test);
-    // An actor that is dropped runs once more, and may use timers then.
-    let _entered = runtime.enter();
-    TEST_TASKS.take();
-    drop(tasks);
-    drop(THREAD_TASKS.take());
-    result
+pub(crate) fn paused<T>(test: impl Future<Output = T>) -> T {
+    VirtualTime::start().block_on(test)
+}
+
+pub(crate) fn paused_runtime() -> Runtime {
+    let built = Builder::new_current_thread().enable_time().start_paused(true).build();
+    built.expect("a runtime without input and output")
+}
+
+/// The runtime of all nodes on this thread. Their tasks are dropped with it.
+pub(crate) struct VirtualTime(Runtime);
+
+impl VirtualTime {
+    pub(crate) fn start() -> Self {
+        let runtime = paused_runtime();
+        RUNTIME.set(Some(runtime.handle().clone()));
+        TEST_TASKS.set(Some(Rc::new(LocalSet::new())));
+        Self(runtime)
+    }
+
+    /// Runs all tasks until `future` is ready.
+    pub(crate) fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
+        let tasks = TEST_TASKS.with_borrow(Clone::clone).expect("they exist as long as this does");
+        tasks.block_on(&self.0, future)
+    }
+}
+
+impl Drop for VirtualTime {
+    fn drop(&mut self) {
+        // An actor that is dropped runs once more, and may use timers then.
+        let _entered = self.0.enter();
+        drop(TEST_TASKS.take());
+        drop(THREAD_TASKS.take());
+    }
+}
+
+/// Runs `work` with the nodes' clock and timers. A user's code has a runtime of its own.
+pub(crate) fn in_runtime_of_nodes<T>(work: impl FnOnce() -> T) -> T {
+    RUNTIME.with_borrow(|runtime| {
+        let _entered = runtime.as_ref().map(Handle::enter);
+        work()
+    })
+}
+
+/// Reads the nodes' clock.
+pub(crate) fn now() -> Instant {
+    in_runtime_of_nodes(Instant::now)
 }
 
 /// Starts a task of the test. It goes on when the node that has started it ends.
-pub(super) fn spawn<T: 'static>(task: impl Future<Output = T> + 'static) -> JoinHandle<T> {
+pub(crate) fn spawn<T: 'static>(task: impl Future<Output = T> + 'static) -> JoinHandle<T> {
     TEST_TASKS.with_borrow(|tasks| tasks.as_ref().expect("a test is running").spawn_local(task))
 }
 
 /// Returns the node whose code is running, if any.
-pub(super) fn current_node() -> Option<u64> {
+pub(crate) fn current_node() -> Option<u64> {
     CURRENT.with_borrow(|current| Some(current.as_ref()?.run_state.node_run.node))
 }
 
 /// Pauses the simulated thread that is running, from the end of its current step on.
-pub(super) fn pause_current_thread(pause: Duration) {
+pub(crate) fn pause_current_thread(pause: Duration) {
     CURRENT.with_borrow(|current| current.iter().for_each(|thread| thread.state.pause(pause)));
 }
 
-pub(super) struct SimulatedThread {
+pub(crate) struct SimulatedThread {
     key: u64,
     run_state: Arc<RunState>,
     state: Arc<ThreadState>,
@@ -102,7 +136,7 @@ impl SimulatedThread {
     }
 
     /// Starts a task on this thread. Returns `None` if the thread has ended.
-    pub(super) fn spawn<T: 'static>(
+    pub(crate) fn spawn<T: 'static>(
         &self,
         task: impl Future<Output = T> + 'static,
     ) -> Option<JoinHandle<T>> {
@@ -149,7 +183,7 @@ impl Executor for SimulatedThread {
     fn run_and_wait(&self, job: Job) {
         if let Some(tasks) = self.tasks() {
             let _entered = tasks.enter();
-            job();
+            in_runtime_of_nodes(job);
         }
     }
 
@@ -162,18 +196,18 @@ impl Executor for SimulatedThread {
     }
 }
 
-pub(super) struct SimulatedPlatform {
+pub(crate) struct SimulatedPlatform {
     run_state: Arc<RunState>,
     random: Arc<Mutex<Random>>,
     memory: Memory,
     /// The thread of the node's actors. The test's callers run there too.
-    pub(super) node_thread: Arc<SimulatedThread>,
+    pub(crate) node_thread: Arc<SimulatedThread>,
     /// Runs all blocking jobs of the process.
     workers: Arc<SimulatedThread>,
 }
 
 impl SimulatedPlatform {
-    pub(super) fn new(run_state: &Arc<RunState>, random: Random, memory: Memory) -> Self {
+    pub(crate) fn new(run_state: &Arc<RunState>, random: Random, memory: Memory) -> Self {
         Self {
             run_state: Arc::clone(run_state),
             random: Arc::new(Mutex::new(random)),

@@ -4,16 +4,16 @@ use twox_hash::XxHash3_64;
 
 /// Random numbers from a seed: SplitMix64 (Steele, Lea and Flood 2014).
 #[derive(Clone, Debug)]
-pub(super) struct Random(u64);
+pub(crate) struct Random(u64);
 
 impl Random {
     /// Creates the sequence of `seed`.
-    pub(super) fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         Self(seed)
     }
 
     /// Draws a number.
-    pub(super) fn next(&mut self) -> u64 {
+    pub(crate) fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -22,40 +22,40 @@ impl Random {
     }
 
     /// Draws a number from `low` to `high`, both included.
-    pub(super) fn between(&mut self, low: u64, high: u64) -> u64 {
+    pub(crate) fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.next() % (high - low + 1)
     }
 
     /// Returns true in `thousandths` of a thousand cases.
-    pub(super) fn chance(&mut self, thousandths: u64) -> bool {
+    pub(crate) fn chance(&mut self, thousandths: u64) -> bool {
         self.next() % 1_000 < thousandths
     }
 
     /// Draws one of several.
-    pub(super) fn pick<T: Copy>(&mut self, of: &[T]) -> T {
+    pub(crate) fn pick<T: Copy>(&mut self, of: &[T]) -> T {
         of[self.between(0, of.len() as u64 - 1) as usize]
     }
 
     /// Puts items into a random order.
-    pub(super) fn shuffle<T>(&mut self, items: &mut [T]) {
+    pub(crate) fn shuffle<T>(&mut self, items: &mut [T]) {
         for last in (1..items.len()).rev() {
             items.swap(last, self.between(0, last as u64) as usize);
         }
     }
 
     /// Starts an independent sequence.
-    pub(super) fn fork(&mut self) -> Self {
+    pub(crate) fn fork(&mut self) -> Self {
         Self(self.next())
     }
 }
 
 /// A hash of the events of a run, in their order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Trace(pub(super) u64);
+pub(crate) struct Trace(pub(super) u64);
 
 impl Trace {
     /// Adds an event.
-    pub(super) fn note(&mut self, words: &[u64], bytes: &[u8]) {
+    pub(crate) fn note(&mut self, words: &[u64], bytes: &[u8]) {
         let mut hash = XxHash3_64::oneshot_with_seed(self.0, bytes);
         for word in words {
             hash = XxHash3_64::oneshot_with_seed(hash, &word.to_le_bytes());

@@ -6,7 +6,7 @@ use std::{
     path::{Component, Path},
 };
 
-use crate::{surroundings::disk::Kind, testing::virtual_time::random::Random};
+use crate::{surroundings::disk::Kind, testing::simulator::random::Random};
 
 /// A disk writes a sector completely or not at all.
 const SECTOR_BYTES: usize = 512;
@@ -120,7 +120,8 @@ impl FileSystem {
         let file = self.file(inode);
         let end = offset + bytes.len();
         file.remember_sectors(offset, end);
-        file.bytes.resize(file.bytes.len().max(end), 0);
+        // In a debug build, `resize` would take long for each byte.
+        file.bytes.extend_from_slice(&vec![0; end.saturating_sub(file.bytes.len())]);
         file.bytes[offset..end].copy_from_slice(bytes);
     }
 

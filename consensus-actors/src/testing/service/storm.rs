@@ -1,0 +1,302 @@
+//! The faults of machines, links and regions.
+//!
+//! While callers work, two sequences of faults run side by side. One has outages, with calm times
+//! between them so that most calls succeed. The other changes leaders and regions.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeSet,
+    rc::Rc,
+    time::Duration,
+};
+
+use consensus_core::client::Admin;
+use tokio::{
+    sync::Notify,
+    task::JoinHandle,
+    time::{sleep, timeout},
+};
+
+use super::{options::Fault, programs::TURN, story::Subject, world::World};
+use crate::{
+    base::error::{Code, Error, Result},
+    config::sharding::{family_of, is_split_off},
+    node::regions::{
+        splitting::{merge_region, split_region},
+        summary::describe_regions,
+    },
+    testing::simulator::{
+        network::{Odds, PartitionMode},
+        platform::spawn,
+        random::Random,
+    },
+};
+
+/// Crashes are the most likely to show a bug of a program, so they are listed twice.
+const OUTAGES: [Fault; 8] = [
+    Fault::Crash,
+    Fault::Crash,
+    Fault::Partition,
+    Fault::SlowLink,
+    Fault::Pause,
+    Fault::DiskFull,
+    Fault::SlowDisk,
+    Fault::ClockJump,
+];
+const CHANGES: [Fault; 3] = [Fault::Election, Fault::Split, Fault::Merge];
+
+const CLOCK_ERROR_MAX_MS: u64 = 3_600_000;
+
+/// How long a change of a leader or a region may take before the next one begins.
+const CHANGE_TIME_MAX: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub(super) struct Storm {
+    /// How many calls of `callers` and `run_for` are in progress.
+    users: Cell<usize>,
+    pub(super) has_been_on: Cell<bool>,
+    /// The tasks with the outages and with the changes.
+    sequences: RefCell<[Option<JoinHandle<()>>; 2]>,
+    healed: Notify,
+    /// The groups, families and sinks whose messages the test holds back.
+    pub(super) held_recipients: RefCell<BTreeSet<String>>,
+}
+
+/// New faults begin for as long as this exists.
+pub(super) struct Raging<'a>(&'a Storm);
+
+impl Drop for Raging<'_> {
+    fn drop(&mut self) {
+        self.0.users.update(|users| users - 1);
+    }
+}
+
+impl Storm {
+    pub(super) fn is_on(&self) -> bool {
+        self.users.get() > 0
+    }
+
+    /// Waits for the end of a fault, which comes early if the test heals all faults.
+    pub(super) async fn let_last(&self, duration: Duration) {
+        if !duration.is_zero() {
+            timeout(duration, self.healed.notified()).await.ok();
+        }
+    }
+}
+
+impl World {
+    pub(super) fn fault(&self, kind: Fault, subject: &[u8], thousandths: u64) -> Option<Random> {
+        self.choices.borrow_mut().fault(kind, subject, thousandths)
+    }
+
+    pub(super) fn begin_storm<'a>(self: &'a Rc<Self>) -> Raging<'a> {
+        self.storm.users.update(|users| users + 1);
+        self.storm.has_been_on.set(true);
+        let mut sequences = self.storm.sequences.borrow_mut();
+        for (task, kinds) in sequences.iter_mut().zip([&OUTAGES[..], &CHANGES]) {
+            if task.as_ref().is_none_or(JoinHandle::is_finished) {
+                *task = Some(spawn(Rc::clone(self).cause_faults(kinds)));
+            }
+        }
+        Raging(&self.storm)
+    }
+
+    /// Ends all faults, and starts the nodes that are down.
+    pub(super) async fn heal(self: &Rc<Self>) {
+        self.storm.healed.notify_waiters();
+        self.storm.held_recipients.take();
+        self.machines.network.heal();
+        // A node may be in the middle of its update.
+        let has_outage = || {
+            let [outages, _] = &*self.storm.sequences.borrow();
+            outages.as_ref().is_some_and(|task| !task.is_finished())
+        };
+        while !self.storm.is_on() && has_outage() {
+            sleep(TURN).await;
+            self.storm.healed.notify_waiters();
+        }
+        self.nodes().into_iter().for_each(|node| self.start_node(node));
+    }
+
+    async fn cause_faults(self: Rc<Self>, sequence: &'static [Fault]) {
+        let mut random = self.stream(&format!("{sequence:?}"));
+        let mut kinds = sequence.to_vec();
+        kinds.retain(|kind| self.choices.borrow().kinds.contains(kind));
+        let mut calm_ms = random.between(50, 1_000);
+        while self.storm.is_on() {
+            self.storm.let_last(Duration::from_millis(calm_ms)).await;
+            calm_ms = random.between(500, 2_500);
+            if !self.storm.is_on() {
+                return;
+            }
+            let is_update_due = sequence == OUTAGES && (kinds.is_empty() || random.chance(700));
+            if (is_update_due && self.update_next_node().await) || kinds.is_empty() {
+                continue;
+            }
+            let kind = random.pick(&kinds);
+            if let Some(details) = self.fault(kind, &[], 1_000) {
+                self.strike(kind, details).await;
+            }
+        }
+    }
+
+    /// Causes one fault, and ends it.
+    async fn strike(self: &Rc<Self>, kind: Fault, mut random: Random) {
+        let node = random.pick(&self.nodes());
+        let duration = Duration::from_millis(random.between(200, 2_500));
+        let machines = &self.machines;
+        match kind {
+            Fault::Crash => {
+                let victims = self.choose_victims(node, &mut random);
+                victims.iter().for_each(|node| self.crash(*node, random.chance(300)));
+                self.storm.let_last(duration / 2).await;
+                victims.into_iter().for_each(|node| self.start_node(node));
+            }
+            Fault::Partition => {
+                let mut others = self.nodes();
+                others.retain(|other| *other != node && random.chance(850));
+                self.cut(node, &others, random.pick(&[PartitionMode::Lose, PartitionMode::Hold]));
+                self.storm.let_last(duration).await;
+                self.tell("cluster", "all links work again");
+                machines.network.heal();
+            }
+            Fault::SlowLink => {
+                self.tell("fault", format!("links are slow for {duration:?}"));
+                let delay_max = random.between(20, 400);
+                machines.network.set_odds(Odds { loss: 0, delay: 200, delay_max });
+                self.storm.let_last(duration).await;
+                machines.network.set_odds(Odds::default());
+            }
+            Fault::Pause => {
+                self.pause(node, duration);
+                self.storm.let_last(duration).await;
+            }
+            Fault::DiskFull => {
+                self.tell("fault", format!("the disk of n{node} is full for {duration:?}"));
+                machines.disk(node).set_full(true);
+                self.storm.let_last(duration).await;
+                machines.disk(node).set_full(false);
+            }
+            Fault::SlowDisk => {
+                self.tell("fault", format!("the disk of n{node} is slow for {duration:?}"));
+                machines.disk(node).set_sync_delay(Duration::from_millis(random.between(10, 300)));
+                self.storm.let_last(duration).await;
+                machines.disk(node).set_sync_delay(Duration::ZERO);
+            }
+            Fault::ClockJump => {
+                let error_ms = random.between(0, CLOCK_ERROR_MAX_MS) as i64 * random.pick(&[-1, 1]);
+                self.tell("fault", format!("the clock of n{node} is off by {error_ms} ms"));
+                machines.set_wall(node, error_ms);
+                self.storm.let_last(duration).await;
+                machines.set_wall(node, 0);
+            }
+            Fault::Election | Fault::Split | Fault::Merge => {
+                timeout(CHANGE_TIME_MAX, self.change_at_random(kind, random)).await.ok();
+            }
+            Fault::LateMessage | Fault::LostReply | Fault::RepeatedSink => {
+                unreachable!("these strike single calls and messages")
+            }
+        }
+    }
+
+    /// Prefers a node on which a caller is in the middle of its work.
+    fn choose_victims(&self, any_node: u64, random: &mut Random) -> Vec<u64> {
+        if random.chance(80) {
+            return self.nodes();
+        }
+        let mut hosts = self.hosts();
+        random.shuffle(&mut hosts);
+        let busy = hosts.iter().find(|host| host.busy_callers.get() > 0);
+        vec![busy.map_or(any_node, |host| host.id)]
+    }
+
+    pub(super) fn crash(&self, node: u64, loses_power: bool) {
+        let what = if loses_power { "loses its power" } else { "crashes" };
+        self.tell("fault", format!("n{node} {what}"));
+        self.machines.crash(node, loses_power);
+    }
+
+    pub(super) fn cut(&self, node: u64, others: &[u64], mode: PartitionMode) {
+        self.tell("fault", format!("n{node} is cut off from the nodes {others:?}"));
+        for other in others {
+            self.machines.network.partition(&[(node, *other), (*other, node)], mode);
+        }
+    }
+
+    pub(super) fn pause(&self, node: u64, duration: Duration) {
+        if let Some(host) = self.running(node) {
+            self.tell("fault", format!("n{node} pauses for {duration:?}"));
+            host.process.run_state.pause(duration);
+        }
+    }
+
+    /// Changes a leader or a region. Nothing happens if there is none, or if it refuses.
+    async fn change_at_random(&self, kind: Fault, mut random: Random) -> Option<()> {
+        let node = self.any_host(&mut random)?.shared();
+        let mut groups = Vec::from_iter(node.groups.all().into_values());
+        groups.retain(|group| !group.is_eventual() && group.is_routed());
+        random.shuffle(&mut groups);
+        if kind == Fault::Election {
+            // Elections matter most where the leader runs the program's code.
+            let runs_code = groups
+                .iter()
+                .find(|group| group.log.status.has_singletons() || group.kind.keeps_sagas);
+            let group = runs_code.filter(|_| random.chance(700)).or_else(|| groups.first())?;
+            return self.elect(&group.name).await.ok();
+        }
+        let split_off = groups.iter().find(|group| is_split_off(&group.name));
+        if let Some(region) = split_off.filter(|_| kind == Fault::Merge) {
+            return self.merge(&region.name).await.ok();
+        }
+        // A merge needs an earlier split.
+        let family = family_of(&groups.iter().find(|group| group.is_placed())?.name)?;
+        let mut states = Vec::from_iter(self.story.subjects());
+        random.shuffle(&mut states);
+        let Subject { key, .. } = states.into_iter().find(|state| state.name == family)?;
+        self.split(family, &key?).await.ok()
+    }
+
+    pub(super) async fn elect(&self, group: &str) -> Result {
+        self.tell("fault", format!("{group} is to get another leader"));
+        let group = self.operator()?.shared().catalog.group(group)?;
+        group.admin(Admin::Transfer { to: None }, None).await.map(drop)
+    }
+
+    pub(super) async fn split(&self, family: &str, key: &str) -> Result {
+        self.tell("fault", format!("{family} is to be split at {key:?}"));
+        let host = self.operator()?;
+        let node = host.shared();
+        let family = family.to_owned();
+        let key = key.to_owned();
+        let split = host.process.run(async move { split_region(&node, &family, Some(&key)).await });
+        split.await.ok_or_else(no_node)?.map(drop)
+    }
+
+    /// Merges a region of a family that was split off.
+    pub(super) async fn merge_in(&self, family: &str) -> Result {
+        let regions = describe_regions(&self.operator()?.shared(), None).regions;
+        let region = regions.iter().find(|region| {
+            region.serves && is_split_off(&region.name) && family_of(&region.name) == Some(family)
+        });
+        let message = format!("{family:?} has no region that was split off; split it first");
+        self.merge(&region.ok_or_else(|| Error::new(Code::BadChange, message))?.name).await
+    }
+
+    async fn merge(&self, region: &str) -> Result {
+        self.tell("fault", format!("{region} is to be merged"));
+        let host = self.operator()?;
+        let node = host.shared();
+        let region = region.to_owned();
+        let merge = host.process.run(async move { merge_region(&node, &region).await });
+        merge.await.ok_or_else(no_node)?.map(drop)
+    }
+
+    /// Returns the node that takes an operator's request.
+    fn operator(&self) -> Result<Rc<super::world::Host>> {
+        self.any_host(&mut self.stream("operator")).ok_or_else(no_node)
+    }
+}
+
+fn no_node() -> Error {
+    Error::stopping(consensus_core::Outcome::Unknown)
+}

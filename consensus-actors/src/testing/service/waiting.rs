@@ -1,0 +1,199 @@
+//! Waits until the cluster has finished its work, and skips the time in which it has none.
+
+use std::{future::pending, rc::Rc, time::Duration};
+
+use consensus_core::WallTime;
+use tokio::time::{Instant, sleep};
+
+use super::{options::Allowed, programs::TURN, world::World};
+use crate::{node::health::readiness::unready_reason, testing::pending_work};
+
+/// How long a cluster without faults may take to finish its work. A sink that has failed is called
+/// again within 30 s.
+const PATIENCE: Duration = Duration::from_secs(90);
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+/// How many pieces of unfinished work a failure names.
+const NAMED_MAX: usize = 8;
+
+/// `advance` looks for the end of a sleep at least so often.
+const STEPS: u32 = 400;
+
+/// `advance` stops exactly at so many timers, and at so many sleeps. After that it makes at most
+/// [`COARSE_STOPS`] more stops for each, because a short period would take for ever.
+const EXACT_STOPS_FOR_TIMERS: u32 = 100;
+const EXACT_STOPS_FOR_SLEEPS: u32 = 40;
+const COARSE_STOPS: u32 = 20;
+
+/// At a stop, the nodes run until the programs have done nothing for the first of these times, but
+/// at most for the second.
+const QUIET: Duration = Duration::from_millis(30);
+const STOP_MAX: Duration = Duration::from_millis(500);
+
+impl World {
+    /// Fails the run unless `find_waiting` returns nothing in time.
+    async fn wait_for(&self, what: &str, find_waiting: impl AsyncFn() -> Vec<String>) {
+        let began = Instant::now();
+        loop {
+            let mut waiting = find_waiting().await;
+            if waiting.is_empty() {
+                return;
+            }
+            if began.elapsed() > PATIENCE {
+                waiting.truncate(NAMED_MAX);
+                let list = waiting.join("\n  ");
+                self.fail(what, format!("{what} has waited for {PATIENCE:?}:\n  {list}"), None);
+                return pending().await;
+            }
+            sleep(LOOK_EVERY.max(began.elapsed() / 20)).await;
+        }
+    }
+
+    pub(super) async fn await_start_function(&self, node: u64) {
+        let find_waiting = async || match self.host(node) {
+            Some(_) => Vec::new(),
+            None => vec![format!("the start function has not returned on n{node}")],
+        };
+        self.wait_for("the test", find_waiting).await;
+    }
+
+    /// Waits until all nodes are ready, and all groups have leaders.
+    pub(super) async fn await_service(&self) {
+        for node in self.nodes() {
+            self.await_start_function(node).await;
+        }
+        self.wait_for("the test", async || self.unready_nodes()).await;
+    }
+
+    fn unready_nodes(&self) -> Vec<String> {
+        let reason_of = |node: u64| {
+            let Some(host) = self.host(node) else { return Some(format!("n{node} is down")) };
+            if host.process.run_state.is_paused() {
+                return Some(format!("n{node} is paused"));
+            }
+            let reason = unready_reason(&host.shared(), None)?;
+            Some(format!("n{node} is not ready: {reason}"))
+        };
+        self.nodes().into_iter().filter_map(reason_of).collect()
+    }
+
+    pub(super) fn wall(&self) -> WallTime {
+        self.machines.true_wall()
+    }
+
+    /// Ends the faults, and completes an update that has begun.
+    async fn recover(self: &Rc<Self>) {
+        self.heal().await;
+        self.await_service().await;
+        while self.storm.has_been_on.get() && self.update_next_node().await {
+            self.await_service().await;
+        }
+    }
+
+    pub(super) async fn settle(self: &Rc<Self>) {
+        self.tell("test", "settle");
+        self.recover().await;
+        let now = self.wall();
+        let find_waiting = async || {
+            let unready = self.unready_nodes();
+            if unready.is_empty() { pending_work::all(&self.shared(), now).await } else { unready }
+        };
+        self.wait_for("`settle`", find_waiting).await;
+        if !self.allows(Allowed::StuckSagas)
+            && let Some(node) = self.shared().first()
+            && let Some(stuck) = pending_work::stuck_saga(node).await
+        {
+            let message = format!("{stuck}\nIf that is intended, add `allow(stuck_sagas)`.");
+            self.fail("stuck saga", message, None);
+            pending().await
+        }
+    }
+
+    pub(super) async fn advance(self: &Rc<Self>, duration: Duration) {
+        self.tell("test", format!("advance by {}", humantime::format_duration(duration)));
+        self.recover().await;
+        let end = self.wall() + duration;
+        let mut timer_stops = Stops::new(EXACT_STOPS_FOR_TIMERS, duration);
+        let mut sleep_stops = Stops::new(EXACT_STOPS_FOR_SLEEPS, duration);
+        loop {
+            let next_timer = self.run_until_quiet().await;
+            if self.wall() >= end {
+                return;
+            }
+            let timer_stop = next_timer.map_or(end, |due| due.max(timer_stops.not_before).min(end));
+            self.skip(timer_stop, sleep_stops.not_before, duration / STEPS).await;
+            let stops = if self.wall() >= timer_stop { &mut timer_stops } else { &mut sleep_stops };
+            stops.count(self.wall());
+        }
+    }
+
+    /// Moves the clocks to `until`, while the nodes' own time stands still. From `wakes_from` on, it
+    /// stops early if a program has become active.
+    async fn skip(&self, until: WallTime, wakes_from: WallTime, step_max: Duration) {
+        let activity_before = self.activity.get();
+        // tokio does not tell when its next timer is due. Small steps first keep short sleeps short.
+        let mut step = TURN;
+        while self.wall() < until {
+            let skipped =
+                Duration::from_millis(step.as_millis() as u64).min(until.since(self.wall()));
+            self.programs.skipped.update(|total| total + skipped);
+            self.machines.skip(skipped);
+            self.turn_wanted.notify_one();
+            self.turn_taken.notified().await;
+            // The futures that the turn has woken are polled now.
+            tokio::task::yield_now().await;
+            if self.activity.get() != activity_before && self.wall() >= wakes_from {
+                return;
+            }
+            step = (2 * step).min(step_max).max(TURN);
+        }
+    }
+
+    /// Runs the nodes until the due timers have fired and their messages have arrived. Returns when
+    /// the next timer is due.
+    async fn run_until_quiet(&self) -> Option<WallTime> {
+        let now = self.wall();
+        let began = Instant::now();
+        loop {
+            let activity_before = self.activity.get();
+            sleep(QUIET).await;
+            let is_active = self.activity.get() != activity_before
+                || self.open_calls.borrow().is_any_unanswered();
+            if !is_active || began.elapsed() >= STOP_MAX {
+                break;
+            }
+        }
+        let next_timer = std::cell::Cell::new(None);
+        let find_waiting = async || {
+            let nodes = self.shared();
+            if nodes.is_empty() {
+                return self.unready_nodes();
+            }
+            let work = pending_work::of_groups(&nodes, now).await;
+            next_timer.set(work.next_timer);
+            work.waiting
+        };
+        self.wait_for("`advance`", find_waiting).await;
+        next_timer.get()
+    }
+}
+
+/// Limits how often `advance` stops for one reason.
+struct Stops {
+    exact_left: u32,
+    coarse_spacing: Duration,
+    not_before: WallTime,
+}
+
+impl Stops {
+    fn new(exact: u32, whole: Duration) -> Self {
+        Self { exact_left: exact, coarse_spacing: whole / COARSE_STOPS, not_before: WallTime(0) }
+    }
+
+    fn count(&mut self, now: WallTime) {
+        self.exact_left = self.exact_left.saturating_sub(1);
+        if self.exact_left == 0 {
+            self.not_before = now + self.coarse_spacing;
+        }
+    }
+}

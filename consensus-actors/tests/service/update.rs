@@ -1,0 +1,90 @@
+//! A second start function makes a rolling update.
+
+use super::*;
+
+/// The next release of [`Hits`]. It counts double once all nodes are updated.
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(name = "Hits", version = 2)]
+struct CarefulHits {
+    count: u64,
+}
+
+#[replicated]
+impl CarefulHits {
+    #[command]
+    fn hit(&mut self, cx: &mut Cx) {
+        self.count += u64::from(cx.version());
+    }
+
+    #[query]
+    fn count(&self) -> u64 {
+        self.count
+    }
+}
+
+/// A next release that counts double at once.
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(name = "Hits", version = 2)]
+struct CarelessHits {
+    count: u64,
+}
+
+#[replicated]
+impl CarelessHits {
+    #[command]
+    fn hit(&mut self) {
+        self.count += 2;
+    }
+}
+
+enum Release {
+    First(HitsClient),
+    Careful(CarefulHitsClient),
+    Careless(CarelessHitsClient),
+}
+
+impl Release {
+    async fn hit(&self) -> Result {
+        match self {
+            Self::First(hits) => hits.hit().await,
+            Self::Careful(hits) => hits.hit().await,
+            Self::Careless(hits) => hits.hit().await,
+        }
+    }
+}
+
+async fn first(node: &Node) -> Result<Release> {
+    hits(node).await.map(Release::First)
+}
+
+async fn careful(node: &Node) -> Result<Release> {
+    node.host::<CarefulHits>("hits").await.map(Release::Careful)
+}
+
+async fn careless(node: &Node) -> Result<Release> {
+    node.host::<CarelessHits>("hits").await.map(Release::Careless)
+}
+
+// Goal: nodes begin with the first release. After `settle`, all use the rules of the second.
+#[simulate(service = first, update_to = careful, seeds = 2)]
+async fn careful_update_passes(sim: ServiceSim<Release>) -> Result {
+    sim.settle().await;
+    assert!(matches!(*sim.any(), Release::First(_)));
+    sim.callers(2, 100, async |release, _| release.hit().await).await;
+    sim.settle().await;
+    for node in 1..=3 {
+        let Release::Careful(hits) = &*sim.node(node) else { panic!("n{node} is not updated") };
+        let before = hits.count().await?;
+        hits.hit().await?;
+        assert_eq!(hits.count().await?, before + 2);
+    }
+    Ok(())
+}
+
+// Goal: a release that applies an existing command in another way is found.
+#[simulate(service = first, update_to = careless, no_shrink)]
+#[should_panic = "the replicas of hits differ"]
+async fn careless_update_fails(sim: ServiceSim<Release>) {
+    sim.callers(2, 100, async |release, _| release.hit().await).await;
+    sim.settle().await;
+}
