@@ -102,6 +102,7 @@ async fn winner_pays_in_real_time() -> Result {
 /// Gives each user 1,000 cents, and lets sam offer all lots for an hour.
 pub(crate) async fn open_house(house: &House) -> Result {
     for user in USERS {
+        // An idempotency key counts only for one wallet.
         house.deposit(user, 1_000, "first").await?;
     }
     for lot in LOTS {

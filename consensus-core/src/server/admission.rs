@@ -8,8 +8,11 @@ use crate::{
     contract::{error::SubmitError, process::Submission},
     state::{
         effects::EffectCommand,
-        releases::NotAdmitted,
-        replica::{AnyReplica, Commands, EnvelopeRef, GroupCommand, Mutant, Rejection},
+        releases::{Duty, NotAdmitted},
+        replica::{
+            AnyReplica, BodyRef, Commands, EnvelopeRef, GroupCommand, Mutant, Rejection,
+            SCOPED_KEYS_FROM,
+        },
     },
 };
 
@@ -126,7 +129,7 @@ impl<C, R> Server<C, R> {
         if self.config.is_first_release {
             return Ok(None);
         }
-        if self.is_too_early_for_region(now, entry) {
+        if self.is_too_early_for_region(now, entry) || self.awaits_scoped_keys(now, entry) {
             return Err(Failure::Refused(SubmitError::NotLeader { leader: None }));
         }
         if self.is_ambiguous_pass_over(entry) {
@@ -154,6 +157,23 @@ impl<C, R> Server<C, R> {
             return Err(Failure::Rejected(Rejection::Malformed));
         }
         Ok(commands)
+    }
+
+    /// Returns whether a command with an idempotency key must wait until its family is raised, which
+    /// is about to happen. Before that, the key would count for all states of the group.
+    fn awaits_scoped_keys(&self, now: Now<'_>, entry: &[u8]) -> bool {
+        let replica = &self.replica;
+        if replica.versions().framework >= SCOPED_KEYS_FROM || !replica.state_type().is_family {
+            return false;
+        }
+        let Ok(EnvelopeRef { body: BodyRef::Keyed { command, .. }, .. }) = EnvelopeRef::read(entry)
+        else {
+            return false;
+        };
+        let members = now.node.possible_members();
+        let duty = self.releases().duty(replica, (self.config.node, &members), |_| true);
+        let Some(Duty::Raise(GroupCommand::Raise { to, .. })) = duty else { return false };
+        to.framework >= SCOPED_KEYS_FROM && !GroupCommand::is_encoded_in(command)
     }
 
     /// Admits the paused entries once they may go on. While the state is lent, another leader may
