@@ -51,7 +51,7 @@ impl Random {
 
 /// A hash of the events of a run, in their order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Trace(pub(super) u64);
+pub(crate) struct Trace(pub(crate) u64);
 
 impl Trace {
     /// Adds an event.
