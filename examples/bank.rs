@@ -110,7 +110,7 @@ async fn move_money(bank: Family<Account>, node: u64) {
     let mut failed = 0;
     for number in 0_u64.. {
         let random = XxHash3_64::oneshot(format!("{node} {number}").as_bytes());
-        // Different bits of the number choose the two accounts and the amount.
+        // Different bits of `random` choose the two accounts and the amount.
         let account = |bits: u64| ACCOUNTS[bits as usize % ACCOUNTS.len()];
         let from = account(random);
         let to = account(random >> 16);

@@ -59,6 +59,7 @@ async fn two_calls_should_be_one_transaction(sim: ServiceSim<House>, mailer: Fak
             return Ok(());
         }
         if house.auctions.at(lot).place(bid).await?.is_err() {
+            // This frees the money again. Only messages may call `refund`.
             wallet.reserve(reservation, 0).await?.expect("zero cents are always there");
         }
         Ok(())

@@ -36,6 +36,7 @@ impl FakeMailer {
     }
 }
 
+// Besides the invariant, this checks that all replicas are equal.
 #[simulate(seeds = 10)]
 fn one_auction_is_deterministic(sim: Sim<Auction>) {
     sim.invariant(|auction| auction.best.as_ref().is_none_or(|bid| bid.cents > 0));

@@ -1,4 +1,5 @@
-//! Finds the work that a cluster has not finished. Both kinds of `settle` wait until there is none.
+//! Finds the work that a cluster has not finished. `ServiceSim::settle` and
+//! `MemoryCluster::settle` wait until there is none.
 
 use std::sync::Arc;
 
@@ -31,7 +32,7 @@ pub(super) async fn all(nodes: &[Arc<Shared>], now: WallTime) -> Vec<String> {
     let mut waiting = hand_overs(&nodes[0]);
     waiting.extend(sagas(nodes).await);
     waiting.extend(branches_in_doubt(nodes).await);
-    waiting.extend(unmerged_groups(nodes).await);
+    waiting.extend(unconverged_eventual_groups(nodes).await);
     // A message or a step may have passed work to a group that was already looked at.
     if waiting.is_empty() && of_groups(nodes, now).await != before {
         waiting.push("commands are applied all the time".to_owned());
@@ -149,7 +150,7 @@ async fn branches_in_doubt(nodes: &[Arc<Shared>]) -> Vec<String> {
     waiting
 }
 
-async fn unmerged_groups(nodes: &[Arc<Shared>]) -> Vec<String> {
+async fn unconverged_eventual_groups(nodes: &[Arc<Shared>]) -> Vec<String> {
     let mut waiting = Vec::new();
     for (name, _) in nodes[0].groups.all() {
         let mut copies = Vec::new();

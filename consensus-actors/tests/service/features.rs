@@ -156,3 +156,15 @@ async fn decisions_and_eventual_groups_agree(sim: ServiceSim<(Node, Family<Page>
     assert_eq!(sim.node(2).1.at("other").visits().read(Level::One).await?, 1);
     Ok(())
 }
+
+// Goal: an invariant does not apply to earlier commands that a node replays, and `settle` ends a pause.
+#[simulate(service = hits, seeds = 1)]
+async fn invariant_counts_from_its_addition(sim: ServiceSim<HitsClient>) -> Result {
+    sim.any().hit().await?;
+    sim.any().hit().await?;
+    sim.invariant(|hits: &Hits| hits.count >= 2);
+    sim.crash(1);
+    sim.pause(2, "5m");
+    sim.settle().await;
+    sim.node(2).hit().await
+}

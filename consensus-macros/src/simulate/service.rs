@@ -62,7 +62,7 @@ pub(super) fn expand(entries: &[Entry], mut function: ItemFn, errors: &mut Error
     let krate = entries.iter().find(|entry| entry.key == "crate");
     let private = crate_path::private(krate.and_then(|entry| errors.take(entry.path())).as_ref());
     let Options { service, update_to, changes } = parse(entries, &private, errors);
-    let types = outside_types(&function, errors);
+    let types = fake_types(&function, errors);
     let Some(service) = service else { return TokenStream::new() };
 
     let attributes = std::mem::take(&mut function.attrs);
@@ -82,7 +82,9 @@ pub(super) fn expand(entries: &[Entry], mut function: ItemFn, errors: &mut Error
             fn #name() {
                 #function
                 #[allow(unused_mut)]
-                let mut __options = #private::service::Options::new(#title);
+                let mut __options = #private::service::Options::new(
+                    ::core::concat!(::core::module_path!(), "::", #title),
+                );
                 #(#changes)*
                 __options.check(|| {
                     #(let #values = <#types as ::core::default::Default>::default();)*
@@ -179,7 +181,7 @@ fn variants(entry: &Entry, what: &str, known: &[&str], errors: &mut Errors) -> V
 }
 
 /// Checks the function, and returns the types of its parameters after the first.
-fn outside_types(function: &ItemFn, errors: &mut Errors) -> Vec<Type> {
+fn fake_types(function: &ItemFn, errors: &mut Errors) -> Vec<Type> {
     let signature = &function.sig;
     let form = format!("write `async fn {}(sim: ServiceSim<House>) -> Result`", signature.ident);
     if let Some(test) = function

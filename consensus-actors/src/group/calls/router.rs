@@ -153,7 +153,8 @@ impl Router {
     /// Notes that a region has owned a span since an epoch.
     pub(crate) fn learn(&self, span: &Span, region: &str, epoch: u64) {
         let Table { routes, sinks, .. } = &mut *lock(&self.table);
-        if !routes.lacks(span, epoch) {
+        let is_up_to_date = !routes.lacks(span, epoch);
+        if is_up_to_date {
             return;
         }
         let former_owners =

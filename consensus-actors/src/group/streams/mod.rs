@@ -126,7 +126,7 @@ impl Plan {
         Ok(stream)
     }
 
-    /// Opens a reader for each span that lies in one region and has one place in the cursor.
+    /// Cuts the keys at the bounds of regions and of the cursor, and opens a reader for each piece.
     async fn open_readers(&self, budget: &Arc<Budget>) -> Result<Vec<Slot>> {
         let mut openings = Vec::new();
         for (root, group) in self.groups.iter().enumerate() {

@@ -256,7 +256,7 @@ async fn copy_here(node: &Shared, wanted: &[(String, Index)]) -> Option<Vec<Loca
     }
     let mut states = Vec::new();
     for (group, (_, index)) in groups.iter().zip(wanted) {
-        // The data of an eventual group is not in its log's state, so commands add it.
+        // Eventual data is outside of the log, so it is applied to the copy as commands.
         let additions = match group.eventual() {
             Some(data) => seed_commands(&data.records().await?),
             None => Vec::new(),

@@ -60,12 +60,12 @@ pub(in crate::node) struct Origins {
 /// The groups that wait for their origins on each peer.
 type WaitingOnPeers = SortedMap<NodeId, Vec<GroupId>>;
 
-/// Runs until the node ends.
+/// Repeats this node's work for the directory until the node ends, more often while some is left.
 pub(in crate::node) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
     let mut last_error = None;
     loop {
         let round = run_round(&node, &directory).await;
-        let is_idle = round == Ok(false);
+        let is_idle = round.as_ref().is_ok_and(|has_work_left| !has_work_left);
         let pause = if is_idle { IDLE_PAUSE } else { BUSY_PAUSE };
         match &round {
             Err(error) if last_error == Some(error.code()) => {}

@@ -72,7 +72,7 @@ fn requested_hand_over(source: &Region, split_at: Option<&String>) -> Option<u64
 }
 
 /// Describes the result of the hand-over `id` of `source`, which is not under way.
-fn effect_of_ended(map: &RegionMap, source: &Region, id: u64) -> Result<String> {
+fn describe_outcome(map: &RegionMap, source: &Region, id: u64) -> Result<String> {
     let name = &source.name;
     if let Some((aborted_id, reason)) = &source.failure
         && *aborted_id == id
@@ -196,7 +196,7 @@ async fn begin_hand_over(
     await_hand_over(node, name, id).await
 }
 
-/// Waits some time for the end of a region's hand-over.
+/// Waits up to [`WAIT_MAX`] for the end of a region's hand-over. Fails if that was aborted.
 pub(crate) async fn await_hand_over(node: &Shared, name: &str, id: u64) -> Result<HandOverState> {
     let until = Instant::now() + WAIT_MAX;
     let group = GroupId::named(name);
@@ -221,7 +221,7 @@ pub(crate) async fn await_hand_over(node: &Shared, name: &str, id: u64) -> Resul
                 return answer(false, format!("{name} gives {} to {}", plan.span, plan.target));
             }
             None if is_known_here || is_time_up => {
-                return answer(true, effect_of_ended(map, region, id)?);
+                return answer(true, describe_outcome(map, region, id)?);
             }
             Some(_) | None => sleep(BUSY_PAUSE).await,
         }

@@ -16,11 +16,12 @@ use crate::{
     replicated::simulate::Generator,
 };
 
-/// Before half of its calls, a caller waits for up to this time. So some calls follow each other
-/// closely, and the calls together last long enough to meet several faults.
+/// With a chance of one half, a caller waits for up to this time before a call. So some calls follow
+/// each other closely, and all together last long enough to meet several faults.
 const PAUSE_MAX_MS: u64 = 150;
 
-/// How the calls of [`ServiceSim::callers`](super::ServiceSim::callers) have ended, in that order.
+/// How the calls of [`ServiceSim::callers`](super::ServiceSim::callers) have ended. Each list is
+/// in the order of completion.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Calls<T> {
@@ -50,7 +51,7 @@ impl World {
         calls: u64,
         call: impl AsyncFn(&H, &mut Generator<'_>) -> Result<T>,
     ) -> Calls<T> {
-        let _raging = self.begin_storm();
+        let _storm = self.begin_storm();
         let first = self.next_call.replace(self.next_call.get() + calls);
         let ended =
             RefCell::new(Calls { succeeded: Vec::new(), failed: Vec::new(), died: Vec::new() });
@@ -125,7 +126,7 @@ impl World {
         };
         host.busy_callers.update(|count| count - 1);
         if result.is_none() {
-            self.tell("fault", format!("{role} has died with n{}", host.id));
+            self.record("fault", format!("{role} has died with n{}", host.id));
         }
         result
     }

@@ -71,10 +71,12 @@ fn run_all(plan: &Plan, seeds: u64) -> Result<(), String> {
     let plan_of = |number: u64| Plan { seed: number % seeds, ..plan.clone() };
     let mut first: Option<Run> = None;
     let mut last = None;
-    let mut has_call_succeeded = false;
+    let mut best_result = None;
     let make_run = |number| plan_of(number).run(None);
     in_order(threads(), 0..seeds.saturating_add(1), make_run, |number, run| {
-        has_call_succeeded |= run.best_result == Some(Ok(()));
+        if best_result.is_none() || run.best_result == Some(Ok(())) {
+            best_result.clone_from(&run.best_result);
+        }
         if run.failure.is_some() || number == seeds {
             last = Some((number, run));
             return ControlFlow::Break(());
@@ -87,11 +89,11 @@ fn run_all(plan: &Plan, seeds: u64) -> Result<(), String> {
         return Err(explain_failure(&plan_of(number), last));
     }
     report::check_equal(plan, &first.expect("the first seed has passed"), &last)?;
-    match last.best_result {
-        Some(Err(error)) if !has_call_succeeded => Err(format!(
+    match best_result {
+        Some(Err(error)) => Err(format!(
             "all calls of the callers have failed, so nothing was tested; the first error: {error}"
         )),
-        Some(_) | None => Ok(()),
+        Some(Ok(())) | None => Ok(()),
     }
 }
 

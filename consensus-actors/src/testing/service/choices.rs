@@ -10,7 +10,7 @@ use twox_hash::XxHash3_64;
 use super::options::Fault;
 use crate::testing::simulator::random::Random;
 
-/// With so few kinds of faults, each run has all of them.
+/// With at most this many kinds of faults, each run has all of them.
 const FEW_KINDS: usize = 3;
 
 /// Something that a smaller run can leave out.

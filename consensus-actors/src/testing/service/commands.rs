@@ -9,7 +9,6 @@ use std::{
 
 use consensus_core::{
     GroupId, Index, WallTime,
-    divergence::StateDigest,
     msgpack::read_value,
     replica::{AnyState, Cause, Observed, Rejection, key_and_operation},
 };
@@ -39,7 +38,7 @@ type FindViolation = Box<dyn Fn(&dyn Any) -> Option<String>>;
 #[derive(Default)]
 pub(super) struct AppliedCommands(BTreeMap<CommandId, Applications>);
 
-/// What all replicas know alike of a command. One entry may have the same command several times.
+/// Identifies a command across replicas. One entry may have the same command several times.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct CommandId {
     group: GroupId,
@@ -51,6 +50,8 @@ struct CommandId {
 
 #[derive(Default)]
 struct Applications {
+    /// How many invariants the test had added when the command was first applied.
+    invariant_count: Option<usize>,
     /// The state after each of the equal commands, from the replica that has applied it first.
     results: Vec<StateOnNode>,
     /// For each node: when it has last applied the entry, and how many of the equal commands.
@@ -77,7 +78,7 @@ impl Applications {
 
 impl World {
     pub(super) fn on_applied(&self, observed: &Observed<'_>) {
-        let Some(host) = current_node().and_then(|node| self.running(node)) else { return };
+        let Some(host) = current_node().and_then(|node| self.live_host(node)) else { return };
         let groups = &host.process.node.shared.groups;
         let Some(group) = groups.name(observed.group).and_then(|name| groups.find(&name)) else {
             return;
@@ -88,19 +89,25 @@ impl World {
         let Some((key, command)) = key_and_operation(observed.command) else { return };
         let subject = Subject::new(&group.name, key);
         let result = StateOnNode::new(host.id, group.kind, (observed.copy_state)());
-        // During an update, only some replicas have the type of an invariant.
-        self.check_invariants(&*result.state, &subject);
 
         let index = (!group.log.status.interferes_by_key).then_some(observed.index);
         let Observed { group, time, .. } = *observed;
         let id = CommandId { group, index, time, command: observed.command.to_vec() };
         let mut applied = self.applied.borrow_mut();
         let applications = applied.0.entry(id).or_default();
+        // Each replica is checked, since during an update only some have the type of an invariant.
+        let invariants = self.invariants.borrow();
+        let count = *applications.invariant_count.get_or_insert(invariants.len());
+        self.check_invariants(
+            invariants.get(..count).unwrap_or_default(),
+            &*result.state,
+            &subject,
+        );
         let position = applications.next_position(host.id, self.elapsed());
         match applications.results.get(position) {
             None => {
                 applications.results.push(result);
-                self.tell_applied(observed, &subject, &command);
+                self.record_applied(observed, &subject, &command);
                 self.check_reply(observed, &subject, &command);
             }
             // Without an index, equal commands of different entries may be mistaken for each other.
@@ -118,7 +125,7 @@ impl World {
         }
     }
 
-    fn tell_applied(&self, observed: &Observed<'_>, subject: &Subject, command: &[u8]) {
+    fn record_applied(&self, observed: &Observed<'_>, subject: &Subject, command: &[u8]) {
         let source = match observed.cause {
             Cause::Timer => "timer".to_owned(),
             Cause::Message => "message".to_owned(),
@@ -130,7 +137,7 @@ impl World {
         let reply = observed.reply.map_or_else(|rejection| rejection.to_string(), describe::reply);
         let remark = if observed.cause == Cause::Transaction { " (transaction)" } else { "" };
         let text = format!("{} -> {reply}{remark}", describe::operation(command));
-        self.tell_about(subject.clone(), &source, text);
+        self.record_about(subject.clone(), &source, text);
     }
 
     fn check_reply(&self, observed: &Observed<'_>, subject: &Subject, command: &[u8]) {
@@ -155,8 +162,8 @@ impl World {
         }
     }
 
-    fn check_invariants(&self, state: &dyn Any, subject: &Subject) {
-        for Invariant { place, find_violation } in self.invariants.borrow().iter() {
+    fn check_invariants(&self, invariants: &[Invariant], state: &dyn Any, subject: &Subject) {
+        for Invariant { place, find_violation } in invariants {
             let message = match catch_unwind(AssertUnwindSafe(|| find_violation(state))) {
                 Ok(None) => continue,
                 Ok(Some(state)) => format!("{subject} violates the invariant at {place}: {state}"),
@@ -177,37 +184,21 @@ impl StateOnNode {
         Self { node, kind, state, encoded }
     }
 
-    fn digest(&self) -> Option<StateDigest> {
-        (self.kind.digest)(&*self.state)
+    fn agrees_with(&self, other: &Self) -> bool {
+        self.encoded == other.encoded || self.equals_restored(other) || other.equals_restored(self)
     }
 
-    fn agrees_with(&self, other: &Self) -> bool {
-        // A digest takes longer, but ignores the fields that may differ.
-        if self.encoded == other.encoded || self.digest() == other.digest() {
-            return true;
-        }
-        // A converted state, or one with a field that may differ, cannot be compared by its values.
-        let is_comparable = self.kind.state.program.form() == other.kind.state.program.form()
-            && self.kind.trusted_field.or(other.kind.trusted_field).is_none();
-        let is_same_type = (*self.state).type_id() == (*other.state).type_id();
-        !is_same_type && (!is_comparable || agree_on_common_fields(&self.json(), &other.json()))
+    /// Returns whether this node would have the same state if it restored a snapshot of the other
+    /// node, which may run another release. Digests ignore the fields that may differ.
+    fn equals_restored(&self, other: &Self) -> bool {
+        let form = other.kind.state.program.form();
+        let mut restored = self.state.copy(None);
+        form <= self.kind.state.program.form()
+            && restored.read_from(form, &mut &other.encoded[..]).is_ok()
+            && (self.kind.digest)(&*restored) == (self.kind.digest)(&*self.state)
     }
 
     fn json(&self) -> Value {
         read_value(&self.encoded).map(|Json(value)| value).unwrap_or_default()
-    }
-}
-
-/// Compares the states of two releases, of which one may have further fields.
-fn agree_on_common_fields(one: &Value, other: &Value) -> bool {
-    match (one, other) {
-        (Value::Object(one), Value::Object(other)) => one.iter().all(|(name, value)| {
-            other.get(name).is_none_or(|other| agree_on_common_fields(value, other))
-        }),
-        (Value::Array(one), Value::Array(other)) => {
-            one.len() == other.len()
-                && one.iter().zip(other).all(|(one, other)| agree_on_common_fields(one, other))
-        }
-        _ => one == other,
     }
 }

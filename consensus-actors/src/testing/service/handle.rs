@@ -20,7 +20,7 @@ const DURATION_MAX: Duration = Duration::from_secs(400 * 24 * 3_600);
 
 /// A simulated cluster whose nodes all run a program. `H` is what its start function returns.
 ///
-/// The test begins when all nodes are ready. Random faults begin only during [`callers`] and
+/// The test begins when all nodes are ready. Faults that disturb calls begin only in [`callers`] and
 /// [`run_for`], so the test's own calls before these and after [`settle`] succeed.
 ///
 /// Nodes have the ids from 1 on. A method panics if it gets another id, or a duration that is
@@ -56,7 +56,7 @@ impl<H: 'static> ServiceSim<H> {
     /// If the node is down.
     #[track_caller]
     pub fn node(&self, node: u64) -> Rc<H> {
-        self.host(node).typed_handles()
+        self.started_host(node).typed_handles()
     }
 
     /// Lets `callers` concurrent callers make `calls` calls in all, while random faults strike.
@@ -81,7 +81,7 @@ impl<H: 'static> ServiceSim<H> {
     /// # Panics
     /// If the node is down.
     pub async fn on<T>(&self, node: u64, call: impl AsyncFnOnce(&H) -> T) -> Option<T> {
-        let host = self.host(node);
+        let host = self.started_host(node);
         let handles = host.typed_handles();
         let work = async { call(&handles).await };
         self.world.as_framework(self.world.run_on(&host, "caller", work)).await
@@ -93,7 +93,7 @@ impl<H: 'static> ServiceSim<H> {
     pub fn run_for(&self, duration: impl IntoDuration) -> impl Future<Output = ()> {
         let duration = checked(duration);
         self.world.as_framework(async move {
-            let _raging = self.world.begin_storm();
+            let _storm = self.world.begin_storm();
             tokio::time::sleep(duration).await;
         })
     }
@@ -138,8 +138,8 @@ impl<H: 'static> ServiceSim<H> {
     }
 
     #[track_caller]
-    fn host(&self, node: u64) -> Rc<Host> {
-        let Some(host) = self.world.host(self.checked_id(node)) else {
+    fn started_host(&self, node: u64) -> Rc<Host> {
+        let Some(host) = self.world.started_host(self.checked_id(node)) else {
             panic!("node {node} is down; call `settle` or `restart` first");
         };
         host
@@ -200,7 +200,7 @@ impl<H: 'static> ServiceSim<H> {
                 || node.groups.find_sink(recipient).is_some()
         });
         assert!(is_known, "there is no group, family or sink {recipient:?}");
-        self.world.tell("fault", format!("messages to {recipient} are held back"));
+        self.world.record("fault", format!("messages to {recipient} are held back"));
         self.world.storm.held_recipients.borrow_mut().insert(recipient.to_owned());
     }
 

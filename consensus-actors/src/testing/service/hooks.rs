@@ -101,10 +101,10 @@ impl Hooks for World {
         {
             delay = Duration::from_millis(random.between(100, 2_000));
             let (subject, content) = describe_message(message);
-            self.tell_about(subject, "fault", format!("{content} is held back for {delay:?}"));
+            self.record_about(subject, "fault", format!("{content} is held back for {delay:?}"));
         }
         Box::pin(async move {
-            self.storm.let_last(delay).await;
+            self.storm.sleep_unless_healed(delay).await;
             while self.storm.held_recipients.borrow().contains(&recipient) {
                 sleep(TURN).await;
             }
@@ -113,11 +113,11 @@ impl Hooks for World {
 
     fn repeats_sink_call(&self, message: &Item) -> bool {
         let (subject, content) = describe_message(message);
-        self.tell_about(subject.clone(), "sink", content);
+        self.record_about(subject.clone(), "sink", content);
         // This fault never ends, because it cannot disturb the test's own calls.
         let repeats = self.fault(Fault::RepeatedSink, message.value(), REPEATED_SINK_CALLS);
         if repeats.is_some() {
-            self.tell_about(subject, "fault", "the sink will get that message again".to_owned());
+            self.record_about(subject, "fault", "the sink will get that message again".to_owned());
         }
         repeats.is_some()
     }
@@ -131,15 +131,15 @@ impl Hooks for World {
             delay = Duration::from_millis(random.between(500, 5_000));
             let text =
                 format!("n{node} no longer leads, but runs {singleton:?} for {delay:?} more");
-            self.tell("fault", text);
+            self.record("fault", text);
         }
-        Box::pin(async move { self.storm.let_last(delay).await })
+        Box::pin(async move { self.storm.sleep_unless_healed(delay).await })
     }
 
     fn run_as_program(&self, role: &str, step: &mut dyn FnMut()) {
         // `settle` asks the participants from outside of any node.
         let Some(node) = current_node() else { return step() };
-        if let Some(host) = self.running(node) {
+        if let Some(host) = self.live_host(node) {
             self.activity.update(|count| count + 1);
             self.programs.run(&host.program, role, step);
         }
@@ -178,19 +178,19 @@ impl Hooks for World {
         if !may_still_apply {
             self.open_calls.borrow_mut().unapplied.retain(|sent| sent.call != call);
         }
-        self.tell_result(&open, replies);
+        self.record_result(&open, replies);
         if replies.is_ok() { self.lose_reply_by_chance(&open) } else { Ok(()) }
     }
 }
 
 impl World {
-    pub(super) fn tell_about(&self, subject: Subject, source: &str, text: String) {
+    pub(super) fn record_about(&self, subject: Subject, source: &str, text: String) {
         self.story.add(self.elapsed(), source.to_owned(), Some(subject), text);
     }
 
     /// Adds the answers to queries and all errors to the story. A command in a log is added when it
     /// is applied.
-    fn tell_result(&self, call: &OpenCall, replies: Result<&[Bytes], &Error>) {
+    fn record_result(&self, call: &OpenCall, replies: Result<&[Bytes], &Error>) {
         for (position, operation) in call.operations.iter().enumerate() {
             let Some((key, request)) = key_and_operation(&operation.request) else { continue };
             let is_in_log = operation.is_command && !operation.group.is_empty();
@@ -203,7 +203,7 @@ impl World {
                 Err(error) => format!("fails: {error}"),
             };
             let text = format!("{} -> {result}", describe::operation(&request));
-            self.tell_about(Subject::new(&operation.group, key), &call.author.to_string(), text);
+            self.record_about(Subject::new(&operation.group, key), &call.author.to_string(), text);
         }
     }
 
@@ -218,7 +218,7 @@ impl World {
         }
         let key = key_and_operation(&command.request).and_then(|(key, _)| key);
         let text = format!("the reply to {} is lost", call.author);
-        self.tell_about(Subject::new(&command.group, key), "fault", text);
+        self.record_about(Subject::new(&command.group, key), "fault", text);
         let message = "the simulation has lost the reply; the call may have been applied";
         Err(Error::new(Code::Deadline, message).with_outcome(Outcome::Unknown))
     }

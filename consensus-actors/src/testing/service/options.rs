@@ -62,7 +62,7 @@ pub enum Allowed {
 /// The options of one test. The macro sets the fields, and calls [`Options::check`].
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The name of the test.
+    /// The name of the test, with its modules.
     pub name: &'static str,
     /// How many seeds are run, from 0 on.
     pub seeds: u64,
@@ -87,8 +87,10 @@ pub struct Options {
 }
 
 impl Options {
-    /// Returns the defaults.
-    pub fn new(name: &'static str) -> Self {
+    /// Returns the defaults for the test with this path.
+    pub fn new(path: &'static str) -> Self {
+        // cargo names a test without its crate.
+        let name = path.split_once("::").map_or(path, |(_, name)| name);
         Self {
             name,
             seeds: 20,

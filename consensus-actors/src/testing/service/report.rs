@@ -119,16 +119,20 @@ fn title(plan: &Plan) -> String {
 }
 
 fn how_to_repeat(plan: &Plan) -> String {
-    format!("Repeat it with: {SEED}={} cargo test {}", plan.seed, plan.options.name)
+    let Plan { seed, options, .. } = plan;
+    let name = options.name;
+    format!("Repeat it, with your usual options of cargo: {SEED}={seed} cargo test {name}")
 }
 
 /// Writes the whole story to a file. Returns a sentence that names that file.
 fn save(plan: &Plan, run: &Run) -> String {
     let directory = report_directory();
-    let path = directory.join(format!("{}.txt", plan.options.name));
+    let suffix = plan.protocol.map(|protocol| format!("-{}", protocol.name()));
+    let name = plan.options.name.replace("::", "-");
+    let path = directory.join(format!("{name}{}.txt", suffix.unwrap_or_default()));
     let story: String = run.lines.iter().map(|line| format!("{line}\n")).collect();
     match fs::create_dir_all(directory).and_then(|()| fs::write(&path, story)) {
-        Ok(()) => format!("The whole run is in {}", path.display()),
-        Err(error) => format!("The whole run cannot be written to {}: {error}", path.display()),
+        Ok(()) => format!("All lines of this run are in {}", path.display()),
+        Err(error) => format!("The run cannot be written to {}: {error}", path.display()),
     }
 }

@@ -63,9 +63,9 @@ pub(super) struct Storm {
 }
 
 /// New faults begin for as long as this exists.
-pub(super) struct Raging<'a>(&'a Storm);
+pub(super) struct StormGuard<'a>(&'a Storm);
 
-impl Drop for Raging<'_> {
+impl Drop for StormGuard<'_> {
     fn drop(&mut self) {
         self.0.users.update(|users| users - 1);
     }
@@ -77,7 +77,7 @@ impl Storm {
     }
 
     /// Waits for the end of a fault, which comes early if the test heals all faults.
-    pub(super) async fn let_last(&self, duration: Duration) {
+    pub(super) async fn sleep_unless_healed(&self, duration: Duration) {
         if !duration.is_zero() {
             timeout(duration, self.healed.notified()).await.ok();
         }
@@ -89,7 +89,7 @@ impl World {
         self.choices.borrow_mut().fault(kind, subject, thousandths)
     }
 
-    pub(super) fn begin_storm<'a>(self: &'a Rc<Self>) -> Raging<'a> {
+    pub(super) fn begin_storm<'a>(self: &'a Rc<Self>) -> StormGuard<'a> {
         self.storm.users.update(|users| users + 1);
         self.storm.has_been_on.set(true);
         let mut sequences = self.storm.sequences.borrow_mut();
@@ -98,7 +98,7 @@ impl World {
                 *task = Some(spawn(Rc::clone(self).cause_faults(kinds)));
             }
         }
-        Raging(&self.storm)
+        StormGuard(&self.storm)
     }
 
     /// Ends all faults, and starts the nodes that are down.
@@ -106,6 +106,9 @@ impl World {
         self.storm.healed.notify_waiters();
         self.storm.held_recipients.take();
         self.machines.network.heal();
+        for host in self.nodes().into_iter().filter_map(|node| self.live_host(node)) {
+            host.process.run_state.resume();
+        }
         // A node may be in the middle of its update.
         let has_outage = || {
             let [outages, _] = &*self.storm.sequences.borrow();
@@ -124,7 +127,7 @@ impl World {
         kinds.retain(|kind| self.choices.borrow().kinds.contains(kind));
         let mut calm_ms = random.between(50, 1_000);
         while self.storm.is_on() {
-            self.storm.let_last(Duration::from_millis(calm_ms)).await;
+            self.storm.sleep_unless_healed(Duration::from_millis(calm_ms)).await;
             calm_ms = random.between(500, 2_500);
             if !self.storm.is_on() {
                 return;
@@ -149,45 +152,45 @@ impl World {
             Fault::Crash => {
                 let victims = self.choose_victims(node, &mut random);
                 victims.iter().for_each(|node| self.crash(*node, random.chance(300)));
-                self.storm.let_last(duration / 2).await;
+                self.storm.sleep_unless_healed(duration / 2).await;
                 victims.into_iter().for_each(|node| self.start_node(node));
             }
             Fault::Partition => {
                 let mut others = self.nodes();
                 others.retain(|other| *other != node && random.chance(850));
                 self.cut(node, &others, random.pick(&[PartitionMode::Lose, PartitionMode::Hold]));
-                self.storm.let_last(duration).await;
-                self.tell("cluster", "all links work again");
+                self.storm.sleep_unless_healed(duration).await;
+                self.record("cluster", "all links work again");
                 machines.network.heal();
             }
             Fault::SlowLink => {
-                self.tell("fault", format!("links are slow for {duration:?}"));
+                self.record("fault", format!("links are slow for {duration:?}"));
                 let delay_max = random.between(20, 400);
                 machines.network.set_odds(Odds { loss: 0, delay: 200, delay_max });
-                self.storm.let_last(duration).await;
+                self.storm.sleep_unless_healed(duration).await;
                 machines.network.set_odds(Odds::default());
             }
             Fault::Pause => {
                 self.pause(node, duration);
-                self.storm.let_last(duration).await;
+                self.storm.sleep_unless_healed(duration).await;
             }
             Fault::DiskFull => {
-                self.tell("fault", format!("the disk of n{node} is full for {duration:?}"));
+                self.record("fault", format!("the disk of n{node} is full for {duration:?}"));
                 machines.disk(node).set_full(true);
-                self.storm.let_last(duration).await;
+                self.storm.sleep_unless_healed(duration).await;
                 machines.disk(node).set_full(false);
             }
             Fault::SlowDisk => {
-                self.tell("fault", format!("the disk of n{node} is slow for {duration:?}"));
+                self.record("fault", format!("the disk of n{node} is slow for {duration:?}"));
                 machines.disk(node).set_sync_delay(Duration::from_millis(random.between(10, 300)));
-                self.storm.let_last(duration).await;
+                self.storm.sleep_unless_healed(duration).await;
                 machines.disk(node).set_sync_delay(Duration::ZERO);
             }
             Fault::ClockJump => {
                 let error_ms = random.between(0, CLOCK_ERROR_MAX_MS) as i64 * random.pick(&[-1, 1]);
-                self.tell("fault", format!("the clock of n{node} is off by {error_ms} ms"));
+                self.record("fault", format!("the clock of n{node} is off by {error_ms} ms"));
                 machines.set_wall(node, error_ms);
-                self.storm.let_last(duration).await;
+                self.storm.sleep_unless_healed(duration).await;
                 machines.set_wall(node, 0);
             }
             Fault::Election | Fault::Split | Fault::Merge => {
@@ -212,20 +215,20 @@ impl World {
 
     pub(super) fn crash(&self, node: u64, loses_power: bool) {
         let what = if loses_power { "loses its power" } else { "crashes" };
-        self.tell("fault", format!("n{node} {what}"));
+        self.record("fault", format!("n{node} {what}"));
         self.machines.crash(node, loses_power);
     }
 
     pub(super) fn cut(&self, node: u64, others: &[u64], mode: PartitionMode) {
-        self.tell("fault", format!("n{node} is cut off from the nodes {others:?}"));
+        self.record("fault", format!("n{node} is cut off from the nodes {others:?}"));
         for other in others {
             self.machines.network.partition(&[(node, *other), (*other, node)], mode);
         }
     }
 
     pub(super) fn pause(&self, node: u64, duration: Duration) {
-        if let Some(host) = self.running(node) {
-            self.tell("fault", format!("n{node} pauses for {duration:?}"));
+        if let Some(host) = self.live_host(node) {
+            self.record("fault", format!("n{node} pauses for {duration:?}"));
             host.process.run_state.pause(duration);
         }
     }
@@ -248,7 +251,10 @@ impl World {
         if let Some(region) = split_off.filter(|_| kind == Fault::Merge) {
             return self.merge(&region.name).await.ok();
         }
-        // A merge needs an earlier split.
+        // Without a region to merge, a split prepares the next merge.
+        if !self.plan.options.faults.contains(&Fault::Split) {
+            return None;
+        }
         let family = family_of(&groups.iter().find(|group| group.is_placed())?.name)?;
         let mut states = Vec::from_iter(self.story.subjects());
         random.shuffle(&mut states);
@@ -257,13 +263,13 @@ impl World {
     }
 
     pub(super) async fn elect(&self, group: &str) -> Result {
-        self.tell("fault", format!("{group} is to get another leader"));
+        self.record("fault", format!("{group} is to get another leader"));
         let group = self.operator()?.shared().catalog.group(group)?;
         group.admin(Admin::Transfer { to: None }, None).await.map(drop)
     }
 
     pub(super) async fn split(&self, family: &str, key: &str) -> Result {
-        self.tell("fault", format!("{family} is to be split at {key:?}"));
+        self.record("fault", format!("{family} is to be split at {key:?}"));
         let host = self.operator()?;
         let node = host.shared();
         let family = family.to_owned();
@@ -283,7 +289,7 @@ impl World {
     }
 
     async fn merge(&self, region: &str) -> Result {
-        self.tell("fault", format!("{region} is to be merged"));
+        self.record("fault", format!("{region} is to be merged"));
         let host = self.operator()?;
         let node = host.shared();
         let region = region.to_owned();

@@ -109,7 +109,7 @@ impl Subscriber for LogsIntoStory {
             };
             written.ok();
         });
-        world.tell(LOG, text);
+        world.record(LOG, text);
     }
 
     fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {

@@ -16,10 +16,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// How many pieces of unfinished work a failure names.
 const NAMED_MAX: usize = 8;
 
-/// `advance` looks for the end of a sleep at least so often.
+/// `advance` looks for the end of a sleep at least this many times.
 const STEPS: u32 = 400;
 
-/// `advance` stops exactly at so many timers, and at so many sleeps. After that it makes at most
+/// `advance` stops exactly at this many timers and sleeps. After that it makes at most
 /// [`COARSE_STOPS`] more stops for each, because a short period would take for ever.
 const EXACT_STOPS_FOR_TIMERS: u32 = 100;
 const EXACT_STOPS_FOR_SLEEPS: u32 = 40;
@@ -50,7 +50,7 @@ impl World {
     }
 
     pub(super) async fn await_start_function(&self, node: u64) {
-        let find_waiting = async || match self.host(node) {
+        let find_waiting = async || match self.started_host(node) {
             Some(_) => Vec::new(),
             None => vec![format!("the start function has not returned on n{node}")],
         };
@@ -67,7 +67,9 @@ impl World {
 
     fn unready_nodes(&self) -> Vec<String> {
         let reason_of = |node: u64| {
-            let Some(host) = self.host(node) else { return Some(format!("n{node} is down")) };
+            let Some(host) = self.started_host(node) else {
+                return Some(format!("n{node} is down"));
+            };
             if host.process.run_state.is_paused() {
                 return Some(format!("n{node} is paused"));
             }
@@ -91,7 +93,7 @@ impl World {
     }
 
     pub(super) async fn settle(self: &Rc<Self>) {
-        self.tell("test", "settle");
+        self.record("test", "settle");
         self.recover().await;
         let now = self.wall();
         let find_waiting = async || {
@@ -110,7 +112,7 @@ impl World {
     }
 
     pub(super) async fn advance(self: &Rc<Self>, duration: Duration) {
-        self.tell("test", format!("advance by {}", humantime::format_duration(duration)));
+        self.record("test", format!("advance by {}", humantime::format_duration(duration)));
         self.recover().await;
         let end = self.wall() + duration;
         let mut timer_stops = Stops::new(EXACT_STOPS_FOR_TIMERS, duration);

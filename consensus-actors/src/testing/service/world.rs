@@ -126,18 +126,18 @@ impl World {
     }
 
     /// Returns the process of a node, unless it is down.
-    pub(super) fn running(&self, node: u64) -> Option<Rc<Host>> {
+    pub(super) fn live_host(&self, node: u64) -> Option<Rc<Host>> {
         let host = self.hosts.borrow().get(&node).cloned();
         host.filter(|host| !host.process.run_state.has_ended())
     }
 
     /// Returns the process of a node, if its start function has returned.
-    pub(super) fn host(&self, node: u64) -> Option<Rc<Host>> {
-        self.running(node).filter(|host| host.handles.get().is_some())
+    pub(super) fn started_host(&self, node: u64) -> Option<Rc<Host>> {
+        self.live_host(node).filter(|host| host.handles.get().is_some())
     }
 
     pub(super) fn hosts(&self) -> Vec<Rc<Host>> {
-        self.nodes().into_iter().filter_map(|node| self.host(node)).collect()
+        self.nodes().into_iter().filter_map(|node| self.started_host(node)).collect()
     }
 
     pub(super) fn shared(&self) -> Vec<Arc<Shared>> {
@@ -147,7 +147,7 @@ impl World {
     pub(super) fn any_host(&self, random: &mut Random) -> Option<Rc<Host>> {
         let mut nodes = self.nodes();
         random.shuffle(&mut nodes);
-        nodes.into_iter().find_map(|node| self.host(node))
+        nodes.into_iter().find_map(|node| self.started_host(node))
     }
 
     pub(super) fn stream(&self, subject: &str) -> Random {
@@ -164,7 +164,7 @@ impl World {
     }
 
     /// Adds a line to the story that concerns no single state.
-    pub(super) fn tell(&self, source: &str, text: impl Into<String>) {
+    pub(super) fn record(&self, source: &str, text: impl Into<String>) {
         self.story.add(self.elapsed(), source.to_owned(), None, text.into());
     }
 
@@ -183,13 +183,13 @@ impl World {
 
     /// Starts the process of a node, unless it is running.
     pub(super) fn start_node(self: &Rc<Self>, id: u64) {
-        if self.running(id).is_some() {
+        if self.live_host(id).is_some() {
             return;
         }
         self.machines.crash(id, false);
         let Some(process) = self.launch(id) else { return };
         if self.has_begun.get() {
-            self.tell("cluster", format!("n{id} starts"));
+            self.record("cluster", format!("n{id} starts"));
         }
         let local_tasks = Rc::new(LocalSet::new());
         let host = Rc::new(Host {
@@ -241,7 +241,7 @@ impl World {
             return self.fail("start", message, None);
         }
         // A fault may have caused the error. A real process would end, and be started again.
-        self.tell("cluster", message);
+        self.record("cluster", message);
         let world = Rc::clone(self);
         spawn(async move {
             world.machines.crash(node, false);
@@ -255,9 +255,9 @@ impl World {
     pub(super) async fn update_next_node(self: &Rc<Self>) -> bool {
         let next = self.nodes().into_iter().find(|node| !self.updated.borrow().contains(node));
         let Some(node) = next.filter(|_| self.plan.options.has_update) else { return false };
-        self.tell("operator", format!("updates n{node}"));
+        self.record("operator", format!("updates n{node}"));
         self.updated.borrow_mut().insert(node);
-        if let Some(host) = self.running(node) {
+        if let Some(host) = self.live_host(node) {
             let stopping = host.process.node.clone();
             host.process.run(async move { stopping.shutdown().await }).await;
         }

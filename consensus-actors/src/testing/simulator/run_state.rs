@@ -72,6 +72,17 @@ impl RunState {
         lock(&self.threads).iter().for_each(|thread| thread.pause(pause));
     }
 
+    /// Ends the pauses of all threads.
+    pub(crate) fn resume(&self) {
+        for thread in lock(&self.threads).iter() {
+            let mut schedule = lock(&thread.0);
+            let time_left = schedule.paused_until.saturating_duration_since(now());
+            schedule.paused_for -= time_left;
+            schedule.paused_until -= time_left;
+            schedule.waker.iter().for_each(Waker::wake_by_ref);
+        }
+    }
+
     pub(crate) fn is_paused(&self) -> bool {
         lock(&self.threads)[0].paused_until() > now()
     }

@@ -316,7 +316,7 @@ impl State {
             out.push(Effect::Snapshot(Order::Restore(snapshot)));
             self.snapshots.is_lost = false;
             self.adopt(download.checkpoint, saved, out);
-            self.execute_from_snapshot();
+            self.reset_executor();
             self.end_proposals_in_snapshot(out);
         }
     }

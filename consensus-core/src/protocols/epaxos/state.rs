@@ -198,7 +198,7 @@ impl State {
             fast_commits: 0,
             config,
         };
-        state.execute_from_snapshot();
+        state.reset_executor();
         Ok(state)
     }
 
@@ -341,20 +341,20 @@ impl State {
     }
 
     /// Resets execution to the snapshot, and gives all known instances to a new executor.
-    pub(super) fn execute_from_snapshot(&mut self) {
+    pub(super) fn reset_executor(&mut self) {
         let base = &self.snapshots.base;
         self.index = base.index;
         self.barrier = LastBarrier { id: base.barrier, index: base.index };
         self.executed = base.executed.clone();
         self.instances.highest = self.instances.highest.union(self.executed.highest());
 
-        // This known bug is meant to begin at a restart, so an empty journal turns it off.
+        // This mutant is meant to begin at a restart, so an empty journal turns it off.
         let is_bug_dormant =
             self.has_bug(Mutant::ComponentUnsorted) && self.durable == Token::default();
         let bugs = if is_bug_dormant { Bugs::default() } else { self.config.bugs };
         self.executor = Executor::new(self.executed.clone(), bugs);
 
-        // `on_persisted` passes on the commits of this node that are not durable yet.
+        // Own commits that are not durable yet are skipped. `on_persisted` passes them on later.
         let awaits_sync = |id: &Id| self.deciding.iter().any(|(_, decided)| decided == id);
         let mut committed = Vec::new();
         for (id, slot) in &self.instances.slots {

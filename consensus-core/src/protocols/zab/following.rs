@@ -164,7 +164,8 @@ impl Step<Zab> for Following {
         };
         match message {
             Message::Broadcast(message) if self.is_current(state, from, &message) => {
-                // The leader sends `Broadcast` only once a quorum has its history, so it serves.
+                // The leader sends `Broadcast` only once a quorum has its history. So calls can
+                // now be routed to it.
                 if state.route().is_none() {
                     state.set_route(Some(from), out);
                 }

@@ -115,7 +115,8 @@ impl Tables {
         parts.map(|(part, dropped_elsewhere)| (part, self.dropped().max(*dropped_elsewhere)))
     }
 
-    /// Records that a region has begun at this position.
+    /// Remembers a bound that a merge has removed. The cursor of a stream has only the hash of a
+    /// bound, and must still find it.
     pub(crate) fn add_former_bound(&mut self, position: &str) {
         let bounds = &mut self.numbers.spans.former_bounds;
         bounds.retain(|bound| bound != position);

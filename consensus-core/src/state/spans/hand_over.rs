@@ -91,7 +91,7 @@ pub struct HandOver {
 }
 
 impl HandOver {
-    /// Creates the process. It aborts if the span is frozen for longer than `freeze_max`.
+    /// Prepares a hand-over, which is aborted if the span is frozen for longer than `freeze_max`.
     pub fn new(plan: Plan, layout: Layout, freeze_max: Duration) -> Self {
         Self {
             plan,
