@@ -1,4 +1,4 @@
-//! A place in the events of a group or a family.
+//! A place in the events of a group or a family, and its text form.
 
 use std::{fmt, str::FromStr, sync::Arc};
 
@@ -184,6 +184,9 @@ fn parse_position(digits: &str) -> Option<String> {
 impl FromStr for Cursor {
     type Err = Error;
 
+    /// Reads what `Display` writes. The ids of the origin and of the first group have eight
+    /// hexadecimal digits each. Then comes `.REVISIONS` for each root, or `_` and the short form,
+    /// in which hashes stand for the bounds between spans.
     fn from_str(text: &str) -> Result<Self> {
         let text = text.trim();
         let (ids, places) = match text.split_once('.') {

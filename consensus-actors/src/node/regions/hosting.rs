@@ -151,7 +151,8 @@ pub(in crate::node) fn sharded_family(
     Ok(Some(Arc::new(ShardedFamily { name: name.to_owned(), report, layout, is_placed })))
 }
 
-/// Takes a group that was just hosted, and starts its replica if this node has one.
+/// Registers a group that was just hosted as a region, and starts its replica if this node has one.
+/// Does nothing for a group outside a sharded family.
 pub(in crate::node) async fn add_region(
     node: &Shared,
     group: &Arc<Group>,
@@ -161,9 +162,12 @@ pub(in crate::node) async fn add_region(
     let Some(family) = group.family.clone() else { return Ok(()) };
     let id = GroupId::named(&group.name);
     if !is_split_off(&group.name) {
+        // Lists the root among the hosted groups, even if it has no replica here. This comes first,
+        // since the table ignores updates after `PeerTable::add_region`.
         node.identity.peer_table.update_membership(id, &Membership::default());
     }
     if family.is_placed() {
+        // The driver chooses the members, so they say nothing about who is in the cluster.
         node.identity.peer_table.add_region(id);
     }
     let region = Arc::new(HostedRegion {

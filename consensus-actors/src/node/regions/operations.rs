@@ -1,4 +1,5 @@
-//! What operators ask of the map. A request is repeated until its answer says that it is done.
+//! Operators' requests to move a replica, drain a node or pause the driver. A request is repeated
+//! until its answer says that it is done. Splits and merges are in `splitting`.
 
 use consensus_core::{
     GroupId, NodeId,

@@ -96,6 +96,7 @@ impl Acceptors {
     /// Returns the commands with which a sealed acceptor of the present set reports, in order.
     pub fn report(&self, node: NodeId, votes: &Votes) -> Vec<Command> {
         let encoded = Bytes::from(rmp_serde::to_vec_named(votes).expect("votes are plain data"));
+        // Not a checksum: it tells these parts from those of another report before a restart.
         let digest = twox_hash::XxHash3_64::oneshot(&encoded);
         let part_count = encoded.len().div_ceil(PART_BYTES) as u64;
         let to_command = |(chunk, number)| {

@@ -137,7 +137,8 @@ impl Decode for Record {
 }
 
 impl Body {
-    /// Tells whether all ids in the message can exist in a group of so many voters.
+    /// Tells whether all ids in the message can exist in a group of so many voters, and whether an
+    /// offered snapshot has the index of its checkpoint. A replica drops a message that fails this.
     pub(super) fn is_plausible(&self, voters: Rank) -> bool {
         let is_id = |id: &Id| id.owner < voters && (1..=COUNTER_MAX).contains(&id.counter);
         let is_vector = |vector: &Vector| vector.ends().all(|end| end.counter == 0 || is_id(&end));

@@ -363,8 +363,10 @@ impl Tables {
         Ok(input.take(u64::from_le_bytes(length)))
     }
 
-    /// Reads a snapshot into empty tables, and returns `prepared`. Without `keeps_items`, the items
-    /// are only checked.
+    /// Reads a snapshot into empty tables. Without `keeps_items`, the items are only checked.
+    ///
+    /// Returns, for each prepared transaction, the group's counter of effects when it was prepared;
+    /// `None` if that was before the group had effects.
     pub(crate) fn read(
         &mut self,
         input: &mut dyn Read,
