@@ -13,7 +13,7 @@ use crate::{
     answers::Done,
     base::error::{Code, Error, Result},
     node::regions::{
-        operations::{self, pause_driver},
+        drain_and_move::{self, pause_driver},
         splitting::{await_hand_over, merge_region, region_of, split_region},
         summary::describe_regions,
         unknown_region,
@@ -64,7 +64,7 @@ struct MoveParameters {
 pub(super) async fn move_replica(request: Request) -> Result<HttpResponse> {
     let MoveParameters { from, to, preview } = read_parameters(&request.http, "?from=1&to=4")?;
     Ok(progress(
-        &operations::move_replica(&request.node, &request.path[0], from, to, preview).await?,
+        &drain_and_move::move_replica(&request.node, &request.path[0], from, to, preview).await?,
     ))
 }
 
@@ -79,7 +79,7 @@ pub(super) async fn drain(request: Request) -> Result<HttpResponse> {
     let DrainParameters { preview } =
         read_parameters(&request.http, "?preview=true, or no parameters")?;
     let member = parse_member_id(&request.path[0])?;
-    Ok(progress(&operations::drain(&request.node, member, false, preview).await?))
+    Ok(progress(&drain_and_move::drain(&request.node, member, false, preview).await?))
 }
 
 #[derive(Deserialize)]
@@ -111,7 +111,7 @@ pub(super) async fn hand_over(request: Request, is_split: bool) -> Result<HttpRe
 }
 
 pub(super) async fn end_drain(request: Request) -> Result<HttpResponse> {
-    ok(&operations::end_drain(&request.node, parse_member_id(&request.path[0])?).await?)
+    ok(&drain_and_move::end_drain(&request.node, parse_member_id(&request.path[0])?).await?)
 }
 
 pub(super) async fn pause(request: Request) -> Result<HttpResponse> {

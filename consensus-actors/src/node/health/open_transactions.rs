@@ -12,7 +12,7 @@ use crate::{
     node::{
         Shared,
         peer_questions::{Question, ask_peers},
-        regions::operations::has_placed_family,
+        regions::drain_and_move::has_placed_family,
     },
 };
 

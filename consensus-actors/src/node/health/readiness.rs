@@ -15,7 +15,7 @@ use crate::{
     node::{
         Shared,
         directory::{is_pending, members::hears_majority, why_group_cannot_begin},
-        regions::{operations::has_placed_family, summary::unready_region},
+        regions::{drain_and_move::has_placed_family, summary::unready_region},
     },
 };
 

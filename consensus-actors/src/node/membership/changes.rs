@@ -24,7 +24,7 @@ use crate::{
             why_group_cannot_begin,
         },
         regions::{
-            operations::{self, has_placed_family},
+            drain_and_move::{self, has_placed_family},
             sharded_families, sharding_id,
         },
     },
@@ -63,7 +63,7 @@ pub(crate) async fn preview(
     if let Some(leaving) = member_to_drain(node, change_request)
         && change_request.new_node().is_none()
         && let Change { done: false, effect: drain, .. } =
-            operations::drain(node, leaving, true, true).await?
+            drain_and_move::drain(node, leaving, true, true).await?
     {
         effect = format!("{effect}; first, {drain}");
     }
@@ -100,7 +100,7 @@ pub(crate) async fn carry_out(
                 return Ok(Change { effect, ..added });
             }
         }
-        let drained = operations::drain(node, leaving, true, false).await?;
+        let drained = drain_and_move::drain(node, leaving, true, false).await?;
         if !drained.done {
             return Ok(drained);
         }

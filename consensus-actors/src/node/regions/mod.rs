@@ -3,12 +3,12 @@
 //! Five tasks do the work, so that none waits for another. Each runs a round when something has
 //! changed, and from time to time.
 
+pub(crate) mod drain_and_move;
 mod driver;
 mod hand_over;
 pub(crate) mod hosting;
 mod map_changes;
 mod map_copy;
-pub(crate) mod operations;
 mod replicas;
 mod routing;
 mod sizes;

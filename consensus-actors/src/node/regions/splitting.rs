@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     BUSY_PAUSE,
-    operations::{current_map, refusal},
+    drain_and_move::{current_map, refusal},
     unknown_region,
 };
 use crate::{answers::HandOverState, base::error::Result, node::Shared};

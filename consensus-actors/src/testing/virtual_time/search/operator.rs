@@ -27,7 +27,7 @@ use crate::{
             request::{MemberRole, MembershipRequest},
         },
         regions::{
-            operations::{self, end_drain, move_replica, pause_driver},
+            drain_and_move::{self, end_drain, move_replica, pause_driver},
             splitting::{merge_region, split_region},
             summary::describe_regions,
         },
@@ -319,7 +319,7 @@ impl Operator {
     /// Returns whether the node has no replicas any more.
     pub(super) async fn drain(&mut self, node: u64) -> Result<bool> {
         let request = async move |shared: Arc<Shared>| {
-            operations::drain(&shared, node_id(node), false, false).await
+            drain_and_move::drain(&shared, node_id(node), false, false).await
         };
         let progress = self.request(format!("drain {node}"), request).await?;
         self.service.machines.count("drain");

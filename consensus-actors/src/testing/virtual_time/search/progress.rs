@@ -24,7 +24,7 @@ use super::{
 use crate::{
     base::runtime::join_all,
     config::protocols::Protocol,
-    node::{health::readiness::unready_reason, regions::operations::has_placed_family},
+    node::{health::readiness::unready_reason, regions::drain_and_move::has_placed_family},
     testing::virtual_time::{
         faults::{Cluster, end_all_faults},
         platform::spawn,

@@ -20,7 +20,7 @@ use crate::{
         decisions::acceptor_sets::id_in_set,
         directory::members::known_members,
         health::{diagnosis, readiness::unready_reason},
-        regions::{operations::has_placed_family, summary::describe_regions},
+        regions::{drain_and_move::has_placed_family, summary::describe_regions},
     },
     testing::virtual_time::{faults::Cluster, machines::DATA, random::Random},
     transactions::atomic_commit::with_voter,
