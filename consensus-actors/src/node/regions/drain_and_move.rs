@@ -50,7 +50,8 @@ fn check_target(list: &RegionList, name: &str, to: NodeId) -> Result {
 }
 
 /// Refuses to drain a node whose replicas cannot fit on the others. `wanted` is the number of
-/// replicas that a region should have.
+/// replicas that a region should have. A region with more needs no room, since its replica is
+/// dropped without a replacement.
 fn check_room(list: &RegionList, drained: u64, wanted: usize) -> Result {
     let takers =
         Vec::from_iter(list.nodes.iter().filter(|node| node.id != drained && !node.draining));
@@ -88,7 +89,9 @@ fn check_room(list: &RegionList, drained: u64, wanted: usize) -> Result {
     Ok(())
 }
 
-/// Returns the directory, and its state with all that was committed before the call.
+/// Returns the directory, and its state with all that was committed before the call. Operators'
+/// requests are checked against this state. Fails if no family is sharded yet, as there are then no
+/// regions to act on.
 pub(super) async fn current_map(node: &Shared) -> Result<(&LocalDirectory, Directory)> {
     node.check_membership()?;
     match &node.directory {
@@ -110,7 +113,8 @@ pub(crate) async fn pause_driver(node: &Shared, is_on: bool) -> Result {
     directory.change_regions(vec![Command::Pause(is_on)]).await
 }
 
-/// Begins to move a region's replica, or tells how far that move is. A preview only checks.
+/// Begins to move a region's replica, or tells how far that move is. A preview only checks. The
+/// move is only written into the map here; the region's leader carries it out.
 pub(crate) async fn move_replica(
     node: &Shared,
     name: &str,
@@ -138,7 +142,9 @@ pub(crate) async fn move_replica(
     Ok(under_way(effect))
 }
 
-/// Moves all replicas off a node. Only with `may_shrink` can regions end up with fewer replicas.
+/// Marks a node as draining, so that the driver moves all replicas off it, and tells how many are
+/// left. A preview changes nothing. `may_shrink` is set when the drain is part of the node's
+/// removal from the cluster; only then can regions end up with fewer replicas.
 pub(crate) async fn drain(
     node: &Shared,
     drained: NodeId,
@@ -175,6 +181,8 @@ pub(crate) async fn drain(
     }
     let map = state.regions();
     let reports = directory.regions.reports(node);
+    // The map lacks the regions of a family that is just being sharded. The count below would miss
+    // their replicas, and could report the drain as done too early.
     let is_converting = |name| !map.has_family(name) && map.registration(drained, name).is_some();
     if let Some(family) = families.iter().find(|family| is_converting(&family.name))
         && node.identity.is_up(drained)
@@ -202,7 +210,8 @@ pub(crate) async fn drain(
     Ok(under_way(format!("{replicas} replicas must leave {drained}{note}")))
 }
 
-/// Counts the replicas that must still leave a node that is drained.
+/// Counts the replicas that must still leave a node that is drained. The counts of leaderless and
+/// moving regions serve to tell the operator why the drain has not ended.
 fn remaining_on(node: &Shared, drained: NodeId, map: &RegionMap, reports: &Reports) -> Remaining {
     // Nothing moves the regions of a family that the program no longer has.
     let is_hosted = |family| {

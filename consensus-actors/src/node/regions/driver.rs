@@ -19,6 +19,8 @@ use crate::{
     node::{Shared, directory::LocalDirectory},
 };
 
+/// Plans the placement of regions round by round, and carries the plans out. The task runs on every
+/// node, but acts only on the directory's leader.
 pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
     let settings = node.settings.current();
     let limits = Limits {
@@ -35,10 +37,12 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
     let mut has_sent = false;
     loop {
         directory.regions.pause(&mut changes, IDLE_PAUSE).await;
+        // Nothing is planned while a backup looks for a consistent cut of all groups.
         node.backup_peers.pause.wait_for_end().await;
         let leads_directory =
             directory.status().is_some_and(|status| status.leader == Some(node.id));
         if !leads_directory {
+            // The driver's timers would be outdated by the time that this node leads again.
             driver = new_driver(limits);
             continue;
         }
@@ -70,7 +74,9 @@ fn new_driver(limits: Limits) -> Driver {
     driver
 }
 
-/// Starts a transfer, or returns the command for the directory.
+/// Starts a leadership transfer in the background and returns `None`, since that does not change
+/// the map. For any other action it returns the command, so that the caller can send those of a
+/// round to the directory together.
 fn carry_out(node: &Shared, state: &Directory, action: Action) -> Option<Command> {
     let name = |group| state.regions().regions.get(group).map_or("", |region| &*region.name);
     match action {

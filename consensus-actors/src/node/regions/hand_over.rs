@@ -55,7 +55,9 @@ fn due_plan(region: &HostedRegion, node: &Shared, state: &Directory) -> Option<P
     plans.max_by_key(|plan| plan.id)
 }
 
-/// Starts a task for the hand-over that is due, unless the region has such a task already.
+/// Starts a task for the hand-over that is due, unless the region has such a task already. The task
+/// moves the keys of a split or a merge to the target region. It then reports the result to the
+/// map, which frees both regions for further hand-overs.
 pub(super) fn start(
     region: &Arc<HostedRegion>,
     node: &Arc<Shared>,
@@ -95,8 +97,9 @@ fn is_due(region: &HostedRegion, node: &Shared, directory: &LocalDirectory, plan
     due_plan(region, node, &state).as_ref() == Some(plan)
 }
 
-/// Takes the steps of a hand-over, and returns its result. Returns `None` if it is no longer due,
-/// as when this node loses the leadership.
+/// Moves the keys of a split or a merge to the target region, by sending the steps that `HandOver`
+/// chooses and passing it their replies. An error is the reason for an abort. Returns `None` if the
+/// hand-over is no longer due, as when this node loses the leadership.
 async fn run(
     region: &HostedRegion,
     node: &Shared,
@@ -108,6 +111,7 @@ async fn run(
         .with_page_bytes(node.surroundings.limits.page_bytes);
     let mut reply = Progress::Done;
     while is_due(region, node, directory, plan) {
+        // While no keys are frozen, a pause blocks no caller, so commands and backups go first.
         if process.may_pause() {
             sleep(PAGE_PAUSE).await;
             node.backup_peers.pause.wait_for_end().await;
@@ -123,6 +127,8 @@ async fn run(
             None | Some(Next::Wait) => sleep(POLL_EVERY).await,
             Some(Next::Ended(result)) => return Some(result),
             Some(Next::Send(to, step, deadline)) => {
+                // Back off after a failure. Before the source frees the moved data, let the calls
+                // that have waited be served.
                 if matches!(reply, Progress::Failed(_)) {
                     sleep(BUSY_PAUSE).await;
                 } else if step.action == Action::Drop {
@@ -135,7 +141,9 @@ async fn run(
     None
 }
 
-/// Sends a step as a command to the region `to`, and returns its reply.
+/// Sends a step as a command to the region `to`, and returns its reply. The step thus goes through
+/// that region's log. An error is in words for operators, since it may become the reason for an
+/// abort.
 async fn send(
     node: &Shared,
     to: GroupId,

@@ -62,8 +62,9 @@ fn refusal(family: &str, reason: &str) -> Error {
     )
 }
 
-/// Returns the sharding of a family that is about to be hosted. `in_code` is the sharding that
-/// the program has set, if any.
+/// Returns the sharding of a family that is about to be hosted. `in_code` is the sharding that the
+/// program has set, if any. `Fixed` means unsharded. Once a family is placed, which means sharded
+/// for good, the sharding in `regions.json` applies, and a setting that contradicts it is an error.
 pub(in crate::node) fn sharding_of(
     node: &Shared,
     name: &str,
@@ -118,7 +119,9 @@ fn was_founded_unsharded(node: &Shared, family: &str) -> bool {
     group_counts.get(family).is_some_and(|count| has_begun(node, family, *count as usize))
 }
 
-/// Returns what the regions of a family share. A cluster in memory has no regions.
+/// Returns what the regions of a family share, including the description that this node reports to
+/// its peers. Returns `None` if the family is not sharded, or if the cluster is in memory and so
+/// has no regions.
 pub(in crate::node) fn sharded_family(
     node: &Shared,
     name: &str,
@@ -136,6 +139,7 @@ pub(in crate::node) fn sharded_family(
     let release = Release::of_type(state, state.program)
         .with_key_lifetime(settings.get(&IDEMPOTENCY_KEY_LIFETIME))
         .with_framework(node.surroundings.limits.framework_version);
+    // The family is sharded for good only once all members report the same `layout`.
     let report = HostedFamily {
         layout: format!(
             "--sharding {} --groups {groups} --protocol {}",
@@ -182,7 +186,8 @@ pub(in crate::node) async fn add_region(
     on_actor(node, move |actor| actor.update_replica(&region)).await
 }
 
-/// Hosts the regions that were split off in a family, as `splits` lists them.
+/// Hosts the regions that were split off in a family, as `splits` lists them. A node hosts every
+/// region, even without a replica of it, so that it can forward the region's calls.
 pub(super) async fn host_new_regions(
     node: &Shared,
     directory: &LocalDirectory,
@@ -206,7 +211,9 @@ pub(super) async fn host_new_regions(
     Ok(())
 }
 
-/// Hosts the rest of a family whose roots are hosted, and tells the cluster.
+/// Completes the hosting of a family whose roots, the regions with which it began, are hosted. It
+/// hosts the regions that were split off, and keeps `plan` to host those of later splits. From then
+/// on, this node's reports list the family.
 pub(in crate::node) async fn add_sharded_family(
     node: &Shared,
     family: Arc<ShardedFamily>,
@@ -221,6 +228,7 @@ pub(in crate::node) async fn add_sharded_family(
             &format!("{witness} is a witness, which holds no replicas; remove it first"),
         ));
     }
+    // Before the cluster adds a node, it compares this record with its own layout.
     node.identity.peer_table.record_protocol(sharding_id(&family.name), &family.report.layout);
     if let Some(directory) = &node.directory {
         lock(&directory.regions.plans).insert(family.name.clone(), plan);
@@ -253,7 +261,10 @@ impl HostedRegion {
         Some(WantedReplica { generation: stored.generation, first_members })
     }
 
-    /// Gives the region's actor a state and the roles in `protocol`, before these start.
+    /// Gives the region a replica on this node, and returns it. The actor that takes the region's
+    /// calls outlives its replicas, so it is given the first `state` and the consensus roles in
+    /// `protocol`, before these start. With `is_restoring`, it applies no entry until a snapshot is
+    /// restored.
     pub(in crate::node) fn attach(
         &self,
         id: ReplicaId,
@@ -264,6 +275,7 @@ impl HostedRegion {
         let replica = Arc::new(RegionReplica::new(id, protocol, self.changes.clone()));
         let actor = self.group.log.replica();
         let started = Arc::clone(&replica);
+        // This address drops mail once the replica has ended, so none reaches a later replica.
         let address = actor.of_replica(&replica);
         actor.run(move |host| host.start_replica(started, address, state, is_restoring));
         lock(&self.state).replica = Some(Arc::clone(&replica));
@@ -279,7 +291,9 @@ fn no_roles() -> Arc<RoleSlot<Raft>> {
 }
 
 impl NodeActor {
-    /// Listens to reports, and frees what an earlier process has left of deleted replicas.
+    /// Connects a starting node to the exchange of reports with its peers. Also frees the journal
+    /// records and files of deleted replicas: a deletion is stored in `regions.json` first, so the
+    /// previous process may have ended before it freed them.
     pub(in crate::node) fn prepare_regions(&mut self) {
         let Some(directory) = &self.directory else { return };
         directory.regions.links.set(self.links.clone()).ok();
@@ -296,13 +310,15 @@ impl NodeActor {
         file.remove_deleted(&directory.regions.data);
     }
 
-    /// Starts the actor that takes the calls of a region.
+    /// Starts the actor that takes the calls of a region. It begins without consensus roles, as a
+    /// node that has no replica only forwards calls. `update_replica` adds them if this node must
+    /// have one.
     pub(in crate::node) fn start_region(&mut self, new: NewGroup) -> Result<Started> {
         let name = new.name.clone();
         let layout = new.family.as_ref().map(|family| family.layout);
         let (log, thread) = self.start_replica(new, no_roles(), None, None)?;
         self.run_without_roles(&name, &log);
-        // One router serves a root and all regions that were split off from it.
+        // A router finds the region of a key. One serves a root and all regions split off from it.
         if let Some(layout) = layout
             && !is_split_off(&name)
         {
@@ -320,7 +336,8 @@ impl NodeActor {
         })
     }
 
-    /// Lets a region take calls while this node has no replica of it.
+    /// Lets a region take calls while this node has no replica of it. Messages for the consensus
+    /// roles are dropped, and the routing task tells the actor where to forward calls.
     fn run_without_roles(&self, name: &str, log: &Log) {
         let (input, running) = self.inputs(name, log, no_roles(), None);
         self.groups.connect(GroupId::named(name), input);
@@ -332,7 +349,9 @@ impl NodeActor {
         });
     }
 
-    /// Ends and starts the replica of a region, as `regions.json` says.
+    /// Ends and starts the replica of a region, as `regions.json` says. If the region has left this
+    /// node and returned, it does both: a replica of another generation is a different member, and
+    /// must not use the old one's log or state.
     pub(super) fn update_replica(&mut self, region: &Arc<HostedRegion>) -> Result {
         let Some(directory) = self.directory.clone() else { return Ok(()) };
         let is_hosted = self.groups.name(region.id).is_some();
@@ -370,6 +389,8 @@ impl NodeActor {
     }
 }
 
+/// Returns whether a family is sharded for good, or one of its `groups` was founded. Until then,
+/// its number of groups can still be corrected. Without a directory, it always counts as begun.
 pub(in crate::node) fn has_begun(node: &Shared, family: &str, groups: usize) -> bool {
     let mut ids = (0..groups).map(|index| GroupId::named(&group_name(family, index, groups)));
     node.directory.as_ref().is_none_or(|directory| {

@@ -35,7 +35,8 @@ impl LocalDirectory {
     }
 }
 
-/// Splits a list into parts whose encodings have at most `bytes_max`. No part is empty.
+/// Splits a list, in order, into parts whose encodings have at most `bytes_max`, so that each fits
+/// into a log entry. No part is empty, and an item that is too large gets a part of its own.
 fn split<T: Serialize>(items: Vec<T>, bytes_max: usize) -> Vec<Vec<T>> {
     let mut parts: Vec<Vec<T>> = Vec::new();
     let mut room = 0;
@@ -53,7 +54,10 @@ fn split<T: Serialize>(items: Vec<T>, bytes_max: usize) -> Vec<Vec<T>> {
     parts
 }
 
-/// Returns the next commands by which this node and its families get into the map.
+/// Returns the next commands by which this node and its families get into the map. There are three
+/// stages, and each waits until the map shows the one before: the node registers, a restored
+/// cluster takes over the splits' history from its backup, and the families' first regions are
+/// added. The list is empty if nothing can or need be done.
 pub(super) fn registrations(
     node: &Shared,
     directory: &LocalDirectory,
@@ -69,6 +73,7 @@ pub(super) fn registrations(
     let zone = node.settings.current().find(&ZONE).unwrap_or_else(|| node.id.to_string());
     let mut record = NodeRecord { zone, ..map.nodes.get(&node.id).cloned().unwrap_or_default() };
     for family in &families {
+        // The map places restored regions on the nodes that have their data from the backup.
         let has_seed =
             node.seed.as_ref().is_some_and(|seed| seed.sharded.contains_key(&family.name));
         record.families.insert(family.name.clone(), has_seed);
@@ -97,7 +102,8 @@ fn inherit(directory: &LocalDirectory, splits: &Splits) -> Vec<Command> {
 }
 
 /// Returns the commands that add the regions with which a family begins, as far as the map lacks
-/// them.
+/// them. `AddFamily` carries as many as fit into one log entry. The rest follow in `AddRegions`, if
+/// the directory runs a version that knows this command.
 fn add_first_regions(
     node: &Shared,
     directory: &LocalDirectory,

@@ -18,6 +18,9 @@ use crate::{
 /// How long a peer may take to send its state.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Fetches the directory's state from the most advanced peer, whenever this node has not reached
+/// that peer's index after a pause. The other tasks read the copy through `newest_state`; the local
+/// replica of the directory is not changed.
 pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
     loop {
         let reports = directory.regions.reports(&node);

@@ -119,6 +119,9 @@ struct Measured {
 }
 
 impl Regions {
+    /// Reads `regions.json`, so that the node can restart its replicas without the directory.
+    /// `seed` is the backup from which the cluster was restored, if any. The capacity, up to which
+    /// the driver gives this node replicas, defaults to half of the free memory.
     pub(super) fn open(
         settings: &Settings,
         surroundings: &Surroundings,
@@ -183,6 +186,8 @@ pub(crate) fn sharded_families(node: &Shared) -> Vec<Arc<ShardedFamily>> {
     lock(&directory.regions.families).clone()
 }
 
+/// Starts the tasks that route calls, follow the map, run the placement driver, measure regions,
+/// and copy the map from a peer while this node's own is behind.
 pub(super) fn spawn_tasks(
     node: &Arc<Shared>,
     directory: &Arc<LocalDirectory>,

@@ -42,6 +42,8 @@ const REST: Duration = Duration::from_secs(5);
 /// The pause before a step of a move is tried again.
 const FAILED_STEP_PAUSE: Duration = BUSY_PAUSE.saturating_mul(4);
 
+/// Brings this node in line with the map after each change, and periodically. A failed round is
+/// repeated sooner, and an error that persists is logged only once.
 pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
     let mut changes = directory.regions.changes.subscribe();
     let mut last_error = None;
@@ -72,6 +74,7 @@ async fn run_round(node: &Arc<Shared>, directory: &Arc<LocalDirectory>) -> Resul
     }
     let hosted = directory.regions.all();
     let reports = directory.regions.reports(node);
+    // Until all nodes have enrolled in the directory, the round works with an empty map.
     let state = directory.newest_state().filter(|state| state.is_complete()).unwrap_or_default();
     for region in &hosted {
         take_step(region, node, directory, &state, &reports);
@@ -99,6 +102,7 @@ async fn run_round(node: &Arc<Shared>, directory: &Arc<LocalDirectory>) -> Resul
             lock(&directory.regions.hosted).remove(&region.id);
             node.groups.stop(&region.group.name);
         }
+        // If this node leads the region, it runs any split or merge that takes keys from it.
         hand_over::start(region, node, directory, &state);
     }
     if has_changed {
@@ -132,8 +136,9 @@ fn known_splits(
     splits
 }
 
-/// Stores the origins of the roots of which this node needs a replica from before their family was
-/// sharded. Such a replica has generation 0.
+/// Stores the origins, that is the first members, of the groups that were founded before their
+/// family was sharded. This node's replica of such a group has generation 0, and cannot start
+/// without them. A group is skipped if the map shows that this node has no such replica.
 fn learn_origins(
     node: &Shared,
     directory: &LocalDirectory,
@@ -166,7 +171,8 @@ fn disk_error(error: std::io::Error) -> Error {
 }
 
 /// Returns whether a family can be sharded for good: the map has it, or all members report the same
-/// layout for it and none of them is a witness.
+/// layout for it and none of them is a witness. From then on the driver chooses the members of its
+/// groups. A witness prevents that, because it holds no replicas.
 fn can_place(family: &ShardedFamily, state: &Directory, reports: &Reports) -> bool {
     let members = state.members();
     if members.is_empty() {
@@ -179,7 +185,9 @@ fn can_place(family: &ShardedFamily, state: &Directory, reports: &Reports) -> bo
 }
 
 /// Stores the splits, this node's replicas and the newly placed families in `regions.json`. Returns
-/// whether the file has changed.
+/// whether the file has changed. A family is placed once it is sharded for good. Replicas are
+/// started and deleted only as the stored file says, so that a crash cannot bring a deleted one
+/// back.
 async fn update_file(
     node: &Shared,
     directory: &Arc<LocalDirectory>,
@@ -204,6 +212,7 @@ async fn update_file(
     let writer = Arc::clone(directory);
     let write = move || {
         file.write(&writer.regions.data)?;
+        // With this mark in the identity file, the node refuses to start without `regions.json`.
         if !writer.store.read().has_regions() {
             writer.store.change(|identity| identity.set_has_regions())?;
         }
@@ -217,6 +226,8 @@ async fn update_file(
         if !is_newly_placed {
             continue;
         }
+        // The driver now chooses the members, so the peer table must not take them for those of the
+        // cluster.
         for region in regions.all().iter().filter(|region| region.family.name == family.name) {
             node.identity.peer_table.add_region(region.id);
         }
@@ -238,7 +249,9 @@ async fn remove_deleted_replicas(node: &Shared, directory: &LocalDirectory) {
     node.surroundings.platform.unblock(remove).await;
 }
 
-/// Removes the seeds of the regions that this node has not founded.
+/// Frees the disk space of the seeds of regions that are deleted or have no replica on this node. A
+/// seed is a region's state from the backup from which the cluster was restored. A replica that
+/// moves here later gets its state from the leader instead.
 async fn remove_unused_seeds(node: &Shared, state: &Directory) {
     let Some(seed) = &node.seed else { return };
     let map = state.regions();
@@ -253,7 +266,9 @@ async fn remove_unused_seeds(node: &Shared, state: &Directory) {
     node.surroundings.platform.unblock(remove).await;
 }
 
-/// Starts the next step of a region's move, if this node leads it.
+/// Starts the next step of a region's move, if this node leads it. The step runs in the background,
+/// and `is_stepping` allows one at a time. If it fails or must wait, the reason is kept in
+/// `obstacle`, which operators see in the description of the region.
 fn take_step(
     region: &Arc<HostedRegion>,
     node: &Shared,
@@ -286,7 +301,10 @@ fn take_step(
     let directory = Arc::clone(directory);
     let backup_pause = Arc::clone(&node.backup_peers.pause);
     runtime::spawn(async move {
+        // No step begins while a backup looks for a consistent cut of all groups.
         backup_pause.wait_for_end().await;
+        // The map learns of a change only after the region has committed it, since nodes delete the
+        // replicas that the map drops.
         let attempt = async {
             region.group.admin(request, None).await?;
             directory.change_regions(Vec::from_iter(map_command)).await

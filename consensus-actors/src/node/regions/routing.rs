@@ -96,7 +96,9 @@ impl Regions {
         is_urgent
     }
 
-    /// Sends this node's report to the peers that understand reports and do not have it yet.
+    /// Sends this node's report to the peers that understand reports and do not have it yet. The
+    /// routing task clears `informed` whenever all peers must get a report again. Nothing is
+    /// encoded unless some peer needs it.
     fn send_report(&self, node: &Shared, report: &Report) {
         let mut encoded = None;
         for peer in answering_peers(node) {
@@ -113,6 +115,9 @@ impl Regions {
     }
 }
 
+/// Builds this node's report in each round, and sends it if it is due. From the reports of all
+/// nodes it then tells each region where to forward calls, and the routers which region has which
+/// keys.
 pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
     let regions = &directory.regions;
     let mut changes = regions.changes.subscribe();
@@ -127,6 +132,7 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
         for region in &hosted {
             changes_soon |= region.add_to_report(&mut report);
         }
+        // A region that was split or merged must be measured again at once.
         if has_new_span(&report, &sent) {
             regions.spans_changed.notify_one();
         }
@@ -134,6 +140,7 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
         let send_after = if report == sent { REPEAT_AFTER } else { SIZES_AFTER };
         let is_urgent = regions.store_report(node.id, report.clone());
         if is_urgent || sent_at.elapsed() >= send_after {
+            // This makes `send_report` send to all peers again.
             lock(&regions.exchange).informed = SortedSet::new();
             sent = report;
             sent_at = Instant::now();
@@ -161,17 +168,19 @@ fn has_new_span(report: &Report, former: &Report) -> bool {
     })
 }
 
-/// Returns this node's report without its regions.
+/// Returns this node's report without its regions, which `add_to_report` adds.
 fn report_of_node(node: &Shared, regions: &Regions) -> Report {
     let families: SortedMap<_, _> = sharded_families(node)
         .iter()
         .map(|family| (family.name.clone(), family.report.clone()))
         .collect();
+    // The driver compares this hash among nodes, and balances nothing during a rolling upgrade.
     let program = [env!("CARGO_PKG_VERSION"), PROGRAM_RELEASE.get().unwrap_or(&"")].join(" ");
     let release =
         families.values().fold(XxHash3_64::oneshot(program.as_bytes()), |hash, family| {
             XxHash3_64::oneshot_with_seed(hash, &family.release)
         });
+    // A capacity of 0 keeps the driver from giving this node replicas or leaders.
     let takes_more = !node.request_gate.is_closed() && !node.records.is_disk_full();
     let mut report = Report {
         capacity: if takes_more { regions.capacity } else { 0 },
@@ -218,8 +227,10 @@ fn describe(group: &Group, term: u64, members: &consensus_core::Membership) -> L
 }
 
 impl HostedRegion {
-    /// Adds this node's replica to its report. Returns whether that entry will soon change without
-    /// waking the task.
+    /// Adds this node's replica to its report: as `behind` so that it is not made the leader, as
+    /// `ready` so that the leader promotes it from a learner, and as `led` if it leads. Returns
+    /// whether that entry will soon change without waking the routing task, which then polls
+    /// faster.
     fn add_to_report(&self, report: &mut Report) -> bool {
         let mut state = lock(&self.state);
         let Some(replica) = state.replica.clone() else { return false };
@@ -252,7 +263,8 @@ impl HostedRegion {
         lacks_versions || !self.group.log.status.has_caught_up()
     }
 
-    /// Tells the router which keys the map and the leader give to this region.
+    /// Tells the router which keys the map and the leader give to this region. Either may be
+    /// outdated, so the router gets both, and goes by the higher epoch.
     fn learn_span(&self, map: &RegionMap) {
         let Some(router) = &self.group.router else { return };
         if let Some(RegionKeys { span: Some(span), epoch, .. }) =
@@ -267,11 +279,14 @@ impl HostedRegion {
         }
     }
 
-    /// Tells the server where calls go, and shows the leader in the status of a node without roles.
+    /// Tells the region's server whether to handle calls itself, which is the route `None`, or to
+    /// which peer to forward them. If this node is no member of the region, no consensus role
+    /// publishes its status, so this does it from the leader's report.
     fn route(&self, reports: &Reports, leader: Option<(NodeId, &Led)>) {
         let mut state = lock(&self.state);
         let here = self.group.identity.node;
         let (leader, led) = leader.unzip();
+        // The last report is kept while there is no leader, so that queries still find a voter.
         if led.is_some() && state.led.as_ref() != led {
             state.led = led.cloned();
         }
@@ -338,7 +353,9 @@ struct KnownReleases {
 }
 
 impl KnownReleases {
-    /// Gives the releases to the regions that are new, or to all regions after a change.
+    /// Tells the regions' servers which releases the peers run, from which a leader decides on the
+    /// versions that its region may use. A new region is always told, the others only after a
+    /// change.
     fn pass_on(&mut self, node: &Shared, hosted: &[Arc<HostedRegion>], reports: &Reports) {
         let has_changed = self.update(node, reports);
         for region in hosted {
@@ -351,6 +368,8 @@ impl KnownReleases {
     }
 
     /// Takes the releases from the reports. Returns whether a release or the peers have changed.
+    /// All regions must then be told, since an upgraded or removed peer may allow them newer
+    /// versions.
     fn update(&mut self, node: &Shared, reports: &Reports) -> bool {
         let peers = node.identity.peer_table.peer_ids();
         let mut has_changed = peers != self.peers;
@@ -369,8 +388,9 @@ impl KnownReleases {
         has_changed
     }
 
-    /// Returns each peer's release of a family. Until the family is placed, only the peers that
-    /// still report it count.
+    /// Returns each peer's last known release of a family, which limits the versions that its
+    /// regions may use. Until the family is placed, which means sharded for good, only the peers
+    /// that still report it count.
     fn of_family(&self, family: &ShardedFamily, reports: &Reports) -> Vec<(NodeId, Release)> {
         let is_reported_by = |peer| {
             reports.get(peer).is_some_and(|report| report.families.contains_key(&family.name))

@@ -30,7 +30,8 @@ pub(super) struct Activity {
 }
 
 impl Activity {
-    /// Notes the applied index. Returns true once when it has not changed for [`IDLE_AFTER`].
+    /// Notes the applied index. Returns true once when it has not changed for [`IDLE_AFTER`]. The
+    /// caller then frees the memory that the region needs only while it is busy.
     fn becomes_idle(&mut self, applied: Index) -> bool {
         if self.applied != applied {
             self.applied = applied;
@@ -44,6 +45,9 @@ impl Activity {
     }
 }
 
+/// Keeps the measurements of the regions that this node leads current. They go into its report,
+/// from which the driver decides on splits, merges and moves. Each round also lets idle regions
+/// free memory, and adapts the journal's limit to the size of the snapshots.
 pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
     let segment_bytes = node.settings.current().get(&JOURNAL_SEGMENT).0;
     let mut measured_regions = SortedSet::new();
@@ -57,6 +61,7 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
             }
             let is_known = has_current_measurement(&region, applied);
             if status.leader != Some(node.id) {
+                // A former leader frees the memory that makes repeated measurements cheap.
                 if measured_regions.remove(&region.id) {
                     region.group.log.replica().run(|host| host.server.end_measurements());
                 }
@@ -69,6 +74,7 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
             if let Some(measured) = measure(&region, applied).await {
                 let epoch = measured.size.epoch;
                 let former = lock(&region.state).measured.replace(measured);
+                // After a split or a merge, the driver waits for the size of the new span.
                 if former.map_or(0, |former| former.size.epoch) != epoch {
                     directory.regions.wake();
                 }
@@ -81,7 +87,9 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
     }
 }
 
-/// Measures a region that has applied the entry `at`, in short steps with pauses between them.
+/// Measures a region that has applied the entry `at`, in short steps with pauses between them. The
+/// steps run on the actor that serves calls, so the pauses keep callers from waiting long. Returns
+/// `None` if the actor has ended or has no state at present.
 async fn measure(region: &HostedRegion, at: Index) -> Option<Measured> {
     loop {
         let step = region.group.log.replica().ask(move |host| {

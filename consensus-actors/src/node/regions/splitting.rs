@@ -29,7 +29,8 @@ fn free_region<'a>(map: &'a RegionMap, name: &str) -> Result<(&'a Region, &'a Sp
     }
 }
 
-/// Returns the position that halves a span of hashes.
+/// Returns the position that halves a span of hashes. Hashes are spread evenly, so a split there
+/// needs no measurement. Returns `None` if a bound is not hexadecimal.
 fn middle_hash(span: &Span) -> Option<String> {
     // A position is a 64-bit hash in hexadecimal digits, which may lack its trailing zeros.
     let hash_at = |position: &str| u128::from_str_radix(&format!("{position:0<16}"), 16).ok();
@@ -49,7 +50,9 @@ fn measured_middle(region: &Region, reports: &Reports) -> Option<String> {
 }
 
 /// Returns the id of the latest hand-over of `source`, if that may be the requested one: a split at
-/// the position `split_at`, or else a merge.
+/// the position `split_at`, or else a merge. The map ignores an outdated command without an error,
+/// so the sender must find out from the region whether its hand-over is running, was aborted, or
+/// has ended.
 fn requested_hand_over(source: &Region, split_at: Option<&String>) -> Option<u64> {
     if let Some(running) = &source.hand_over {
         let is_giving = running.target != source.name;
@@ -71,7 +74,9 @@ fn requested_hand_over(source: &Region, split_at: Option<&String>) -> Option<u64
     has_ended.then_some(source.keys.epoch)
 }
 
-/// Describes the result of the hand-over `id` of `source`, which is not under way.
+/// Describes the result of the hand-over `id` of `source`, which is not under way. The map keeps no
+/// list of past hand-overs, so the result is inferred from the present regions. Fails if the
+/// hand-over was aborted, or has left no trace.
 fn describe_outcome(map: &RegionMap, source: &Region, id: u64) -> Result<String> {
     let name = &source.name;
     if let Some((aborted_id, reason)) = &source.failure
@@ -101,7 +106,9 @@ pub(crate) async fn region_of(node: &Shared, family: &str, key: &str) -> Result<
     Ok(router.owner(key.as_bytes())?.name().to_owned())
 }
 
-/// Splits a region in its middle or before a key. With a key, `name` may be the family.
+/// Splits a region in its middle or before a key. With a key, `name` may be the family. The new
+/// region is pinned, so that the driver does not merge it back. If the split does not end within a
+/// short wait, the answer has the id with which the operator can wait further.
 pub(crate) async fn split_region(
     node: &Shared,
     name: &str,
@@ -129,6 +136,7 @@ pub(crate) async fn split_region(
     let at = at.ok_or_else(|| {
         refusal(format!("{name} has no known middle yet; name a key with `--at`"))
     })?;
+    // The boundary exists already, as when a request is repeated. That counts as success.
     if at == span.start {
         return Ok(HandOverState {
             effect: format!("{name} begins at {at:?} already"),
@@ -154,7 +162,8 @@ pub(crate) async fn split_region(
     begin_hand_over(node, map, &[&name], split).await
 }
 
-/// Merges a region into the one before it.
+/// Hands all keys of a region to the neighbour whose span ends where its own begins, and waits some
+/// time for the end. Refuses if either of them is being split or merged.
 pub(crate) async fn merge_region(node: &Shared, name: &str) -> Result<HandOverState> {
     let (_, state) = current_map(node).await?;
     let map = state.regions();
@@ -196,7 +205,8 @@ async fn begin_hand_over(
     await_hand_over(node, name, id).await
 }
 
-/// Waits up to [`WAIT_MAX`] for the end of a region's hand-over. Fails if that was aborted.
+/// Waits up to [`WAIT_MAX`] for the end of a region's hand-over. Fails if that was aborted. If it
+/// is still running, the answer has `done` unset, and the client asks again with the same `id`.
 pub(crate) async fn await_hand_over(node: &Shared, name: &str, id: u64) -> Result<HandOverState> {
     let until = Instant::now() + WAIT_MAX;
     let group = GroupId::named(name);

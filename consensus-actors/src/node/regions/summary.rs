@@ -34,7 +34,9 @@ struct SplitLimits {
     calls: u64,
 }
 
-/// Returns why a region stays above a limit. `failure` is why its last hand-over was aborted.
+/// Returns a warning for operators if splitting does not bring a region below a limit: a single
+/// key, which cannot be split, causes the excess, or the split has failed. `failure` is why the
+/// region's last hand-over was aborted.
 fn warning(size: &Size, limits: SplitLimits, failure: Option<&str>) -> Option<String> {
     let is_large = size.bytes > limits.bytes;
     let is_busy = size.calls > limits.calls;
@@ -69,7 +71,9 @@ pub(crate) fn unknown_region(name: &str) -> Error {
     )
 }
 
-/// Describes the regions of one family, or of all.
+/// Describes the regions of the family `only`, or of all, with totals for each node and family.
+/// Operators see this list, and their moves and drains are checked against it. It asks no other
+/// node, so it works without a majority, but may be outdated.
 pub(crate) fn describe_regions(node: &Shared, only: Option<&str>) -> RegionList {
     let Some(directory) = &node.directory else { return RegionList::default() };
     let state = directory.newest_state().unwrap_or_default();
@@ -107,7 +111,8 @@ pub(crate) fn describe_regions(node: &Shared, only: Option<&str>) -> RegionList 
     list
 }
 
-/// Describes each member of the cluster, with its share of `regions`.
+/// Describes each member of the cluster, with its share of `regions`. A member that does not vote
+/// is shown as draining, since the driver moves replicas off it too.
 fn describe_region_nodes(
     node: &Shared,
     regions: &[RegionRow],
@@ -132,7 +137,9 @@ fn describe_region_nodes(
     }))
 }
 
-/// Sums up those regions of a family that have keys.
+/// Returns the health and size of a family, for operators. Regions without keys, such as the target
+/// of an unfinished split, are left out. The family is placed once the driver chooses its members,
+/// and the awaited nodes are those that have yet to report the same layout as this one.
 fn sum_up(
     node: &Shared,
     family: &ShardedFamily,
@@ -182,8 +189,9 @@ fn sum_up(
     }
 }
 
-/// Returns why this node does not serve its sharded families, or the family or region `only`.
-/// Without `only`, a region that has lost its majority does not count.
+/// Returns why this node is not ready to serve its sharded families, or the family or region
+/// `only`. `None` lets the readiness check pass. Without `only`, regions that lack a leader count
+/// only if all do, and lagging replicas count only until the node has been ready once.
 pub(in crate::node) fn unready_region(node: &Shared, only: Option<&str>) -> Option<String> {
     let directory = node.directory.as_ref()?;
     let mut needed = directory.regions.all();
@@ -232,7 +240,8 @@ pub(in crate::node) fn unready_region(node: &Shared, only: Option<&str>) -> Opti
 }
 
 impl HostedRegion {
-    /// Describes the region from the map, or else from its leader's report or its own status.
+    /// Returns the region's row in the list for operators. Its nodes come from the map; while that
+    /// lacks the region, they come from the leader's report, or else from the local status.
     fn describe(
         &self,
         state: &Directory,
@@ -249,6 +258,7 @@ impl HostedRegion {
         };
         nodes.sort_unstable();
         let (size, obstacle) = led.map(|led| (led.size, led.obstacle)).unwrap_or_default();
+        // Once the driver places the replicas, this node may have none, so the reports count.
         let leader = if self.family.is_placed() { reported_leader } else { status.leader };
         let hand_over = region.and_then(|region| region.hand_over.as_ref()).map(|plan| {
             if plan.source == self.id {

@@ -63,7 +63,8 @@ impl LocalReplicas {
     }
 
     /// Adds and deletes the replicas of `node` as a map says, which may be outdated. Returns
-    /// whether the table has changed.
+    /// whether the table has changed. The caller must then store it, before it starts or deletes
+    /// any replica.
     pub fn follow(&mut self, node: NodeId, map: &RegionMap) -> bool {
         let mut has_changed = false;
         for (group, replica) in self.0.iter_mut() {
@@ -81,7 +82,9 @@ impl LocalReplicas {
         has_changed
     }
 
-    /// Returns the new record for a region, if `node` must start or delete a replica of it.
+    /// Returns the new record for a region, if `node` must start or delete a replica of it. The
+    /// record of a deletion is a tombstone, which keeps an outdated map from starting the replica
+    /// again.
     fn changed_replica(
         &self,
         node: NodeId,
@@ -108,6 +111,7 @@ impl LocalReplicas {
         if !is_new {
             return None;
         }
+        // Only founders start with a membership. A later replica waits until the leader adds it.
         let first = if region.first.contains(&listed) {
             region.first.clone()
         } else if map.bugs.has(Mutant::JoinerFounds) {

@@ -201,6 +201,8 @@ impl Region {
     }
 
     /// Drops the replicas that the region has removed, and ends the move if nothing is left to do.
+    /// `voters` and `removed` are from a membership change that the region's log has committed, so
+    /// the nodes may now delete the removed replicas.
     fn on_committed(&mut self, voters: &[ReplicaId], removed: &[ReplicaId]) {
         let count_before = self.replicas.len();
         let move_before = self.moving;
@@ -213,6 +215,7 @@ impl Region {
         if is_overtaken || (none_leaves && all_vote) {
             self.moving = None;
         }
+        // A new generation makes the map ignore moves that were planned for the former state.
         if self.replicas.len() != count_before || self.moving != move_before {
             self.generation += 1;
         }
@@ -253,8 +256,9 @@ impl RegionMap {
         self.regions.contains_key(&group) || self.deleted.contains(&group)
     }
 
-    /// Returns whether all members have registered a family, and `node` has its data from a backup
-    /// if any of them has.
+    /// Returns whether `node` may tell the map with which regions a family begins. All members must
+    /// have registered the family. If any has its data from a backup, `node` must have that too,
+    /// since only the backup says which keys each restored region has.
     fn knows_first_regions(&self, node: NodeId, family: &str, members: &Membership) -> bool {
         let node_registration = self.registration(node, family);
         members.members().all(|member| {
@@ -310,7 +314,9 @@ impl RegionMap {
         Ok(())
     }
 
-    /// Applies a command. `exists` tells whether a group was founded on all nodes.
+    /// Applies a command from the directory's log, or ignores it if it no longer fits the map.
+    /// `members` are those of the cluster. `exists` tells whether a group was founded on all nodes
+    /// before its family was sharded, and so has replicas already.
     pub fn execute(
         &mut self,
         command: Command,
@@ -359,6 +365,7 @@ impl RegionMap {
             }
             Command::Pause(is_on) => self.is_paused = is_on,
         }
+        // Any command also clears out the nodes that have left the cluster.
         self.nodes.retain(|node, _| !members.is_retired(*node));
         self.draining.retain(|node| members.is_member(*node));
     }
@@ -395,7 +402,7 @@ impl RegionMap {
     }
 
     /// Returns the nodes that may get the first replicas of a family, each with the number of
-    /// replicas that it has now.
+    /// replicas that it has now. `first_replicas` uses these numbers to spread new regions evenly.
     fn candidate_loads(&self, family: &str, members: &Membership) -> SortedMap<NodeId, usize> {
         // Only the nodes of the best rank are candidates. Data from a backup counts most.
         let rank = |node| {
@@ -414,8 +421,10 @@ impl RegionMap {
         loads
     }
 
-    /// Chooses nodes in different zones, with few replicas. Ties are broken differently for each
-    /// group, so that the work of a failed node is spread over all others.
+    /// Chooses up to `count` founders of a new region, and counts them in `loads`, the number of
+    /// replicas on each candidate. It prefers different zones, and then nodes with few replicas.
+    /// Ties are broken differently for each group, so that the work of a failed node is spread over
+    /// all others.
     fn first_replicas(
         &self,
         group: GroupId,
@@ -442,6 +451,9 @@ impl RegionMap {
         chosen
     }
 
+    /// Begins a move, unless it is invalid or the region has changed since the `generation` for
+    /// which it was planned. The new replica is listed at once, so that its node starts it. The old
+    /// one stays listed, and so keeps running, until the region has committed its removal.
     fn on_move(&mut self, group: GroupId, generation: u32, change: Move, members: &Membership) {
         let Some(region) = self.regions.get(&group) else { return };
         let is_outdated =
@@ -464,7 +476,8 @@ impl RegionMap {
         }
     }
 
-    /// Replaces the move of a region by the opposite one.
+    /// Replaces the move of a region by the opposite one. Just forgetting the move would not do,
+    /// since the region may have added the new replica as a member already.
     fn on_cancel(&mut self, group: GroupId, generation: u32) {
         let Some(region) = self.regions.get_mut(&group) else { return };
         if region.generation != generation {

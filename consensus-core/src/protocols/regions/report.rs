@@ -94,7 +94,9 @@ impl Led {
 }
 
 impl Report {
-    /// Returns whether two reports differ in more than the sizes of groups.
+    /// Returns whether two reports of a node differ in something that routing or placement must
+    /// learn at once. Other changes, such as those of measured sizes, wait for the next periodic
+    /// report.
     pub fn differs_beyond_sizes(&self, other: &Self) -> bool {
         let is_same_group = |(ours, theirs): (&Led, &Led)| {
             ours.term == theirs.term
@@ -123,7 +125,8 @@ impl ReplicaId {
     }
 }
 
-/// Returns the leader with the highest term of each group.
+/// Returns the node that leads each group, with what it reports of the group. A deposed leader may
+/// still claim a group, so the claim with the highest term counts.
 pub fn leaders(reports: &Reports) -> SortedMap<GroupId, (NodeId, &Led)> {
     let mut claims = Vec::new();
     for (node, report) in reports {

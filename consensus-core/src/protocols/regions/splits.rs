@@ -41,7 +41,9 @@ impl RegionMap {
             .filter(|region| region.keys.epoch == epoch && region.hand_over.is_none())
     }
 
-    /// Creates a region on `nodes`, and plans to hand the positions from `at` on over to it.
+    /// Creates a region on `nodes`, and plans to hand the positions from `at` on over to it. The
+    /// new region has no span until that hand-over has ended. An outdated or invalid request is
+    /// ignored. `is_pinned` keeps the driver from merging the new region back.
     pub(super) fn on_split(
         &mut self,
         (source, epoch): (GroupId, u64),
@@ -76,7 +78,9 @@ impl RegionMap {
         self.begin_hand_over(&Plan { id, source, target, span, is_merge: false });
     }
 
-    /// Plans to hand the whole span of a region over to the region below it.
+    /// Plans to hand the whole span of a region over to the region below it. The leader of `source`
+    /// finds the plan in the map and carries it out. Nothing happens if the span has changed since
+    /// `epoch`, or if either region is in another hand-over.
     pub(super) fn on_merge(&mut self, source: GroupId, epoch: u64) {
         let Some(upper) = self.idle_region(source, epoch) else { return };
         let Some(lower) = self.below(upper) else { return };
@@ -98,6 +102,9 @@ impl RegionMap {
     }
 
     /// Ends a hand-over in both of its regions. Unless it was aborted, the span changes its owner.
+    /// Both regions then take `id` as their epoch, by which routers tell the new spans from
+    /// outdated ones. The reason for an abort is kept to be shown to operators. A repeated report
+    /// has no effect.
     pub(super) fn on_ended(&mut self, source: GroupId, id: u64, result: Result<(), String>) {
         let Some(source) = self.regions.get_mut(&source) else { return };
         let Some(plan) = source.hand_over.take_if(|plan| plan.id == id) else { return };

@@ -21,7 +21,10 @@ pub enum Step {
 }
 
 impl Region {
-    /// Returns the next step of `leader`, whose log has these `members`.
+    /// Returns the next step of `leader`, whose log has these `members`. A move adds the new
+    /// replica as a learner, waits until it has the state, and then promotes it and removes the old
+    /// one. Returns `None` if the members match the map, or if the leader must wait for the end of
+    /// a joint configuration or for a newer map.
     pub fn next_step(
         &self,
         leader: ReplicaId,

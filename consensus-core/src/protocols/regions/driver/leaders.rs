@@ -56,7 +56,9 @@ impl Round<'_> {
         }
     }
 
-    /// Returns how many regions each node leads, and which of them it can give away.
+    /// Returns how many regions each node leads, and which of them it can give away. `find_chain`
+    /// searches this table for transfers. A region in a move or a hand-over counts, but keeps its
+    /// leader.
     fn table_of_regions(&self, leaders: &Leaders<'_>) -> List<OfNode, Leading> {
         let mut table = self.nodes.alike();
         for row in self.rows.iter().filter(|row| !row.region.is_unused()) {
@@ -71,6 +73,8 @@ impl Round<'_> {
     }
 
     /// Returns how many groups that are no regions each node leads, and which it can give away.
+    /// `find_chain` searches this table for transfers. A group keeps its leader if any node has
+    /// turned balancing off, or sets a `priority` for the group.
     fn table_of_other_groups(&self, leaders: &Leaders<'_>) -> List<OfNode, Leading> {
         let mut table = self.nodes.alike();
         for (group, (leader, led)) in leaders {
@@ -89,7 +93,8 @@ impl Round<'_> {
         table
     }
 
-    /// Counts a group for its leader, and offers it to those `candidates` that can lead it.
+    /// Counts a group for its leader, and offers it to those `candidates` that can lead it. An
+    /// offer is a possible transfer of leadership, which `find_chain` may use as a link.
     fn add_group(
         &self,
         table: &mut List<OfNode, Leading>,
@@ -106,7 +111,7 @@ impl Round<'_> {
         let Some(from) = leader.and_then(|node| self.place(node)) else { return };
         table[from].count += 1;
 
-        // A group rests after a transfer.
+        // A group is not offered again soon, since a failed transfer stops its writes for a while.
         if recent.is_some() {
             return;
         }
@@ -120,6 +125,8 @@ impl Round<'_> {
     }
 
     /// Returns the shortest chain from a node with many leaders to one with at least two fewer.
+    /// With a difference of one, the two would only swap their counts. `None` means that no
+    /// transfer improves the balance.
     fn find_chain(&self, table: &List<OfNode, Leading>) -> Option<Vec<Link>> {
         // A node that does not stay counts as the busiest, so that it gives all its groups away.
         let load = |at: NodeAt| if self.nodes[at].stays { table[at].count } else { usize::MAX };
@@ -152,7 +159,9 @@ impl Round<'_> {
         None
     }
 
-    /// Plans the transfer of one of the groups that `from` offers to `to`.
+    /// Plans the transfer of one of the groups that `from` offers to `to`. It counts as done in
+    /// `table`, for the next search. The driver remembers it, so that the next rounds leave the
+    /// group alone.
     fn transfer(&mut self, table: &mut List<OfNode, Leading>, Link { from, to }: Link) {
         let Some(&group) = table[from].offers.get(&to).and_then(|groups| groups.last()) else {
             return;

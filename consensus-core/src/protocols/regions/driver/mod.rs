@@ -215,7 +215,9 @@ impl Driver {
         Self { node_bugs: Bugs::maybe(mutant), ..self }
     }
 
-    /// Returns what must be done now. `members` are those of the cluster.
+    /// Plans one round, and returns the commands for the map and the leadership transfers that the
+    /// caller must carry out. `members` are those of the cluster. Urgent work is planned first,
+    /// since each node takes part in only a few copies at once.
     pub fn plan(
         &mut self,
         now: Time,
@@ -239,12 +241,15 @@ impl Driver {
         for (group, region) in &map.regions {
             round.add_row(*group, region, leaders.get(group).copied());
         }
+        // Even a paused driver cancels stuck moves, which `add_row` has planned.
         if map.is_paused {
             return round.actions;
         }
         let is_mended = round.mend_replicas();
         round.split_and_delete();
+        // Nothing is balanced or merged during a rolling upgrade.
         if round.has_one_release() {
+            // No repair, drain or move for zones is waiting, so other work may copy data.
             if is_mended {
                 round.relieve_full_nodes();
                 round.merge();
@@ -265,7 +270,9 @@ impl Driver {
         });
     }
 
-    /// Notes whether a node is up, and returns it for this round, as yet without its replicas.
+    /// Notes whether a node is up, and returns it for this round, as yet without its replicas. The
+    /// time since it came up or went down decides whether it may get more replicas, or counts as
+    /// dead so that its replicas are replaced.
     fn observe<'a>(
         &mut self,
         now: Time,
@@ -307,7 +314,8 @@ impl Driver {
     }
 
     /// Notes which of its registered families a running node lacks. Returns those that it has
-    /// lacked for so long that it counts as dead for them.
+    /// lacked for so long that it counts as dead for them. Its replicas of these are then replaced,
+    /// although the node is up.
     fn observe_families(
         &mut self,
         now: Time,
@@ -353,7 +361,9 @@ impl<'a> Round<'a> {
         releases.next().is_some_and(|first| releases.all(|release| release == first))
     }
 
-    /// Adds a region to the round, and charges its nodes for its size, hand-over and move.
+    /// Adds a region to the round, and charges its nodes for its size, hand-over and move. Planning
+    /// uses these sums to balance the nodes and to limit their concurrent work. Also cancels the
+    /// region's move if that is stuck.
     fn add_row(&mut self, group: GroupId, region: &'a Region, leader: Option<(NodeId, &'a Led)>) {
         // A reported size counts only if it was measured for the span that the map has.
         let known_bytes = self.driver.bytes.entry(group).or_default();
@@ -375,6 +385,7 @@ impl<'a> Round<'a> {
                 self.nodes[leader].hand_overs += 1;
             }
             if let Some(change) = region.moving {
+                // This keeps the round from planning another change of a region that is moving.
                 row.leader = None;
                 self.watch_move(&row, leader, change);
             }
@@ -390,9 +401,11 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Counts a running move and its copy, and cancels the move if it is stuck.
+    /// Counts a running move toward the limits on concurrent moves and copies, and cancels it if it
+    /// is stuck. The leader sends the copy, so that counts for both the leader and the target.
     fn watch_move(&mut self, row: &Row<'_>, leader: NodeAt, change: Move) {
         self.moves += 1;
+        // A cancellation returns to a replica that has the data, and is never cancelled itself.
         if change.reason == Reason::Cancel {
             return;
         }
@@ -403,7 +416,9 @@ impl<'a> Round<'a> {
         self.cancel_if_stuck(row, change.to);
     }
 
-    /// Cancels the move of a region to the node `to`, if it lacks nodes or takes too long.
+    /// Cancels the move of a region to the node `to`, if it lacks nodes or takes too long. The
+    /// region then avoids `to` for a while, so that the next round does not plan the same move
+    /// again.
     fn cancel_if_stuck(&mut self, row: &Row<'_>, to: Option<NodeId>) {
         let Row { group, region, bytes, .. } = *row;
         let seen_now = RunningMove { generation: region.generation, first_seen: self.now };

@@ -42,7 +42,9 @@ struct Balancing {
 }
 
 impl Round<'_> {
-    /// Plans repairs, drains and moves to other zones. Returns false if some wait for a copy.
+    /// Plans repairs, drains and moves to other zones, in this order. Returns false if some must
+    /// wait because of the limits on moves and copies. The caller then plans no merges or balancing
+    /// moves, which would compete with them.
     pub(super) fn mend_replicas(&mut self) -> bool {
         // If the nodes disagree on the number of a family's replicas, the highest one counts.
         let mut replica_counts = SortedMap::<&str, usize>::new();
@@ -76,7 +78,9 @@ impl Round<'_> {
         is_mended
     }
 
-    /// Returns the most urgent change of a region that should have `wanted_count` replicas.
+    /// Returns the most urgent change of a region that should have `wanted_count` replicas. The
+    /// change adds a replica, removes one, or does both to replace one. `None` means that the
+    /// replicas can stay.
     fn need(&self, row: &Row<'_>, wanted_count: usize) -> Option<Need> {
         let count = row.region.replicas.len();
         let former_member = self.former_member(row);
@@ -118,10 +122,12 @@ impl Round<'_> {
         row.region.wanted().map(|replica| replica.node).find(|node| self.place(*node).is_none())
     }
 
-    /// Begins the move that a region needs, if one is possible. Returns false only if the move
-    /// must wait for others to end.
+    /// Begins the move that a region needs, if one is possible. Returns false only if the move must
+    /// wait because of the limits on moves and copies. An impossible move returns true, so that it
+    /// does not hold up the balancing of other regions.
     fn mend(&mut self, at: RowAt, need: Need) -> bool {
         let row = &self.rows[at];
+        // A mere removal copies nothing, so it needs neither a target nor a slot for a copy.
         if !need.adds {
             if self.moves >= MOVES_MAX {
                 return false;
@@ -145,7 +151,9 @@ impl Round<'_> {
         true
     }
 
-    /// Chooses the node for a region's new replica.
+    /// Chooses the node for a region's new replica; `None` if no node can take it. Spreading the
+    /// region over zones counts most. Next it prefers a node with the release of the leader, which
+    /// sends the copy, then one that can receive a copy now, and then the lightest.
     fn best_target(&self, row: &Row<'_>, leader: NodeAt, need: Need) -> Option<NodeAt> {
         let peers_in_zone =
             |place: NodeAt| self.replicas_in_zone(row, self.nodes[place].zone, need.from);
@@ -196,7 +204,8 @@ impl Round<'_> {
         }
     }
 
-    /// Moves replicas from heavy nodes to light ones. One copy of each node stays free for repairs.
+    /// Moves replicas from nodes with many bytes to nodes with few, at most one to each in a round.
+    /// If nodes may run several copies at once, one slot of each stays free for repairs.
     pub(super) fn balance_bytes(&mut self) {
         let slots = (self.driver.limits.copies_max - 1).max(1);
         let takes_part =
@@ -245,6 +254,7 @@ impl Round<'_> {
         }
 
         let is_movable = |row: &Row<'_>| {
+            // A move narrows the gap by twice the weight. Overshooting could cause a move back.
             let source_stays_heavier = gap > 2 * row.weight();
             (source_stays_heavier || has_no_margin) && self.may_balance(row, from, target.zone)
         };
@@ -280,7 +290,9 @@ impl Round<'_> {
         self.nodes_of(row).filter(|node| node.zone == zone && Some(node.id) != except).count()
     }
 
-    /// Returns whether a node can get a replica of a region.
+    /// Returns whether a node can get a replica of a region. It must be up, have room, and host the
+    /// family in a release that knows the versions which the region uses. It is also ruled out for
+    /// a while after a move of the region to it was cancelled.
     pub(super) fn fits(&self, row: &Row<'_>, place: NodeAt) -> bool {
         let node = &self.nodes[place];
         let Some(report) = node.report else { return false };
@@ -322,6 +334,7 @@ impl Round<'_> {
         if let Some(to) = to {
             self.nodes[to].weight += row.weight();
             self.nodes[to].bytes += row.bytes;
+            // To keep the average copy rate, neither node begins another copy for this time.
             let copy_time = Duration::from_millis(
                 row.bytes.saturating_mul(1_000) / self.driver.limits.copy_rate,
             );

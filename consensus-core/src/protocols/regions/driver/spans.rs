@@ -89,6 +89,8 @@ impl<'a> Round<'a> {
         if now < times.next_attempt {
             return false;
         }
+        // The pause doubles, so that a split or merge that keeps failing is tried less often. A
+        // success changes the region's epoch, which resets the pause.
         times.pause = (times.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
         times.next_attempt = now + times.pause;
         self.nodes[leader].hand_overs += 1;
@@ -98,6 +100,7 @@ impl<'a> Round<'a> {
     }
 
     /// Splits the regions that exceed a limit, and deletes emptied ones once they have lingered.
+    /// Until then, a region that a merge has emptied tells late callers that its keys have moved.
     pub(super) fn split_and_delete(&mut self) {
         let now = self.now;
         let linger = self.driver.limits.linger;
@@ -125,8 +128,9 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Returns where to split a region, if it has too many bytes, calls or idempotency keys. Also
-    /// notes since when it has had too many calls.
+    /// Returns where to split a region that has too many bytes, calls or idempotency keys, so that
+    /// the excessive load is halved. Returns `None` if it needs no split, or no position is known.
+    /// Also notes since when it has had too many calls, because a short burst must not split it.
     fn split_position(&mut self, at: RowAt, size: &'a Size) -> Option<&'a String> {
         let now = self.now;
         let is_large = size.bytes > self.driver.limits.split_bytes;
@@ -149,7 +153,9 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Counts the split with this id as done: half of the region's bytes are on `targets`.
+    /// Counts the split with this id as done: half of the region's bytes are on `targets`. Planning
+    /// uses this estimate until both halves are measured, so that further regions do not all go to
+    /// the same light nodes.
     fn count_split(&mut self, at: RowAt, id: u64, half_bytes: u64, targets: &[NodeAt]) {
         let source = &self.rows[at];
         let new_group = GroupId::named(&name_after_split(&source.region.name, id));
@@ -190,7 +196,9 @@ impl<'a> Round<'a> {
         can_elect_leader.then_some(chosen)
     }
 
-    /// Merges the neighbours that have been small and quiet for long enough.
+    /// Merges the neighbours that have been small and quiet for long enough. A root is a region
+    /// with which a family began, and only regions from the same root can be neighbours. A pinned
+    /// region was split off by an operator, so only an operator merges it back.
     pub(super) fn merge(&mut self) {
         let mut by_position = Vec::new();
         for at in self.rows.places() {
@@ -213,7 +221,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Merges `upper` into `lower`, once the two together have stayed far below the limits.
+    /// Merges `upper` into `lower`, once the two together have stayed far below the limits. The
+    /// margin and the wait keep the merged region from being split again soon.
     fn merge_if_quiet(&mut self, lower: RowAt, upper: RowAt) {
         let Some(lower_size) = self.rows[lower].size() else { return };
         let Some(upper_size) = self.rows[upper].size() else { return };
