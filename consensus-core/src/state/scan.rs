@@ -47,8 +47,11 @@ impl KeyRange {
         key.starts_with(&self.prefix) && self.end.as_deref().is_none_or(|end| key < end)
     }
 
-    /// Fills a page with `keys`, which begin at [`first`](Self::first). `answer` returns `None` for
-    /// a key without a state.
+    /// Builds one page of a scan from the sorted `keys`, which begin at the range's first key.
+    /// `answer` returns the value to list with a key, or `None` to leave the key out.
+    ///
+    /// Entries, bytes and examined keys are all limited, so that a query stays short even if it
+    /// skips most keys. If a limit ends the page, `next` is the key at which the scan goes on.
     pub(crate) fn page<E>(
         &self,
         keys: &mut dyn Iterator<Item = &str>,
@@ -76,7 +79,9 @@ impl KeyRange {
 }
 
 impl KeyPage {
-    /// Merges the pages of all groups of a family, as far as each of them reaches.
+    /// Merges the pages that several groups gave for one scan into a sorted page of at most `limit`
+    /// keys. It ends where the first group stopped reading, so that the scan skips no key. Entries
+    /// beyond the end are dropped, and are read again from the returned `next`.
     pub fn merge(pages: Vec<Self>, limit: usize) -> Self {
         // From this key on, some group may have keys that its page lacks.
         let first_unread = pages.iter().filter_map(|page| page.next.clone()).min();

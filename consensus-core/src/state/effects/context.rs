@@ -37,7 +37,9 @@ pub(crate) struct Collected {
 }
 
 impl Collected {
-    /// Ends a command. Returns whether its state must be deleted.
+    /// Clears a command's request to delete its state, and returns whether the caller must delete
+    /// it. If so, it collects a `Deletion`, which later cancels the state's timers and tells the
+    /// subscribers. The request is ignored until all members of the group support effects.
     pub(crate) fn take_deletion(&mut self, now: WallTime) -> bool {
         let was_requested = std::mem::take(&mut self.deletes);
         let group_has_effects = self.counter.is_some();
@@ -48,7 +50,9 @@ impl Collected {
         deletes
     }
 
-    /// Collects an effect of the running command. `period` is a repeating timer's, in milliseconds.
+    /// Collects an effect of the running command, which the replica stores when the command ends or
+    /// its transaction commits. `time` is when a timer is due, and the present time for other
+    /// kinds. `period` is a repeating timer's, in milliseconds.
     #[track_caller]
     fn add(&mut self, kind: Kind, time: WallTime, name: &str, value: &[u8], period: Option<u64>) {
         assert!(
@@ -56,6 +60,7 @@ impl Collected {
             "a name may have {NAME_BYTES_MAX} bytes, but this one has {}",
             name.len()
         );
+        // An existing state may have a key above the limit. Only the excess counts here.
         let bytes = value.len() + self.key.len().saturating_sub(STATE_KEY_BYTES_MAX);
         assert!(
             bytes <= VALUE_BYTES_MAX,

@@ -55,7 +55,8 @@ const KINDS: [Kind; 7] = [
 pub struct Item(Arc<[u8]>);
 
 impl Item {
-    /// Creates an item without a revision.
+    /// Creates an item without a revision or a period. It gets its revision when the group stores
+    /// it. `key` is that of the state which made it, and `kind` says what `name` and `value` mean.
     pub fn new(kind: Kind, time: WallTime, key: &[u8], name: &[u8], value: &[u8]) -> Self {
         let length = |part: &[u8]| (part.len() as u32).to_le_bytes();
         let no_revision = [0; 8];

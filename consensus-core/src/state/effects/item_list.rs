@@ -67,7 +67,8 @@ impl ItemList {
         self.after(previous).next().filter(|item| item.revision() == revision)
     }
 
-    /// Returns the items from the first one on for which `is_before` is false.
+    /// Returns the items from the first one on for which `is_before` is false. This is a binary
+    /// search, so `is_before` must agree with the order of the list.
     pub(super) fn seek<'a>(
         &'a self,
         is_before: IsBefore<'_>,
@@ -97,6 +98,8 @@ impl ItemList {
     }
 
     /// Inserts an item after those for which `is_before` is true. A chunk that overflows is halved.
+    /// Chunks must stay small, because one that is shared with a snapshot is copied when it
+    /// changes.
     pub(super) fn insert(&mut self, item: &Item, is_before: IsBefore<'_>) {
         let (chunk, at) = self.place(is_before);
         let Some(items) = self.chunks.get_mut(chunk).map(Arc::make_mut) else {
@@ -119,7 +122,8 @@ impl ItemList {
         self.digest ^= item.digest();
     }
 
-    /// Removes the item at a place, if it is the wanted one.
+    /// Removes and returns the first item for which `is_before` is false, if `is_wanted` accepts
+    /// it. The second test is needed because the search for an absent item ends at its successor.
     pub(super) fn remove(
         &mut self,
         is_before: IsBefore<'_>,
@@ -139,7 +143,11 @@ impl ItemList {
         self.remove_at(0, 0)
     }
 
+    /// Removes and returns the item at index `at` of a chunk; `None` if there is none. It updates
+    /// the running totals, which let limits be checked and replicas be compared without a pass over
+    /// the list.
     fn remove_at(&mut self, chunk: usize, at: usize) -> Option<Item> {
+        // A chunk that is shared with a snapshot is copied first.
         let items = Arc::make_mut(self.chunks.get_mut(chunk)?);
         let item = items.remove(at)?;
         if items.is_empty() {

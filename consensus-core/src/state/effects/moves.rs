@@ -96,8 +96,9 @@ impl Tables {
         marks.iter().filter(|(_, upto)| *upto >= first).cloned().collect()
     }
 
-    /// Records that a sender's messages within `spans` were applied up to the revision `upto`. No
-    /// mark is kept that another one implies.
+    /// Records that a sender's messages within `spans` were applied up to the revision `upto`, so
+    /// that a repeated delivery skips them. To keep the list short, no mark is kept that another
+    /// one implies.
     pub(crate) fn add_mark(&mut self, sender: String, spans: Spans, upto: u64) {
         let marks = self.numbers.spans.marks.entry(sender).or_default();
         let is_implied =
@@ -115,8 +116,9 @@ impl Tables {
         parts.map(|(part, dropped_elsewhere)| (part, self.dropped().max(*dropped_elsewhere)))
     }
 
-    /// Remembers a bound that a merge has removed. The cursor of a stream has only the hash of a
-    /// bound, and must still find it.
+    /// Remembers the position at which two regions met before they were merged. A subscriber's
+    /// cursor from before the merge has only the hash of that position. To resume, the subscriber
+    /// asks for the former bounds, and looks for the one with that hash.
     pub(crate) fn add_former_bound(&mut self, position: &str) {
         let bounds = &mut self.numbers.spans.former_bounds;
         bounds.retain(|bound| bound != position);
@@ -143,8 +145,10 @@ impl Tables {
         former.chain(self.dropped_within(span).map(|(part, _)| part.start)).collect()
     }
 
-    /// Returns a former bound that separates two events with the same revision, if there are any.
-    /// No single revision could describe the place between these two.
+    /// Finds the first two events that share a revision, and returns a position between their keys
+    /// at which two regions were merged; `None` without such events or such a position. The
+    /// subscriber then reads each side on its own, since a single revision cannot say that it has
+    /// seen only one of the two events.
     pub(super) fn bound_between_ties(&self, layout: Layout, events: &[Item]) -> Option<String> {
         let mut neighbours = events.iter().zip(events.iter().skip(1));
         let (lower, upper) =
@@ -155,10 +159,11 @@ impl Tables {
         bounds.find(|bound| lower_position < **bound && **bound <= upper_position).cloned()
     }
 
-    /// Adds the next events, messages and dead letters of a span to `out`, until `bytes_left` is
-    /// used up. Returns whether it has reached the end of all three lists.
+    /// Adds the next events, messages and dead letters of a span to `out`, for a page of a
+    /// hand-over. Returns whether it has reached the end of all three lists. It stops earlier if
+    /// `bytes_left` is used up, or if it has examined too many items.
     ///
-    /// `revisions` has the last revision that was read from each list, and is advanced.
+    /// `revisions` has the last revision that was read from each list. The next call goes on there.
     pub(crate) fn read_span(
         &self,
         layout: Layout,
@@ -185,25 +190,33 @@ impl Tables {
         true
     }
 
-    /// Returns what the target of a hand-over of `span` learns with the last page.
+    /// Returns the facts about effects that are final only once `span` is frozen, and therefore go
+    /// to the target with the last page of a hand-over. `keeps_marks` is false only in tests of a
+    /// known bug.
     pub(crate) fn remainder(&self, layout: Layout, span: &Span, keeps_marks: bool) -> Remainder {
+        // Some copied items may have been removed since. The target keeps only those listed here.
         let left = [&self.outbox, &self.dead_letters].map(|list| {
             list.iter().filter(|message| is_in(message, layout, span)).map(Item::revision).collect()
         });
         let mut remainder =
             Remainder { left, is_suspended: self.is_suspended(), ..Remainder::default() };
+        // With these, the target skips incoming messages that this group has already applied.
         if keeps_marks {
             remainder.delivered = self.numbers.delivered.clone();
             remainder.numbers = self.numbers.spans.clone();
         }
+        // With these, the target can tell a subscriber that it has missed events.
         for (part, dropped) in self.dropped_within(span) {
             remainder.numbers.dropped.set(&part, dropped);
         }
         remainder
     }
 
-    /// Takes the items of a page. Timers are stored at once, and the others wait in `staged` for
-    /// [`Self::activate`]. Only the last page has a `remainder`.
+    /// Takes the items of a page at the target of a hand-over. Timers are stored at once, since
+    /// they do not fire until the group owns their keys. The other items wait in `staged` for
+    /// `activate`, since the hand-over may still be aborted.
+    ///
+    /// Only the last page has a `remainder`. An error is the reason to abort the hand-over.
     pub(crate) fn stage(
         &mut self,
         staged: &mut Staged,
@@ -223,8 +236,9 @@ impl Tables {
         Ok(())
     }
 
-    /// Takes over the effects of `span`. `previous_span` is what the group has owned so far, which
-    /// is `None` for the target of a split.
+    /// Moves the effects that a hand-over has staged into the tables, when the group begins to
+    /// serve `span`. `previous_span` is what the group has owned so far, which is `None` for the
+    /// target of a split.
     pub(crate) fn activate(
         &mut self,
         span: &Span,
@@ -234,6 +248,7 @@ impl Tables {
         let Remainder { left: [messages_left, letters_left], delivered, numbers, is_suspended } =
             remainder;
         self.adopt_items(items, &messages_left, &letters_left);
+        // A message that the source has applied must not be applied here again.
         for (sender, upto) in delivered {
             let known = self.numbers.delivered.entry(sender).or_default();
             *known = upto.max(*known);
@@ -256,6 +271,7 @@ impl Tables {
 
         let is_merge = previous_span.is_some();
         if is_merge {
+            // The group retains more events than usual while it has some from before the merge.
             self.numbers.spans.merged_at = self.counter();
             // An operator may have resumed one of the two just now.
             self.numbers.is_suspended &= is_suspended;
@@ -265,8 +281,9 @@ impl Tables {
         }
     }
 
-    /// Stores staged items. The source may have removed messages and dead letters after they were
-    /// copied, so only those count whose revisions it had left at the end.
+    /// Adds the events, messages and dead letters that a hand-over has copied to the group's own
+    /// lists. The source may have removed messages and dead letters after they were copied, so only
+    /// those are kept whose revisions it still had at the end: `messages_left` and `letters_left`.
     fn adopt_items(
         &mut self,
         items: Vec<Item>,
@@ -282,7 +299,8 @@ impl Tables {
                     messages.push(item);
                 }
                 Kind::DeadLetter if letters_left.contains(&item.revision()) => {
-                    // A dead letter of this group may have the same revision.
+                    // Operators name a dead letter by its revision, and one of this group may have
+                    // the same. So it gets a new one.
                     let revision = self.next_revision();
                     self.dead_letters.push(item.with_revision(revision));
                 }
@@ -309,7 +327,8 @@ impl Tables {
     }
 
     /// Removes the messages and dead letters of other groups' keys, and narrows the marks to the
-    /// receivers that this group owns.
+    /// receivers that this group owns. A source does this when it releases a span, since the target
+    /// sends that span's messages from then on.
     pub(crate) fn keep_messages(&mut self, ownership: &Ownership) {
         self.outbox = owned(&self.outbox, ownership);
         self.dead_letters = owned(&self.dead_letters, ownership);
@@ -333,7 +352,8 @@ impl Tables {
     }
 }
 
-/// Returns the items of a list that belong to the group's span.
+/// Returns the items of a list that belong to the group's span, which are those that it keeps after
+/// a hand-over. A group without a span keeps none.
 fn owned(list: &ItemList, ownership: &Ownership) -> ItemList {
     let mut kept = ItemList::default();
     let Some(span) = &ownership.span else { return kept };
@@ -346,7 +366,8 @@ fn owned(list: &ItemList, ownership: &Ownership) -> ItemList {
 }
 
 /// Merges the items of two neighbouring spans by revision. Of two with the same revision, the one
-/// from the lower span comes first.
+/// from the lower span comes first. Both inputs are sorted by revision, and the result must be,
+/// since events and messages are looked up by it.
 fn merged(lower: &ItemList, upper: Vec<Item>) -> ItemList {
     let mut all = ItemList::default();
     let mut upper = upper.into_iter().peekable();

@@ -29,7 +29,8 @@ impl Limit {
         list.len() >= self.items || list.bytes() >= self.bytes
     }
 
-    /// Returns the first items, as far as they fit. The first one always does.
+    /// Returns as many of the first items as fit into this limit, for one log entry or one page.
+    /// The first item is taken whatever its size, so that a large one cannot block those behind it.
     pub(crate) fn take(self, items: &mut dyn Iterator<Item = &Item>) -> Vec<Item> {
         let mut taken = Vec::new();
         let mut bytes = 0;

@@ -109,7 +109,7 @@ pub enum EffectQuery {
         /// Where the page begins.
         start: Start,
     },
-    /// Answers with the group's counter, and with the encoded answer to this query.
+    /// Answers with the group's origin and counter, and with the encoded answer to this query.
     WithCursor(Bytes),
     /// Answers with the latest token of a singleton, 0 before the first; `None` while the group is
     /// suspended.

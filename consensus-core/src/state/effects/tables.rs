@@ -132,9 +132,12 @@ impl Tables {
         self.numbers.delivered.entry(sender.to_owned()).or_default()
     }
 
-    /// Stores the effects of a command. `retained` limits the events.
+    /// Gives each effect of a finished command the next revision, and applies it to its table. It
+    /// does nothing if the command ran before all members of the group supported effects.
+    /// `retained` limits the stored events; with `None`, no event is stored.
     pub(crate) fn store(&mut self, collected: Collected, retained: Option<Limit>) {
         let Some(counter) = collected.counter else { return };
+        // The command may have drawn numbers with `cx.number()`, which must not be used again.
         self.numbers.counter = self.numbers.counter.max(counter);
         for item in collected.items {
             let item = item.with_revision(self.next_revision());
@@ -156,7 +159,11 @@ impl Tables {
         }
     }
 
-    /// Makes these the tables of a restored cluster. The old one has not reached revision `first`.
+    /// Prepares restored tables for a new cluster. The old cluster may have run on after they were
+    /// saved, but has not reached the revision `first`, so counting on from there reuses no number.
+    ///
+    /// All earlier events count as dropped, and the singletons' fencing tokens become invalid.
+    /// Timers, sinks and singletons wait until an operator resumes them.
     pub(crate) fn begin_new_cluster(&mut self, first: u64) {
         if !self.bugs.has(Mutant::CounterNotRaised) {
             self.numbers.counter = self.numbers.counter.max(first);
@@ -209,7 +216,9 @@ impl Tables {
         self.timers.remove(&|stored| time_order(stored) < time_order(&timer), &|_| true)
     }
 
-    /// Removes a timer that fires, or sets its next period. Returns false if it is gone.
+    /// Removes a due timer, or reschedules it if it repeats. Returns whether the caller must run
+    /// its command: false if the timer was cancelled or replaced since it was found due. This comes
+    /// before the command, so that the command can itself cancel the timer or set it again.
     pub(crate) fn begin_firing(&mut self, timer: &Item, now: WallTime) -> bool {
         let found = self.timers.seek(&|stored| time_order(stored) < time_order(timer)).next();
         if found != Some(timer) {
@@ -229,10 +238,13 @@ impl Tables {
 
 /// Events.
 impl Tables {
-    /// Stores an event if the group retains any, and drops the oldest ones to make room for it.
+    /// Stores an event for subscribers, and drops the oldest ones to stay within `retained`. With
+    /// `None`, the state declares no events, and nothing is stored.
     fn add_event(&mut self, event: Item, retained: Option<Limit>) {
         let Some(mut limit) = retained else { return };
-        // A merge must not push out the events of one side, which may all have lower revisions.
+        // After a merge, the list has the events of two regions, and those of one may all have
+        // lower revisions. The usual limit would push them out at once, so it is higher until the
+        // events from before the merge are gone.
         let merged_at = self.numbers.spans.merged_at;
         let has_merged_events =
             self.events.first().is_some_and(|oldest| oldest.revision() <= merged_at);
@@ -246,6 +258,7 @@ impl Tables {
         while lacks_room(&self.events)
             && let Some(oldest) = self.events.pop_first()
         {
+            // A subscriber that resumes before this revision learns that it has missed events.
             self.numbers.dropped = oldest.revision();
         }
         self.events.push(event);
@@ -256,7 +269,11 @@ impl Tables {
         self.read_events_within(Layout::Hash, &Span::default(), key, start)
     }
 
-    /// Returns the next events of a key, or of all keys of a span.
+    /// Returns a subscriber's next page of the events of `key`, or without a key of all of `span`.
+    ///
+    /// The page's `after` differs from the requested revision if events were dropped, or if this
+    /// replica is behind. Its `divide_at` tells the subscriber to read the two sides of a position
+    /// separately, because one revision cannot describe its place in both.
     pub(crate) fn read_events_within(
         &self,
         layout: Layout,
@@ -292,8 +309,9 @@ impl Tables {
         }
     }
 
-    /// Returns as many events of a key, or else of a span, as fit into a page. Also returns the
-    /// last revision that the page covers.
+    /// Returns a page of the events after the revision `after`: those of `key`, or without a key
+    /// those of `span`. Also returns the revision after which the next page begins. That may lie
+    /// beyond the last returned event, so that the events of other keys are not examined again.
     fn events_after(
         &self,
         after: u64,
@@ -344,8 +362,11 @@ impl Tables {
     }
 
     /// Writes the tables into a snapshot, in the form that this module's description gives.
+    /// `prepared` has the group's counter of effects at the time when each open transaction was
+    /// prepared. It is only saved here, and `read` returns it for the table of transactions.
     pub(crate) fn write(&self, prepared: &[Option<u64>], out: &mut dyn Write) -> io::Result<()> {
         let head = to_compact(&(&self.numbers, prepared));
+        // The state follows in the snapshot, so a reader needs to know where the tables end.
         let section_bytes = size_of::<u32>() + head.len() + self.encoded_bytes();
         out.write_all(&(section_bytes as u64).to_le_bytes())?;
         let items = self.saved_lists().flat_map(ItemList::iter).map(Item::encoded);
@@ -363,10 +384,11 @@ impl Tables {
         Ok(input.take(u64::from_le_bytes(length)))
     }
 
-    /// Reads a snapshot into empty tables. Without `keeps_items`, the items are only checked.
+    /// Reads the effects in a snapshot into empty tables. Without `keeps_items`, the items are
+    /// checked but not stored, for callers that only verify or inspect the snapshot.
     ///
-    /// Returns, for each prepared transaction, the group's counter of effects when it was prepared;
-    /// `None` if that was before the group had effects.
+    /// Returns what the caller must restore to the prepared transactions: for each, the group's
+    /// counter of effects when it was prepared, or `None` if the group had no effects then.
     pub(crate) fn read(
         &mut self,
         input: &mut dyn Read,
@@ -385,6 +407,7 @@ impl Tables {
         while input.limit() > 0 {
             let item = Item::read(read_block(&mut input, &mut buffer)?)?;
             match item.kind() {
+                // A cancellation is never stored, so the snapshot is damaged.
                 Kind::Cancel => return Err(DecodeError::Invalid("item").into()),
                 _ if !keeps_items => {}
                 Kind::Timer => self.named_timers.push(item),
@@ -397,7 +420,8 @@ impl Tables {
         Ok(prepared)
     }
 
-    /// Fills `timers` from `named_timers`, which is the only one of the two that a snapshot has.
+    /// Rebuilds `timers`, the list from which timers fire in the order of their times. A snapshot
+    /// has only `named_timers`, which holds the same timers by key and name.
     fn sort_timers_by_time(&mut self) {
         // This is `time_order`. The numbers are copied out, so that only ties must read the items.
         let with_due =
@@ -412,12 +436,14 @@ impl Tables {
     }
 }
 
-/// Reads a length, and then so many bytes into `buffer`.
+/// Reads one block of a snapshot: a length, and then so many bytes, which replace the contents of
+/// `buffer` and are returned.
 fn read_block<'a>(input: &mut dyn Read, buffer: &'a mut Vec<u8>) -> Result<&'a [u8], RestoreError> {
     let mut length = [0; 4];
     input.read_exact(&mut length)?;
     let length = u32::from_le_bytes(length);
     buffer.clear();
+    // The buffer grows only as bytes arrive, so a damaged length cannot cause a huge allocation.
     let bytes_read = input.take(length.into()).read_to_end(buffer)?;
     if bytes_read != length as usize {
         return Err(DecodeError::Truncated.into());

@@ -55,7 +55,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.knows_effects().then_some(self.effects.numbers.counter)
     }
 
-    /// Returns whether a request has a command that takes a `Cx<Self>`.
+    /// Returns whether a request has a command that takes a `Cx<Self>`. Only such a command can set
+    /// timers, emit events or send messages.
     pub(crate) fn has_effects(&self, request: &[u8]) -> bool {
         let names = self.state_type.effects.commands;
         // An error ends the search at the first such command.
@@ -74,12 +75,15 @@ impl<S: AnyState + ?Sized> Replica<S> {
             && (self.has_effects(request) || EffectCommand::in_request(request).is_some())
     }
 
-    /// Checks that callers may send a command.
+    /// Refuses a caller's command if it is internal, which means that only timers and messages may
+    /// run it. The framework's own commands pass, as do all commands of a state without internal
+    /// ones.
     #[inline]
     pub(crate) fn check_not_internal(&self, command: &[u8]) -> Result<(), String> {
         let names = self.state_type.effects.internal;
         if !names.is_empty() && !GroupCommand::is_encoded_in(command) {
-            // An alias or the number of a variant could stand for an internal command.
+            // An undeclared name is refused, too: an alias or the number of a variant could be
+            // decoded as an internal command.
             let name = operation_name(command).unwrap_or_default();
             let is_declared =
                 self.state_type.interface.commands.iter().any(|declared| declared.name == name);
@@ -104,7 +108,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
             }
             EffectCommand::Delete(key) => return self.check_state_keys(&with_key(key, &[])),
             EffectCommand::Claim(name) if name.len() > NAME_BYTES_MAX => "the name is too long",
+            // A fenced command comes from a caller, so it gets all checks of a caller's command.
             EffectCommand::Fenced { command, .. } => return self.check_limits(command),
+            // Messages may run internal commands, but none that is too new for the group's version.
             _ => {
                 return command
                     .commands()
@@ -115,7 +121,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
         Err(reason.to_owned())
     }
 
-    /// Checks that this program can read all commands that an entry with the time `at` runs.
+    /// Checks that this program can decode all of the user's commands that an entry with the time
+    /// `at` would run. It is called before the entry changes anything, so that a replica which
+    /// cannot decode one stops instead of diverging from the others.
+    ///
+    /// `Fire` and `RetryLetter` carry no commands, so theirs are looked up in the stored effects.
     pub(super) fn read_effect_command(
         &self,
         command: &EffectCommand,
@@ -136,7 +146,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
     }
 
-    /// Returns the part of the state for whose lock an entry waits at the leader.
+    /// Returns the part of the state that an entry needs first. The leader holds the entry back
+    /// while a transaction has locked that part. `None` means that the entry waits for no lock.
     pub(crate) fn parts_awaited_by(&self, command: &EffectCommand) -> Option<Parts> {
         Some(match command {
             EffectCommand::Fire { behind: Some(key) } | EffectCommand::Delete(key) => {
@@ -145,6 +156,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             EffectCommand::RetryLetter(revision) => {
                 self.parts_of_operation(self.effects.dead_letters.find(*revision)?.value())
             }
+            // A delivery makes progress as soon as its first message can be applied.
             _ => self.parts_of_operation(command.commands().first()?),
         })
     }
@@ -158,6 +170,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 
     /// Returns the first timers that are due, each with whether a transaction has locked its state.
+    /// A locked timer cannot fire yet, and the leader waits for its lock. Timers of keys that are
+    /// frozen or belong to another region are left out, and none is due while the group is
+    /// suspended after a restore.
     pub(crate) fn due_timers(&self, now: WallTime) -> impl Iterator<Item = (&Item, bool)> {
         let is_due = move |timer: &&Item| {
             !self.effects.is_suspended()
@@ -204,6 +219,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// token.
     pub(super) fn execute_effect_command(&mut self, command: EffectCommand) -> Reply {
         if self.region.is_some() {
+            // A hand-over may have frozen or moved the keys since the entry was proposed.
             self.check_effect_keys(&command)?;
         }
         let number: u64 = match command {
@@ -216,12 +232,14 @@ impl<S: AnyState + ?Sized> Replica<S> {
             EffectCommand::DeliverWithin { from, spans, messages } => {
                 self.deliver(from, spans, &messages)
             }
-            // In another epoch, the revisions may be those of other messages.
+            // After a split or a merge, the revisions may be those of other messages.
             EffectCommand::AcknowledgeIn(epoch, _) if epoch != self.epoch() => 0,
             EffectCommand::Acknowledge(revisions) | EffectCommand::AcknowledgeIn(_, revisions) => {
                 self.acknowledge(&revisions)
             }
+            // The token 0 tells a singleton that it must not run yet.
             EffectCommand::Claim(_) if self.effects.is_suspended() => 0,
+            // The new token fences off the commands of the singleton's earlier instances.
             EffectCommand::Claim(name) => {
                 let token = self.effects.next_revision();
                 self.effects.numbers.tokens.insert(name, token);
@@ -249,7 +267,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
         Ok(to_compact(&number))
     }
 
-    /// Removes messages from the outbox. Returns how many of them were still there.
+    /// Removes messages that their recipients have received from the outbox, so that they are not
+    /// sent again. Returns how many were still there, since an acknowledgement may be repeated.
     fn acknowledge(&mut self, revisions: &[u64]) -> u64 {
         let mut removed = 0;
         for revision in revisions {
@@ -260,7 +279,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         removed
     }
 
-    /// Applies a dead letter again. Returns whether it was accepted, and is therefore removed.
+    /// Applies a dead letter again, which is a message that its receiver has refused. Returns true
+    /// if it is now accepted and therefore removed, and false if it is refused again or does not
+    /// exist. It fails with `Locked` if the receiver is locked, and the letter then stays.
     fn retry_letter(&mut self, revision: u64) -> Result<bool, Rejection> {
         let Some(letter) = self.effects.dead_letters.find(revision).cloned() else {
             return Ok(false);
@@ -281,7 +302,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.execute_single(&mut *commands)
     }
 
-    /// Runs the commands of the due timers. Returns how many have fired.
+    /// Runs the commands of the due timers whose states are not locked, as many as one entry may.
+    /// Returns how many have fired. No caller waits for their replies, so a panic is only logged.
     fn fire(&mut self) -> u64 {
         let mut fired = 0;
         for timer in self.timers_to_fire(self.now) {
@@ -297,8 +319,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
         fired
     }
 
-    /// Applies new messages in order, until a state is locked or the dead letters are full. Returns
-    /// the revision up to which the group now has the messages.
+    /// Applies the messages of the group `from` in order, and skips those that were applied before.
+    /// Returns the revision up to which the sender may remove them from its outbox. A refused
+    /// message becomes a dead letter. Delivery stops at a locked state, or when the dead letters
+    /// are full, and the sender then sends the rest again.
+    ///
+    /// `spans` are the sending and receiving keys for which `messages` has no gaps.
     fn deliver(&mut self, from: GroupId, spans: Spans, messages: &[Item]) -> u64 {
         let Some(first) = messages.first() else { return 0 };
         let sender = self.effects.sender(from, first);
@@ -332,6 +358,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
             }
             last = message.revision();
         }
+        // If either side was split, other keys may still have undelivered messages with lower
+        // revisions. Then the progress is recorded only for these spans.
         if spans.is_all() {
             *self.effects.delivered(&sender) = last;
         } else {
@@ -347,8 +375,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.effects.store(collected, None);
     }
 
-    /// Applies a message, unless its state is locked. Returns the reply if that refuses the
-    /// message.
+    /// Runs the command in a message. Returns `None` if it succeeds. Otherwise it returns the
+    /// reason that a dead letter keeps: the command's encoded `Err`, a note if the reply is too
+    /// long, or no bytes if there is no reply, as after a panic.
+    ///
+    /// The only error is `Locked`: the command has not run, and must be tried again later.
     fn execute_message(&mut self, message: &Item) -> Result<Option<Bytes>, Rejection> {
         Ok(match self.execute_encoded(message.value(), Cause::Message) {
             Err(Rejection::Locked) => return Err(Rejection::Locked),
@@ -361,13 +392,16 @@ impl<S: AnyState + ?Sized> Replica<S> {
         })
     }
 
-    /// Deletes the state of a key, in the same way as a command that deletes its own state.
+    /// Deletes the state of a key, in the same way as a command that deletes its own state. So its
+    /// timers are cancelled, and subscribers are told. It fails if the group does not serve the key
+    /// now, or if a transaction has locked it.
     fn delete(&mut self, key: String) -> Reply {
         self.enter(&with_key(&key, &[]))?;
         let parts = self.parts_of(key.as_bytes());
         if self.is_locked(&parts) {
             return Err(Rejection::Locked);
         }
+        // Transactions and watches that have read this state must find their reads outdated.
         self.transactions.note_change(&parts, self.applied);
         let mut cx = Cx::new(self.group, self.applied, self.now).with_counter(self.counter());
         cx.collected.key = key;

@@ -30,7 +30,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.transactions.forget_changes();
     }
 
-    /// Answers a query of the framework. Scans, events and former bounds are limited to `span`.
+    /// Answers a query that the framework defines, with the encoded result. Scans, events and
+    /// former bounds are limited to `span`, and are refused unless the group serves the keys asked
+    /// for.
     pub(super) fn answer_effect_query(&self, query: EffectQuery, span: &Span) -> Reply {
         let tables = &self.effects;
         Ok(match query {
@@ -42,6 +44,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 }
                 to_compact(&tables.read_events_within(self.layout(), span, key.as_deref(), start))
             }
+            // The caller of a split family asks each region for its own part of the keys.
             EffectQuery::Within(span, query) => {
                 let query = EffectQuery::in_request(&query).ok_or(Rejection::Malformed)?;
                 let takes_span = matches!(
@@ -60,12 +63,16 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 to_compact(&tables.bounds_within(span))
             }
             EffectQuery::Ownership => to_compact(&self.ownership()),
+            // Only a query of the user may be wrapped, so wrappers cannot nest.
             EffectQuery::WithCursor(query) if GroupCommand::is_encoded_in(&query) => {
                 return Err(Rejection::Malformed);
             }
+            // With the origin and the counter, the caller can subscribe to exactly those events
+            // that follow the answer.
             EffectQuery::WithCursor(query) => {
                 to_compact(&(tables.numbers.origin, tables.counter(), self.query(&query)?))
             }
+            // The answer is the singleton's latest fencing token, or `None` while it must not run.
             EffectQuery::Token(name) => {
                 let token = tables.numbers.tokens.get(&name).copied().unwrap_or(0);
                 to_compact(&(!tables.is_suspended()).then_some(token))
@@ -87,6 +94,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         (list.len(), PAGE_LIMIT.take(&mut list.after(after)))
     }
 
+    /// Returns the number of timers and one page of them, for an operator's listing. With a key,
+    /// these are its timers by name. Without one, the page has the timers that are due next, and
+    /// the number is that of the whole table.
     fn list_timers(&self, key: Option<&str>) -> (usize, Vec<Item>) {
         // During a hand-over, the table also has timers of keys that another region serves.
         let is_served = |key: &[u8]| self.check_key(key, false).is_ok();
@@ -125,6 +135,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             .keys_from(range.first())
             .take_while(|key| locked.is_none_or(|locked| *key < locked));
         let answer = |key: &str| {
+            // With the hash layout, keys outside the span lie among the others, and are skipped.
             let is_in_span = span.is_all() || self.layout().is_in(key.as_bytes(), span);
             if !is_in_span {
                 return None;

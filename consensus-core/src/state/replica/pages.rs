@@ -66,7 +66,8 @@ pub(super) struct ReadPage {
 }
 
 impl<S: AnyState + ?Sized> Replica<S> {
-    /// Returns the keys from `first` on that have a state or a timer.
+    /// Returns in order the keys from `first` on that have a state or a timer. These are the keys
+    /// that a hand-over must copy or free, since a key can have a timer without a stored state.
     pub(super) fn keys_with_data<'a>(
         &'a self,
         first: &str,
@@ -87,8 +88,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.effects.cancel_timers(key.as_bytes());
     }
 
-    /// Returns the next page of the hand-over `id`, of about `bytes`, and whether nothing is left
-    /// after it.
+    /// Encodes the next page that the source of the hand-over `id` sends, of about `bytes`, and
+    /// advances `cursor`. Also returns whether the copy has caught up with all changes so far,
+    /// which lets the caller freeze the span, or release it if it `is_frozen` already. An error is
+    /// the reason to abort the hand-over.
     pub(crate) fn read_page(
         &mut self,
         id: u64,
@@ -132,8 +135,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.region.as_mut()?.changes.take_if(|changes| changes.id == id)
     }
 
-    /// Adds the keys that were never read, while the page has `room` for more bytes. Returns
-    /// whether all keys were read once.
+    /// Continues the first pass over the span: adds the states and timers of the keys from `cursor`
+    /// on, while the page has `room` for more bytes. Returns whether the pass is complete. If it is
+    /// not, `cursor` has the key at which the next page goes on.
     fn add_unread_keys(
         &self,
         page: &mut Page,
@@ -144,7 +148,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if cursor.has_all_keys {
             return Ok(true);
         }
-        // With the layout `hash`, the keys of a span lie anywhere among the others.
+        // The range layout can skip to the start of the span. With the hash layout, the keys of a
+        // span lie anywhere among the others.
         let first = if self.layout() == Layout::Range {
             (&cursor.next_key).max(&span.start)
         } else {
@@ -156,7 +161,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 return Ok(false);
             }
             if self.layout().is_in(key.as_bytes(), span) {
-                // The page gets the present state, with all changes so far.
+                // The page gets the present state, so earlier changes need no second copy.
                 changed_keys.remove(key);
                 self.add_key(page, room, key)?;
             }
@@ -165,7 +170,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         Ok(true)
     }
 
-    /// Adds the keys that have changed since they were read. Returns whether none is left.
+    /// Adds the keys that commands have changed during the copy, so that the target replaces its
+    /// outdated data. Returns whether all of them fitted into `room`. The others stay in `changes`
+    /// for the next page.
     fn add_changed_keys(
         &self,
         page: &mut Page,
@@ -180,8 +187,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
         Ok(changes.keys.is_empty())
     }
 
-    /// Adds the state and the timers of a key, and subtracts their length from `room`.
+    /// Adds the state and the timers of a key to a page, and subtracts their length from `room`. A
+    /// key without a state is added, too, so that the target deletes an earlier copy of it.
     fn add_key(&self, page: &mut Page, room: &mut usize, key: &str) -> Result<(), String> {
+        // Encoding runs the user's code. A panic there must only abort the hand-over.
         let encoded = catch_unwind(AssertUnwindSafe(|| self.encode_checked(key)))
             .unwrap_or_else(|_| Err("it panics".to_owned()));
         let state =
@@ -198,12 +207,16 @@ impl<S: AnyState + ?Sized> Replica<S> {
         Ok(())
     }
 
-    /// Encodes a family with the state of one key, and checks that it reads back as it was.
+    /// Encodes the state of one key for a page, as a family with only that key. It decodes the
+    /// bytes and compares the result with them, so that a state which does not survive its encoding
+    /// aborts the hand-over here, instead of arriving changed or stopping the target's replicas.
     fn encode_checked(&self, key: &str) -> Result<Vec<u8>, String> {
         let mut state = self.machine.copy(Some(&Parts::of_key(Some(Key::new(key)))));
         let mut bytes = Vec::new();
+        // `nils` records each `Some` that is written as nil, and could come back as `None`.
         let nils = state.write_to(&mut bytes, Nils::noted()).map_err(|error| error.to_string())?;
         state.read_from(self.program.form(), &mut &*bytes).map_err(|error| error.to_string())?;
+        // A different order alone is no fault, since a hash table may reorder its entries.
         match state.compare_to(&mut &*bytes, &nils) {
             Err(error) if !state.is_reordering_of(&mut &*bytes, &nils) => Err(error.to_string()),
             Ok(()) | Err(_) => Ok(bytes),
@@ -211,7 +224,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 
     /// Decodes the page whose last piece a step carries. Returns `None` for any other step, and for
-    /// one that does not fit the phase of the hand-over.
+    /// one that does not fit the phase of the hand-over. This comes before the step is applied, so
+    /// that a replica which cannot decode the page stops without having stored a part of it.
     pub(super) fn read_ended_page(&self, step: &Step) -> Result<Option<ReadPage>, StopReason> {
         let Some(region) = &self.region else { return Ok(None) };
         let Action::Load { piece, ends_page: true, .. } = &step.action else { return Ok(None) };
@@ -238,8 +252,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         Ok(Some(ReadPage { page, states }))
     }
 
-    /// Stores a received page. States, timers and idempotency keys go to their usual places, where
-    /// nothing reaches them until the group owns them.
+    /// Stores a page at the target of a hand-over. States, timers and idempotency keys go to their
+    /// usual places, where no request reaches them until the group owns them. Events and messages
+    /// wait in `region.staged` until then. An error is the reason to abort the hand-over.
     pub(super) fn store_page(
         &mut self,
         region: &mut RegionState,
@@ -247,12 +262,15 @@ impl<S: AnyState + ?Sized> Replica<S> {
     ) -> Result<(), &'static str> {
         region.pieces.clear();
         let (counter, remainder) = page.last.unzip();
+        // Time and revisions must not go back for the keys that move here.
         self.raise(page.time, counter.unwrap_or(0));
         for ((key, _), mut state) in page.states.iter().zip(states) {
             // An earlier page may have brought a state or timers that were deleted since.
             if !self.hand_over_bugs.has(Mutant::DeletesForgotten) {
                 self.remove_key(key);
             }
+            // During an update, fields that the group's version lacks are reset to their defaults,
+            // so that replicas of both releases have the same state.
             if let Some(kept) = &self.kept_fields {
                 state.keep_fields(kept);
             }

@@ -63,6 +63,7 @@ pub(super) struct Changes {
 }
 
 impl RegionState {
+    /// Creates the state of a region that owns what `own` says, and holds no data of a hand-over.
     fn new(own: Ownership) -> Box<Self> {
         Box::new(Self {
             own,
@@ -187,7 +188,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.region.is_some() || self.size_sample.is_some() || self.observation.is_some()
     }
 
-    /// Notes that the state of a command must be measured again, and copied again if it is moving.
+    /// Notes that a command may change the state of its key. The sample from which the group's size
+    /// is estimated must then measure it again. If a hand-over is copying the key from this
+    /// replica, a later page must carry it again.
     #[inline]
     fn note_changed(&mut self, command: &[u8]) {
         if let Some(sample) = &mut self.size_sample
@@ -203,7 +206,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
     }
 
-    /// Checks that the group serves the keys of a transaction's calls, and the key that it claims.
+    /// Checks that the group serves the keys of a transaction's calls, and the idempotency key that
+    /// the transaction claims, which belongs to a region as the key of a state does. `Locked` means
+    /// that the entry must wait for a hand-over, and `Moved` that the caller must find the owner
+    /// again.
     fn check_transaction_keys(&self, command: &TransactionCommand) -> Result<(), Rejection> {
         for Call::Command(operation) | Call::Query(operation) in command.calls() {
             self.check_operation(operation, true)?;
@@ -213,7 +219,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 key.claimed().map_or(Ok(()), |claimed| self.check_key(claimed, true))
             }
             TransactionCommand::Commit { .. } if self.owns_nothing() => Err(Rejection::Moved),
-            // It must not wait, since the hand-over may be waiting for its locks.
+            // A commit gets `Moved` even for a frozen key. It must not wait for the hand-over,
+            // which may itself be waiting for this transaction's locks.
             TransactionCommand::Commit { key: Some(key), .. } => match key.claimed() {
                 Some(claimed) if self.check_key(claimed, true).is_err() => Err(Rejection::Moved),
                 Some(_) | None => Ok(()),
@@ -222,7 +229,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
     }
 
-    /// Does for an entry of a transaction what [`Self::enter`] does for a command.
+    /// Checks that the group serves the keys of a transaction's entry that is about to be applied.
+    /// It also notes those keys as changed, so that a running hand-over copies them again, and the
+    /// estimate of the group's size measures them again.
     pub(super) fn enter_transaction(
         &mut self,
         command: &TransactionCommand,
@@ -233,6 +242,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.check_transaction_keys(command)?;
         let is_copying = self.region.as_ref().is_some_and(|region| region.changes.is_some());
         if is_copying || self.size_sample.is_some() {
+            // A commit also applies the calls that an earlier entry has prepared.
             let committed = self.transactions.calls_committed_by(command);
             let calls = [command.calls(), committed].concat();
             for Call::Command(operation) | Call::Query(operation) in calls {
@@ -249,14 +259,18 @@ impl<S: AnyState + ?Sized> Replica<S> {
             .is_some_and(|ownership| matches!(ownership.phase, Phase::Frozen(_) | Phase::Loaded(_)))
     }
 
-    /// Returns whether the leader keeps an entry back, since the replicas would let it wait.
+    /// Returns whether the leader should hold an entry back until a hand-over has gone on. That is
+    /// so if its keys are frozen or not yet activated, since applying it would only answer
+    /// `Locked`.
     pub(crate) fn must_hold(&self, entry: &Bytes) -> bool {
         let Some(command) = EnvelopeRef::command(entry) else { return false };
+        // A batch is checked as it is applied, and runs up to its first key that is not served.
         if Batch::in_command(&command).is_some() {
             return false;
         }
         let checked = match with_key_of(&command, |key| self.check_key(key, true)) {
             Some(checked) => checked,
+            // Entries of transactions and messages have no single key, and need their own checks.
             None => match GroupCommand::decode_all(command) {
                 Ok(GroupCommand::Transaction(command)) => self.check_transaction_keys(&command),
                 Ok(GroupCommand::Effect(command)) => self.check_effect_keys(&command),
@@ -266,7 +280,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
         checked == Err(Rejection::Locked)
     }
 
-    /// Checks the keys of an entry about messages.
+    /// Checks that the group may now write to the receivers of a delivery or of a dead letter. A
+    /// delivery records its progress for a whole span of receivers, so the group must serve all of
+    /// that span, which for `Deliver` is every key. Other entries have no key, or are checked key
+    /// by key as they run.
     pub(super) fn check_effect_keys(&self, command: &EffectCommand) -> Result<(), Rejection> {
         match command {
             EffectCommand::Deliver { .. } => self.check_span(&Span::default(), true),
@@ -282,6 +299,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 
     /// Returns whether the hand-over `id` has frozen its span, and no transaction has a lock in it.
+    /// From then on its states cannot change, so the last page may be read.
     pub(crate) fn is_frozen_without_locks(&self, id: u64) -> bool {
         let Some(Ownership { layout, phase: Phase::Frozen(given), .. }) =
             self.ownership().filter(|ownership| ownership.last == id)
@@ -321,10 +339,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
     }
 
-    /// Applies a step. `page` is the page that it ends.
+    /// Applies a log entry of a hand-over, and replies with the encoded `Progress` for the process
+    /// that drives it. A late or repeated step leaves the ownership as it is. `page` is the decoded
+    /// page if the step is a `Load` that carries the last piece of one.
     pub(super) fn execute_step(&mut self, step: Step, page: Option<ReadPage>) -> Reply {
-        // Before the group knows effects, a snapshot could not keep the result. `Expect` is exempt,
-        // since a new region gets its versions from it.
+        // Snapshots keep the ownership only from the framework's version with effects on, so
+        // earlier steps are refused. `Expect` is exempt, since it gives a new region its versions.
         let is_too_early = !self.knows_effects() && !matches!(step.action, Action::Expect(..));
         if !self.state_type.is_family || is_too_early {
             return Err(Rejection::Malformed);
@@ -342,7 +362,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
         Ok(to_compact(&progress))
     }
 
-    /// Carries out an action that fits the phase. Unless it fails, the ownership becomes `next`.
+    /// Makes the changes to the replica's data that a step of a hand-over needs, and then makes
+    /// `next` the ownership. The caller has checked that the step fits the phase. `page` is the
+    /// page that a `Load` completes, if it completes one.
+    ///
+    /// `Partly` asks for the same step again, to free more data. An error is the reason to abort
+    /// the hand-over, and leaves the ownership as it was.
     fn take_step(
         &mut self,
         region: &mut RegionState,
@@ -382,6 +407,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             },
             Action::Release => {
                 region.changes = None;
+                // The target sends the messages of the released span from now on.
                 self.effects.keep_messages(&next);
             }
             Action::Activate(counters) => self.activate(region, counters),
@@ -403,9 +429,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
         Ok(if is_sweeping { Progress::Partly } else { Progress::Done })
     }
 
-    /// Raises the group's counters to those of the giver, and puts the staged effects in force.
+    /// Prepares the target of a hand-over to serve the span that it has loaded. It raises its
+    /// index, time and revision to at least the source's, so that none goes back for a moved key,
+    /// and adds the staged events and messages to its own.
     fn activate(&mut self, region: &mut RegionState, Counters { index, time, revision }: Counters) {
         if !self.hand_over_bugs.has(Mutant::IndexNotRaised) {
+            // The log's index cannot jump, so commands see it with an offset.
             region.index_offset = region.index_offset.max(index.saturating_sub(self.applied.0));
         }
         self.raise(time, revision);
@@ -420,6 +449,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 && self.versions.framework >= FORMER_BOUNDS_FROM
                 && !self.node_bugs.has(NodeMutant::FormerBoundForgotten)
             {
+                // Subscribers with a cursor from before the merge need this bound to resume.
                 self.effects.add_former_bound(&span.start);
             }
         }
@@ -440,8 +470,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.versions.framework >= MOVED_KEYS_REMOVED_FROM
     }
 
-    /// Frees idempotency keys and states outside the span, and looks at up to `limit` of each. The
-    /// phase records where the next call goes on, and becomes `Idle` at the end.
+    /// Frees some of the data outside the group's span, which is left after the group has released
+    /// a span or discarded a copy. It looks at about `limit` idempotency keys and `limit` states,
+    /// so that one entry does not stall the group.
+    ///
+    /// Idempotency keys go first, and `keys_swept` is the time up to which they are done. States
+    /// and timers follow, from the key in the phase on. Events go last, and the phase becomes
+    /// `Idle`.
     fn sweep(&mut self, ownership: &mut Ownership, keys_swept: &mut WallTime, limit: usize) {
         let Phase::Sweeping(first) = &ownership.phase else { return };
         if self.removes_moved_keys() && !self.node_bugs.has(NodeMutant::MovedKeysKept) {
@@ -474,13 +509,19 @@ impl<S: AnyState + ?Sized> Replica<S> {
         ownership.phase = next.map_or(Phase::Idle, Phase::Sweeping);
     }
 
-    /// Gives a copy its span in a new cluster, and ends its hand-over.
+    /// Gives a restored replica the span that `settlement` assigns to it in a new cluster, and
+    /// removes all data that it does not keep. This ends any hand-over that was running when the
+    /// replica was saved.
     #[doc(hidden)]
     pub fn settle(&mut self, settlement: &Settlement) {
+        // A root that never had a hand-over keeps all of its keys.
         if self.region.is_none() && settlement.epoch == 0 {
             return;
         }
+        // Snapshots of earlier versions could not keep the ownership.
         self.versions.framework = self.versions.framework.max(EFFECTS_FROM);
+        // A loaded span may have been assigned to this copy, so its staged effects are taken over.
+        // If it was not, they are removed again below.
         if let Some(mut region) = self.region.take() {
             self.activate(&mut region, Counters::default());
         }

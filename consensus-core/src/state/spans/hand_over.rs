@@ -120,12 +120,18 @@ impl HandOver {
         matches!(self.sent, Sent::Begin | Sent::Copy) && self.frozen_until.is_none()
     }
 
-    /// Takes the reply to the last step, or `Done` if none was sent. `source` is this node's replica.
+    /// Advances the hand-over, and returns what the host must do next. `reply` answers the step
+    /// that was sent last, and is `Done` if none was sent. `source` is this node's replica of the
+    /// group that gives the span.
+    ///
+    /// A failure before `Release` aborts the hand-over. Once `Release` or `Abort` was sent, the
+    /// source's phase decides how to go on, since a step without an answer may have been applied.
     pub fn step(&mut self, now: Time, source: &mut AnyReplica, reply: Progress) -> Next {
         let next = match (self.sent, reply) {
             (Sent::Nothing, _) => self.begin(source),
             (Sent::Begin | Sent::Copy | Sent::LastLoad, Progress::Failed(reason)) => Err(reason),
             (Sent::Begin, _) => {
+                // The source serves the span during the copy, so changed keys must be sent again.
                 source.note_changes(self.plan.id, &self.plan.span);
                 Ok(self.send(Sent::Copy, Action::Expect(self.plan.span.clone(), source.rules())))
             }
@@ -144,6 +150,7 @@ impl HandOver {
         match next {
             Ok(next) => next,
             Err(reason) => {
+                // The directory is told this reason once the abort is complete.
                 self.failure = Some(reason);
                 self.finish(source)
             }
@@ -154,7 +161,8 @@ impl HandOver {
         self.send_within(STEP_TIME_MAX, sent, action)
     }
 
-    /// Addresses a step to the source or the target, and notes it as the one sent last.
+    /// Returns the instruction to send `action` to the group whose log takes it, with the timeout
+    /// `limit`. It stores `sent`, from which `step` later knows what the reply answers.
     fn send_within(&mut self, limit: Duration, sent: Sent, action: Action) -> Next {
         let to = match action {
             Action::Expect(..) | Action::Load { .. } | Action::Activate(_) | Action::Discard => {
@@ -171,11 +179,13 @@ impl HandOver {
         Next::Send(to, Step { id: self.plan.id, layout: self.layout, action }, limit)
     }
 
-    /// Sends `Begin`, or ends the hand-over if another process has begun it.
+    /// Sends `Begin`, or ends the hand-over if another process has begun it. An error is the reason
+    /// to abort.
     fn begin(&mut self, source: &AnyReplica) -> Result<Next, String> {
         if source.ownership().is_some_and(|ownership| ownership.last >= self.plan.id) {
             return Ok(self.finish(source));
         }
+        // Pages carry states in this release's encoding, which the target's replicas must read.
         if !source.is_saveable() {
             return Err(
                 "not all nodes can read this release's states; finish the update".to_owned()
@@ -186,7 +196,8 @@ impl HandOver {
     }
 
     /// Takes the next step of the copy. It sends pages until the target has caught up, then freezes
-    /// the span, and then sends the last changes.
+    /// the span, and then sends the last changes. Writes to a frozen span wait, so freezing late
+    /// keeps their pause short. An error is the reason to abort.
     fn copy(&mut self, now: Time, source: &mut AnyReplica) -> Result<Next, String> {
         let is_frozen = self.frozen_until.is_some();
         let time_left = self.frozen_until.map_or(STEP_TIME_MAX, |until| until.since(now));
@@ -210,7 +221,9 @@ impl HandOver {
         Ok(self.send_piece(time_left, is_frozen))
     }
 
-    /// Reads the next page. It is larger if callers wait, or if the copy is slow to catch up.
+    /// Reads the next page from the source into `self.page`, from which `send_piece` sends it. The
+    /// page is larger if writers wait for the frozen span, or if small pages have not caught up
+    /// with the writes.
     fn read_page(&mut self, source: &mut AnyReplica, is_frozen: bool) -> Result<(), String> {
         if self.cursor.has_all_keys() {
             self.change_pages += 1;
@@ -222,7 +235,9 @@ impl HandOver {
         Ok(())
     }
 
-    /// Sends the next piece of the present page to the target.
+    /// Sends the next piece of the present page to the target. A page is cut into pieces because it
+    /// may be too large for one log entry. They are numbered, so that the target can refuse a late
+    /// or repeated one.
     fn send_piece(&mut self, time_left: Duration, is_frozen: bool) -> Next {
         let piece_bytes_max = PIECE_BYTES.min(self.page_bytes * 16);
         let piece = self.page.split_to(self.page.len().min(piece_bytes_max));
@@ -230,13 +245,15 @@ impl HandOver {
         self.pieces += 1;
 
         let ends_page = self.page.is_empty();
+        // A frozen span gets no more changes, so this piece completes the copy. `Release` follows.
         let is_last = ends_page && is_frozen && self.has_caught_up;
         let sent = if is_last { Sent::LastLoad } else { Sent::Copy };
         self.send_within(time_left, sent, Action::Load { number, piece, ends_page, is_last })
     }
 
     /// Takes the next step towards the end. The hand-over is completed if the source has released
-    /// the span, and is aborted otherwise.
+    /// the span, and is aborted otherwise. The step follows from the source's replicated phase, so
+    /// this can also end a hand-over that an earlier leader has begun.
     fn finish(&mut self, source: &AnyReplica) -> Next {
         let id = self.plan.id;
         let Some(ownership) = source.ownership().filter(|ownership| ownership.last >= id) else {
@@ -251,8 +268,9 @@ impl HandOver {
             Phase::Sweeping(_) => self.send(Sent::Decision, Action::Drop),
             // The source is done. Only a release has given it this epoch.
             _ if ownership.epoch == id => Next::Ended(Ok(())),
+            // The target of an aborted merge lives on, so it must free what it has loaded.
             _ if self.plan.is_merge => self.send(Sent::Discard, Action::Discard),
-            // The directory deletes the new group.
+            // The target of an aborted split needs no step, since the directory deletes it.
             Phase::Idle | Phase::Loading(..) | Phase::Loaded(_) => self.aborted(),
         }
     }

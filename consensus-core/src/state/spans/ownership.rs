@@ -131,7 +131,8 @@ impl Step {
 }
 
 impl Ownership {
-    /// Returns the record of a root that never had a hand-over.
+    /// Returns the record of a root that never had a hand-over. A root is a group with which the
+    /// family was founded, so it begins with all positions.
     pub fn of_root(layout: Layout) -> Self {
         Self {
             layout,
@@ -157,10 +158,13 @@ impl Ownership {
         kept.into_iter().chain(given).map(|(span, name)| (span, Owner { name, epoch: self.epoch }))
     }
 
-    /// Returns what the group gives away in its last hand-over, until that has ended.
+    /// Returns the span that the group is handing over, with its target; `None` if the group is not
+    /// the source of an unfinished hand-over. With it, the host can end the hand-over even while
+    /// the directory cannot be read.
     pub fn giving(&self) -> Option<&Given> {
         match &self.phase {
             Phase::Copying(given) | Phase::Frozen(given) => Some(given),
+            // The target of an aborted hand-over also sweeps, but its epoch is an earlier one.
             Phase::Released(_) | Phase::Sweeping(_) if self.epoch == self.last => {
                 self.given.as_ref()
             }
@@ -173,7 +177,9 @@ impl Ownership {
     }
 
     /// Checks that the group serves a position now. The position is `Locked` while the caller must
-    /// wait for a hand-over, and `Moved` if it belongs to another group.
+    /// wait for a hand-over, and `Moved` if it belongs to another group. A frozen source still
+    /// serves reads. A target that has loaded the span lets all requests wait for `Activate`, since
+    /// the source may already send callers to it.
     #[inline]
     pub(crate) fn check(&self, position: &[u8], writes: bool) -> Result<(), Rejection> {
         match &self.phase {
@@ -186,7 +192,9 @@ impl Ownership {
         }
     }
 
-    /// Does what [`Self::check`] does, for all positions of a span.
+    /// Checks that the group serves all positions of a span now. `Locked` means that the caller
+    /// must wait for a hand-over: it writes to a frozen part, or needs a part that is loaded but
+    /// not yet activated. `Moved` means that some part belongs to another group.
     pub(crate) fn check_span(&self, span: &Span, writes: bool) -> Result<(), Rejection> {
         match &self.phase {
             Phase::Frozen(given) if writes && given.span.and(span).is_some() => {
@@ -200,7 +208,12 @@ impl Ownership {
         }
     }
 
-    /// Returns the record after a step; `None` if the step does not fit. `counters` are the group's.
+    /// Returns the ownership that results from a step; `None` if the step is late, repeated or out
+    /// of order, and must have no effect. A step either continues the last hand-over, or begins one
+    /// with a higher id while the group is idle.
+    ///
+    /// `counters` are the group's present ones. `Release` records them for the target, so that the
+    /// index, time and revisions of a moved key never decrease.
     pub(crate) fn after(
         &self,
         Step { id, action, .. }: &Step,
@@ -219,6 +232,8 @@ impl Ownership {
     }
 
     /// Returns the phase after the first step of a new hand-over; `None` if the step does not fit.
+    /// A group's span must remain one interval, so a source gives away only its upper end, and a
+    /// target takes only what adjoins its own span.
     fn first_phase(&self, action: &Action) -> Option<Phase> {
         match action {
             Action::Begin(given) => {
@@ -246,7 +261,10 @@ impl Ownership {
         }
     }
 
-    /// Returns the record after a further step of the last hand-over; `None` if it does not fit.
+    /// Returns the ownership after a further step of the last hand-over; `None` if the present
+    /// phase does not allow the step. Only `Release` and `Activate` change the span, and they make
+    /// the hand-over's id the new epoch. `Release` also records `counters`, from which the target
+    /// will go on counting.
     fn after_later_step(
         &self,
         action: &Action,

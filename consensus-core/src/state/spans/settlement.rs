@@ -33,12 +33,16 @@ pub fn settle(layout: Layout, copies: &[Option<Ownership>]) -> (Vec<Settlement>,
     settle_with(layout, copies, Bugs::default())
 }
 
+/// Returns a settlement for each copy, in the order of `copies`, and the gaps: the spans whose data
+/// no copy keeps. A gap still gets an owner, so that the new cluster serves every key. `bugs` lets
+/// tests enable a known bug.
 fn settle_with(
     layout: Layout,
     copies: &[Option<Ownership>],
     bugs: Bugs<Mutant>,
 ) -> (Vec<Settlement>, Vec<Span>) {
-    // Routes assume that a root of epoch 0 has all positions.
+    // All copies get the id of the latest hand-over as their epoch. They cannot start again at 0,
+    // because routes assume that a root of epoch 0 has all positions.
     let epoch = copies.iter().flatten().map(|copy| copy.last).max().unwrap_or(0);
     let mut settlements = vec![Settlement { layout, epoch, ..Settlement::default() }; copies.len()];
     let mut gaps = Vec::new();
@@ -92,6 +96,8 @@ fn winners(copies: &[Option<Ownership>], bugs: Bugs<Mutant>) -> SpanMap<Option<u
             claims.push(Claim { epoch: copy.last, owner: Some(index), span: span.clone() });
         }
     }
+    // The claims are written in ascending order, so a later epoch overwrites an earlier one. Within
+    // an epoch, the target's claim overwrites the source's note that it gave the span away.
     sorted::sort(&mut claims);
     let mut winners = SpanMap::new(None);
     for claim in claims {
@@ -113,8 +119,12 @@ impl Mutant {
 }
 
 impl Ownership {
-    /// Returns the record after an entry of the log, for a tool that lacks the type of the state. It
-    /// takes steps that a replica refuses because of its data, but no `Release` follows those.
+    /// Returns a group's ownership after an entry of its log, given the ownership before it. `None`
+    /// stands for a group that has had no step of a hand-over. Recovery uses this to learn a copy's
+    /// span from its log, since it lacks the type of the state and cannot run a replica.
+    ///
+    /// It also accepts steps that a replica refuses because of its data. The span is still right,
+    /// since no `Release` follows such a step.
     pub fn after_entry(known: Option<Self>, entry: &Bytes) -> Option<Self> {
         let Some(GroupCommand::HandOver(step)) = GroupCommand::in_entry(entry) else {
             return known;

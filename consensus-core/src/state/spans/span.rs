@@ -111,6 +111,7 @@ impl Span {
 }
 
 impl fmt::Display for Span {
+    /// Writes `"start".."end"`. An open bound is left out, and a long one is shortened.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const SHOWN_MAX: usize = 48;
         let bound =
@@ -165,7 +166,7 @@ impl<T: Clone + PartialEq> SpanMap<T> {
         Span { start: start.to_owned(), end }
     }
 
-    /// Returns the value for a key.
+    /// Returns the value of the part that contains the key's position under `layout`.
     #[inline]
     pub fn of_key(&self, layout: Layout, key: &[u8]) -> &T {
         // With a single part, the key need not be hashed.
@@ -203,7 +204,8 @@ impl<T: Clone + PartialEq> SpanMap<T> {
         [&self.first].into_iter().chain(self.rest.iter().map(|(_, value)| value))
     }
 
-    /// Sets the value of a span.
+    /// Gives all positions of `span` this value, and leaves the others as they are. Neighbouring
+    /// parts that end up with equal values become one part.
     pub fn set(&mut self, span: &Span, value: T) {
         // These are the places of the parts that have the positions just before and after the span.
         let before = self.rest.partition_point(|(start, _)| *start < span.start);
