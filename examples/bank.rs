@@ -98,8 +98,11 @@ async fn total(bank: &Family<Account>) -> consensus_actors::Result<u64> {
     Ok(balances.iter().sum())
 }
 
-/// Moves money as long as the node runs, and prints the total now and then.
+/// Makes random transfers as long as the node runs. Now and then it prints the total of all
+/// accounts, to show that no money is lost or created, even if nodes are killed.
 async fn move_money(bank: Family<Account>, node: u64) {
+    // Calls may fail while the cluster starts. Every node can repeat `open`, since only the first
+    // one has an effect.
     for name in ACCOUNTS {
         while bank.at(name).open(FIRST_CENTS).await.is_err() {
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -117,6 +120,7 @@ async fn move_money(bank: Family<Account>, node: u64) {
         let cents = (random >> 32) & 0xff;
         match transfer(&bank, from, to, cents).await {
             Ok(_) => moved += 1,
+            // The account had too little money, so neither side has changed.
             Err(error) if error.refusal::<BankError>().is_some() => refused += 1,
             Err(_) => failed += 1,
         }

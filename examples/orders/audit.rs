@@ -74,7 +74,9 @@ pub(crate) fn audit(
     errors
 }
 
-/// Checks all entries for an order.
+/// Returns a sentence for each way in which the books contradict what the customer of an order was
+/// told. For a completed order, each service must have done its step exactly once. For a
+/// compensated one, no step may remain in effect. An order that has not ended is always an error.
 fn check_order(result: &CustomerResult, books: &Books, id: &str) -> Vec<String> {
     // A service that has done nothing for an order has no line for it.
     let charge = &books.payment.lines.get(id).cloned().unwrap_or_default();
@@ -161,7 +163,8 @@ fn check_not_sent(parcel: &Parcel) -> Option<String> {
     (*parcel != Parcel::default()).then(|| format!("undone, but sent: {parcel:?}"))
 }
 
-/// Checks that the initial stock is the sum of what is left and what was taken.
+/// Checks for each product that the initial stock, `shelf`, is the sum of what is left and what was
+/// taken and not put back. Returns a sentence for each product whose units do not add up.
 fn check_stock(stock: &Inventory, shelf: u32) -> Vec<String> {
     let mut taken_units: BTreeMap<&str, u64> = BTreeMap::new();
     let mut errors = Vec::new();

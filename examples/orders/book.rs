@@ -37,8 +37,9 @@ pub(crate) fn page<T: Clone>(
     lines.take(limit as usize).map(|(id, line)| (id.clone(), line.clone())).collect()
 }
 
-/// Reads a whole book, page by page. If orders arrive meanwhile, the pages are from different
-/// moments.
+/// Reads a whole book page by page, because it may not fit into one reply. `page` returns the lines
+/// after an order's id, and `asked` is the service's count of requests. If orders arrive meanwhile,
+/// the pages are from different moments.
 pub(crate) async fn read<T>(
     asked: u64,
     page: impl AsyncFn(String) -> Result<Vec<(String, T)>>,

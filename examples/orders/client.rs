@@ -68,7 +68,8 @@ impl Services {
 
     /// Sends the request `action` for an order to a service, as a step of a saga. Tries one replica
     /// after the other until one answers. It is safe to ask several replicas, because they share
-    /// one state with one guard.
+    /// one state with one guard. The guard recognizes a repeated step by the saga's headers.
+    /// Without an answer the outcome is unknown, and the saga retries the step.
     pub(crate) async fn request<T: DeserializeOwned>(
         &self,
         cx: &SagaCx,
@@ -92,6 +93,7 @@ impl Services {
         let result = sending.await.unwrap_or_else(|error| Err(error.to_string()));
         match result {
             Ok((index, (status, body))) => {
+                // The next request begins at this replica, and not at one that may be down.
                 last_index.store(index, Ordering::Relaxed);
                 StepOutcome::from_service(service.name(), status, &body)
             }
@@ -108,8 +110,9 @@ struct StepRequest {
 }
 
 impl StepRequest {
-    /// Tries the replicas in turn, from the index `first` on. Returns the index and the answer of
-    /// the last one that was tried. Blocks the thread.
+    /// Tries the replicas in turn, from the index `first` on, until one answers with a status below
+    /// 500. Returns the answer of the last one that was tried, and its index, at which the next
+    /// request begins. Blocks the thread.
     fn send(
         &self,
         agent: &ureq::Agent,

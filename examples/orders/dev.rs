@@ -26,6 +26,8 @@ pub(crate) fn run(options: &Dev) -> Result<ExitCode> {
     let temporary = tempfile::Builder::new().prefix("orders-dev-").tempdir()?;
     let data = options.data.clone().unwrap_or_else(|| temporary.path().to_owned());
     let layout = Layout::new(options.base_port);
+    // With `--postgres`, shipping keeps its parcels in a schema that belongs to this data
+    // directory.
     let database = options.stores.postgres.clone();
     let database = database.map(|database| database.for_data(&data)).transpose()?;
     let system = actix_web::rt::System::new();
@@ -41,7 +43,8 @@ pub(crate) fn run(options: &Dev) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Starts all processes, and restarts those that die, until a signal arrives.
+/// Starts all processes, and restarts those that die, until a signal arrives. So a user can kill
+/// any of them and watch the shop recover. On return, dropping the fleet ends them all.
 async fn supervise(
     options: &Dev,
     layout: Layout,

@@ -66,7 +66,8 @@ impl Fleet {
         Ok(fleet)
     }
 
-    /// Starts a process, on its existing data if it ran before.
+    /// Starts a node of a service by running this program again with `serve`, on its existing data
+    /// if it ran before. The child process is kept, so that it can be watched and killed.
     pub(crate) fn start_one(&mut self, member: Member) -> Result<()> {
         let name = format!("{}-{}", member.service.name(), member.node);
         let log = self.data.join(format!("{name}.log"));
@@ -86,6 +87,7 @@ impl Fleet {
         if uses_pbft() {
             command.env("CONSENSUS_KEYS", self.keys(member.service)?);
         }
+        // Only shipping uses the database, so no other process inherits its connection string.
         command.env_remove("POSTGRES_URL");
         if let (Service::Shipping, Some(database)) = (member.service, &self.database) {
             // Other users can see the arguments of a process, but not its environment.
@@ -115,7 +117,7 @@ impl Fleet {
     }
 
     /// Returns the processes that have ended by themselves since the last call, with their exit
-    /// statuses.
+    /// statuses. They leave the fleet, so that the caller restarts each of them only once.
     pub(crate) fn ended(&mut self) -> Vec<(Member, ExitStatus)> {
         let mut ended = Vec::new();
         for (member, child) in &mut self.children {
@@ -138,7 +140,8 @@ impl Fleet {
     }
 
     /// Ends all processes: closes their standard input, and kills those that are still running
-    /// after [`GRACE`].
+    /// after [`GRACE`]. A process takes the closed input as the request to shut its node down in
+    /// order.
     pub(crate) fn end(&mut self) {
         for child in self.children.values_mut() {
             drop(child.stdin.take());

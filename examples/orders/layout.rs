@@ -91,7 +91,9 @@ impl Layout {
         Self { base_port }
     }
 
-    /// Finds a free range of ports. Different processes start to search at different ports.
+    /// Finds a free range of ports, or returns `None` if all are in use. The search starts at a
+    /// range that depends on the process id, so that concurrent runs are unlikely to choose the
+    /// same one.
     pub(crate) fn free() -> Option<Self> {
         const BLOCKS: u32 = 50;
         const PORTS_PER_BLOCK: u32 = 200;

@@ -63,7 +63,9 @@ struct Run<'a> {
     repeats: AtomicU32,
 }
 
-/// Places orders, kills processes, audits the books.
+/// Prepares ports, a temporary directory and shipping's database, if any, and runs the load and the
+/// audit there. The exit code says whether the audit has passed. After a failure, or with `--keep`,
+/// the data and logs stay for inspection.
 pub(crate) fn run(options: &Load) -> Result<ExitCode> {
     let seed =
         options.seed.unwrap_or_else(|| draw(std::process::id().into(), "a seed") % 1_000_000);
@@ -97,7 +99,9 @@ pub(crate) fn run(options: &Load) -> Result<ExitCode> {
     result.map(|has_passed| if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Runs the load and the audit. Returns whether there were no errors.
+/// Starts all services, and lets customer threads place orders while this thread kills processes.
+/// Then it compares the books with what the customers were told, and prints a report. Returns
+/// whether all sagas have ended and the books agree.
 fn run_and_audit(
     options: &Load,
     seed: u64,
@@ -155,7 +159,8 @@ impl Run<'_> {
         u32::try_from(results.len()).unwrap_or(u32::MAX)
     }
 
-    /// Places one order after the other until all are placed.
+    /// Acts as one customer: places one order after the other until all are placed, and records
+    /// each result for the audit.
     fn place_orders(&self) {
         let agent = agent(CUSTOMER_TIMEOUT);
         loop {
@@ -163,6 +168,7 @@ impl Run<'_> {
             if number >= self.options.orders {
                 return;
             }
+            // `kill_processes` releases the orders in shares, so that some are left for each kill.
             while number >= self.allowed.load(Ordering::Relaxed) {
                 thread::sleep(POLL_INTERVAL);
             }
@@ -183,8 +189,10 @@ impl Run<'_> {
         Purchase { customer: format!("customer-{}", draw("customer") % 100), sku, quantity, cents }
     }
 
-    /// Places an order on one node after the other, always with the same id, until its result is
-    /// known.
+    /// Places an order on one random node after the other, since any may be down, until its result
+    /// is known. The id stays the same, so only one checkout starts. If the order is refused or
+    /// `--patience` runs out, it returns `Unknown` with the last answer, which the audit reports as
+    /// an error.
     fn order(&self, agent: &ureq::Agent, id: &str, purchase: &Purchase) -> CheckoutOutcome {
         let nodes: Vec<_> = Service::Orders.members().collect();
         let body = serde_json::to_vec(purchase).unwrap_or_default();
@@ -222,7 +230,9 @@ impl Run<'_> {
         CheckoutOutcome::Unknown { last }
     }
 
-    /// Kills and restarts one process after the other, each within its share of the orders.
+    /// Kills and restarts one process after the other, and returns the counts for the report.
+    /// Before each kill it lets the customers start another share of the orders, so that the kill
+    /// hits checkouts in progress.
     fn kill_processes(&self, fleet: &mut Fleet) -> Result<Kills> {
         let mut kills = Kills::default();
         let count = self.options.kills.unwrap_or(self.options.orders / ORDERS_PER_KILL);
@@ -269,8 +279,9 @@ impl Run<'_> {
         self.allowed.store(u32::try_from(orders).unwrap_or(u32::MAX), Ordering::Relaxed);
     }
 
-    /// Returns a random process to kill, and whether it runs the sagas. Every third time it is the
-    /// process that does.
+    /// Returns the process to kill, and whether it was chosen because it runs the sagas. That is so
+    /// every third time, to make another node take over checkouts in progress. Otherwise the choice
+    /// is random. Returns `None` if no leader of the sagas is found in time.
     fn choose_process(&self, kill: u64) -> Option<(Member, bool)> {
         if kill % 3 != 2 {
             let all: Vec<Member> = Member::all().collect();
@@ -287,7 +298,8 @@ impl Run<'_> {
     }
 }
 
-/// Reads the result of an order, if it has one.
+/// Reads how a checkout has ended from the answer to `POST /orders/{id}`. Returns `None` if the
+/// body has no result that the audit knows; the customer then asks again.
 fn read_outcome(body: &[u8]) -> Option<CheckoutOutcome> {
     let body: Value = serde_json::from_slice(body).ok()?;
     let text = |name: &str| body.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();

@@ -142,9 +142,11 @@ impl Orders {
     }
 }
 
-/// Hosts the service on a node, with the sagas.
+/// Hosts the book of orders and the checkout sagas on a node, and returns the service's HTTP
+/// routes.
 pub(crate) async fn host(node: &Node, layout: Layout) -> consensus_actors::Result<Routes> {
     let orders = node.host::<Orders>("orders").await?;
+    // The steps of a checkout get these two clients with `cx.get`.
     let sagas = node.sagas(CHECKOUT).with(orders.clone()).with(Services::new(layout));
     let sagas = Data::new(sagas.register::<Checkout>().await?);
     let orders = Data::new(orders);
@@ -157,7 +159,9 @@ pub(crate) async fn host(node: &Node, layout: Layout) -> consensus_actors::Resul
     }))
 }
 
-/// Places an order. If there is no answer, the customer repeats the request on any node.
+/// Starts the checkout of an order, and answers with its result, or with 202 if it is still in
+/// progress after `ANSWER_WITHIN`. A customer without a result repeats the request on any node. The
+/// order's id is the saga's idempotency key, so a repeat only waits for the same checkout.
 async fn place(
     sagas: Data<Sagas>,
     id: Path<String>,
@@ -199,7 +203,8 @@ fn parse_purchase(body: &[u8]) -> actix_web::Result<Purchase> {
     Ok(serde_json::from_slice(json)?)
 }
 
-/// Returns the HTTP status and the result of a checkout, which may still be in progress.
+/// Returns the HTTP status and the JSON fields that tell a customer the result of a checkout.
+/// `None` stands for one that is still in progress: its 202 tells the customer to ask again.
 fn describe_result(ended: Option<Saga<String>>) -> (StatusCode, Value) {
     match ended {
         None => (StatusCode::ACCEPTED, json!({ "standing": "under_way" })),
@@ -220,6 +225,8 @@ fn describe_result(ended: Option<Saga<String>>) -> (StatusCode, Value) {
 /// An example of an order's JSON.
 const EXAMPLE: &str = r#"{"customer":"ada","sku":"tea","quantity":2,"cents":1200}"#;
 
+/// Validates an order before its saga starts. The error is a message for the customer. The id must
+/// be plain text because the steps put it into the URLs of other services.
 fn check(id: &str, purchase: &Purchase) -> Result<(), String> {
     let is_plain = |character: char| character.is_ascii_alphanumeric() || character == '-';
     let Purchase { customer, sku, quantity, cents } = purchase;

@@ -58,6 +58,7 @@ impl Payment {
                 return Err("the book of charges is full");
             }
             let charge = self.charges.entry(order).or_default();
+            // The guard runs this only once for a step, which the audit checks by this count.
             charge.charges += 1;
             charge.charged += cents;
             Ok(cents)
@@ -68,6 +69,8 @@ impl Payment {
     #[command]
     fn refund(&mut self, of: Request, order: String) -> Guarded<()> {
         self.asked += 1;
+        // The guard refunds only once, and only if the charge was made. `cents` is what `charge`
+        // returned.
         self.guard.undo(of, |cents: u64| {
             let charge = self.charges.get_mut(&order).ok_or("the order was never charged")?;
             charge.refunds += 1;
@@ -102,7 +105,7 @@ impl Bank {
     }
 }
 
-/// Hosts the service on a node.
+/// Hosts the replicated charges on a node, and returns the HTTP routes for the saga and the audit.
 pub(crate) async fn host(node: &Node, settings: &ShopSettings) -> Result<Routes> {
     let payment = Data::new(node.host::<Payment>("payment").await?);
     let bank = Data::new(Bank { settings: settings.clone() });
@@ -115,6 +118,9 @@ pub(crate) async fn host(node: &Node, settings: &ShopSettings) -> Result<Routes>
     }))
 }
 
+/// Handles the saga's step `charge`. The bank stands for an outside system, so it is asked here,
+/// and the replicated command only gets its decision. `of` identifies the step, so that a repeated
+/// request charges nothing more.
 async fn charge(
     FromSaga(of): FromSaga,
     payment: Data<PaymentClient>,

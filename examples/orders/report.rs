@@ -56,6 +56,8 @@ struct Sum {
 }
 
 impl Report<'_> {
+    /// Prints the tables of checkouts and of services, and then the audit's verdict with its first
+    /// errors.
     pub(crate) fn print(&self) {
         say("");
         say(self.sagas());
@@ -71,6 +73,8 @@ impl Report<'_> {
         say(format_args!("the books disagree: {} errors", self.errors.len()));
     }
 
+    /// Returns the table that sums up the run: how the checkouts ended for the customers, why some
+    /// were undone, and how many retries and kills there were.
     fn sagas(&self) -> Table {
         let count = |is_counted: fn(&CheckoutOutcome) -> bool| {
             self.results.values().filter(|result| is_counted(&result.outcome)).count().to_string()
@@ -103,6 +107,8 @@ impl Report<'_> {
         table
     }
 
+    /// Returns a table with the kills and the totals of each service. If the books agree, all
+    /// services that count units or cents show the same number of them.
     fn services(&self) -> Table {
         let mut table = borderless_table();
         let header =
@@ -130,7 +136,9 @@ impl Report<'_> {
         table
     }
 
-    /// Adds up a service's book.
+    /// Adds up a service's book for its row in the report. Units and cents leave out what was
+    /// undone, so that they can be compared between services. They are `None` if the service does
+    /// not record them.
     fn sum(&self, service: Service) -> Sum {
         let books = self.books;
         match service {

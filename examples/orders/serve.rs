@@ -81,6 +81,8 @@ pub(crate) fn run(options: Serve) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Starts this process's node, hosts the chosen service on it, and serves that service's HTTP
+/// routes until the node stops.
 async fn serve(options: Serve) -> Result {
     let Serve { service, node, base_port, settings, .. } = &options;
     let layout = Layout::new(*base_port);
@@ -115,6 +117,7 @@ async fn serve(options: Serve) -> Result {
             .configure(move |app| routes(app))
             .default_service(web::to(not_found))
     });
+    // Signals are left to `node.run`, and the server stops after the node.
     let server = server.workers(1).disable_signals().bind(layout.http(member))?.run();
     let serving = server.handle();
     actix_web::rt::spawn(server);
@@ -123,7 +126,8 @@ async fn serve(options: Serve) -> Result {
     ended
 }
 
-/// Starts the node.
+/// Starts the node of this process. Each service is a cluster of its own, so the peers are only the
+/// processes of the same service.
 fn start(options: &Serve, layout: Layout, member: Member) -> Result<Node> {
     let mut builder = Node::builder()
         .environment()?

@@ -65,6 +65,8 @@ impl Stock {
     fn take(&mut self, of: Request, order: String, goods: Goods) -> Guarded<u32> {
         let Goods { sku, quantity } = goods;
         self.asked += 1;
+        // The guard gives a repeated request its first answer, and keeps the quantity for
+        // `put_back`.
         self.guard.act(of, || {
             let left = self.left.get_mut(&sku).ok_or_else(|| format!("{sku:?} is not sold"))?;
             if self.takings.len() >= ORDERS_MAX {
@@ -84,6 +86,8 @@ impl Stock {
     #[command]
     fn put_back(&mut self, of: Request, order: String) -> Guarded<()> {
         self.asked += 1;
+        // The guard runs this only once, and only if goods were taken. `quantity` is what `take`
+        // returned.
         self.guard.undo(of, |quantity: u32| {
             let movement = self.takings.get_mut(&order).ok_or("nothing was taken for the order")?;
             let left = self.left.get_mut(&movement.sku).ok_or("the shelf is gone")?;

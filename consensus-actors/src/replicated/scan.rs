@@ -135,7 +135,8 @@ impl ScanPlan {
         Self { groups, range: KeyRange { limit: PAGE_KEYS_MAX, ..KeyRange::default() } }
     }
 
-    /// Moves the start of the range forward. If it is given several times, the greatest key counts.
+    /// Moves the start of the range forward, and never back. So `Scan::range` and `Scan::after`
+    /// both hold, in whichever order they are called.
     pub(crate) fn begin_at(&mut self, start: Bound<&str>) {
         let start = match start {
             Bound::Included(first) => first.to_owned(),
@@ -147,7 +148,10 @@ impl ScanPlan {
         }
     }
 
-    /// Reads one page. The future is boxed here, so that a program does not compile it again.
+    /// Reads one page of keys with their encoded answers. It ends at the limit of keys, at
+    /// `PAGE_BYTES`, or at the end of the range, and only in the last case is its `next` `None`.
+    ///
+    /// The future is boxed here, so that a program does not compile it again.
     #[inline(never)]
     pub(crate) fn run(self) -> Pin<Box<dyn Future<Output = Result<EncodedPage>> + Send>> {
         let Self { groups, mut range } = self;
@@ -183,7 +187,9 @@ impl ScanPlan {
     }
 }
 
-/// Asks all groups that may have the first keys of a range. It begins again if keys have moved.
+/// Returns the first keys of a range, merged from all groups that may have them. If a region no
+/// longer owns the keys that it is asked for, `recover` refreshes the routes and the read begins
+/// again.
 async fn read_page(roots: &[Arc<dyn CallSink>], range: &KeyRange) -> Result<KeyPage> {
     // Hashed keys may be in any region. Ordered keys begin in the region of the range's first key,
     // whose whole span is then read.
@@ -207,10 +213,13 @@ async fn read_page(roots: &[Arc<dyn CallSink>], range: &KeyRange) -> Result<KeyP
     }
 }
 
-/// Merges the first keys of all parts. It asks a few parts at a time and keeps only one page, so its
-/// memory does not depend on their number. An error comes with the part that has failed.
+/// Merges the first keys of all parts into a page, whose `next` is the key at which the scan goes
+/// on. It asks a few parts at a time and keeps only one page, so its memory does not depend on
+/// their number. An error comes with the part that has failed, so that the caller can ask that
+/// region where its keys have moved.
 async fn read_parts<'a>(parts: &'a [Part], range: &KeyRange) -> Result<KeyPage, (&'a Part, Error)> {
-    // Twice its share is nearly always enough from each group.
+    // Hashing spreads keys evenly, so twice its share is nearly always enough from each group. If
+    // not, the merged page ends early, and the scan reads on from there.
     let limit = range.limit.min(2 * range.limit / parts.len() + 8);
     let mut merged = KeyPage::default();
     for some_parts in parts.chunks(GROUPS_AT_ONCE) {
@@ -236,7 +245,8 @@ async fn read_parts<'a>(parts: &'a [Part], range: &KeyRange) -> Result<KeyPage, 
     Ok(merged)
 }
 
-/// Drops the entries that begin after [`PAGE_BYTES`]. The scan goes on at the first of them.
+/// Bounds the memory of a merged page by dropping the entries that begin after `PAGE_BYTES`. The
+/// scan goes on at the first of them. The page's first entry always stays, however large it is.
 fn cut_to_size(page: &mut KeyPage) {
     let mut bytes = 0;
     let first_surplus = page.entries.iter().position(|(key, answer)| {

@@ -54,6 +54,8 @@ impl Database {
     }
 
     /// Uses the schema that belongs to this data directory. A new data directory gets a new schema.
+    /// Its name is stored in the directory, so that a later run on the same data finds its parcels,
+    /// and no other run sees them.
     pub(crate) fn for_data(self, data: &Path) -> Result<Self> {
         let file = data.join(SCHEMA_FILE);
         let schema = match std::fs::read_to_string(&file) {
@@ -98,6 +100,7 @@ impl Database {
         let mut config = self.config.clone();
         config.application_name(&self.schema);
         let (client, connection) = config.connect(NoTls).await.map_err(Error::Database)?;
+        // `connection` does the client's I/O, so it must be polled as long as the client is used.
         actix_web::rt::spawn(async move {
             if let Err(error) = connection.await {
                 tracing::warn!("a connection to the database is lost: {}", Error::Database(error));
@@ -108,6 +111,7 @@ impl Database {
 
     /// Creates the schema and its tables if they do not exist.
     pub(super) async fn prepare(&self, client: &Client) -> Result<(), Error> {
+        // The barrier records which steps were answered, so that a repeat sends no second parcel.
         self.barrier().create(client).await?;
         let schema = self.quoted();
         // The table has a row for each parcel, not for each order. If an order is sent twice, there
@@ -151,6 +155,8 @@ CREATE TABLE IF NOT EXISTS {schema}.asked (
     }
 }
 
+/// Limits the time for creating or deleting the schema, so that a database that does not answer
+/// cannot hang the start or the end of the shop.
 async fn with_timeout(work: impl Future<Output = Result<(), Error>>) -> Result {
     match timeout(TIME_LIMIT, work).await {
         Ok(done) => done.map_err(NodeError::application),

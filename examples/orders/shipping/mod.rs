@@ -74,7 +74,8 @@ impl Store {
     }
 }
 
-/// Hosts the service on a node.
+/// Hosts the service on a node, and returns its HTTP routes. The parcels are kept in `database` if
+/// there is one, and otherwise in a replicated actor.
 pub(crate) async fn host(node: &Node, database: Option<Database>) -> Result<Routes> {
     // A node is only ready if it hosts a group. If there is a database, the replicated actor stays
     // empty.

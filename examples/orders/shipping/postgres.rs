@@ -57,7 +57,8 @@ pub(super) struct Parcels {
 }
 
 impl Parcels {
-    /// Creates the store. It connects to the database on the first request.
+    /// Creates the store, and builds its SQL statements for the database's schema. It connects only
+    /// on the first request, so the service can start while the database is down.
     pub(super) fn new(database: Database) -> Self {
         let schema = database.quoted();
         Self {
@@ -82,7 +83,9 @@ impl Parcels {
         }
     }
 
-    /// Sends the goods of an order, and returns the number of the parcel.
+    /// Sends the goods of an order, and returns the number of the parcel. `of` identifies the
+    /// saga's step. The barrier commits its answer together with the parcel, so a repeated request
+    /// gets the same number and sends nothing.
     pub(super) async fn ship(
         &self,
         of: Request,
@@ -109,7 +112,8 @@ impl Parcels {
         with_timeout(SHIP_WITHIN, shipped).await
     }
 
-    /// Reads the whole book.
+    /// Reads the whole book for `/books`: the number of requests, and a line for each order. A line
+    /// adds up all parcels of its order, so the audit sees if one was sent twice.
     pub(super) async fn book(&self) -> actix_web::Result<Book<Parcel>> {
         let book = self.with_connection(async |client| {
             let read = async {
@@ -145,6 +149,7 @@ impl Parcels {
             Some(client) => client,
             None => self.database.connect().await?,
         };
+        // The first request that reaches the database creates the tables, if they are missing.
         self.prepared.get_or_try_init(async || self.database.prepare(&client).await).await?;
         let done = work(&mut client).await;
         if !client.is_closed() {

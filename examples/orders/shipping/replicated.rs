@@ -30,6 +30,8 @@ impl Parcels {
     #[command]
     fn ship(&mut self, of: Request, order: String, goods: Goods) -> Guarded<String> {
         self.asked += 1;
+        // The guard gives a repeated request its first answer. If it ever let one through, the
+        // audit would see that in `parcel.parcels`.
         self.guard.act(of, || {
             let count = self.parcels.len();
             if count >= ORDERS_MAX {

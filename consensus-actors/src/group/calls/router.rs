@@ -115,7 +115,8 @@ pub(crate) struct Part {
 }
 
 impl Router {
-    /// Creates a router whose tasks run on the present runtime.
+    /// Creates a router that sends all calls to `root` until it learns of other regions, which it
+    /// reaches through `connect`. Its tasks run on the present runtime.
     pub(crate) fn new(
         root: Sink,
         layout: Layout,
@@ -127,6 +128,7 @@ impl Router {
             sinks: [(root.name().to_owned(), Some(Arc::clone(&root)))].into(),
             renewed: None,
         };
+        // `me` lets methods that have only `&self` hand out the router, as each `Part` needs it.
         Arc::new_cyclic(|me| Self {
             me: me.clone(),
             root,
@@ -150,7 +152,8 @@ impl Router {
         lock(&self.table).sinks.contains_key(region)
     }
 
-    /// Notes that a region has owned a span since an epoch.
+    /// Notes that a region has owned a span since an epoch, so that calls for these keys go to it.
+    /// Owners from the same or a later epoch stay, so an outdated report does no harm.
     pub(crate) fn learn(&self, span: &Span, region: &str, epoch: u64) {
         let Table { routes, sinks, .. } = &mut *lock(&self.table);
         let is_up_to_date = !routes.lacks(span, epoch);
@@ -160,6 +163,8 @@ impl Router {
         let former_owners =
             Vec::from_iter(routes.owners.within(span).map(|(_, owner)| owner.name.clone()));
         Arc::make_mut(routes).learn(span, &Owner { name: region.to_owned(), epoch });
+        // `sinks` must name only present owners, because `is_owner` and `is_split` rely on it. The
+        // new owner is connected at its first call.
         sinks.entry(region.to_owned()).or_default();
         for name in &former_owners {
             let still_owns_keys = routes.owners.values().any(|owner| owner.name == *name);
@@ -208,8 +213,12 @@ impl Router {
         Ok(parts)
     }
 
-    /// Asks the region that has answered `Moved` for the owners. A task does that, after a pause
-    /// that grows with `repeats`. It runs even if the returned future is dropped.
+    /// Updates the routes, so that a request can be repeated at the right region. `region` is the
+    /// one that has answered `Moved`, if any. A node asks that region for the owners, and without
+    /// one only pauses. A remote client asks the node that it is connected to.
+    ///
+    /// A task does this, after a pause that grows with `repeats`. It runs even if the returned
+    /// future is dropped.
     pub(crate) fn refresh(
         self: &Arc<Self>,
         region: Option<&str>,
@@ -223,6 +232,7 @@ impl Router {
                 sleep((PAUSE_PER_REPEAT * repeats).min(PAUSE_MAX)).await;
             }
             let mut last_request = router.last_request.lock().await;
+            // Many calls fail at once when keys move. One request serves all that failed before it.
             let was_asked_meanwhile = last_request
                 .as_ref()
                 .is_some_and(|request| request.region == region && request.sent_at >= needed_since);
@@ -241,7 +251,9 @@ impl Router {
         }
     }
 
-    /// Asks the node that a remote client is connected to for its routes.
+    /// Updates a remote client's routes with those of the node that it is connected to. `region` is
+    /// the one that has answered `Moved`, if any. If the request fails, the routes stay as they
+    /// are.
     async fn learn_from_node(&self, region: Option<String>) {
         let call = NodeRequest::Routes(region).call::<Routes>(Arc::clone(&self.root));
         let answer = call.deadline(ASK_DEADLINE * 2).await;
@@ -251,11 +263,15 @@ impl Router {
                 self.learn(&span, &owner.name, owner.epoch);
             }
         }
+        // `must_wait_for_routes` counts the age of the routes from this time. Routes that name only
+        // the root do not expire.
         let renewed = self.is_split().then(Instant::now);
         lock(&self.table).renewed = renewed;
     }
 
-    /// Asks a region for the owners that it knows. If that fails, the routes stay as they are.
+    /// Asks a region that has answered `Moved` where its keys have gone, and updates the routes. If
+    /// that fails, they stay as they are. A region that the routes no longer name is not asked,
+    /// since they already have its successors.
     async fn learn_from_region(&self, region: &str) {
         if !self.is_owner(region) {
             return;
@@ -268,8 +284,10 @@ impl Router {
         }
     }
 
-    /// Returns whether a remote client's routes are so old that requests must wait for new ones.
-    /// Routes that are only due for renewal are renewed in the background.
+    /// Returns whether a remote client's routes are so old that requests must wait for new ones:
+    /// they may name a deleted region, which would not even answer `Moved`. Routes that are only
+    /// due for renewal are renewed in the background. Those of a node or of an unsplit root never
+    /// expire.
     fn must_wait_for_routes(self: &Arc<Self>) -> bool {
         if self.root.remote().is_none() {
             return false;
@@ -285,7 +303,9 @@ impl Router {
         age >= ROUTES_AGE_MAX
     }
 
-    /// Makes a query linearizable if its commit token may be that of a former owner.
+    /// Makes a query linearizable if its commit token may be that of a former owner. The present
+    /// owner would refuse that token, and a linearizable query also sees the write that the token
+    /// stands for.
     fn replace_token(&self, call: &mut PendingCall, owner: &dyn CallSink) {
         let token = call.after.or_else(|| call.eventual.after.as_ref()?.commit_token());
         let is_of_other_group =
@@ -305,6 +325,8 @@ fn make_linearizable(ask: &mut Ask) {
 }
 
 impl CallSink for Router {
+    /// Passes a call to the region that has its key. A `Retry` with a copy of the request goes with
+    /// it, so that the call can be sent again within its deadline if the key has moved.
     fn accept(self: Arc<Self>, mut call: PendingCall) {
         let Some(owner) = with_key_of(operation(&call.ask), |key| self.owner(key).ok()) else {
             // The call names no key.
@@ -362,7 +384,9 @@ impl Retry {
         with_key_of(operation(&self.ask), |key| self.router.owner(key).ok())?
     }
 
-    /// Sends the call again, or passes the error on.
+    /// Handles the failure of a routed call. If outdated routes may be the cause, a task sends the
+    /// call again with new ones, as long as its deadline allows. Any other error goes to the
+    /// caller.
     #[cold]
     pub(super) fn on_error(mut self: Box<Self>, error: Error, answer: Responder) {
         let has_new_owner =
@@ -372,6 +396,7 @@ impl Retry {
             error.code() == Code::Stopping && has_new_owner && !matches!(self.ask, Ask::Command(_));
         // The token may be that of a region that these routes do not have yet.
         let has_foreign_token = error.code() == Code::ForeignToken;
+        // Once an attempt may have been applied, no later error may claim that the call was not.
         if error.outcome() != Outcome::NotApplied {
             self.outcome = error.outcome();
         }
@@ -397,7 +422,8 @@ impl Retry {
         });
     }
 
-    /// Sends the call to the present owner of its key, without its commit token.
+    /// Sends the call to the present owner of its key. Its commit token is left out, because it may
+    /// be that of a former owner. A query becomes linearizable, so it still sees the token's write.
     fn send_again(mut self: Box<Self>, time_left: Duration, answer: Responder) {
         // A replica that lags may not know yet that it has the key.
         make_linearizable(&mut self.ask);
@@ -422,8 +448,13 @@ impl Part {
         Self { router: None, layout, span, sink }
     }
 
-    /// Divides a span of a group among its owners. `span_for` returns that span for a layout, which
-    /// a remote client may learn only with new routes.
+    /// Divides a span of a group among the regions that own it, so that a scan or a stream can ask
+    /// each of them. A group without a router is a single part. While the routes are too old or
+    /// name a region that cannot be called, it refreshes them and tries again, and finally fails
+    /// with `Moved`.
+    ///
+    /// `span_for` returns the span for a layout, which a remote client may learn only with new
+    /// routes.
     pub(crate) async fn find(
         group: &Sink,
         span_for: &(dyn Fn(Layout) -> Span + Sync),

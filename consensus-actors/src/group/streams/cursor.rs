@@ -55,7 +55,9 @@ impl Places {
         }
     }
 
-    /// Returns the revisions of the root with this number.
+    /// Returns the last revision that was read of each span of the root with this number, so that a
+    /// stream can resume there. The short form has only hashes of the bounds between spans, so it
+    /// must look the bounds up in the routes and regions of `root`.
     pub(super) async fn of_root(
         &self,
         number: usize,
@@ -78,7 +80,8 @@ impl Cursor {
         self.origin != 0 && self.origin != origin
     }
 
-    /// Returns whether this is a cursor of these groups, or of a key in them.
+    /// Returns whether this is a cursor of these groups, or of a key in them. A stream refuses any
+    /// other cursor, because its revisions would make the stream skip or repeat events.
     pub(super) fn fits(&self, groups: &[Arc<dyn CallSink>], key: Option<&[u8]>) -> bool {
         let first = GroupId::named(groups[0].name());
         let has_id = |id: GroupId| id.0 as u32 == self.first;
@@ -87,6 +90,7 @@ impl Cursor {
         if !is_same_stream || self.places.root_count() != groups.len() {
             return false;
         }
+        // Only a stream of all keys of a sharded family can have several spans in one root.
         let may_have_bounds = key.is_none() && groups[0].router().is_some();
         may_have_bounds || !self.places.has_bounds()
     }
@@ -111,8 +115,10 @@ pub(super) fn foreign_cursor() -> Error {
     Error::new(Code::ForeignToken, message)
 }
 
-/// Sends a query. Returns its answer, and the place in the events of the state that gave it.
+/// Sends a query. Returns its answer, and the place in the events of the state that gave it. A
+/// stream that begins at this cursor has exactly the events that the answer does not reflect yet.
 pub(crate) async fn with_cursor<R, K>(query: Call<R, K>) -> Result<(Answer, Cursor)> {
+    // The replica answers the wrapped query and reads its revision from the same state.
     let query = query.wrapped::<(), Reads>(|inner| EffectQuery::WithCursor(inner).to_request());
     let (sink, operation) = query.target();
     let router = sink.router();
@@ -130,6 +136,10 @@ pub(crate) async fn with_cursor<R, K>(query: Call<R, K>) -> Result<(Answer, Curs
 }
 
 impl fmt::Display for Cursor {
+    /// Writes the text that a subscriber stores to resume its stream. The two ids come first. The
+    /// long form then has `.REVISION` for each root, and `~POSITION-REVISION` for each further span
+    /// of it. The short form follows a `_`, and has hashes in place of positions, which can be as
+    /// long as keys.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:08x}{:08x}", self.origin, self.first)?;
         let roots = match &self.places {
@@ -142,6 +152,7 @@ impl fmt::Display for Cursor {
                 write!(f, ".{revision}")?;
             } else {
                 f.write_str("~")?;
+                // A position may contain any character, even a separator of this text.
                 for byte in span.start.bytes() {
                     write!(f, "{byte:02x}")?;
                 }
@@ -152,7 +163,9 @@ impl fmt::Display for Cursor {
     }
 }
 
-/// Reads `REVISION`, and `~POSITION-REVISION` for each further span. Positions are hexadecimal.
+/// Reads one root of a long cursor: the last revision that was read of each of its spans. The text
+/// is `REVISION`, and `~POSITION-REVISION` for each further span, with its start in hexadecimal.
+/// Returns `None` if the text is malformed or the positions do not ascend.
 fn parse_revisions(text: &str) -> Option<SpanMap<u64>> {
     let mut pieces = text.split('~');
     let first_revision = pieces.next()?.parse().ok()?;

@@ -123,7 +123,9 @@ pub(super) struct Recent {
 }
 
 impl Recent {
-    /// Adds an item, drops the oldest ones beyond the table's limit, and wakes the followers.
+    /// Adds an item, drops the oldest ones beyond the table's limit, and wakes the followers. A
+    /// follower that has missed a dropped event sees that from `complete_after`, and catches up by
+    /// a query.
     fn push(&mut self, item: Item, table: usize) {
         self.upto = item.revision();
         self.bytes += item.size();
@@ -176,8 +178,13 @@ impl Tables {
         }
     }
 
-    /// Begins a new period of the check, and gives all followers a notice of progress.
+    /// Gives all followers a notice of progress, so that even a stream without new items shows that
+    /// it is alive and advances its cursor. It also begins a new period of the check that the
+    /// replica is current.
     fn report_progress(&mut self) {
+        // The last check has passed if its query was answered and the replica has got as far as the
+        // answer. Then one stream makes the next check (`Due`). If it has failed, all must
+        // (`Overdue`).
         self.check = match self.check {
             Check::Due => Check::Due,
             Check::Answered { table, place } if self.has_reached(table, place) => Check::Due,
@@ -227,17 +234,21 @@ impl Feed {
         self.followers() > 0
     }
 
-    /// Adds the replica's new events. Returns whether queries are watched.
+    /// Passes the events that the replica has emitted since the last call to their followers.
+    /// Returns whether any queries are watched, which the caller must then run to publish their
+    /// answers.
     pub(crate) fn publish(&self, replica: &AnyReplica) -> bool {
         let mut tables = lock(&self.tables);
         let effects = replica.effects();
         let current = Published { revision: effects.counter(), applied: replica.applied() };
+        // In a new epoch the region may own other keys, so the feed cannot simply go on.
         let previous = if tables.epoch == replica.epoch() { tables.published } else { None };
         tables.polls = false;
         tables.epoch = replica.epoch();
         tables.published = Some(current);
         match previous {
             Some(previous) if previous.revision == current.revision => {}
+            // The replica still retains all events since the last call.
             Some(previous) if previous.revision >= effects.dropped() => {
                 for event in effects.events().after(previous.revision) {
                     tables.push_event(event);
@@ -273,7 +284,9 @@ impl Feed {
         lock(&self.tables).poll();
     }
 
-    /// Wakes the streams when a notice of progress is due, or when they must ask the leader.
+    /// Runs the two timers of the feed. While this node has no current state to publish and gets no
+    /// notices of changes, one makes the streams ask the leader for new items. The other gives them
+    /// notices of progress, which show that a quiet stream is alive.
     pub(crate) fn tick(&self, clock: &NodeClock) {
         if !self.has_followers() {
             return;
@@ -347,7 +360,9 @@ struct Waiting {
 }
 
 impl Follower {
-    /// Follows a topic. The caller must then send a query, so that the replica publishes.
+    /// Registers a stream for a topic, whose latest items all its followers share. The caller must
+    /// then send a query, so that the replica publishes. Fails if the group is stopping or has too
+    /// many streams.
     pub(super) fn new(status: Arc<GroupStatus>, topic: &Topic) -> Result<Self> {
         let (table, name) = match topic {
             Topic::Events(None) | Topic::Within(_) => (ALL, Vec::new()),
@@ -369,6 +384,7 @@ impl Follower {
             // The replica does not publish while nobody follows.
             tables.published = None;
         }
+        // A new topic gets only the items that are published from now on.
         let place = tables.published.map(|published| published.place(table));
         let new_topic = || {
             Arc::new(Mutex::new(Recent {
@@ -379,6 +395,7 @@ impl Follower {
         };
         let recent = Arc::clone(tables.topics[table].entry(name.clone()).or_insert_with(new_topic));
         lock(&recent).followers += 1;
+        // The follower reacts when these counters change, so it starts at their present values.
         let notices = lock(&recent).notices;
         let polls = lock(&recent).polls;
         drop(tables);
@@ -393,7 +410,10 @@ impl Follower {
         }
     }
 
-    /// Waits for news after a place. If there are new items, it appends them to `items`.
+    /// Waits for news after the place `after`, up to which the stream has read. If there are new
+    /// items, it appends them to `items`. `Behind` means that the feed may lack some, so the stream
+    /// must fetch them by a query. `Progress` is the periodic notice for a stream that has nothing
+    /// to read.
     pub(super) fn poll(
         &mut self,
         after: u64,
@@ -401,6 +421,7 @@ impl Follower {
         waker: &Waker,
     ) -> Poll<Result<News>> {
         let mut recent = lock(&self.recent);
+        // Waking removes all wakers from the topic, so this follower must then register again.
         let was_woken = self.waiting.as_ref().is_some_and(|waiting| waiting.wakes != recent.wakes);
         if was_woken {
             self.waiting = None;
@@ -442,6 +463,8 @@ impl Follower {
 }
 
 impl Drop for Follower {
+    /// Unregisters the stream. The last follower removes the topic, so that the replica stops
+    /// keeping its events or running its query.
     fn drop(&mut self) {
         let mut tables = lock(&self.status.feed.tables);
         let mut recent = lock(&self.recent);

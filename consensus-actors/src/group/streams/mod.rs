@@ -87,8 +87,11 @@ impl Plan {
         Box::pin(self.subscribe())
     }
 
+    /// Opens the stream's readers at the cursor, or at `start` without one. Fails if the groups
+    /// offer no streams to this caller, or if the cursor is that of another stream.
     async fn subscribe(self) -> Result<Subscription> {
         let key = self.topic.key();
+        // A remote client with a key trusts no single node, but a stream would come from just one.
         let has_streams = |sink: &Arc<dyn CallSink>| {
             sink.group().is_some() || sink.remote().is_some_and(|remote| !remote.has_key)
         };
@@ -117,6 +120,8 @@ impl Plan {
             remote_version,
             has_short_cursors: false,
         };
+        // Short cursors have hashes in place of the bounds between spans. The stream gives them out
+        // only if every node can find those bounds again.
         match cursor.map(|cursor| cursor.places) {
             Some(Places::Short(_)) => stream.has_short_cursors = true,
             // An earlier release has not recorded its merges, so no region may know these bounds.
@@ -126,7 +131,9 @@ impl Plan {
         Ok(stream)
     }
 
-    /// Cuts the keys at the bounds of regions and of the cursor, and opens a reader for each piece.
+    /// Cuts the keys at the bounds of regions and of the cursor, and opens a reader for each piece,
+    /// because a reader follows one region from one place. Each slot notes the number of its root,
+    /// under which later cursors list the reader's place.
     async fn open_readers(&self, budget: &Arc<Budget>) -> Result<Vec<Slot>> {
         let mut openings = Vec::new();
         for (root, group) in self.groups.iter().enumerate() {
@@ -152,7 +159,8 @@ impl Plan {
     }
 
     /// Asks the node of a remote client for a family's version of the framework. Returns `None` for
-    /// any other stream, and if the node fails to answer or is too old to know the question.
+    /// any other stream, and if the node fails to answer or is too old to know the question. The
+    /// version tells whether a stream of all keys may use short cursors and ask for short answers.
     async fn remote_version(&self) -> Option<u32> {
         let first = &self.groups[0];
         let follows_all_keys = matches!(self.topic, Topic::Events(None));
@@ -203,7 +211,9 @@ impl Subscription {
         Cursor::new(id, self.readers[0].reader.origin, self.places())
     }
 
-    /// Returns how far each reader has got, in the short form if that is possible and of use.
+    /// Returns how far each reader has got, for a cursor. The long form spells out the bounds
+    /// between the readers' spans, which can be as long as keys. The short form has their hashes,
+    /// so it is used only if there are several readers and every node can find their bounds again.
     fn places(&self) -> Places {
         // A place between two events of one revision needs a bound that no region has recorded.
         let is_within_revision = |slot: &Slot| slot.reader.next_of_revision().is_some();
@@ -225,7 +235,8 @@ impl Subscription {
     }
 
     /// Returns whether all regions record the bounds that merges remove. They do so only when all
-    /// members run a release that reads short cursors.
+    /// members run a release that reads short cursors. Without that record, the hashes in a short
+    /// cursor could not be resolved after a merge.
     fn are_bounds_recorded(&self) -> bool {
         self.readers.iter().all(|slot| {
             let version = match slot.reader.part.sink.group() {
@@ -246,12 +257,14 @@ impl Subscription {
     }
 
     /// Polls the reader whose turn it is. If its keys have moved, readers of the new owners take
-    /// its slot, and the first of them is polled.
+    /// its slot, and the first of them is polled. `Ok(None)` is a notice of progress.
     fn poll_reader(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Item>>> {
         // The release that records former bounds is also the first to give short answers.
         let node_gives_short_answers =
             self.remote_version.is_some_and(|version| version >= FORMER_BOUNDS_FROM);
         loop {
+            // All readers of a remote client wait for their node at once. If they are many, a full
+            // page for each would exceed the stream's memory budget.
             let has_many_readers = self.readers.len() > PAGES_AT_ONCE;
             let slot = &mut self.readers[self.turn];
             slot.reader.wants_short_answers = has_many_readers && node_gives_short_answers;
@@ -270,7 +283,8 @@ impl Subscription {
     }
 
     /// Begins to open readers that go on where the reader whose turn it is has failed. The opening
-    /// fails with `error` unless the reader's keys have moved.
+    /// fails with `error` unless the reader's keys have moved. It is stored in the slot, where
+    /// `poll_reader` drives it and then replaces the reader.
     fn open_successors(&mut self, error: Error) {
         let slot = &mut self.readers[self.turn];
         let part = slot.reader.part.clone();
@@ -282,12 +296,14 @@ impl Subscription {
             Arc::clone(&self.budget),
         );
         slot.successors = Some(Box::pin(async move {
+            // This refreshes the routes, in which the opening then finds the new owners.
             part.recover(error, 0).await?;
             opening.await
         }));
     }
 
-    /// Replaces the reader whose turn it is.
+    /// Replaces the reader whose turn it is, and whose keys have moved, by the readers of the new
+    /// owners. They take its position, so that the readers stay in the order of their spans.
     fn replace_reader(&mut self, mut successors: Vec<Reader>) {
         let failed = &self.readers[self.turn];
         let root = failed.root;
@@ -307,7 +323,9 @@ impl Subscription {
         });
     }
 
-    /// Returns the next item; `Ok(None)` is a notice of progress. The stream ends after an error.
+    /// Returns the next item of any reader. They take turns, so that a busy group starves no other.
+    /// `Ok(None)` is a periodic notice of progress, at which the cursor may have advanced without
+    /// an item. The stream ends after an error.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Option<Item>>>> {
         if self.has_failed {
             return Poll::Ready(None);
@@ -322,6 +340,8 @@ impl Subscription {
                     if self.turn != 0 {
                         continue;
                     }
+                    // The notice also serves as the timer for keeping readers few and cursors
+                    // small.
                     self.join_neighbours();
                     self.shorten_cursors_if_possible();
                 }
@@ -329,7 +349,8 @@ impl Subscription {
                 return Poll::Ready(Some(next));
             }
         }
-        // Readers that were opening have dropped pages. Those that waited for room can go on.
+        // Readers that wait for room in the budget leave no waker. If room came free in this round,
+        // as when an opening reader drops its page, they must be polled again.
         if was_spent && !self.budget.is_spent() {
             cx.waker().wake_by_ref();
         }

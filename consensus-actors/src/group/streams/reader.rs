@@ -84,7 +84,8 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    /// Opens a reader for each region that has a part of a span, in their order.
+    /// Opens a reader for each region that has a part of a span, and returns them in the order of
+    /// their spans. A topic about one key gets only a reader at that key's owner.
     pub(super) async fn open_all(
         root: Arc<dyn CallSink>,
         topic: Topic,
@@ -111,7 +112,8 @@ impl Reader {
             }));
             for (opened, part) in try_join_all(openings).await?.into_iter().zip(parts) {
                 match opened {
-                    // The region cannot give the events of this span in one sequence.
+                    // After a merge, the events on both sides of `bound` may share revisions or be
+                    // retained from different ones. Each side then needs its own reader.
                     Some(Self { divide_at: Some(bound), .. }) => {
                         let halves = [part.span.below(&bound), part.span.from(&bound)];
                         unopened.extend(halves.into_iter().flatten().map(PendingSpan::new));
@@ -126,7 +128,9 @@ impl Reader {
         Ok(readers)
     }
 
-    /// Opens the reader of one part, and reads its first page.
+    /// Opens the reader of one part, and reads its first page, which fixes the place at which it
+    /// begins. On a node, the reader also follows the group's feed for later items. A remote client
+    /// has no feed.
     async fn open(part: Part, topic: Topic, start: Start, budget: &Arc<Budget>) -> Result<Self> {
         let follower = match part.sink.group() {
             Some(hosted) => Some(Follower::new(Arc::clone(&hosted.status), &topic)?),
@@ -147,13 +151,15 @@ impl Reader {
             request: None,
             last_answer: None,
         };
+        // Only a few readers fetch a page at a time, which bounds the memory of the stream.
         let _turn = budget.first_pages.acquire().await;
         let page = reader.query_at_once(start).await?;
         reader.origin = page.origin;
         reader.after = page.after;
         reader.divide_at.clone_from(&page.divide_at);
         if budget.is_spent() && !page.items.is_empty() {
-            // The page is read again when there is room.
+            // The stream holds too many bytes, so the page is dropped and read again when there is
+            // room.
             reader.upto = page.after;
             reader.request = Some(match start {
                 Start::Oldest => reader.query_oldest_again(page.upto),
@@ -166,7 +172,9 @@ impl Reader {
     }
 
     /// Answers [`NodeRequest::Next`]: waits for the items after a place, for a remote client. The
-    /// page is empty if a notice of progress comes first.
+    /// page is empty if a notice of progress comes first. The node keeps no reader between
+    /// requests, so a watch sends `last_answer`, the hash of the answer that it has, in order not
+    /// to get that one again.
     pub(crate) async fn next_page(
         part: Part,
         topic: Topic,
@@ -222,23 +230,27 @@ impl Reader {
         self.items.front().filter(|next| next.revision() == self.after)
     }
 
-    /// Notes for each position up to which place all items were returned.
+    /// Writes this reader's share of a cursor into `places`: for each position of its span, the
+    /// place up to which all items were returned.
     pub(super) fn note_places(&self, places: &mut SpanMap<u64>) {
+        // A watch or the stream of one key has a single reader, so one place says it all.
         if !matches!(self.topic, Topic::Events(None)) {
             *places = SpanMap::new(self.place());
             return;
         }
         places.set(&self.part.span, self.place());
         let Some(next) = self.next_of_revision() else { return };
-        // The last revision was returned only for the positions below that of the next item.
+        // After a merge, events of several keys may share a revision. This one was returned only
+        // for the positions below that of the next item, so the others must resume before it.
         let next_position = self.part.layout.position(next.key());
         if let Some(rest) = self.part.span.from(&next_position) {
             places.set(&rest, self.after - 1);
         }
     }
 
-    /// Takes over the span of the next reader, if both are at the same place in the same region.
-    /// Returns whether it has done so.
+    /// Takes over the span of the next reader, if both are at the same place in the same region, as
+    /// happens after a merge. Returns whether it has done so. The caller then drops `next`, so that
+    /// the region is read only once.
     pub(super) fn join(&mut self, next: &Self) -> bool {
         let is_at_same_place =
             self.items.is_empty() && next.items.is_empty() && self.upto == next.upto;
@@ -295,6 +307,7 @@ impl Reader {
             match ready!(follower.poll(self.after, &mut self.items, cx.waker()))? {
                 News::Items { upto } => {
                     self.upto = upto;
+                    // The feed has the events of the whole region, which may exceed this span.
                     if self.span_filter().is_some() {
                         self.items
                             .retain(|event| self.part.layout.is_in(event.key(), &self.part.span));
@@ -317,6 +330,7 @@ impl Reader {
         while let Some(item) = self.items.pop_front() {
             self.after = item.revision();
             if self.items.is_empty() {
+                // Dropping the charge returns its bytes to the budget, so other readers can go on.
                 self.charge = None;
                 self.items.shrink_to(SPARE_SLOTS);
             }
@@ -332,9 +346,12 @@ impl Reader {
         None
     }
 
-    /// Holds the items of a page, and prepares the query for the next page if there is one.
+    /// Stores the items of a page for `poll` to return, and counts them against the stream's memory
+    /// budget. Prepares the query for the next page if there is one.
     fn take_page(&mut self, page: EventPage) {
         if let Some(follower) = &self.follower {
+            // The feed checks that this node's replica gets as far as the answer, which shows that
+            // the replica is current.
             follower.on_answer(page.upto);
         }
         self.items = page.items.into();
@@ -349,7 +366,9 @@ impl Reader {
         self.charge = Some(self.budget.charge(self.items.iter().map(Item::size).sum()));
     }
 
-    /// Returns the request with which a remote client waits for the next items.
+    /// Returns the request with which a remote client waits for the next items. A stream with many
+    /// readers asks for short answers, because full pages for all of them could arrive at once and
+    /// exceed its memory budget.
     fn ask_node(&self) -> PageFuture {
         let topic = match self.span_filter() {
             Some(span) => Topic::Within(span.clone()),
@@ -363,6 +382,7 @@ impl Reader {
         let part = self.part.clone();
         Box::pin(async move {
             part.check().await?;
+            // In a quiet group, the node answers only at its next notice of progress.
             request.call(part.sink).deadline(PROGRESS_EVERY + DEADLINE).await
         })
     }
@@ -388,7 +408,9 @@ impl Reader {
         })
     }
 
-    /// Returns a linearizable query for the next page. It is sent when it is polled.
+    /// Returns a linearizable query for the next page. It is sent when it is polled. Unlike
+    /// `query`, it does not wait for a turn among the readers. For a watch, the page has just the
+    /// present answer, and its place is the log index of the state that gave it.
     fn query_at_once(&self, start: Start) -> PageFuture {
         let part = self.part.clone();
         let span = self.span_filter().cloned().unwrap_or_default();
@@ -429,6 +451,7 @@ fn must_confirm_progress(follower: &Follower, topic: &Topic) -> bool {
     let status = &follower.status;
     // Another node may have answered, with an index that means nothing here.
     let may_have_missed = status.interferes_by_key && matches!(topic, Topic::Answers(_));
+    // In each period, the feed normally picks one stream to check the replica for all.
     let checks_replica = status.feed.take_check();
     may_have_missed
         || (checks_replica && !KnownBug::StreamTrustsReplica.is_back())

@@ -53,7 +53,9 @@ impl ShortPlaces {
         !self.bounds.is_empty()
     }
 
-    /// Returns the revisions with their spans.
+    /// Turns the hashes back into bounds, and returns the last revision that was read of each span,
+    /// so that a stream can resume there. Fails if no region of `root` knows a bound, or if the
+    /// bounds do not ascend, as those of a valid cursor do.
     pub(super) async fn expand(&self, root: &Arc<dyn CallSink>) -> Result<SpanMap<u64>> {
         let mut places = SpanMap::new(self.revisions[0]);
         if !self.has_bounds() {
@@ -82,7 +84,9 @@ fn hash(bound: &str) -> BoundHash {
 /// The bounds that are looked for, each with its position once that is known.
 type Wanted = BTreeMap<BoundHash, Option<String>>;
 
-/// Looks for bounds in the routes, and asks the regions only if some are missing there.
+/// Returns the bound for each hash of a short cursor, or `None` for one that no region knows. The
+/// routes have the bounds at which regions still begin. Only if some are missing there are the
+/// regions asked for the bounds that merges have removed.
 async fn find_bounds(root: &Arc<dyn CallSink>, hashes: &[BoundHash]) -> Result<Wanted> {
     let mut wanted = Wanted::from_iter(hashes.iter().map(|hash| (*hash, None)));
     let mut unasked = vec![PendingSpan::new(Span::default())];
@@ -146,6 +150,8 @@ pub(super) fn from_text(text: &str) -> Option<Vec<ShortPlaces>> {
     let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
     let (lowest, roots): Encoded = read_value(&bytes).ok()?;
     let decode = |(offsets, hashes): (Vec<u64>, Bytes)| {
+        // The hashes are concatenated, and the revisions are stored as offsets from the lowest one,
+        // which keeps the text short.
         let (bounds, []) = hashes.as_chunks::<HASH_BYTES>() else { return None };
         let revisions = offsets.iter().map(|offset| lowest.checked_add(*offset));
         let revisions: Vec<u64> = revisions.collect::<Option<_>>()?;

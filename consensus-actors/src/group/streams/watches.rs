@@ -28,8 +28,10 @@ pub(crate) struct Watches {
 }
 
 impl Watches {
-    /// Runs queries for one slice of time, unless they pause. Returns `false` once all have seen
-    /// the present state.
+    /// Runs the watched queries whose states may have changed, and publishes their answers in the
+    /// feed. To leave the replica time for other work, it stops after one slice of time, and a call
+    /// after a pause goes on from there. Returns whether it must be called again: `false` once all
+    /// queries have seen the present state.
     pub(crate) fn run(&mut self, feed: &Feed, replica: &AnyReplica, clock: &NodeClock) -> bool {
         let applied = replica.applied();
         let start = clock.now();
@@ -47,7 +49,8 @@ impl Watches {
             if !replica.is_unchanged(&query, Index(lock(&recent).upto)) {
                 match replica.query(&query) {
                     Ok(answer) => lock(&recent).push_answer(answer_item(applied, &answer)),
-                    // The followers' own queries wait for the lock, or return the error.
+                    // The followers then send the query themselves. It waits if a transaction has
+                    // locked the state, and otherwise gives them the error.
                     Err(_) => lock(&recent).restart(applied.0),
                 }
             }
