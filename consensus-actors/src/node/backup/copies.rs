@@ -48,6 +48,7 @@ impl Pins {
         let mut copy = copy.ok_or("its leader no longer has the copy; try again")?;
         let piece = copy.next_piece().await.map_err(|error| error.to_string())?;
         if let Some(pinned) = lock(&self.0).get_mut(&attempt) {
+            // This keeps the copies from being dropped as abandoned.
             pinned.used_at = Instant::now();
             pinned.copies.insert(name, copy);
         }
@@ -141,6 +142,8 @@ impl Drop for Scratch {
 }
 
 impl Encoded {
+    /// Saves a state as a snapshot in `directory`, and opens it to be read in pieces. The directory
+    /// is removed when the result is dropped, or if this fails.
     fn write(save: SaveState, directory: DiskPath) -> io::Result<Self> {
         let scratch = Scratch(directory.clone());
         directory.create_directory()?;
@@ -163,8 +166,10 @@ impl Encoded {
 }
 
 impl LocalCopy {
-    /// A lent state is written at once, so that its group does not wait for the caller of the
-    /// backup. A copy is written when its turn comes, so that the disk needs room for only one.
+    /// Prepares a state for being written to a scratch file and read in pieces.
+    ///
+    /// A lent state is the group's own, and the group waits until it is saved. So it is written at
+    /// once. A copy is written when its turn comes, so that the disk needs room for only one.
     fn new(node: &Shared, StateCopy { is_lent, save }: StateCopy) -> io::Result<Self> {
         let platform = Arc::clone(&node.surroundings.platform);
         let directory = node.data().join(SCRATCH).join(platform.random()?.to_string());
@@ -180,6 +185,8 @@ impl LocalCopy {
         Ok(Self { platform, piece_bytes: node.surroundings.limits.chunk_bytes, stage: Some(stage) })
     }
 
+    /// Returns the length of the whole state, and its next piece. The first call writes the scratch
+    /// file, or waits for the worker that is already writing it. The last one removes the file.
     async fn next_piece(&mut self) -> io::Result<Piece> {
         let encoded = match self.stage.take() {
             Some(Stage::Unwritten(save, directory)) => {
@@ -205,8 +212,11 @@ impl Drop for LocalCopy {
     }
 }
 
-/// Copies each group at its index. Returns `None` if a transaction is in doubt, or a group has
-/// gone on.
+/// Copies each group at its index, and returns the copies sorted by name. A region is copied by its
+/// leader, since this node may have no replica of it. All other groups are copied here.
+///
+/// Returns `None` if any copy fails, as when a transaction is in doubt or a group has passed its
+/// index. The caller then looks for another cut.
 pub(super) async fn copy_everywhere(
     node: &Arc<Shared>,
     groups: impl Iterator<Item = (&Arc<Group>, Index)>,
@@ -223,7 +233,9 @@ pub(super) async fn copy_everywhere(
     Some(copies)
 }
 
-/// Has this node or a peer copy the `wanted` groups at their indexes.
+/// Has `holder`, which is this node or a peer, copy the `wanted` groups at their indexes. A peer
+/// keeps its copies, and the result has handles to fetch them later. Returns `None` if any group
+/// could not be copied.
 async fn copy_on(
     node: &Arc<Shared>,
     holder: NodeId,
@@ -238,8 +250,9 @@ async fn copy_on(
     Some(copies.map(|((name, index), state)| CopiedGroup { name, index, state }).collect())
 }
 
-/// Copies groups from this node's replicas. Returns `None` if a transaction is in doubt, or a
-/// group cannot be copied at its index.
+/// Copies groups from this node's replicas, in the order of `wanted`. Returns `None` if a group
+/// cannot be copied at its index, or has a transaction in doubt: that one may have taken effect in
+/// other groups already, so the backup would have only a part of it.
 async fn copy_here(node: &Shared, wanted: &[(String, Index)]) -> Option<Vec<LocalCopy>> {
     let groups: Vec<_> =
         wanted.iter().map(|(name, _)| node.groups.find(name)).collect::<Option<_>>()?;
@@ -267,7 +280,9 @@ async fn copy_here(node: &Shared, wanted: &[(String, Index)]) -> Option<Vec<Loca
     Some(states)
 }
 
-/// Answers the request of a peer.
+/// Serves a peer that takes a backup: copies regions that this node leads, sends a piece of a copy,
+/// or drops the copies. They are kept between requests under `attempt`, a random number from the
+/// peer, so that it can fetch them after writes have resumed.
 pub(in crate::node) async fn serve_copies(
     node: Arc<Shared>,
     attempt: u64,
@@ -288,7 +303,8 @@ pub(in crate::node) async fn serve_copies(
     Ok((0, Bytes::new()))
 }
 
-/// Drops the copies of an attempt once `peer` is down, or has long not asked for them.
+/// Drops the copies of an attempt once `peer` is down, or has long not asked for them. This frees
+/// their memory and files if the peer's `Drop` request never arrives.
 async fn drop_copies_when_abandoned(node: Arc<Shared>, peer: NodeId, attempt: u64) {
     let is_used = || {
         let pins = lock(&node.backup_peers.pins.0);
@@ -300,6 +316,9 @@ async fn drop_copies_when_abandoned(node: Arc<Shared>, peer: NodeId, attempt: u6
     node.backup_peers.pins.drop_copies(attempt);
 }
 
+/// Sends a request about the copies of `attempt` to the peer that holds them, and awaits the
+/// answer. The time limit is long, since the peer may have to encode a large state first. So the
+/// wait also ends as soon as the peer is down.
 async fn ask_for_copies(node: &Shared, peer: NodeId, attempt: u64, request: CopyRequest) -> Answer {
     let began = Instant::now();
     let question = Question::Copies(attempt, request);
@@ -324,6 +343,9 @@ pub(in crate::node) struct RemoteCopies {
 }
 
 impl RemoteCopies {
+    /// Has `peer` copy the `wanted` regions at their indexes, and returns a handle for reading
+    /// each, or `None` if that fails. The peer is told to free the copies when the last handle is
+    /// dropped.
     async fn make(
         node: Arc<Shared>,
         peer: NodeId,

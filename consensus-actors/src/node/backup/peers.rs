@@ -65,6 +65,9 @@ pub(crate) struct BackupPeers {
 }
 
 impl BackupPeers {
+    /// Creates this node's end of the messages about backups. It uses `pause` to hold back local
+    /// writes, and `decisions` to list the names of decisions, for its own backups and for a
+    /// peer's.
     pub(crate) fn new(
         identity: Identity,
         links: Links,
@@ -106,13 +109,17 @@ impl BackupPeers {
         }
     }
 
-    /// Asks all peers that are up what they have. Each decision is known to a majority of the
-    /// `acceptors`, so the list has all of them if such a majority answers.
+    /// Asks all peers that are up for their groups and the names of their decisions. The backup
+    /// uses these to check that it omits no group, and to know which decisions to read.
+    ///
+    /// Each decision is known to a majority of the `acceptors`, so the list has all of them if such
+    /// a majority answers. After a timeout, the result says which answers are missing.
     pub(crate) async fn inventory(&self, acceptors: &Members) -> Inventory {
         let own_id = self.identity.node;
         let peers = self.identity.features.peers().count();
         let rounds = (ANSWER_TIMEOUT.as_millis() / ASK_EVERY.as_millis()) as usize;
         let messages_per_answer = DECISIONS_MAX / NAMES_MAX + 1;
+        // `on_message` drops what does not fit, so there is room for the answers of all rounds.
         let (sender, mut answers) = mpsc::channel(rounds * (peers + 1) * messages_per_answer);
         *lock(&self.answers) = Some(sender);
 
@@ -151,6 +158,7 @@ impl BackupPeers {
                     }
                 }
                 Message::Groups(groups) => {
+                    // This message ends a peer's answer, so all its decisions have arrived.
                     let is_first_answer = answered.insert(peer);
                     if is_first_answer {
                         inventory.groups.extend(groups);
@@ -172,7 +180,8 @@ impl BackupPeers {
         self.send_together(peer, std::slice::from_ref(message));
     }
 
-    /// Sends messages over one connection, so that none arrives without those before it.
+    /// Sends messages over one connection, so that none arrives without those before it. Nothing is
+    /// sent to a peer unless its release is known to support backups.
     fn send_together(&self, peer: NodeId, messages: &[Message]) {
         let item = |message| {
             let bytes = rmp_serde::to_vec_named(message).expect("it has plain values").into();
@@ -183,12 +192,15 @@ impl BackupPeers {
         }
     }
 
+    /// Serves a peer that takes a backup, by pausing or resuming local writes, or by listing this
+    /// node's decisions and groups. Answers to this node's own `List` are passed to `inventory`.
     fn on_message(&self, from: NodeId, message: Message) {
         match message {
             Message::Pause(limit) => self.pause.begin(limit.min(self.pause_max())),
             Message::Resume => self.pause.end(),
             Message::List => {
-                // A node that has just started must hear from the directory first. It is asked again.
+                // A node that has just started learns the decisions of earlier acceptors from the
+                // directory. Until then its list is incomplete, so it waits to be asked again.
                 let all_names = match self.decisions.names() {
                     Some(names) => names,
                     None if KnownBug::DecisionsListedEarly.is_back() => Vec::new(),

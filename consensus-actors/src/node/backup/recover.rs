@@ -86,7 +86,9 @@ enum Base {
 }
 
 impl Survivor {
-    /// Reads a data directory. `read_keys` returns the keys for PBFT of its node, if there are any.
+    /// Reads a stopped node's copy of each group from its data directory, without changing it. A
+    /// group that cannot be read is kept with its error, since another disk may have a usable copy.
+    /// `read_keys` returns the node's keys for PBFT, if there are any.
     pub(crate) fn open(
         path: &DiskPath,
         read_keys: impl FnOnce(NodeId) -> Result<Option<Keys>>,
@@ -110,6 +112,7 @@ impl Survivor {
             return Err(io::Error::other("its journal is empty; leave this directory out"));
         }
 
+        // Find the groups in the seed, the list of names, the snapshots and the list of regions.
         let mut groups: BTreeSet<GroupId> =
             seed.iter().flat_map(|seed| seed.groups.clone()).collect();
         groups.extend(group_files::read_names(path).into_keys());
@@ -156,6 +159,8 @@ impl Survivor {
         let has_unsharded_replica = !self.records(group).is_empty();
         let stored =
             self.regions.replicas.running(group, has_unsharded_replica).ok_or_else(missing)?;
+        // Generation 0 is a replica from before its family was sharded. It has the ids and first
+        // members of an ordinary group.
         let copy = match stored.generation {
             0 => self.read_group(group)?,
             generation => self.read_replica(group, generation, stored.first_members())?,
@@ -163,12 +168,15 @@ impl Survivor {
         if copy.log.last() == Index::ZERO { Err(missing()) } else { Ok(copy) }
     }
 
-    /// Reads a group that is not sharded, or the replica from before its family was sharded.
+    /// Reads a group that is not sharded, or the replica from before its family was sharded. The
+    /// protocol must replay the log with the members that the node started it with: those stored in
+    /// the identity file, or else the cluster's founders.
     fn read_group(&self, group: GroupId) -> io::Result<GroupCopy> {
         let IdentityFile { node, founders, first_members, .. } = &self.identity;
         let stored =
             first_members.iter().find(|(id, first)| *id == group && first.is_member(*node));
         let first = match stored {
+            // In the directory, the cluster's witnesses store the state like all other members.
             Some((_, first)) if group == directory_id() => without_witnesses(first),
             Some((_, first)) => first.clone(),
             None => first_membership(founders),
@@ -176,6 +184,11 @@ impl Survivor {
         self.read_replica(group, 0, first)
     }
 
+    /// Reads a replica's log, and finds the state that precedes it: that of an earlier seed, an
+    /// empty one, or a snapshot. Fails for a witness, which stores no state.
+    ///
+    /// `members` are the replica's first members. `generation` tells apart the replicas of one
+    /// region that a node has had over time, and is 0 for any other group.
     fn read_replica(
         &self,
         group: GroupId,
@@ -207,10 +220,15 @@ impl Survivor {
             _ if log.after == Index::ZERO => Base::Empty,
             _ => self.find_snapshot(group, storage, &log)?,
         };
+        // A replica whose state was found to differ from the others is chosen only as a last
+        // resort.
         let has_diverged = group_files::divergence_marker(&self.path, storage).exists();
         Ok(GroupCopy { own_last: log.last(), log, has_diverged, base })
     }
 
+    /// Has protocol `P` rebuild its log from the journal's records under the id `storage`. `seed`
+    /// is given if the replica began from an earlier restore or recovery. The journal then lacks
+    /// the first records, which the seed supplies.
     fn read_log<P: LogProtocol>(
         &self,
         mut config: LogConfig,
@@ -222,6 +240,7 @@ impl Survivor {
             seed.prepend_records::<P>(config.membership.clone(), &mut records);
             config.restored_index = Index(seed.first_index);
         }
+        // PBFT cannot be configured without keys, although it only reads here and casts no vote.
         if P::BYZANTINE {
             let keys = self
                 .keys
@@ -262,13 +281,17 @@ pub(crate) struct Recovery {
 }
 
 impl Recovery {
-    /// Chooses the copies. There must be at least one survivor.
+    /// Prepares a recovery without writing anything, so that the operator can see its losses first.
+    /// It fills gaps in the logs from the other disks, and decides which region owns which keys.
+    /// There must be at least one survivor.
     pub(crate) fn plan(mut survivors: Vec<Survivor>) -> io::Result<Self> {
         let first = &survivors[0].identity;
         if survivors.iter().any(|survivor| !survivor.identity.is_of_cluster_of(first)) {
             return Err(io::Error::other("these directories belong to different clusters"));
         }
         fill_gaps(&mut survivors);
+        // The old directory has the decisions of earlier acceptors, and a map that shows moves of
+        // keys which the surviving copies may have missed.
         let directory = newest_directory(&survivors)?;
         let spans = if KnownBug::RecoverIgnoresDirectory.is_back() {
             settle_spans(&survivors, &RegionMap::default())?
@@ -283,7 +306,8 @@ impl Recovery {
         self.survivors.iter().flat_map(|survivor| group_files::read_names(&survivor.path)).collect()
     }
 
-    /// Returns the groups and spans that would begin empty, in words.
+    /// Names the groups and spans of keys that have no usable copy, and would begin empty. If there
+    /// are any, `recover` writes a seed only with `--drop-unusable`.
     pub(crate) fn losses(&self) -> Vec<String> {
         let names = self.names();
         let mut losses = Vec::from_iter(self.spans.gaps.iter().map(ToString::to_string));
@@ -311,7 +335,9 @@ fn region_names(path: &DiskPath, regions: &RegionFile) -> io::Result<Vec<String>
     Ok(roots.chain(regions.splits.regions.keys().cloned()).collect())
 }
 
-/// Gives each key of a sharded family to the copy that has owned it last.
+/// Gives each key of a sharded family to the copy that has owned it last. The copies may be from
+/// before and after a split or merge, so their claims can overlap or leave gaps. `map` is the old
+/// directory's map of regions.
 fn settle_spans(survivors: &[Survivor], map: &RegionMap) -> io::Result<Spans> {
     let chosen = choose(survivors);
     let mut known = RegionFile::default();
@@ -320,6 +346,7 @@ fn settle_spans(survivors: &[Survivor], map: &RegionMap) -> io::Result<Spans> {
         known.families.extend(survivor.regions.families.clone());
         known.splits.add(&survivor.regions.splits);
         for name in region_names(&survivor.path, &survivor.regions)? {
+            // A region counts as lost unless a copy of it is found below.
             claims.insert(name, Claim::Lost);
         }
     }
@@ -328,6 +355,7 @@ fn settle_spans(survivors: &[Survivor], map: &RegionMap) -> io::Result<Spans> {
             *claim = copy.ownership(GroupId::named(name))?.into();
         }
     }
+    // The new cluster must not reuse the id of a hand-over that only the map knows.
     known.splits.add(&Splits { last_id: map.last_id, ..Splits::default() });
     Ok(Spans::new(&known.families, &known.splits, claims, map))
 }
@@ -354,7 +382,8 @@ fn decode<R: Decode>(records: &[(Token, Bytes)]) -> io::Result<Vec<(Token, R)>> 
 }
 
 impl GroupCopy {
-    /// Returns the time of the last command.
+    /// Returns the time of the last command, or else that of the snapshot, if there is one. It
+    /// shows the operator how old the copy is, and dates the commands that the recovery adds.
     pub(crate) fn time(&self) -> Option<WallTime> {
         for command in self.log.entries.iter().rev().flatten() {
             if let Ok(envelope) = Envelope::of_entry(command.clone()) {
@@ -367,13 +396,17 @@ impl GroupCopy {
         }
     }
 
-    /// Returns the keys that the copy has after its last entry, if it has had a hand-over.
+    /// Returns the keys that a region's copy owns after its last entry, which `settle_spans`
+    /// compares with the claims of other regions. Returns `None` if it has never taken part in a
+    /// hand-over, the transfer of keys in a split or merge.
     fn ownership(&self, group: GroupId) -> io::Result<Option<Ownership>> {
         let first = match &self.base {
             Base::Empty => None,
             Base::Seed(_, ownership) => ownership.as_deref().cloned(),
             Base::Snapshot(path, manifest) => {
                 let body = snapshot_body(path, manifest);
+                // The program's state is not decoded, so `Directory` can stand in for its unknown
+                // type.
                 Replica::<Directory>::new(group)
                     .read_ownership(&mut io::BufReader::new(body))
                     .map_err(io::Error::other)?
@@ -382,7 +415,8 @@ impl GroupCopy {
         Ok(self.log.entries.iter().flatten().fold(first, Ownership::after_entry))
     }
 
-    /// Builds the state of a copy of the directory.
+    /// Rebuilds the old cluster's directory from this copy of it, for its map of regions and its
+    /// decisions. All entries are applied, whether or not they were committed.
     fn directory(&self) -> io::Result<Directory> {
         let mut replica: Replica<Directory> = match &self.base {
             Base::Snapshot(path, manifest) => {
@@ -398,7 +432,10 @@ impl GroupCopy {
         Ok(replica.machine().clone())
     }
 
-    /// Writes the copy into the seed with the id `seed`. The `additions` follow its log.
+    /// Writes the copy's base state and log entries into its file in the seed with the id `seed`.
+    /// The new nodes apply the entries, since the type of the state is unknown here. The
+    /// `additions` are commands that carry the data of an eventual group, and become further
+    /// entries.
     fn write(&self, seed: u64, additions: &[Bytes], out: &mut FileWriter<'_>) -> io::Result<()> {
         match &self.base {
             Base::Empty => {}
@@ -418,7 +455,8 @@ impl GroupCopy {
         let at = self.time().unwrap_or_default();
         for command in additions {
             let digest = twox_hash::XxHash3_128::oneshot(command);
-            // The copy may still have the keys of an earlier recovery.
+            // The idempotency key includes the seed's id. The copy may still have the keys of an
+            // earlier recovery, and would otherwise skip the command as a repeat.
             let key = format!("recovered {digest:x} into {seed:x}").into();
             let body = Body::Keyed { key, digest, command: command.clone() };
             out.put(&Part::Entry(Some(Envelope { at, body }.encoded().into())))?;
@@ -437,12 +475,14 @@ fn fill_gaps(survivors: &mut [Survivor]) {
     }
 }
 
-/// Returns the best copy of each group, or `None` for a group without a usable one.
+/// Returns the copy from which each group is recovered, or `None` if no disk has a usable one. A
+/// copy whose state has not diverged from the other replicas is preferred, then the newest log.
 pub(crate) fn choose(survivors: &[Survivor]) -> SortedMap<GroupId, Option<&GroupCopy>> {
     let best = |group| {
         let copies =
             survivors.iter().filter_map(|survivor| survivor.groups.get(group)?.as_ref().ok());
-        // The later snapshot wins a tie: the votes that it has replaced correct no other copy.
+        // The later snapshot wins a tie. The votes that it has replaced are gone, so `fill_gaps`
+        // could not use them to correct outdated entries in the other copies.
         copies.max_by_key(|copy| {
             (!copy.has_diverged, copy.log.term, copy.log.last(), copy.log.after, copy.own_last)
         })
@@ -454,6 +494,8 @@ pub(crate) fn choose(survivors: &[Survivor]) -> SortedMap<GroupId, Option<&Group
         .collect()
 }
 
+/// Writes the first state of the new cluster into `data`: the best copy of each group that was not
+/// deleted, the data of eventual groups from all disks, and the decisions.
 fn write_seed(
     survivors: &[Survivor],
     Spans { sharded, splits, .. }: Spans,
@@ -464,6 +506,7 @@ fn write_seed(
     let mut chosen = choose(survivors);
     chosen.retain(|group, _| !splits.deleted.contains(group));
     let mut additions = BTreeMap::new();
+    // `Seed::create` checks that the new logs begin above this index.
     let mut index_max = 0;
     for (group, copy) in &chosen {
         let commands = eventual_data(survivors, *group)?;
@@ -509,12 +552,15 @@ fn eventual_data(survivors: &[Survivor], group: GroupId) -> io::Result<Vec<Bytes
     Ok(seed_commands(&Vec::from_iter(records)))
 }
 
-/// Returns each value that may be decided, as far as the disks show it.
+/// Returns each value that may be decided, as far as the disks show it. The new cluster takes them
+/// all as decided, so that it does not contradict an answer of the old one.
 fn decisions(survivors: &[Survivor], directory: &Directory) -> io::Result<BTreeMap<String, Bytes>> {
     let acceptors = directory.acceptors();
     let mut values = BTreeMap::new();
     let last_set =
         survivors.iter().map(|survivor| survivor.identity.first_open_set).max().unwrap_or_default();
+    // The directory has the results of earlier sets of acceptors. For the rest, the votes of both
+    // protocols are read, since the nodes may have used either.
     for set in acceptors.number()..=last_set {
         values.extend(pick_values(votes::<paxos::Role>(survivors, set)?));
         values.extend(pick_values(votes::<fast_paxos::Role>(survivors, set)?));
@@ -527,7 +573,8 @@ fn decisions(survivors: &[Survivor], directory: &Directory) -> io::Result<BTreeM
     Ok(values)
 }
 
-/// Returns the votes that the survivors have cast in one set of acceptors.
+/// Returns the votes for decisions that the survivors have cast with protocol `R` in one set of
+/// acceptors. `pick_values` finds among them the values that may have been chosen.
 fn votes<R: DecisionRole>(survivors: &[Survivor], set: u64) -> io::Result<Vec<DecisionVote>> {
     let mut all = Vec::new();
     for survivor in survivors {
@@ -537,7 +584,7 @@ fn votes<R: DecisionRole>(survivors: &[Survivor], set: u64) -> io::Result<Vec<De
             let (rank, value) = R::vote_in(&what.record)?;
             Some(DecisionVote { name: name.to_string(), rank, value })
         }));
-        // A journal may have a record twice.
+        // A journal may have a record twice. Equal votes are counted, so a node's must appear once.
         votes.sort_unstable();
         votes.dedup();
         all.extend(votes);

@@ -37,6 +37,8 @@ impl Contents {
         Ok(Self { header: header.clone(), ..Self::default() })
     }
 
+    /// Adds a part to the totals, which `check_complete` verifies and the operator is shown.
+    /// Refuses parts that belong only in a seed, or that the reader never returns.
     fn count(&mut self, part: &Part) -> io::Result<()> {
         match part {
             Part::Header(_) => {}
@@ -65,7 +67,9 @@ impl Contents {
     }
 }
 
-/// Reads a whole backup, and calls `on_part` after each part.
+/// Reads a whole backup, verifies that it is intact and complete, and returns a summary of it.
+/// `on_part` gets each part with the totals so far; `backup save` uses that to write its file and
+/// to show the progress.
 pub(crate) fn check(
     mut parts: Reader<impl Read>,
     mut on_part: impl FnMut(&Part, &Contents) -> io::Result<()>,
@@ -79,7 +83,9 @@ pub(crate) fn check(
     Ok(contents)
 }
 
-/// Checks a backup and makes a seed of it in `data`. It is read once, since it may be a pipe.
+/// Checks a backup and writes it into `data` as a seed, the first state of a new cluster. Both
+/// happen in one pass, since the input may be a pipe. `cluster` gives the new cluster another name.
+/// Returns a summary of the backup for the operator.
 pub(crate) fn restore(
     mut parts: Reader<impl Read>,
     cluster: Option<String>,

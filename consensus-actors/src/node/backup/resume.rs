@@ -34,8 +34,12 @@ struct SettledSpan {
     epoch: u64,
 }
 
-/// Resumes the suspended groups among those that `list_groups` returns. With `has_whole_families`,
-/// that list has all regions of its families.
+/// Resumes the suspended groups among those that `list_groups` returns, and reports how many were
+/// suspended and how many were not.
+///
+/// With `has_whole_families`, that list has all regions of its families, and rounds are repeated
+/// until the resumed regions cover all keys. Otherwise they need not cover them, so there is only
+/// one round.
 pub(crate) async fn resume(
     list_groups: impl Fn() -> Result<Vec<Arc<Group>>>,
     has_whole_families: bool,
@@ -75,7 +79,7 @@ fn root_name(group: &Group) -> &str {
     if group.is_placed() { root_of(&group.name).0 } else { &group.name }
 }
 
-/// Returns 1 if the group was suspended, and otherwise 0.
+/// Resumes a group if it is suspended. Returns 1 if it was, and otherwise 0.
 async fn resume_group(group: &Group) -> Result<u64> {
     // Only a suspended group has no fencing tokens.
     let query = EffectQuery::Token(String::new());
@@ -86,8 +90,9 @@ async fn resume_group(group: &Group) -> Result<u64> {
     Call::<u64>::of_effect_command(group.sink(), &EffectCommand::Resume).await
 }
 
-/// Returns the keys of a group. Returns `None` if it has no keys, or has frozen some for a
-/// hand-over: their new owner may have copied the suspension.
+/// Returns the keys of a group, which `resume` compares before and after resuming it to detect a
+/// split or merge. Returns `None` if the group has no keys, or has frozen some to hand them to
+/// another region: that one may have copied the suspension, so they do not count as resumed.
 async fn settled_span(group: &Group) -> Result<Option<SettledSpan>> {
     let ownership = if group.is_placed() {
         Call::<Option<Ownership>>::of_effect_query(group.sink(), &EffectQuery::Ownership).await?
@@ -102,6 +107,8 @@ async fn settled_span(group: &Group) -> Result<Option<SettledSpan>> {
     })
 }
 
+/// Returns whether the spans together leave no key out. A gap among the resumed spans means that a
+/// region may still be suspended. A span without an end reaches to the last key.
 fn covers_all_keys(mut spans: Vec<Span>) -> bool {
     sorted::sort_by(&mut spans, |one, other| one.start.cmp(&other.start));
     let mut covered_until = String::new();

@@ -103,6 +103,7 @@ pub(crate) async fn backup(node: Arc<Shared>, pause_max: Duration) -> Result<Bac
     if node.catalog.is_starting() {
         return Err(Error::new(Code::Starting, "the node may host more groups soon; try again"));
     }
+    // Backups on one node take turns, since they share its pause and its channel for answers.
     let _turn = node.backup_peers.turn.lock().await;
     let directory = directory_for_backup(&node).await;
     let groups = groups_to_save(&node, &directory);
@@ -114,7 +115,8 @@ pub(crate) async fn backup(node: Arc<Shared>, pause_max: Duration) -> Result<Bac
     let (states, Spans { sharded, splits, .. }) = find_cut(&node, &directory, pause_max).await?;
     let time = node.surroundings.clocks.wall().0;
 
-    // Decisions never change. They are read after the cut, so no state knows a missing one.
+    // The peers list their groups and the names of their decisions. Decisions never change, so
+    // reading them after the cut finds each one that a copied state may depend on.
     let inventory = node.backup_peers.inventory(&present_acceptors(&node)).await;
     if !inventory.groups.is_subset(&node.identity.peer_table.groups()) {
         return Err(refusal("a peer hosts more groups; ask a node that hosts all of them"));
@@ -145,7 +147,8 @@ pub(crate) async fn backup(node: Arc<Shared>, pause_max: Duration) -> Result<Bac
     Ok(Backup { header, states, decisions })
 }
 
-/// Refuses the backup early if a group could not be copied.
+/// Refuses the backup, before any write is paused, if this node has no current state of a group, or
+/// if a transaction in it has been in doubt for so long that it will not end within a pause.
 fn check_group(node: &Shared, name: &str, group: &Group) -> Result {
     // A region is copied by its leader, so its replica on this node does not matter.
     let is_stopped = group.log.status.is_stopped() && !group.is_placed();
@@ -165,7 +168,9 @@ fn seems_new(node: &Shared, group: &Group) -> bool {
     is_new_family(group) || (!is_restored && why_group_cannot_begin(node, &group.name).is_some())
 }
 
-/// Reads the directory if there are regions or new groups. Its local state may be too old.
+/// Reads the directory linearizably, since the local state may be too old for `groups_to_save` to
+/// tell which regions and new groups have data. Returns an empty directory if there are no such
+/// groups or the read fails. No group is then left out for being new.
 async fn directory_for_backup(node: &Shared) -> Arc<Directory> {
     let is_needed =
         node.groups.all().values().any(|group| group.is_placed() || seems_new(node, group));
@@ -177,10 +182,11 @@ async fn directory_for_backup(node: &Shared) -> Arc<Directory> {
     directory.current_state().await.map(Into::into).unwrap_or_default()
 }
 
-/// Returns the groups that belong in the backup. `first` is the directory at its start.
+/// Returns the groups that belong in the backup. `first` is the directory as read at the start of
+/// the backup. The local state is consulted too, since it may have become newer.
 ///
-/// The new regions of splits that are not decided are left out, and so are groups that have no
-/// data yet. A merged region stays in, since it may have decisions.
+/// The new regions of splits that are not decided are left out, and so are groups that have no data
+/// yet. A merged region stays in, since it may store the decisions of transactions.
 fn groups_to_save(node: &Shared, first: &Directory) -> Groups {
     let local = node.directory.as_ref().and_then(|directory| directory.state()).unwrap_or_default();
     let mut groups = node.groups.all();
@@ -207,7 +213,9 @@ fn groups_to_save(node: &Shared, first: &Directory) -> Groups {
     groups
 }
 
-/// Reads the index of each group, and the span of each region.
+/// Does one round of reads in search of a cut: the index of each group, and the span of each
+/// region. A region that was deleted meanwhile is left out. Any other failure is reported as not
+/// applied, since a read changes nothing.
 async fn read_groups(node: &Shared, directory: &Directory) -> Result<Vec<GroupReading>> {
     let reads =
         groups_to_save(node, directory).into_values().map(async |group| {
@@ -220,7 +228,8 @@ async fn read_groups(node: &Shared, directory: &Directory) -> Result<Vec<GroupRe
     Ok(join_all(reads).await?.into_iter().flatten().collect())
 }
 
-/// Returns the spans of the regions, or `None` if keys have moved to one that was not read.
+/// Returns which keys each region owns, for the header of the backup. Returns `None` if keys have
+/// moved to a region that was not read: the backup would lack them, so the caller reads again.
 fn spans_of(node: &Shared, readings: &[GroupReading]) -> Option<Spans> {
     let file =
         node.directory.as_ref().map(|directory| directory.regions.file()).unwrap_or_default();
@@ -235,6 +244,8 @@ fn spans_of(node: &Shared, readings: &[GroupReading]) -> Option<Spans> {
 }
 
 /// Pauses writes, reads all groups until two rounds agree, and copies them at these indexes.
+/// Returns the copies, and the keys that each region owns. Gives up after two pauses of `pause_max`
+/// each.
 async fn find_cut(
     node: &Arc<Shared>,
     directory: &Directory,
@@ -270,7 +281,8 @@ async fn find_cut(
     ))
 }
 
-/// Adds to `decided` the values of those `names` that are decided.
+/// Adds to `decided` the values of those `names` that are decided. It calls `decide` without a
+/// value of its own, which only finds out what was chosen.
 async fn read_decisions(
     node: &Arc<Shared>,
     names: &[Name],
@@ -291,6 +303,8 @@ async fn read_decisions(
     Ok(())
 }
 
+/// Reads a group's index linearizably. A region is asked for its keys instead, and the index is
+/// taken from that answer, so that both are of the same moment.
 async fn read_group(group: &Arc<Group>) -> Result<GroupReading> {
     let group = Arc::clone(group);
     if !group.is_placed() {
@@ -322,7 +336,9 @@ async fn read_indexes(groups: &Groups) -> Result<Vec<Index>> {
         .map_err(|error| error.with_outcome(Outcome::NotApplied))
 }
 
-/// Waits until the eventual groups have all writes that were acknowledged at a quorum before.
+/// Waits until the eventual groups have all writes that were acknowledged at a quorum before. Their
+/// data is outside of the log, and is copied from this node's replica, which must first pull what
+/// it lacks from its peers.
 async fn pull_eventual_data(groups: &Groups) -> Result {
     let eventual = groups.iter().filter_map(|(name, group)| Some((name, group.eventual()?)));
     let pulls: Vec<_> = eventual.map(|(name, data)| (name, data.complete())).collect();
@@ -341,7 +357,8 @@ async fn pull_eventual_data(groups: &Groups) -> Result {
     Ok(())
 }
 
-/// Refuses the backup if the records of the eventual groups cannot be copied.
+/// Refuses the backup if copying the records of the eventual groups would need more memory than
+/// this node has free.
 async fn check_room_for_records(groups: &Groups, platform: &dyn Platform) -> Result {
     let mut bytes = 0;
     for data in groups.values().filter_map(|group| group.eventual()) {
@@ -372,6 +389,8 @@ impl Backup {
         out.put(&Part::Header(self.header)).await?;
         for CopiedGroup { name, index, state } in self.states {
             if let Err(error) = out.put_state(&name, index, state).await {
+                // The receiver already has a part of the backup, so the reason travels in the
+                // stream.
                 out.put(&Part::Failed(format!("the node cannot save {name:?}: {error}"))).await?;
                 out.put(&Part::End).await?;
                 return Err(error);
@@ -397,6 +416,9 @@ impl Output {
         sent.map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 
+    /// Sends a group's name, index and length, and then its state in pieces. The first piece is
+    /// fetched before anything is sent, since the length comes with it. Fails if the state ends
+    /// short of that length.
     async fn put_state(
         &mut self,
         name: &str,

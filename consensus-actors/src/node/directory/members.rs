@@ -6,7 +6,11 @@ use consensus_core::{Members, Membership, NodeId, directory::members_of_groups};
 
 use crate::node::Shared;
 
-/// Returns the members of the cluster as this node's groups have them, or else its peer table.
+/// Returns the members of the cluster without asking the directory, which may not exist yet.
+///
+/// They are those of this node's groups. While a group changes its voters, they are uncertain, and
+/// the result is empty. If no group has members yet, this node and all its peers that were not
+/// removed count as voters.
 pub(crate) fn known_members(node: &Shared) -> Membership {
     let table = &node.identity.peer_table;
     let groups = table.memberships();

@@ -62,7 +62,9 @@ pub(crate) struct LocalDirectory {
 }
 
 impl LocalDirectory {
-    /// Returns `None` in a cluster with keys.
+    /// Rebuilds from the data directory the origins (first members) of the groups that this node
+    /// already has, so that they start without asking a peer. The replica of the directory is
+    /// started later. Returns `None` in a cluster with keys for PBFT, which has no directory.
     pub(super) fn open(
         identity: &Identity,
         store: IdentityStore,
@@ -203,7 +205,9 @@ impl LocalDirectory {
         }
     }
 
-    /// Stores the origins that are new to this node, and then starts their groups.
+    /// Stores the origins that are new to this node, and then starts the groups that wait for them.
+    /// They are written to the identity file first, so that a group has the same first members
+    /// after a restart.
     pub(super) fn learn(&self, mut found: SortedMap<GroupId, Origin>) -> io::Result<()> {
         found.retain(|group, _| !lock(&self.origins).contains_key(group));
         // A group whose settings do not fit its first members goes on waiting.
@@ -216,6 +220,7 @@ impl LocalDirectory {
         }
         self.store.change(|file| {
             for (group, origin) in &found {
+                // `Founders` needs no record: `open` assumes it for any other group with data.
                 if let Origin::Members(first) = origin {
                     file.add_first_members(*group, first.clone());
                 }
@@ -242,6 +247,9 @@ pub(super) struct WaitingInput {
 }
 
 impl GroupReceiver for WaitingInput {
+    /// Passes the items on to the group. A protocol message from a peer whose release has no
+    /// directory also ends the group's wait: such a peer cannot be asked for the origin, but it
+    /// runs only groups that began with the founders.
     fn deliver(&self, from: NodeId, items: Vec<Item>) -> Result<(), DecodeError> {
         if let Some(directory) = self.directory.upgrade()
             && (directory.founders.is_empty() || directory.may_use_founders())
@@ -268,7 +276,8 @@ pub(crate) fn is_waiting(node: &Shared, name: &str) -> bool {
     node.directory.as_ref().is_some_and(|directory| directory.is_waiting(GroupId::named(name)))
 }
 
-/// Returns whether a group was added to a running cluster, and has not begun.
+/// Returns whether a group was added to a running cluster, and has not begun. Such a group does not
+/// count for the node's readiness, since it may begin only after more nodes have been updated.
 pub(crate) fn is_pending(node: &Shared, name: &str, group: &Group) -> bool {
     let status = group.status();
     let is_member = status.membership.is_member(node.id);

@@ -67,6 +67,7 @@ pub(in crate::node) async fn run(node: Arc<Shared>, directory: Arc<LocalDirector
         let round = run_round(&node, &directory).await;
         let is_idle = round.as_ref().is_ok_and(|has_work_left| !has_work_left);
         let pause = if is_idle { IDLE_PAUSE } else { BUSY_PAUSE };
+        // A failed round is soon repeated, so an error is logged only when its code changes.
         match &round {
             Err(error) if last_error == Some(error.code()) => {}
             Err(error) if matches!(error.code(), Code::Disk | Code::JournalCorrupt) => {
@@ -80,16 +81,21 @@ pub(in crate::node) async fn run(node: Arc<Shared>, directory: Arc<LocalDirector
     }
 }
 
-/// Looks up origins, and sends the commands that are due. Returns whether more is left to do.
+/// Does one round of this node's work for the directory: finds the origins (first members) of
+/// waiting groups, starts the local replica, and sends the commands that are due. Returns whether
+/// more is left to do, in which case the next round follows sooner.
 async fn run_round(node: &Arc<Shared>, directory: &LocalDirectory) -> Result<bool> {
     let waiting_on_peers = find_origins(node, directory).await?;
     if directory.log.get().is_none() && directory.is_founded() {
         on_actor(node, NodeActor::start_directory).await?;
     }
+    // The rest needs a local replica that has caught up.
     let Some(log) = directory.log.get() else { return Ok(true) };
     let Some(state) = directory.state() else { return Ok(true) };
+    // Start or seal this node's acceptors for decisions and Paxos Commit, as the state demands.
     follow_acceptors(node, directory, &state).await?;
     let mut commands = due_commands(node, directory, &state).await?;
+    // Ask the directory to name the first members of the waiting groups that a majority hosts.
     let mut new_groups = Vec::new();
     for (id, group) in lock(&directory.waiting).iter_mut() {
         if state.origin(*id).is_none() && group.can_start_everywhere(state.members()) {
@@ -116,8 +122,12 @@ async fn run_round(node: &Arc<Shared>, directory: &LocalDirectory) -> Result<boo
     Ok(has_work || !lock(&directory.waiting).is_empty())
 }
 
-/// Looks up the origins of the waiting groups and of the directory, or founds the directory.
-/// Returns the groups that wait on each peer.
+/// Finds the origins (first members) of the waiting groups, and starts those that have one. It
+/// looks in the local replica first, and asks the peers for the rest. A node that knows of no
+/// directory also asks for the directory's own origin, and may found it.
+///
+/// Returns the groups that wait on each peer, from which the caller sees whether a majority hosts a
+/// new group.
 async fn find_origins(node: &Arc<Shared>, directory: &LocalDirectory) -> Result<WaitingOnPeers> {
     let mut wanted: Vec<GroupId> = lock(&directory.waiting).keys().copied().collect();
     let mut found = SortedMap::new();
@@ -143,8 +153,11 @@ async fn find_origins(node: &Arc<Shared>, directory: &LocalDirectory) -> Result<
     Ok(waiting_on_peers)
 }
 
-/// Asks the peers for the origins of the `wanted` groups. Adds to `found` those that they know, and
-/// those that their answers allow this node to choose.
+/// Asks the peers for the origins (first members) of the `wanted` groups, and adds those that they
+/// know to `found`. If the answers allow it, this node also chooses origins itself: the founders
+/// for a new group while there is no directory, and the present members for the directory.
+///
+/// Returns the groups that each peer hosts but cannot start yet, for lack of an origin.
 async fn ask_for_origins(
     node: &Arc<Shared>,
     directory: &LocalDirectory,
@@ -196,6 +209,8 @@ async fn due_commands(
     if let Some(first) = directory.own_first_members()
         && state.awaits(node.id)
     {
+        // Listing the groups that began with the founders keeps the directory from giving them
+        // other first members.
         let origins = lock(&directory.origins);
         let of_founders = origins.iter().filter(|(_, origin)| **origin == Origin::Founders);
         let groups = of_founders.map(|(group, _)| *group).collect();
@@ -211,6 +226,8 @@ async fn due_commands(
     {
         commands.push(command);
     }
+    // The acceptors are being replaced. The directory needs their votes to keep each result that
+    // may already be chosen.
     if state.acceptors().awaited().any(|acceptor| acceptor == node.id) {
         let votes = acceptor_sets::votes(node, state.acceptors().number()).await?;
         commands.extend(state.acceptors().report(node.id, &votes));
@@ -218,8 +235,9 @@ async fn due_commands(
     Ok(commands)
 }
 
-/// Copies the state of the local replica whenever it changes. After a start, the replica passes
-/// through old states, which are left out.
+/// Publishes a copy of the local replica's state whenever it changes, so that the rest of the node
+/// can read it without waiting, and wakes the tasks that act on it. Nothing is published until the
+/// replica has caught up, since it passes through outdated states after a start.
 async fn follow_state(directory: Arc<LocalDirectory>, log: Log) {
     let status = &log.status;
     let mut applied = status.follow_applied();
@@ -233,6 +251,7 @@ async fn follow_state(directory: Arc<LocalDirectory>, log: Log) {
         let Ok(state) = log.replica().copy_state().await else { return };
         let state = Arc::new(state);
         *lock(&directory.state) = Some(Arc::clone(&state));
+        // The regions follow the newest state, which may also be a peer's. The index tells which.
         directory.offer_state(index.0, state);
         directory.has_work.notify_one();
         tokio::select! {
@@ -251,6 +270,7 @@ impl NodeActor {
         // A witness needs the state too, to start its groups.
         let first = directory.membership_of(&Origin::Members(without_witnesses(&first)));
         let mut config = LogConfig::new(self.settings.id, directory_id(), first);
+        // A random start keeps the numbers of read requests apart from those before a restart.
         config.reads_from = self.draw()? >> 1;
         config.election_timeout = self.settings.get(&ELECTION_TIMEOUT);
         config.heartbeat = self.settings.get(&HEARTBEAT);
@@ -287,7 +307,9 @@ impl LocalDirectory {
     }
 }
 
-/// Returns whether this node's view of the members counts for the founding.
+/// Returns whether this node may found the directory, or offer its view of the members to a peer
+/// that would. That view becomes the directory's first members, so it must be current: the node is
+/// a member, has hosted its groups, and none of them is still catching up.
 fn may_found(node: &Shared, directory: &LocalDirectory) -> bool {
     // A replica that reads its log passes through old memberships.
     let is_current = |group: &Arc<crate::group::hosted::Group>| {
@@ -296,7 +318,8 @@ fn may_found(node: &Shared, directory: &LocalDirectory) -> bool {
             || status.last.0 == 0
             || !status.membership.is_member(node.id)
     };
-    // A program may call its sharded family before it has hosted all groups.
+    // A program may call its sharded family before it has hosted all groups. That call needs the
+    // directory's map of regions, so a new or restored node does not wait for the other groups.
     let is_needed_early =
         directory.regions.has_families() && (directory.is_new || node.seed.is_some());
     !directory.is_founded()
@@ -305,10 +328,13 @@ fn may_found(node: &Shared, directory: &LocalDirectory) -> bool {
         && node.groups.on_all_nodes().values().all(is_current)
 }
 
-/// Answers a peer's question for origins.
+/// Answers a peer that asks for the origins (first members) of `groups`. The answer also lists the
+/// groups that wait here, so that the peer can count their hosts, and the members that this node
+/// knows, if it is ready for the directory to be founded.
 pub(in crate::node) fn origins(node: &Shared, groups: &[GroupId]) -> Origins {
     let Some(directory) = &node.directory else { return Origins::default() };
-    // A later member may have copied from a removed node. A state proves that it has not.
+    // The directory's own origin is passed on only if it is certain. A node that joined later may
+    // have copied an obsolete one from a removed node, unless its replica has caught up.
     let is_first = directory.own_first_members().is_some_and(|first| first.is_member(node.id));
     let is_sure = is_first || directory.state().is_some();
     let mut known = Vec::new();
@@ -337,8 +363,12 @@ pub(crate) async fn await_directory(node: &Shared, until: Instant) {
     }
 }
 
-/// Makes an operator's change in the directory. Returns whether its log and the acceptors have
-/// followed before `until`, and this node has started all groups that the directory has.
+/// Applies an operator's change of the members to the directory, after the groups have made it, and
+/// retries until the deadline `until`.
+///
+/// Returns true once the directory's log and the acceptors have followed, and this node has started
+/// its groups that have an origin, or if there is no directory. After false, the operator is told
+/// that the change is not done yet.
 pub(crate) async fn change_directory(node: &Shared, change: &Change, until: Instant) -> bool {
     let Some(directory) = &node.directory else { return true };
     if !directory.is_founded() {
@@ -367,8 +397,9 @@ pub(crate) async fn change_directory(node: &Shared, change: &Change, until: Inst
     false
 }
 
-/// Returns whether the directory's log, this node's groups and the acceptors that are up have
-/// followed `state`.
+/// Returns whether a change of the members that `state` includes can be reported as done. For that,
+/// the directory's own Raft group (`log_members`) needs no further change, no group waits here
+/// although it has an origin, and each outgoing acceptor that is up has reported its votes.
 fn has_followed(
     node: &Shared,
     directory: &LocalDirectory,
@@ -411,11 +442,13 @@ pub(crate) async fn confirm_lost_acceptors(node: &Shared) -> bool {
     matches!(current, Ok(Ok(state)) if state.lacks_acceptors())
 }
 
-/// Replaces a set of acceptors with the votes of those that are left.
+/// Replaces the set of acceptors with the number `set` at an operator's request, although too few
+/// of them are left to report. Results that only the missing acceptors knew are lost.
 pub(crate) async fn accept_loss(node: &Shared, set: u64) -> Result {
     let Some(directory) = &node.directory else { return Ok(()) };
     directory.send(&Command::AcceptLoss(set)).await?;
     tracing::warn!(node = %node.id, set, "an operator has accepted the loss of acceptors");
+    // Wait briefly for the local state to follow, so that this node no longer reports the loss.
     let until = Instant::now() + ANSWER_TIMEOUT;
     while lost_acceptors(node) == Some(set) && Instant::now() < until {
         sleep(BUSY_PAUSE).await;

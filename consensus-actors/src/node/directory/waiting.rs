@@ -29,10 +29,12 @@ impl WaitingGroup {
         self.settings.group(&self.name).get(&PROTOCOL).has(Capability::Witnesses)
     }
 
-    /// Returns whether each of the cluster's members could start the group. Once the directory has
-    /// made them the first members, that cannot be undone.
+    /// Returns whether the group's settings allow each of the cluster's `members` to start it, and
+    /// otherwise keeps the reason for the operator's diagnosis. This is checked before the
+    /// directory is asked to make them the first members, since that cannot be undone.
     pub(super) fn can_start_everywhere(&mut self, members: &Membership) -> bool {
-        // A group without witnesses makes them store its data. With fixed members, that is for ever.
+        // If the protocol has no witnesses, the cluster's witnesses must store the group's data.
+        // That is refused if the members cannot change either, since it would last for ever.
         let protocol = self.settings.group(&self.name).get(&PROTOCOL);
         let has_witness = members.members().any(|member| members.is_witness(member));
         if has_witness && !protocol.has(Capability::MemberChanges) {

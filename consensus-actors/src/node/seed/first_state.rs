@@ -14,10 +14,13 @@ use crate::{
     surroundings::{DiskPath, Surroundings},
 };
 
-/// Provides the state at which a group's log begins, if that is the seed's.
+/// Provides the seed's state to a group that is starting. `cut` is the position of the snapshot
+/// after which the protocol's log begins.
 ///
-/// If the protocol expects a snapshot at `cut`, the snapshot is written. Otherwise the state is
-/// returned. Once the log begins later, the group's file in the seed is removed.
+/// Without a `cut`, the protocol loads no snapshot, so the state is returned. Otherwise the result
+/// is `None`, and the group loads a snapshot from `directory` as after any restart. If `cut` is at
+/// the seed's index, that snapshot is written here, once. If it is later, the group has a snapshot
+/// of its own, and its file in the seed is removed as obsolete.
 pub(in crate::node) fn first_state(
     surroundings: &Surroundings,
     state: &'static StateType,

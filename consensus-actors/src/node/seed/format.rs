@@ -86,7 +86,9 @@ impl<W: Write> Writer<W> {
         Self { out, checksum: 0, has_begun: false }
     }
 
-    /// Writes a part. The first one decides the version with which the file begins.
+    /// Writes a part, and before the first one the magic bytes and the version. Only a backup with
+    /// regions gets the later version, so that releases without sharding refuse it and can still
+    /// read all others.
     pub(crate) fn put(&mut self, part: &Part) -> io::Result<()> {
         if !self.has_begun {
             self.has_begun = true;
@@ -96,13 +98,15 @@ impl<W: Write> Writer<W> {
             self.out.write_all(&version.to_le_bytes())?;
         }
         let body = rmp_serde::to_vec_named(part).map_err(io::Error::other)?;
+        // Chaining the checksums also reveals parts that are missing or out of order.
         self.checksum = XxHash3_64::oneshot_with_seed(self.checksum, &body);
         self.out.write_all(&(body.len() as u32).to_le_bytes())?;
         self.out.write_all(&self.checksum.to_le_bytes())?;
         self.out.write_all(&body)
     }
 
-    /// Writes a state, and returns its length.
+    /// Writes an encoded state as a series of parts, so that it need not be in memory all at once.
+    /// Returns its length in bytes.
     pub(crate) fn put_state(&mut self, mut state: impl Read) -> io::Result<u64> {
         let mut length = 0;
         loop {
@@ -141,6 +145,7 @@ pub(crate) fn damaged(reason: &str) -> io::Error {
 }
 
 impl<R: Read> Reader<R> {
+    /// Reads the beginning of a file, and refuses one that is not a backup in a known version.
     pub(crate) fn new(input: R) -> io::Result<Self> {
         let mut reader = Self { input, checksum: 0, next: None };
         if reader.fill([0; 16])? != MAGIC {
@@ -170,6 +175,8 @@ impl<R: Read> Reader<R> {
         Ok(self.next.insert(part))
     }
 
+    /// Reads the next part from the input, and verifies its checksum. A `Failed` part becomes an
+    /// error: it is how a node reports a failure after it has begun to send a backup.
     fn read_part(&mut self) -> io::Result<Part> {
         let length = u32::from_le_bytes(self.fill([0; 4])?) as usize;
         if length > PART_BYTES_MAX {
@@ -203,6 +210,8 @@ impl<R: Read> Reader<R> {
 }
 
 impl<R: Read> Read for Reader<R> {
+    /// Reads consecutive `State` parts as one stream. The stream ends at the first other part,
+    /// which is left for `next_part`.
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let Part::State(chunk) = self.peek()? else { return Ok(0) };
         let count = out.len().min(chunk.len());

@@ -67,7 +67,9 @@ pub(crate) struct Seed {
 }
 
 impl Seed {
-    /// Writes a seed into an empty data directory. After an error the directory is empty again.
+    /// Writes a seed into an empty data directory, of which each founder of the new cluster then
+    /// gets a copy. `fill` adds the groups and decisions. After an error the directory is empty
+    /// again.
     pub(crate) fn create(
         surroundings: &Surroundings,
         data: &DiskPath,
@@ -75,8 +77,9 @@ impl Seed {
         fill: impl FnOnce(&mut Self) -> io::Result<()>,
     ) -> io::Result<()> {
         check_empty(data)?;
-        // No group has ever averaged an entry each microsecond. So this number is above those of
-        // the old cluster, and of clusters that were restored from the same backup before.
+        // The new logs begin at the present time in microseconds, so that indexes and fencing
+        // tokens never go back. No group averages an entry each microsecond, so this is above the
+        // indexes of the old cluster, and of clusters restored from the same backup before.
         let now = surroundings.clocks.wall().0 * 1_000;
         if now <= header.index_max {
             return Err(io::Error::other("this machine's clock is behind the data; correct it"));
@@ -103,7 +106,8 @@ impl Seed {
         written
     }
 
-    /// Writes the files that follow those of the groups, and checks that the seed can be opened.
+    /// Completes a seed whose groups are written: adds the decisions, the sizes of the families and
+    /// the manifest. It then opens the seed, so that a fault shows now and not at a node's start.
     fn finish(&self, data: &DiskPath, header: &Header) -> io::Result<()> {
         let directory = data.join(DIRECTORY);
         write_parts(&directory.join(DECISIONS), |out| {
@@ -113,14 +117,16 @@ impl Seed {
             Ok(())
         })?;
         replace_json(data, FAMILIES_FILE, &header.families)?;
-        // A seed that has a manifest is whole, also after a crash.
+        // The manifest comes last, so that a seed that has one is whole, also after a crash.
         directory.sync_directory()?;
         replace_json(&directory, MANIFEST, self)?;
         Self::open(data).map_err(io::Error::other)?;
         Ok(())
     }
 
-    /// Writes the file of a group. `write` puts its state and its log entries.
+    /// Writes the file of a group. `write` puts its state and its log entries. The parts that
+    /// follow tell `build` which keys the group owns if it is a region, and after which index its
+    /// log continues in the new cluster.
     pub(crate) fn add_group(
         &mut self,
         group: GroupId,
@@ -165,6 +171,8 @@ impl Seed {
         Ok(Some(seed))
     }
 
+    /// Reads the manifest and the decisions. The files of the groups are read only when they are
+    /// needed, so the seed remembers its `directory`.
     fn read(directory: &DiskPath) -> io::Result<Self> {
         let mut seed: Self = serde_json::from_slice(&directory.join(MANIFEST).read()?)?;
         if !(FORMAT..=WITH_REGIONS).contains(&seed.format) {
@@ -193,14 +201,16 @@ impl Seed {
         Cut { index: Index(self.first_index), term: 1, membership }
     }
 
-    /// Puts a group's first records before those from the journal, which never stores them. Does
-    /// nothing once the journal has dropped the records that follow them.
+    /// Puts before a group's `records` from the journal those that tell protocol `P` that its log
+    /// begins at the seed's state. The journal never stores them, so they are made anew at each
+    /// start. Does nothing once the journal has dropped the records that follow them.
     pub(crate) fn prepend_records<P: LogProtocol>(
         &self,
         founders: Membership,
         records: &mut Vec<(Token, Bytes)>,
     ) {
         let first = P::first_records(&self.cut(founders));
+        // Tokens number a group's records from 1, so this checks that there would be no gap.
         let journal_follows = records.first().is_none_or(|(token, record)| {
             token.0 == first.len() as u64 + 1 && P::has_written(record)
         });
@@ -211,7 +221,9 @@ impl Seed {
         }
     }
 
-    /// Builds the first state of a group. All founders get the same one.
+    /// Builds the first state of a group from its file: loads the saved state, applies the log
+    /// entries that a recovery has added, and moves on to the new cluster's first index. A region
+    /// keeps only the keys that were settled on it. All founders get the same state.
     pub(crate) fn build(
         &self,
         state: &'static StateType,
@@ -222,7 +234,8 @@ impl Seed {
         if let Part::State(_) = parts.peek()? {
             replica.load(&mut BufReader::new(&mut parts)).map_err(io::Error::other)?;
         }
-        // All entries are read before any is applied, since one may pass over an earlier one.
+        // All entries are read before any is applied, since one may tell the replica to skip an
+        // earlier one. `look_ahead` takes note of that.
         let mut entries = Vec::new();
         let mut settlement = None;
         while let Some(part) = parts.next_part()? {

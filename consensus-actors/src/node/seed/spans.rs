@@ -62,8 +62,12 @@ struct RootCopies<'a> {
 }
 
 impl Spans {
-    /// Settles the copies of regions. `known` is what the old cluster has stored, and `map` is the
-    /// newest map of it that is left.
+    /// Decides which keys each region owns in a cluster that begins from `copies`. Copies of
+    /// different age may claim the same key, or leave keys unclaimed; the latter become `gaps`.
+    /// Each root (a founding region) is settled together with the regions split off from it.
+    ///
+    /// `known` has the splits and merges that the old cluster has stored. `map` is its newest map
+    /// of regions that is left, which may show moves of keys that no copy has seen.
     pub(crate) fn new(
         layouts: &SortedMap<String, Layout>,
         known: &Splits,
@@ -95,7 +99,8 @@ impl Spans {
         // Each region that was split off counts as deleted, unless it gets a settlement below.
         spans.splits.deleted.extend(known.regions.keys().map(|name| GroupId::named(name)));
         for (root, RootCopies { names, mut owned }) in roots {
-            // These records have no name, and get no settlement.
+            // These extra records only mark older claims as outdated. They have no entry in
+            // `names`, so the `zip` below drops their settlements.
             owned.extend(unseen_moves(root, layout_of(root), &names, &owned, map));
             let (settled, gaps) = settle(layout_of(root), &owned);
             spans.gaps.extend(gaps.into_iter().map(|span| Gap { root: root.to_owned(), span }));
@@ -106,12 +111,14 @@ impl Spans {
         spans
     }
 
-    /// Makes a region part of the new cluster.
+    /// Makes a region part of the new cluster, with the keys in `settlement`.
     fn add_region(&mut self, name: &str, settlement: Settlement, known: &Splits) {
         let (root, _) = root_of(name);
+        // An epoch is the id of a hand-over, and the new cluster must continue with higher ids.
         self.splits.last_id = self.splits.last_id.max(settlement.epoch);
         self.splits.deleted.remove(&GroupId::named(name));
         if name != root {
+            // A region that an operator has split off stays exempt from automatic merges.
             let is_pinned = known.regions.get(name) == Some(&true);
             self.splits.regions.insert(name.to_owned(), is_pinned);
         }
@@ -120,9 +127,11 @@ impl Spans {
     }
 }
 
-/// Returns a record for each span that `map` gives to a region of `root`, and that the region's copy
-/// lacks. It says that the span was given away in that region's epoch. So an older copy of the span
-/// in another region counts as outdated, although all copies that have seen the move are lost.
+/// Returns made-up ownership records for the moves of keys that `map` shows, but the copy of the
+/// receiving region lacks. `names` and `copies` list the regions of `root` in the same order.
+///
+/// Each record says that a span was given away in some epoch. So `settle` treats an older copy of
+/// that span in another region as outdated, even if all copies that saw the move are lost.
 fn unseen_moves(
     root: &str,
     layout: Layout,
@@ -154,7 +163,7 @@ fn unseen_moves(
             records.push(given_away(loaded.clone(), *last));
             copied = Some(loaded.joined_to(copied.as_ref()));
         }
-        // A region's span always begins at the same position.
+        // A region's span always begins at the same position, so a copy can lack only its end.
         let lacking = match copied {
             Some(copied) => copied.end.and_then(|end| span.from(&end)),
             None => Some(span.clone()),

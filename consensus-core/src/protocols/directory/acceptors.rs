@@ -93,7 +93,8 @@ impl Acceptors {
         &self.committed
     }
 
-    /// Returns the commands with which a sealed acceptor of the present set reports, in order.
+    /// Returns the commands with which a sealed acceptor of the present set reports, in order. The
+    /// votes are cut into parts, since together they may be too large for one command.
     pub fn report(&self, node: NodeId, votes: &Votes) -> Vec<Command> {
         let encoded = Bytes::from(rmp_serde::to_vec_named(votes).expect("votes are plain data"));
         // Not a checksum: it tells these parts from those of another report before a restart.
@@ -131,6 +132,7 @@ impl Acceptors {
             return;
         }
         let Some(votes) = self.assemble(part) else { return };
+        // A value that is known to be chosen is final, so it need not wait for further reports.
         for vote in votes.decisions.iter().filter(|vote| vote.rank.is_chosen()) {
             self.values.entry(vote.name.clone()).or_insert_with(|| vote.value.clone());
         }
@@ -146,6 +148,8 @@ impl Acceptors {
     }
 
     /// Stores a part, if it is the next one of its report. Returns the report once it is complete.
+    /// A part that is repeated or out of order is ignored. That loses nothing, since an acceptor
+    /// sends its whole report again for as long as it is awaited.
     fn assemble(&mut self, part: ReportPart) -> Option<Votes> {
         let ReportPart { node, digest, number, is_last, .. } = part;
         // A node that has restarted may send a different report, which replaces its earlier one.
@@ -164,7 +168,8 @@ impl Acceptors {
     }
 
     /// Returns how many acceptors must report, so that one of them is in each majority. With Fast
-    /// Paxos, one must also be in the overlap of any two fast quorums.
+    /// Paxos, one must also be in the overlap of any two fast quorums. With that many sealed, the
+    /// old set can choose nothing new, and the reports show each value that it may have chosen.
     fn reports_needed(&self, is_fast: bool, bugs: Bugs<Mutant>) -> usize {
         let acceptors = self.members.voters().len();
         // So many acceptors can be outside a majority, or outside such an overlap.
@@ -176,7 +181,9 @@ impl Acceptors {
         if bugs.has(Mutant::TooFewSealed) { outside } else { outside + 1 }
     }
 
-    /// Decides all that the reports have, and begins the next set.
+    /// Ends the present set, and makes `next` the acceptors of a new one. Each value that the
+    /// reports show as possibly chosen, and each possibly committed transaction, becomes final.
+    /// From then on, nodes look these results up here instead of asking the old acceptors.
     pub(super) fn replace(&mut self, next: &Members, bugs: Bugs<Mutant>) {
         let mut decisions = Vec::new();
         let mut commits = Vec::new();

@@ -35,8 +35,9 @@ impl Founding {
         Self { bugs: Bugs::only(mutant), ..self }
     }
 
-    /// Returns the first members, if this node founds the directory. `views` has the members that
-    /// peers without a directory have listed.
+    /// Returns the first members of the directory if this node may found it, and `None` if it must
+    /// wait. `views` has the members that each peer without a directory has listed. Only the lowest
+    /// id founds, and only if all other members agree, so that no cluster gets two directories.
     pub fn found(&self, views: &[(NodeId, Membership)]) -> Option<Membership> {
         let agrees = |member: NodeId| {
             let view = views.iter().find(|(peer, _)| *peer == member);

@@ -35,8 +35,11 @@ pub fn members_of_groups(groups: &[Membership]) -> Option<Membership> {
 }
 
 impl Directory {
-    /// Returns the members after [`Command::Follow`]. An outdated view undoes no addition and no
-    /// removal, so the views of two nodes never take turns.
+    /// Returns the cluster's members merged with `view`, as [`Command::Follow`] stores them. A view
+    /// has the members according to one node's groups, or after an operator's change.
+    ///
+    /// An outdated view undoes no addition and no removal, so two nodes with different views cannot
+    /// make the members alternate. A merge that would leave no voter changes nothing.
     pub(super) fn followed(&self, view: &Membership) -> Membership {
         // Unite the two memberships. Each member of the view is at least a learner.
         let mut parts = self.members.parts().clone();
@@ -73,11 +76,14 @@ impl Directory {
         if let Change::Demote { node } = change {
             return Ok((target != self.members).then_some(Command::Demote(*node)));
         }
+        // A joining node is a learner until it has caught up. The state lists it as a voter at
+        // once, and `next_change` then adds it to the directory's log and promotes it.
         let joining = target.joining().map(|(node, _)| node).collect();
         Ok(self.follow(target.with_promoted(&joining)?))
     }
 
-    /// Returns the next change of the directory's own log, whose members are `log`.
+    /// Returns the change that the directory's leader proposes to bring `log`, the members of the
+    /// directory's own Raft group, closer to those of the cluster. Returns `None` if none is due.
     ///
     /// A removed node stays a learner for as long as the directory needs its votes as an acceptor.
     pub fn next_change(&self, log: &Membership) -> Option<Change> {

@@ -144,8 +144,12 @@ impl Directory {
             && self.acceptors.awaited().all(|node| !self.members.is_member(node))
     }
 
-    /// Returns the command for those new groups that a majority of the voters hosts. Other groups
-    /// could not begin, and so could not follow later changes of the members.
+    /// Returns the command that makes the present members the first members of new groups. Each of
+    /// `groups` comes with whether its protocol has witnesses. Returns `None` if no group is ready,
+    /// or a node has yet to enroll.
+    ///
+    /// A group is ready once a majority of the voters hosts it. Otherwise it could not begin, and
+    /// so could not follow later changes of the members.
     pub fn add_groups(
         &self,
         mut groups: Vec<(GroupId, bool)>,
@@ -159,7 +163,8 @@ impl Directory {
         (self.is_complete() && !groups.is_empty()).then_some(Command::AddGroups(groups))
     }
 
-    /// Applies a command.
+    /// Applies a committed command, or ignores it if it does not fit the present state. If the
+    /// voters then differ from the acceptors, this also begins to replace the acceptors.
     pub fn execute(&mut self, command: Command) {
         match command {
             Command::Enroll { node, first, founders, groups } => {
@@ -187,11 +192,13 @@ impl Directory {
                 }
             }
             Command::AcceptLoss(set) => {
+                // The number keeps a late or repeated command from replacing a later set.
                 if set == self.acceptors.number() && self.lacks_acceptors() {
                     self.acceptors.replace(self.members.voters(), self.bugs);
                 }
             }
         }
+        // A node that was removed before it enrolled must not hold up new groups for ever.
         self.unenrolled.retain(|node| self.members.is_member(*node));
         self.close_outdated_acceptors();
     }
@@ -206,6 +213,9 @@ impl Directory {
         }
     }
 
+    /// Records that `node` no longer starts new groups with the founders. The `groups` have already
+    /// begun that way, and storing their origin keeps `AddGroups` from giving them another. `first`
+    /// has the members that founded the directory.
     fn on_enroll(&mut self, node: NodeId, first: Membership, groups: Vec<GroupId>) {
         // The first node that enrolls says which others must do so.
         if self.members.is_empty() {
@@ -218,7 +228,11 @@ impl Directory {
         }
     }
 
+    /// Stores the present members as the origin of each group that has none, so that all nodes
+    /// start it with the same members. If a group's protocol has no witnesses, the cluster's
+    /// witnesses become ordinary members of it.
     fn on_add_groups(&mut self, groups: Vec<(GroupId, bool)>) {
+        // A node that has not enrolled may still start one of these groups with the founders.
         if !self.is_complete() && !self.bugs.has(Mutant::GroupAddedEarly) {
             return;
         }

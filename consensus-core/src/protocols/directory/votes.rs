@@ -112,7 +112,9 @@ pub fn pick_values(mut votes: Vec<DecisionVote>) -> Vec<(String, Bytes)> {
     values
 }
 
-/// Returns the transactions in which the last vote of each participant is `Prepared`.
+/// Returns the transactions that are committed when a set of acceptors is replaced: those in which
+/// the latest vote of each participant is `Prepared`. The old set may already have committed them.
+/// All others count as aborted. `bugs` matters only in tests.
 pub(super) fn pick_committed(mut votes: Vec<CommitVote>, bugs: Bugs<Mutant>) -> Vec<TransactionId> {
     // The order is by transaction, participant and rank, so a participant's latest vote is last.
     sorted::sort(&mut votes);
