@@ -8,7 +8,9 @@ use super::{
 };
 
 impl State {
-    /// Answers the coordinator of a ballot with the commit, a refusal or a vote.
+    /// Answers the coordinator of a ballot. If the instance is committed here, it gets the commit,
+    /// which makes its ballot unnecessary. If this node has joined a higher ballot, it gets a
+    /// refusal that names that ballot. Otherwise this node votes.
     pub(super) fn on_request(
         &mut self,
         from: Rank,
@@ -29,6 +31,8 @@ impl State {
             self.send(from, Body::Reply(id, promised, Reply::Refused), out);
             return;
         }
+        // Only a recovery uses a ballot above the owner's first. This node gives up its own lower
+        // ballot, and postpones recovering the instance itself, so that the two do not compete.
         let is_recovery = ballot > Ballot::default();
         if is_recovery {
             self.yield_to(id, ballot);
@@ -38,7 +42,10 @@ impl State {
         }
     }
 
-    /// Votes in a ballot, unless the request is a late copy.
+    /// Joins `ballot`, votes on the request, and returns the reply for the coordinator. A changed
+    /// vote is persisted. Returns `None` for a `PreAccept` that arrives after a later phase.
+    ///
+    /// The caller must have checked that this node has joined no higher ballot.
     pub(super) fn answer(
         &mut self,
         id: Id,
@@ -50,6 +57,8 @@ impl State {
         let mut vote = Vote { ballot, ..former };
         let reply = match request {
             Request::PreAccept(value) => {
+                // A repeated request gets the first answer again. `initial` keeps the proposal, so
+                // that a recovery can tell whether this node has added dependencies to it.
                 if vote.phase == Phase::Start {
                     vote.phase = Phase::PreAccepted;
                     vote.initial = Some(value.dependencies);
@@ -75,6 +84,7 @@ impl State {
                 Reply::Recover(vote, self.instances.batch(id).cloned())
             }
             Request::Validate(value) => {
+                // With this, validations of other instances can find this one as a rival.
                 vote.initial = Some(value.dependencies);
                 Reply::Validate(self.invalidating(id, value))
             }
@@ -96,8 +106,12 @@ impl State {
     }
 
     /// Finds the rivals of `id`: the instances that interfere with its `value`, where neither
-    /// depends on the other. Returns `None` if a rival is committed, since the fast path cannot
-    /// have committed `value` then.
+    /// depends on the other. A recovery asks this before it keeps `value`, since replicas could
+    /// execute two such instances in different orders.
+    ///
+    /// Returns `None` if a rival is committed, since the fast path cannot have committed `value`
+    /// then. Otherwise returns the uncommitted rivals, whose outcome the recovery may have to
+    /// await.
     fn invalidating(&self, id: Id, value: &Value) -> Option<Vec<Id>> {
         // The snapshot's barrier stands for the dropped instances, which all precede it.
         let base = &self.snapshots.base;
@@ -127,7 +141,11 @@ impl State {
         Some(open_rivals)
     }
 
-    /// Learns a commit, whichever ballot this node has joined (EPX-P14).
+    /// Persists a commit that another node has decided, and queues the instance for execution. A
+    /// commit is final, so it counts whichever ballot this node has joined (EPX-P14).
+    ///
+    /// `dependencies` is `None` for a Nop, which has no commands. `batch` is also `None` if the
+    /// sender expects this node to have the commands from an earlier request.
     pub(super) fn on_commit(
         &mut self,
         id: Id,
@@ -144,7 +162,9 @@ impl State {
         }
     }
 
-    /// Persists a commit, and ends this node's ballot for the instance.
+    /// Persists a commit, ends this node's ballot for the instance, and lets the recoveries that
+    /// wait for other instances look again. `dependencies` is `None` for a Nop. The caller decides
+    /// when the instance goes to the executor.
     pub(super) fn write_commit(
         &mut self,
         id: Id,
@@ -152,6 +172,7 @@ impl State {
         batch: Option<Batch>,
         out: &mut Out,
     ) {
+        // No vote follows a commit, so the ballot and the proposed dependencies are not kept.
         let vote = Vote {
             phase: Phase::Committed,
             dependencies,
@@ -161,6 +182,7 @@ impl State {
         self.write(id, vote, batch, out);
         self.attempts.on_committed(id);
         if id.owner == self.config.me {
+            // This only feeds the reported share of instances that took the fast path.
             self.own_commits += 1;
         }
     }
@@ -179,6 +201,8 @@ impl State {
         let is_batch_new = batch.is_some() && self.instances.batch(id).is_none();
         let new_batch = if is_batch_new { batch } else { None };
         if let Some(batch) = &new_batch {
+            // The executor needs the footprint before the commit, to tell which instances and reads
+            // must wait for this one.
             self.executor.add(id, batch.footprint);
         }
         let token = self.persist(Fact::Vote(id, vote, new_batch.clone()), out);

@@ -83,11 +83,14 @@ impl State {
         self.measure_lag(committed_by_peers);
         let download_limit = self.config.timeout() * DOWNLOAD_TIMEOUTS + self.extra_wait();
         let catch_up = &mut self.catch_up;
+        // Only what the peers had one interval ago is fetched. Later commits may be on their way.
         catch_up.goal = catch_up.next_goal;
         catch_up.next_goal = committed_by_peers;
         // A download that makes no progress is given up.
         catch_up.download.take_if(|download| self.now >= download.since + download_limit);
 
+        // An overloaded node would drop the commits that it fetches. One that has lost its state
+        // needs a snapshot however many entries wait to be applied.
         let is_overloaded = self.is_full || (self.is_behind && !self.snapshots.is_lost);
         if self.now < catch_up.waits_until || is_overloaded {
             return;
@@ -109,6 +112,9 @@ impl State {
 
     /// Notes whether this node needs more than a timeout to get what its peers have committed. Each
     /// time it reaches that goal, their present commits become the next one.
+    ///
+    /// While `is_long` is set, this node passes its calls to a peer, since they would wait here for
+    /// the missing commits. It is cleared when a goal is reached in time, or nothing is missing.
     fn measure_lag(&mut self, committed_by_peers: Vector) {
         let lag = &mut self.catch_up.lag;
         let committed_here = self.instances.committed.prefix;
@@ -128,6 +134,8 @@ impl State {
     }
 
     /// Asks the next peer that has commits for this node, or else one that has a snapshot.
+    ///
+    /// If no peer is ahead any more, it forgets the longer waits that a slow link has caused.
     fn fetch(&mut self, out: &mut Out) {
         let Some(Source { peer, needs_snapshot }) = self.choose_source() else {
             // On a slow link, heartbeats are late too. Their absence does not end the catching up.
@@ -140,6 +148,8 @@ impl State {
             return;
         };
         let committed_here = self.instances.committed.prefix;
+        // `catch_up` asks again after `waits_until`. `on_fetch_reply` uses `committed_before` and
+        // `has_repeated` to tell a useful answer from the duplicate that a repeat has caused.
         self.catch_up = CatchUp {
             peer,
             committed_before: committed_here,
@@ -150,6 +160,8 @@ impl State {
             ..self.catch_up
         };
         let request = if needs_snapshot {
+            // A snapshot that replaces a lost state must not take this node back. Otherwise even an
+            // older one helps, since it shows which of the missing instances are Nops.
             let index_min = if self.snapshots.is_lost { self.index } else { Index::ZERO };
             Body::FindSnapshot(index_min)
         } else {
@@ -158,7 +170,9 @@ impl State {
         self.send(peer, request, out);
     }
 
-    /// Chooses a peer that is up and has something that this node lacks.
+    /// Chooses a peer that is up and has something that this node lacks, or `None` if there is no
+    /// such peer. It takes a snapshot to catch up from a peer that has dropped missing instances
+    /// (those up to its `floor`), and from any peer if this node has lost its state.
     fn choose_source(&self) -> Option<Source> {
         let committed_here = self.instances.committed.prefix;
         let lacks_any = |instances| self.snapshots.is_lost || !committed_here.covers_all(instances);
@@ -167,7 +181,8 @@ impl State {
         });
         let sources = peers_ahead
             .map(|(peer, heartbeat)| Source { peer, needs_snapshot: lacks_any(heartbeat.floor) });
-        // Commits are preferred to a snapshot. Apart from that, the peers take turns by rank.
+        // Commits are preferred to a snapshot. Apart from that, the peers take turns by rank, so
+        // that one which does not answer cannot hold this node up.
         sources.min_by_key(|source| {
             let has_had_turn = source.peer <= self.catch_up.peer;
             (source.needs_snapshot, has_had_turn, source.peer)
@@ -175,6 +190,9 @@ impl State {
     }
 
     /// Sends a peer as many of the commits between `after` and `upto` as fit one answer.
+    ///
+    /// Each commit is a message of its own. `FetchReply` marks the end, so that the peer can ask
+    /// for more without waiting for a timeout.
     pub(super) fn on_fetch(&self, from: Rank, after: Vector, upto: Vector, out: &mut Out) {
         // Each owner gets an equal share, since the instances of one alone could not be executed.
         let share = |limit| limit / usize::from(self.config.count());
@@ -200,7 +218,8 @@ impl State {
             return;
         }
         let has_brought_commits = self.instances.committed.prefix != catch_up.committed_before;
-        // A new request for each answer to a repeat would keep the link as full as it is.
+        // A request was repeated and this answer brings nothing new, so the link is taken to be
+        // slow, not lossy. Asking again would add to its load, so later requests wait longer.
         if catch_up.has_repeated && !has_brought_commits {
             catch_up.patience.on_late_answer();
             return;
@@ -217,7 +236,10 @@ impl State {
         checkpoint.index > self.index || (checkpoint.index == self.index && self.snapshots.is_lost)
     }
 
-    /// Begins to download the snapshot that a peer offers, if this node needs it.
+    /// Begins to download the snapshot that a peer offers, unless a download is running.
+    ///
+    /// A snapshot that is not ahead of this node is not worth loading, but still closes gaps. This
+    /// node has executed all its commands, so any instances in it that are missing here are Nops.
     pub(super) fn on_find_snapshot_reply(
         &mut self,
         from: Rank,
@@ -229,6 +251,7 @@ impl State {
         if !self.can_use(&checkpoint) {
             self.commit_nops(checkpoint.executed.prefix, out);
         } else if self.catch_up.download.is_none() {
+            // The file may reach the disk and never be used. Pruning has to allow for that.
             self.snapshots.latest_file = self.snapshots.latest_file.max(id.index);
             self.catch_up.peer = from;
             self.catch_up.download =
@@ -259,6 +282,7 @@ impl State {
         let window_end = download.stored.saturating_add(self.config.log.snapshot_window);
         let end = window_end.min(download.parts);
         download.requested = end;
+        // If no part is stored by then, `catch_up` requests the outstanding ones again.
         self.catch_up.waits_until = self.now + self.config.timeout() + self.extra_wait();
         for part in first..end {
             self.send(self.catch_up.peer, Body::FetchPart(snapshot, part), out);
@@ -266,6 +290,9 @@ impl State {
     }
 
     /// Has the host store a part of the snapshot that this node downloads.
+    ///
+    /// A part that is already stored, or whose download has ended, shows that this node stopped
+    /// waiting too early on a slow link. It then waits longer before it repeats a request.
     pub(super) fn on_fetch_part_reply(
         &mut self,
         from: Rank,
@@ -300,6 +327,7 @@ impl State {
             return;
         };
         let Some(saved) = whole else {
+            // Only progress postpones giving up the download, and makes room for more requests.
             let has_grown = next > download.stored;
             download.stored = next;
             if has_grown {
@@ -311,10 +339,13 @@ impl State {
             }
             return;
         };
+        // The next `catch_up` may at once fetch the commits that follow the snapshot.
         self.catch_up.waits_until = self.now;
         if self.can_use(&download.checkpoint) {
             out.push(Effect::Snapshot(Order::Restore(snapshot)));
             self.snapshots.is_lost = false;
+            // Restarts and execution now begin at the snapshot. Own commands in it will never be
+            // executed here, so their callers are told that the outcome is unknown.
             self.adopt(download.checkpoint, saved, out);
             self.reset_executor();
             self.end_proposals_in_snapshot(out);

@@ -53,7 +53,12 @@ impl Attempts {
 }
 
 impl State {
-    /// Begins a phase of a ballot. This node votes first, and that is durable before others see it.
+    /// Begins a phase of a ballot: sends `request` to the peers, and stores an attempt that
+    /// collects their replies, in place of that of the previous phase. This node votes first, and
+    /// that is durable before others see it.
+    ///
+    /// `validation` is given only with `Validate`. It limits the request to the nodes that have
+    /// answered `Recover`.
     pub(super) fn ask(
         &mut self,
         id: Id,
@@ -70,6 +75,7 @@ impl State {
             self.send(to, Body::Request(id, ballot, attempt.request.clone()), out);
         }
         self.attempts.running.insert(id, attempt);
+        // In a group of one node, the own vote is already a quorum.
         self.evaluate(id, out);
     }
 
@@ -84,7 +90,11 @@ impl State {
         self.ask(id, ballot, Request::Accept(value), None, out);
     }
 
-    /// Counts a reply to the running phase. Replies to earlier ballots and phases are ignored.
+    /// Counts a reply to the running phase, and begins the next phase if that is possible now. A
+    /// refusal carries the higher ballot that its sender has joined, and ends this node's attempt.
+    ///
+    /// Replies to earlier ballots and phases are ignored, except for a reply to `Recover` during a
+    /// validation. That vote may settle the value, so that the validation need not finish.
     pub(super) fn on_reply(
         &mut self,
         from: Rank,
@@ -127,10 +137,12 @@ impl State {
         if is_lower && !self.has_bug(Mutant::FastAfterRecover) {
             self.attempts.running.remove(&id);
         }
+        // `is_abandoned` leaves the other node time to finish, counted from now.
         self.attempts.foreign.insert(id, self.now);
     }
 
-    /// Begins the next phase, if the replies allow it.
+    /// Acts on the replies to the running phase of `id`, once a majority has answered. The handler
+    /// of that phase commits the instance, begins the next phase, or keeps waiting.
     pub(super) fn evaluate(&mut self, id: Id, out: &mut Out) {
         let Some(attempt) = self.attempts.running.get(&id) else { return };
         if attempt.replies.len() < self.config.quorum() {
@@ -189,15 +201,19 @@ impl State {
     fn decide(&mut self, id: Id, value: Option<&Value>, out: &mut Out) {
         let dependencies = value.map(|value| value.dependencies);
         self.write_commit(id, dependencies, None, out);
+        // The commands are left out, since the requests of this ballot have carried them.
         self.broadcast(&Body::Commit(id, dependencies, None), out);
         if self.has_bug(Mutant::CommitNotDurable) {
             self.pass_to_executor(id);
         } else {
+            // `on_persisted` passes it to the executor when this record is durable.
             self.deciding.push_back((self.persisting, id));
         }
     }
 
-    /// Sends the requests again that have had no reply for half a timeout.
+    /// Repeats each request after half a timeout, to the peers that are up and have not replied,
+    /// since messages may be lost. It then evaluates the replies again, so that a proposal which
+    /// has a majority stops waiting for a fast quorum and takes the slow path.
     pub(super) fn repeat_requests(&mut self, out: &mut Out) {
         let mut due = Vec::new();
         for (id, attempt) in &mut self.attempts.running {
@@ -211,7 +227,8 @@ impl State {
                 if attempt.replies.contains_key(&to) || !self.is_heard(to) {
                     continue;
                 }
-                // A node outside of a validation may have a vote that ends it.
+                // A validation awaits only the nodes that had answered `Recover`. The others get
+                // `Recover` again, since a late vote may end the validation (`on_late_vote`).
                 let request =
                     if attempt.awaits(to) { attempt.request.clone() } else { Request::Recover };
                 self.send(to, Body::Request(id, attempt.ballot, request), out);

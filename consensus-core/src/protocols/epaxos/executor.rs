@@ -122,6 +122,9 @@ impl Executor {
     }
 
     /// Tells whether all covered instances that interfere with a footprint are executed.
+    ///
+    /// A read waits for this. One of a key is held up by pending instances of that key and by
+    /// barriers, and one of the whole state by any pending instance.
     pub(super) fn has_executed(&self, footprint: Footprint, covered: Vector) -> bool {
         let has_pending_upto = |end: Id| match footprint {
             Footprint::All => self.pending.range(end.and_earlier()).next().is_some(),
@@ -138,7 +141,9 @@ impl Executor {
     /// An instance depends on the earlier ones of its owner that interfere with it. So an edge to
     /// the latest one stands for edges to them all.
     fn edges(&self, id: Id, pending: &Pending) -> Result<Vec<Id>, Wait> {
+        // Its dependencies are not final until it is committed.
         let Some(dependencies) = pending.dependencies else { return Err(Wait::Change(id)) };
+        // An earlier search has found it blocked, so all that depend on it wait for the same thing.
         if let Some(wait) = pending.wait {
             return Err(wait);
         }
@@ -150,6 +155,7 @@ impl Executor {
         }
         let mut edges = Vec::new();
         for end in dependencies.ends().filter(|end| end.counter > 0) {
+            // A covered instance whose footprint is unknown may interfere (EPX-P15).
             if !self.known.prefix.covers(end) && !self.bugs.has(Mutant::UnknownInstanceSkipped) {
                 return Err(Wait::Known(end));
             }
@@ -166,7 +172,9 @@ impl Executor {
         Ok(edges)
     }
 
-    /// Removes the instances that can be executed, and returns them in order.
+    /// Removes the instances that can be executed, and returns their components in the order of
+    /// execution. Instances whose search fails are filed under what they wait for, so that they are
+    /// not searched again until `wake` reports that event.
     pub(super) fn take_components(&mut self) -> Vec<Vec<Id>> {
         let mut components = Vec::new();
         let mut stack = Vec::new();
@@ -225,11 +233,13 @@ impl Executor {
         }
     }
 
-    /// Puts an instance on the stack of the search. Returns its frame, or what it must wait for.
+    /// Puts an instance on the stack of the search. Returns its frame, with the dependencies to
+    /// visit next, or what it must wait for, which ends the search. The instance is pushed first,
+    /// so that `take_components` then files it under that wait, to be searched again afterwards.
     fn enter(&self, id: Id, pending: &Pending, stack: &mut Vec<Id>) -> Result<Frame, Wait> {
         let place = stack.len();
-        // A failed search blocks all instances on the stack. That must not happen to one that is
-        // not committed, or is blocked already.
+        // An uncommitted instance is searched anyway at its commit, and a blocked one is filed
+        // already. `edges` fails for both, and they stay off the stack.
         let can_be_blocked = pending.dependencies.is_some() && pending.wait.is_none();
         if can_be_blocked {
             stack.push(id);

@@ -110,6 +110,8 @@ impl IdSet {
         }
     }
 
+    /// Inserts all ids that the vector covers. Ids that no longer follow a gap move into the
+    /// prefix, so that `rest` stays small.
     pub(super) fn insert_all(&mut self, covered: Vector) {
         if !self.prefix.covers_all(covered) {
             self.prefix = self.prefix.union(covered);
@@ -261,7 +263,11 @@ impl Instances {
     }
 
     /// Stores the vote of the record `token`, and the instance's commands if that record has them.
+    ///
+    /// It also indexes the instance by its footprint, so that later proposals and reads find it
+    /// among those that interfere with them.
     pub(super) fn write(&mut self, token: Token, id: Id, vote: Vote, batch: Option<Batch>) {
+        // A slot keeps the token of its first record, since the journal is needed from there on.
         let slot = self.slots.entry(id).or_insert(Slot { vote, batch: None, token });
         slot.vote = vote;
         if let Some(batch) = batch {
@@ -272,6 +278,7 @@ impl Instances {
         if vote.phase == Phase::Committed {
             self.committed.insert(id);
         }
+        // A dependency may be an instance that this node has not seen, and may have to recover.
         self.highest.add(id);
         self.highest = self.highest.union(vote.dependencies.unwrap_or_default());
     }

@@ -89,6 +89,7 @@ impl Observer {
         let former = observed.durable.insert(id, vote).unwrap_or_default();
         if vote.phase != Phase::Committed {
             if vote.ballot.round > 0 {
+                // Only recoveries use later rounds. `check_visibility` is less strict with them.
                 self.recovered.insert(id);
             }
             return require(former.phase <= vote.phase && former.ballot <= vote.ballot, || {
@@ -101,13 +102,18 @@ impl Observer {
                 format!("agreement: {node} commits another value for {id}")
             });
         }
+        // This is the first commit of the instance. A Nop need not be ordered with any other.
         let Some(value) = value else { return Ok(()) };
         self.check_visibility(id, &value)
     }
 
     /// Checks that of a new commit and each earlier one that interferes, one depends on the other.
+    ///
+    /// Otherwise replicas could execute the two in different orders. Only the commits outside of
+    /// the new one's dependencies need a look: if they interfere, they must depend on it.
     fn check_visibility(&self, id: Id, value: &Value) -> Result<(), Broken> {
-        // After a validation, only a barrier may order it with a dropped instance.
+        // A recovery validates against a snapshot's barrier in place of the dropped instances. So a
+        // recovered instance may be ordered with those only through that barrier.
         let exempt = if self.recovered.contains(&id) { self.dropped } else { Vector::default() };
         let covered = value.dependencies.union(exempt);
         let uncovered = covered.ends().flat_map(|end| self.committed.range(end.later()));
@@ -127,6 +133,9 @@ impl Observer {
 
     /// Checks that a node numbers its commands without gaps, executes those of each key in the same
     /// order as all other nodes, and has executed the same ones at each barrier.
+    ///
+    /// Commands of different keys commute, so nodes cannot be compared index by index. An entry
+    /// without a key is a barrier. The first node to reach a position sets what all others must do.
     fn on_executed(
         &mut self,
         node: NodeId,
@@ -158,6 +167,10 @@ impl Observer {
     }
 
     /// Checks that a quorum has a durable commit of each instance that is newly dropped.
+    ///
+    /// Otherwise a recovery could find a quorum that knows nothing of the commit, and choose
+    /// another value. `floor` covers what `node` has dropped, and `dropped` what was checked
+    /// before.
     fn on_dropped(&mut self, node: NodeId, floor: Vector) -> Result<(), Broken> {
         for Id { owner, counter: last_dropped } in self.dropped.ends() {
             for counter in last_dropped + 1..=floor.end(owner).counter {
@@ -180,12 +193,16 @@ impl Observer {
 }
 
 impl Judge<EPaxos> for Observer {
+    /// Checks that a restarted node still has each vote that was durable, unless it has dropped the
+    /// instance. The observer's view of the node goes back to its snapshot, as its execution does.
     fn recovered(&mut self, EPaxos(state): &EPaxos) -> Result<(), Broken> {
         let node = state.config.log.id;
         let instances = &state.instances;
         if self.membership.is_empty() {
             self.membership = state.config.log.membership.clone();
         }
+        // Records that survived the crash are durable, even if no sync was reported. The other
+        // unsynced ones are lost.
         Judge::durable(self, node, state.durable)?;
         let observed = self.nodes.entry(node).or_default();
         observed.unsynced = VecDeque::new();
@@ -198,6 +215,9 @@ impl Judge<EPaxos> for Observer {
         require(is_kept, || format!("{node} has lost a durable vote in its restart"))
     }
 
+    /// Checks the effects of a step: the dropping of instances, the order of execution, and that
+    /// snapshots are taken at barriers. Votes are only queued, since a crash may still erase them;
+    /// `durable` checks them after their sync.
     fn stepped(
         &mut self,
         EPaxos(state): &EPaxos,
@@ -224,6 +244,7 @@ impl Judge<EPaxos> for Observer {
                     self.on_executed(node, entry)?;
                 }
             } else if let Effect::Snapshot(Order::Restore(snapshot)) = effect {
+                // The node continues from the barrier at which a peer took this snapshot.
                 observed.barrier = snapshot.index;
                 observed.counts = SortedMap::new();
             } else if let Effect::Snapshot(Order::Take(cut)) = effect {
@@ -257,12 +278,16 @@ impl Judge<EPaxos> for Observer {
     }
 
     /// Checks that the sender's durable vote has reached the ballot and the phase of its message.
+    ///
+    /// Otherwise a crash could make it forget a promise on which the receiver relies. A durable
+    /// commit is final, and so backs any message about its instance.
     fn sent(&mut self, from: NodeId, _: NodeId, Message(body): &Message) -> Result<(), Broken> {
         let (id, ballot, phase) = match **body {
             Body::Request(id, ballot, Request::PreAccept(_))
             | Body::Reply(id, ballot, Reply::PreAccept(_)) => (id, ballot, Phase::PreAccepted),
             Body::Request(id, ballot, Request::Accept(_))
             | Body::Reply(id, ballot, Reply::Accept) => (id, ballot, Phase::Accepted(ballot)),
+            // The other requests and replies promise only the ballot, so any phase will do.
             Body::Request(id, ballot, _) | Body::Reply(id, ballot, _) => (id, ballot, Phase::Start),
             Body::Commit(id, ..) => (id, Default::default(), Phase::Committed),
             _ => return Ok(()),

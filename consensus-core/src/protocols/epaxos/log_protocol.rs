@@ -55,6 +55,8 @@ impl LogProtocol for EPaxos {
         ),
     ];
 
+    /// Returns the faults that simulations may inject. Those left out concern a leader, leases,
+    /// witnesses, quiescence or changes of members, none of which EPaxos has.
     fn faults() -> Faults {
         use Fault::{
             DiskStall, MembershipChange, Rest, Takeover, Temptation, Transfer, Unrest, WitnessLetGo,
@@ -77,6 +79,8 @@ impl LogProtocol for EPaxos {
         super::Mutant::ALL.iter().copied().map(Bug::EPaxos).collect()
     }
 
+    /// Builds a replica's configuration, and rejects settings that EPaxos does not support. With
+    /// the feature `mutants`, it can switch on a known bug, to show that the tests detect it.
     fn configure(log: &LogConfig) -> Result<Config, Box<dyn Error + Send + Sync>> {
         log.check_capabilities(Self::LACKS)?;
         #[cfg(feature = "mutants")]

@@ -103,7 +103,8 @@ impl State {
         unsynced.token > self.durable && self.now >= unsynced.since + limit
     }
 
-    /// Returns the instances whose commits are durable on so many nodes.
+    /// Returns the instances whose commits are durable on at least `nodes` nodes, which decides
+    /// what may be dropped. The last heartbeat of a silent node counts too, as its disk keeps them.
     pub(super) fn committed_on(&self, nodes: usize) -> Vector {
         let mut reached = Vector::default();
         for owner in 0..self.config.count() {
@@ -128,7 +129,9 @@ impl State {
         self.review_peers(out);
     }
 
-    /// Greets a peer that can be reached again, or counts one that cannot as silent at once.
+    /// Handles the host's notice that a peer can or cannot be reached. A reachable one gets a
+    /// heartbeat now, so that it need not wait an interval to count this node as up. An unreachable
+    /// one counts as down without a timeout, so that its open instances are recovered sooner.
     pub(super) fn on_presence(&mut self, node: NodeId, is_present: bool, out: &mut Out) {
         let Some(rank) = self.config.rank(node) else { return };
         if is_present {
@@ -147,6 +150,8 @@ impl State {
             return;
         }
         self.peers.next_heartbeat_at = self.now + self.config.log.heartbeat;
+        // From the heartbeat, peers learn which commits they can fetch here, which ones are left
+        // only in a snapshot (`floor`), and which instances exist and may need recovery.
         self.note_commits();
         self.drop_instances(out);
         self.peers.own_heartbeat.floor = self.instances.floor;
@@ -155,6 +160,7 @@ impl State {
         self.broadcast(&Body::Heartbeat(self.peers.own_heartbeat), out);
         self.repeat_reads(out);
         self.catch_up(out);
+        // Ballots are driven only while this node reaches a quorum and can store its votes.
         if self.peers.own_heartbeat.commits {
             self.repeat_requests(out);
             self.recover_abandoned(out);
@@ -162,6 +168,10 @@ impl State {
     }
 
     /// Updates which commits are durable on this node, and which on a quorum.
+    ///
+    /// Heartbeats report only durable commits, since nodes drop an instance once a quorum has
+    /// reported it (`settled`). Under load, some write may always be pending. So the present
+    /// commits are set aside in `unsynced`, and reported once the records up to them are durable.
     fn note_commits(&mut self) {
         let peers = &mut self.peers;
         if let Some(synced) = peers.unsynced.take_if(|commits| commits.token <= self.durable) {
@@ -180,6 +190,10 @@ impl State {
     }
 
     /// Decides whether this node commits and serves, and where its calls go.
+    ///
+    /// A node that serves takes its own calls, and any other passes them to the lowest serving node
+    /// that it reaches. `first_serving` is reported as the group's leader, for work that only one
+    /// node may do, such as firing timers.
     pub(super) fn review_peers(&mut self, out: &mut Out) {
         let linked_peers = self.config.others().filter(|peer| self.is_linked(*peer)).count();
         let is_in_quorum =
@@ -199,6 +213,7 @@ impl State {
         if self.peers.route != route {
             self.peers.route = route;
             out.push(Effect::Route { leader: route });
+            // The callers of unproposed commands and open reads try again on the new route.
             self.refuse_waiting(out);
             self.refuse_reads(out);
         }
@@ -206,6 +221,10 @@ impl State {
 
     /// Updates what this node reports about itself. The peers are told at once if it hears a new
     /// node, or begins or ceases to commit or to serve.
+    ///
+    /// `commits` says that it can finish its instances; otherwise a peer recovers them. `serves`
+    /// says that it also takes calls. `unheard` has a bit for each silent peer, from which that
+    /// peer learns that its messages do not arrive.
     fn update_heartbeat(&mut self, is_in_quorum: bool, out: &mut Out) {
         let commits = is_in_quorum && !self.is_full && !self.is_behind && !self.disk_stalls();
         let lags = self.is_catching_up()

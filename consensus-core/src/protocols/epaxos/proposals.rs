@@ -71,6 +71,7 @@ impl State {
         let log = &self.config.log;
         let is_at_limit = self.proposals.count >= log.proposals_max
             || self.proposals.bytes >= log.proposals_bytes_max;
+        // EPaxos has no leader. `NotLeader` names the node that takes calls in place of this one.
         if self.peers.route != Some(log.id) {
             Some(SubmitError::NotLeader { leader: self.peers.route })
         } else if self.is_full {
@@ -82,7 +83,11 @@ impl State {
         }
     }
 
-    /// Proposes the commands that may go, and a barrier if a read or a snapshot waits for one.
+    /// Begins an instance for each footprint that has waiting commands and no unexecuted instance
+    /// of this node. `due` has the footprints for which that may have become true.
+    ///
+    /// Snapshots and reads of the whole state need a barrier, where all replicas have the same
+    /// state. If one of them waits, a barrier is proposed even without commands.
     pub(super) fn propose(&mut self, out: &mut Out) {
         let is_barrier_awaited = self.snapshots.is_due() || !self.reads.at_barrier.is_empty();
         let needs_barrier =
@@ -105,7 +110,9 @@ impl State {
         }
     }
 
-    /// Proposes commands in this node's next instance.
+    /// Proposes commands in this node's next instance, by sending `PreAccept` in the first ballot.
+    /// They stay in `proposed`, to answer their callers at execution, or to be proposed again if a
+    /// recovery discards them.
     fn begin_instance(
         &mut self,
         footprint: Footprint,
@@ -125,7 +132,9 @@ impl State {
         self.ask(id, Ballot::default(), request, None, out);
     }
 
-    /// Takes the oldest waiting commands with a footprint, until they reach `append_bytes_max`.
+    /// Takes the commands for one instance: the oldest waiting ones with this footprint, until they
+    /// reach `append_bytes_max`, which limits the size of messages and records. The last one may
+    /// exceed the limit, so that a large command cannot get stuck.
     fn take_batch(&mut self, footprint: Footprint) -> Vec<(Ticket, Bytes)> {
         let mut queue = self.proposals.waiting.remove(&footprint).unwrap_or_default();
         let mut commands = Vec::new();
@@ -182,7 +191,9 @@ impl State {
         }
     }
 
-    /// Ends the proposals that a peer's snapshot contains. Their callers ask again for the replies.
+    /// Ends the proposals that a restored snapshot of a peer contains. They will not be executed
+    /// here, so this node has no replies for them. `LeadershipLost` tells their callers that the
+    /// outcome is unknown, and they ask again.
     pub(super) fn end_proposals_in_snapshot(&mut self, out: &mut Out) {
         let proposals = &mut self.proposals;
         let ended =
@@ -190,6 +201,7 @@ impl State {
         for ticket in proposals.finish(ended.into_iter().flat_map(|(_, commands)| commands)) {
             out.push(Effect::Answer { ticket, error: SubmitError::LeadershipLost });
         }
+        // Commands that waited behind those instances may be proposed now.
         proposals.due.extend(proposals.waiting.keys());
     }
 }

@@ -72,6 +72,7 @@ impl State {
     /// Answers or refuses the reads that need no peer, and asks a quorum for the others. Each read
     /// comes with the hash of its key, or `None` for the whole state.
     pub(super) fn on_read(&mut self, reads: Vec<(Read, Option<u64>)>, out: &mut Out) {
+        // No node is known to take calls, so only reads that need no quorum can be answered.
         if self.peers.route.is_none() {
             self.read_without_leader(self.now, reads.into_iter().map(|(read, _)| read), out);
             return;
@@ -83,12 +84,14 @@ impl State {
                 continue;
             };
             if self.peers.route != Some(self.config.log.id) {
+                // Another node takes this node's calls. This error sends the client there.
                 let error = SubmitError::NoState { leader: self.peers.route };
                 out.push(Effect::Answer { ticket, error });
             } else if self.reads.count + self.reads.at_barrier.len() >= limit {
                 out.push(Effect::Answer { ticket, error: SubmitError::Busy { limit } });
             } else {
-                // A request for all keys also confirms the stale reads that follow.
+                // A read that allows stale data asks about all keys. That proves the whole replica
+                // fresh, so the next such reads need no messages.
                 let footprint =
                     if level == ReadLevel::Linearizable { key.into() } else { Footprint::All };
                 let read = WaitingRead { ticket, needs_barrier: key.is_none() };
@@ -102,6 +105,9 @@ impl State {
     }
 
     /// Asks all nodes, this one included, for the instances that interfere with these reads.
+    ///
+    /// The reads wait in `asking`, under a number that the replies repeat, until a quorum has
+    /// answered. A reply has one vector for each footprint, in the order of the groups.
     fn ask_for_interfering(
         &mut self,
         by_footprint: BTreeMap<Footprint, Vec<WaitingRead>>,
@@ -145,6 +151,7 @@ impl State {
         }
         for (group, vector) in request.groups.iter_mut().zip(vectors) {
             group.interfering = group.interfering.union(*vector);
+            // The read may wait for instances that this node has not seen, and may have to recover.
             self.instances.highest = self.instances.highest.union(*vector);
         }
         request.answered.insert(from);
@@ -156,8 +163,10 @@ impl State {
         }
     }
 
-    /// Answers the reads whose interfering instances are executed, unless they need a barrier.
+    /// Answers the reads whose interfering instances are executed. Those of the whole state move to
+    /// `at_barrier` instead, where `use_barrier` answers them.
     pub(super) fn answer_reads(&mut self, out: &mut Out) {
+        // No read can have become ready unless the executor has changed or a quorum has answered.
         if !std::mem::take(&mut self.executor.has_news) {
             return;
         }
@@ -165,6 +174,8 @@ impl State {
             |group: &mut Group| self.executor.has_executed(group.footprint, group.interfering);
         for group in Vec::from_iter(self.reads.executing.extract_if(.., is_ready)) {
             if group.footprint == Footprint::All {
+                // This replica has all that was executed anywhere before `asked_at`. Reads that
+                // allow data of that age can now be answered without asking the peers.
                 self.confirm(group.asked_at, self.index);
             }
             self.reads.count -= group.reads.len();
@@ -179,6 +190,9 @@ impl State {
     }
 
     /// Sends the requests again that have had no quorum for half a timeout.
+    ///
+    /// A request or its replies may have been lost. It keeps its number, so that the replies to all
+    /// copies count together.
     pub(super) fn repeat_reads(&mut self, out: &mut Out) {
         let mut due = Vec::new();
         for (number, request) in &mut self.reads.asking {
@@ -193,8 +207,10 @@ impl State {
         }
     }
 
-    /// Refuses all reads, since calls go elsewhere now.
+    /// Refuses all waiting reads when this node stops taking calls. The error names the node at
+    /// which the callers can try again, if there is one.
     pub(super) fn refuse_reads(&mut self, out: &mut Out) {
+        // The numbering continues, so that a late reply cannot count for a new request.
         let empty = Reads::new(self.reads.number);
         let Reads { asking, executing, at_barrier, .. } = std::mem::replace(&mut self.reads, empty);
         let groups = asking.into_values().flat_map(|request| request.groups).chain(executing);
@@ -211,6 +227,8 @@ impl State {
 impl ReadState for State {
     type Process = EPaxos;
 
+    /// Returns the settings for the read code that EPaxos shares with the protocols that have a
+    /// leader. Without a leader there is no lease, so that code refuses lease reads.
     fn read_settings(&self) -> ReadSettings {
         let log = &self.config.log;
         ReadSettings {

@@ -27,6 +27,9 @@ pub(super) struct Validation {
 impl State {
     /// Recovers the open instances that this node is responsible for. Those are its own, and, on
     /// the lowest node that can commit, those of the owners that cannot.
+    ///
+    /// An open instance blocks the execution of all that depend on it. Only one node takes on each
+    /// owner, so that recoveries do not keep outbidding each other's ballots.
     pub(super) fn recover_abandoned(&mut self, out: &mut Out) {
         let me = self.config.me;
         let is_lowest = !(0..me).any(|peer| self.can_commit(peer));
@@ -56,6 +59,8 @@ impl State {
             // Any quorum can end the other phases, but a validation needs each node of its own.
             return attempt.validation.is_some() && is_old(attempt.began);
         }
+        // Another node's recovery is left alone while it has shown recent signs of life, and that
+        // node can still commit.
         let Some(&heard_at) = self.attempts.foreign.get(&id) else { return true };
         let recovering_node = self.instances.vote(id).ballot.node;
         is_old(heard_at) || !self.can_commit(recovering_node)
@@ -90,6 +95,8 @@ impl State {
             }
         }
 
+        // The fast path commits only the owner's proposal, so only votes that added no dependency
+        // count. If it was taken, every quorum has at least `votes_min` nodes that voted for it.
         let mut fast_votes = votes.filter(|(vote, _)| {
             vote.phase == Phase::PreAccepted && vote.dependencies == vote.initial
         });
@@ -164,10 +171,12 @@ impl State {
         let vote = self.instances.vote(rival);
         let is_committed_without_id = vote.phase == Phase::Committed
             && vote.dependencies.is_some_and(|dependencies| !dependencies.covers(id));
-        // With the least number of votes, the fast quorum had all nodes outside of this quorum.
+        // If the recovery has found only the minimum of votes for `id`, a fast quorum needed every
+        // node that did not answer it. That would include the rival's owner.
         let has_owner_in_fast_quorum = validation.votes == self.votes_min()
             && !validation.quorum.contains(&rival.owner)
             && !self.has_bug(Mutant::SilentOwnerAwaited);
+        // So many nodes have pre-accepted the rival unchanged that each fast quorum has one.
         let has_voter_in_fast_quorum =
             self.attempts.widely_voted.contains(&rival) && !self.has_bug(Mutant::WaitingIgnored);
         is_committed_without_id || has_owner_in_fast_quorum || has_voter_in_fast_quorum
@@ -181,7 +190,9 @@ impl State {
         }
     }
 
-    /// Handles a reply to `Recover` from a node outside of the validation's quorum.
+    /// Handles a reply to `Recover` that arrives after the validation has begun. Two kinds of vote
+    /// settle the value at once, so that the recovery need not wait for other instances: one with
+    /// an accepted value, which is kept as in Paxos, and that of the owner. Others are ignored.
     pub(super) fn on_late_vote(
         &mut self,
         from: Rank,
@@ -200,7 +211,9 @@ impl State {
         }
     }
 
-    /// Evaluates the waiting recoveries again, for as long as there is news of other instances.
+    /// Evaluates again the recoveries whose validation waits for interfering instances. `has_news`
+    /// is set when an instance is committed or turns out to have many votes, either of which may
+    /// end such a wait. An evaluation may set it again, hence the loop.
     pub(super) fn resume_recoveries(&mut self, out: &mut Out) {
         while std::mem::take(&mut self.attempts.has_news) {
             let running = &self.attempts.running;

@@ -78,7 +78,9 @@ impl State {
         }
     }
 
-    /// Counts the bytes of executed commands, and asks for a snapshot when a threshold is reached.
+    /// Counts the bytes of executed commands, and marks a snapshot as wanted once enough entries or
+    /// bytes have followed the last one. It is taken at the next barrier. The schedule gets the
+    /// last file because it waits longer after a large snapshot, which is costly to write.
     pub(super) fn schedule_snapshot(&mut self, bytes: usize) {
         let log = &self.config.log;
         let snapshots = &mut self.snapshots;
@@ -105,14 +107,22 @@ impl State {
     pub(super) fn make_room(&mut self, out: &mut Out) {
         let snapshots = &mut self.snapshots;
         if self.executed == snapshots.base.executed {
+            // Instances up to `previous` are not kept for lagging peers. The journal is compacted
+            // when the new record of the snapshot is durable.
             snapshots.previous = snapshots.base.executed.prefix;
             self.persist_base(out);
         } else {
             snapshots.is_wanted = true;
+            // `adopt` takes the steps of the other branch when the new snapshot is saved.
             snapshots.needs_room = true;
         }
     }
 
+    /// Has the host save the state, if a snapshot is wanted and none is being saved. It must be
+    /// called at a barrier, where all replicas have the same state.
+    ///
+    /// The file does not say which instances it contains. So `taking` keeps them until the host
+    /// reports the file as saved, and they can be written to the journal.
     pub(super) fn take_wanted_snapshot(&mut self, out: &mut Out) {
         if self.snapshots.is_due() && self.index > Index::ZERO {
             let checkpoint = Checkpoint {
@@ -128,7 +138,8 @@ impl State {
         }
     }
 
-    /// Handles the host's report about a snapshot file.
+    /// Handles the host's report about a snapshot file: the outcome of saving one, the loss of the
+    /// one that the replica starts from, a part read for a peer, or a downloaded part stored.
     pub(super) fn on_report(&mut self, report: Report, out: &mut Out) {
         let snapshots = &mut self.snapshots;
         match report {
@@ -151,10 +162,15 @@ impl State {
                 self.on_stored(snapshot, next, whole, out)
             }
         }
+        // A node takes no calls while it has lost its state or downloads a snapshot, and the report
+        // may have changed either.
         self.review_peers(out);
     }
 
     /// Handles a snapshot file that the host has just saved, or has found at the start.
+    ///
+    /// A file that this node has ordered becomes the base for restarts, unless a later snapshot has
+    /// overtaken it. The file of the present base is noted, so that it can be offered to peers.
     fn on_saved(&mut self, saved: Saved, out: &mut Out) {
         let snapshots = &mut self.snapshots;
         let taken = snapshots.taking.take_if(|taking| taking.index == saved.id.index);
@@ -168,11 +184,13 @@ impl State {
             snapshots.saved = Some(saved);
         } else {
             // The file cannot be used: it is outdated, or no record says which instances it has.
+            // `release_records` prunes no files until a usable one has reached its index.
             snapshots.latest_file = snapshots.latest_file.max(saved.id.index);
         }
     }
 
-    /// Makes a durable snapshot the one from which a restart begins.
+    /// Makes a durable snapshot, taken here or downloaded, the one from which a restart begins and
+    /// that peers are offered. It journals `checkpoint`, which names the instances in the file.
     pub(super) fn adopt(&mut self, mut checkpoint: Checkpoint, saved: Saved, out: &mut Out) {
         let snapshots = &mut self.snapshots;
         // A peer's snapshot may lack Nops that this node has dropped.
@@ -181,6 +199,7 @@ impl State {
         snapshots.taking.take_if(|taking| taking.index <= checkpoint.index);
         snapshots.set_base(checkpoint);
         snapshots.saved = Some(saved);
+        // The journal is short of space, so these instances are not kept for lagging peers.
         if std::mem::take(&mut snapshots.needs_room) {
             snapshots.previous = snapshots.base.executed.prefix;
         }
@@ -192,8 +211,10 @@ impl State {
         self.snapshots.record = Some(self.persist(fact, out));
     }
 
-    /// Drops instances that are in the snapshot, once they are committed on a quorum.
+    /// Forgets the instances in the snapshot that need not be kept for peers, once all of them are
+    /// committed on a quorum. The new floor is journaled, after which their records can be deleted.
     pub(super) fn drop_instances(&mut self, out: &mut Out) {
+        // A peer that has stopped asking for parts of a snapshot no longer holds instances back.
         let kept_for = self.config.timeout() * KEPT_TIMEOUTS;
         self.snapshots.sending.retain(|_, transfer| self.now < transfer.asked_at + kept_for);
         let unneeded = self.unneeded_instances();
@@ -206,12 +227,16 @@ impl State {
     }
 
     /// Returns the instances in the snapshot that this node need not keep for its peers.
+    ///
+    /// That is all of them if every node has their commits. Otherwise the latest ones stay, so that
+    /// a peer that lags a little can fetch commits instead of a whole snapshot.
     fn unneeded_instances(&self) -> Vector {
         let Snapshots { base, previous, sending, .. } = &self.snapshots;
         let in_snapshot = base.executed.prefix;
         let settled = self.peers.settled.intersection(in_snapshot);
         if !self.instances.committed.prefix.covers_all(settled) {
-            // A peer's snapshot has brought them. This node could not pass on their commits.
+            // A peer's snapshot has brought instances whose commits this node lacks, so it has
+            // nothing to pass on. Dropping them makes them count as committed here.
             return settled;
         }
         let committed_everywhere = self.committed_on(self.config.count().into());
@@ -229,12 +254,14 @@ impl State {
         else {
             return;
         };
+        // A restart needs the snapshot's record, and all records of the instances not yet dropped.
         let first_records = self.instances.slots.values().map(|slot| slot.token);
         let oldest_needed = first_records.fold(base_record, Token::min);
         out.push(Effect::Compact { before: oldest_needed });
 
         let Some(saved) = &self.snapshots.saved else { return };
-        // The host keeps the latest files. It would delete a new snapshot that is before them.
+        // Pruning keeps the files with the highest indexes. While an unusable file is ahead of this
+        // node's snapshot, it could delete a newly saved one, so it is put off.
         let is_latest_file = saved.id.index >= self.snapshots.latest_file;
         if is_latest_file || self.has_bug(Mutant::PrunedBeforeLaterFile) {
             let being_sent = self.snapshots.sending.values().map(|transfer| transfer.id);
@@ -243,7 +270,8 @@ impl State {
         }
     }
 
-    /// Offers a peer this node's snapshot, if it is at `index` or later.
+    /// Answers a peer that cannot catch up from commits: offers it this node's snapshot, if that is
+    /// at `index` or later. The peer then requests the parts.
     pub(super) fn on_find_snapshot(&mut self, from: Rank, index: Index, out: &mut Out) {
         let snapshots = &mut self.snapshots;
         let recent_enough = snapshots.saved.as_ref().filter(|saved| saved.id.index >= index);
@@ -254,6 +282,7 @@ impl State {
             }
             return;
         };
+        // This keeps the file, and the instances that follow it, while the peer downloads.
         let transfer = Sending { id, executed: snapshots.base.executed.prefix, asked_at: self.now };
         snapshots.sending.insert(from, transfer);
         self.send(from, Body::FindSnapshotReply(self.snapshots.base.clone(), id, parts), out);
@@ -268,6 +297,7 @@ impl State {
         out: &mut Out,
     ) {
         if let Some(sending) = self.snapshots.sending.get_mut(&from) {
+            // The peer still downloads, so the file and the instances after it are kept for longer.
             sending.asked_at = self.now;
         }
         if let Some(to) = self.config.node(from) {

@@ -42,6 +42,8 @@ pub struct Config {
 }
 
 impl Config {
+    /// Checks that EPaxos supports these settings, and finds this node's rank: its position among
+    /// the voters, by which instance ids and dependency vectors name it.
     pub(super) fn new(log: &LogConfig) -> Result<Self, Box<dyn Error + Send + Sync>> {
         check_timing(log.election_timeout, log.heartbeat)?;
         let voters = Vec::from_iter(log.membership.voters().voters());
@@ -150,6 +152,9 @@ pub(super) struct LastBarrier {
 
 impl State {
     /// Rebuilds a replica from the records in its journal.
+    ///
+    /// Execution is not journaled. It begins again at the last recorded snapshot, so the first step
+    /// executes the commits after that snapshot once more.
     pub(super) fn restart(
         config: Config,
         now: Time,
@@ -168,6 +173,7 @@ impl State {
                 }
             }
         }
+        // Commands are written no later than the first vote for them, and execution needs them.
         let lacks_commands = |slot: &Slot| slot.vote.dependencies.is_some() && slot.batch.is_none();
         if let Some(slot) = instances.slots.values().find(|slot| lacks_commands(slot)) {
             return Err(RecoverError::Contradiction {
@@ -208,6 +214,9 @@ impl State {
         [self.fast_commits, self.own_commits]
     }
 
+    /// Describes this replica in the terms of a log with a leader, which all protocols share. The
+    /// lowest serving node stands in for the leader, and the term is fixed. An instance has no
+    /// index until it is executed, so `last` counts one entry for each pending instance.
     pub(super) fn status(&self, role: &'static str) -> Status {
         Status {
             role,
@@ -228,6 +237,8 @@ impl State {
         self.config.bugs.has(mutant)
     }
 
+    /// Handles one input, and then does all work that the input has unblocked. Messages from nodes
+    /// that are not voters, or with impossible ids, are dropped.
     pub(super) fn step(&mut self, now: Time, input: Input<EPaxos>, out: &mut Out) {
         self.now = now;
         match input {
@@ -261,6 +272,8 @@ impl State {
         self.release_records(out);
     }
 
+    /// Passes a peer's message to its handler. While the disk is full or too many entries wait to
+    /// be applied, requests and commits are dropped, since they would add records and entries.
     fn on_message(&mut self, from: Rank, body: Body, out: &mut Out) {
         match body {
             // This node can take no more work. The sender repeats a request, and this node fetches
@@ -286,6 +299,8 @@ impl State {
         }
     }
 
+    /// Handles a request or a notice from the host. Several of them change whether this node can
+    /// commit or take calls, so `review_peers` then decides that again and reroutes the calls.
     fn on_control(&mut self, control: Control, out: &mut Out) {
         match control {
             Control::Read(reads) => return self.on_read(reads, out),
@@ -317,7 +332,9 @@ impl State {
         self.persisting
     }
 
-    /// Sends a message. One about instances waits until all records are durable (EPX-P03).
+    /// Sends a message. The host holds back one about instances until all records so far are
+    /// durable, so that no peer relies on a vote that a crash could erase (EPX-P03). `FetchReply`
+    /// waits too, since it must not overtake the commits whose end it marks.
     pub(super) fn send(&self, to: Rank, body: Body, out: &mut Out) {
         let Some(node) = self.config.node(to) else { return };
         let is_about_instances = matches!(
@@ -341,6 +358,9 @@ impl State {
     }
 
     /// Resets execution to the snapshot, and gives all known instances to a new executor.
+    ///
+    /// It runs at a restart and when a peer's snapshot is restored. In both cases the state machine
+    /// has exactly the snapshot's state, so all commits outside of it are still to be executed.
     pub(super) fn reset_executor(&mut self) {
         let base = &self.snapshots.base;
         self.index = base.index;
@@ -370,7 +390,10 @@ impl State {
         }
     }
 
-    /// Tells the executor that an instance is committed. A Nop counts as executed at once.
+    /// Tells the executor that an instance is committed, so that it runs after its dependencies.
+    ///
+    /// A commit whose dependencies are `None` is a Nop: a recovery has discarded its commands. It
+    /// counts as executed at once. If the commands were this node's, they are proposed again.
     pub(super) fn pass_to_executor(&mut self, id: Id) {
         if self.executed.contains(id) {
             return;
@@ -390,7 +413,11 @@ impl State {
     }
 
     /// Numbers the commands whose dependencies are all committed, and has them applied.
+    ///
+    /// A component is one instance, or several that depend on each other in a cycle. The state at a
+    /// barrier is used after each component, since the next one would move past it.
     pub(super) fn execute(&mut self, out: &mut Out) {
+        // There is no state to apply commands to until a peer's snapshot has arrived.
         if self.snapshots.is_lost {
             return;
         }
@@ -406,9 +433,11 @@ impl State {
         }
     }
 
-    /// Numbers the commands of an instance, and appends them to `decided`. Returns their bytes.
+    /// Numbers the commands of an instance, and appends them to `decided`. Returns their size in
+    /// bytes, which counts towards the next snapshot.
     fn execute_instance(&mut self, id: Id, decided: &mut Vec<Decided>) -> usize {
         let batch = self.instances.batch(id).expect("a vote has its commands").clone();
+        // Only the node that proposed the commands has tickets, which lead replies to the callers.
         let mut tickets = self.take_tickets(id).into_iter();
         let mut append = |command| {
             self.index = self.index.next();
@@ -421,6 +450,7 @@ impl State {
             // A barrier without commands gets an index too.
             append(None);
         }
+        // Snapshots and reads of the whole state are possible only while `index` is at a barrier.
         if batch.footprint == Footprint::All {
             self.barrier = LastBarrier { id: Some(id), index: self.index };
         }
@@ -434,6 +464,9 @@ impl State {
     }
 
     /// At a barrier, answers the reads of the whole state and takes a snapshot if one is wanted.
+    ///
+    /// A barrier is ordered with every command, so all replicas have the same state there. Between
+    /// barriers, they may execute the commands of different keys in different orders.
     fn use_barrier(&mut self, out: &mut Out) {
         if self.is_at_barrier() || self.has_bug(Mutant::ScanBetweenBarriers) {
             for ticket in self.reads.at_barrier.drain(..) {

@@ -7,11 +7,14 @@ use crate::{
 };
 
 impl State {
-    /// Returns the commands that can be executed after the snapshot.
+    /// Turns a replica that was read from a disk into a linear log, from which `recover` rebuilds
+    /// the state. The journal has no order of commands, so this runs the executor to get those
+    /// after the snapshot. Instances that are uncommitted or wait for others count as `unusable`.
     pub(super) fn into_stored_log(mut self) -> StoredLog {
         let mut log = StoredLog {
             after: self.index,
             snapshot_term: self.snapshots.base.term,
+            // `combine` adds the commits of other disks to this copy, and executes it anew.
             replica: Some(Box::new(EPaxos(self.clone()))),
             ..StoredLog::default()
         };
@@ -31,7 +34,8 @@ impl State {
 }
 
 impl EPaxos {
-    /// Gives each log the commits of all. A commit is on some disk before it is acknowledged.
+    /// Adds the commits from all disks to each log, and computes its entries again. A command is
+    /// acknowledged once its commit is on one disk, so any single log may lack acknowledged ones.
     pub(crate) fn combine(logs: &mut [&mut StoredLog]) {
         let mut commits = Vec::new();
         for replica in logs.iter().filter_map(|log| log.replica.as_ref()) {
@@ -44,6 +48,7 @@ impl EPaxos {
         for log in logs {
             let Some(mut replica) = log.replica.take() else { continue };
             for (id, dependencies, batch) in commits.iter().cloned() {
+                // The effects are discarded, since only the copy in memory is to change.
                 replica.0.on_commit(id, dependencies, batch, &mut Effects::default());
             }
             **log = replica.0.into_stored_log();

@@ -27,7 +27,12 @@ pub(super) struct Broadcast {
 }
 
 impl Broadcast {
-    /// Appends NEWLEADER, and sends each follower what it lacks.
+    /// Starts the Raft leader that replicates the log after discovery. The empty entry that it
+    /// appends first is Zab's NEWLEADER, whose commit shows that a quorum has the history.
+    ///
+    /// `histories` has the last zxid of each follower that has acknowledged the epoch. Each gets
+    /// the entries after the prefix that it shares with this node. Other nodes must acknowledge
+    /// first.
     pub(super) fn begin(
         state: &mut State,
         now: Time,
@@ -50,6 +55,9 @@ impl Broadcast {
     }
 
     /// Asks a member that does not follow this node to accept the epoch.
+    ///
+    /// `has_quorum` makes it follow whatever it has voted, and its answer leads to `on_ack_epoch`.
+    /// A leader at rest sends no heartbeats, so it is woken to bring the member up to date.
     pub(super) fn invite(
         &mut self,
         state: &mut State,
@@ -79,6 +87,7 @@ impl Broadcast {
             self.connected.insert(from);
         }
         state.log.wake(now);
+        // Replication resumes after the last entry that both histories may share.
         let index = common_prefix(state, from, last);
         // On a slow link, heartbeats wait behind the parts of a snapshot. The follower then looks
         // for a leader again and again, and must not get the first part each time.
@@ -89,7 +98,9 @@ impl Broadcast {
         self.flush(state, now, out);
     }
 
-    /// Passes an input to the log. Returns whether this node still leads.
+    /// Passes an input to the Raft leader, except for what Raft allows and Zab does not: commands
+    /// before synchronization has ended, and witnesses. Returns whether this node still leads. If
+    /// not, the caller begins an election of Zab in place of the role that Raft has chosen.
     #[inline]
     pub(super) fn step(
         &mut self,
@@ -104,6 +115,7 @@ impl Broadcast {
             Input::Submit(submissions) if state.route().is_none() => {
                 state.log.refuse(submissions, &mut state.effects)
             }
+            // The node with the latest history must be able to lead, and a witness cannot.
             Input::Control(Control::Change { ticket, change }) if change.makes_witness() => {
                 out.push(Effect::Answer {
                     ticket,
@@ -121,6 +133,9 @@ impl Broadcast {
     }
 
     /// Begins to serve once a quorum has the history, and passes on the effects of the log.
+    ///
+    /// The log's messages go out as `Sync` before that point, and as `Broadcast` after it. The
+    /// change tells a follower that it can route calls to this node.
     #[inline]
     fn flush(&mut self, state: &mut State, now: Time, out: &mut Effects<Zab>) {
         if state.route().is_none() && self.may_serve(state) {
@@ -159,6 +174,7 @@ impl Broadcast {
 fn common_prefix(state: &State, follower: NodeId, last: Zxid) -> Index {
     let log = state.log.log();
     let index = log.may_agree(last.counter, Term(last.epoch));
+    // The method is only logged. The Raft leader works out what to send from the index.
     let method = if index < log.base() {
         "snapshot"
     } else if index < last.counter {

@@ -30,6 +30,8 @@ pub(super) struct Discovery {
 }
 
 impl Discovery {
+    /// Begins discovery, which fails unless it is complete by `ends_at`. The winning `vote` is kept
+    /// to announce the win, and to decide who gives way if the election has had two winners.
     pub(super) fn new(state: &State, now: Time, vote: Vote) -> Self {
         Self {
             vote,
@@ -48,6 +50,8 @@ impl Discovery {
     }
 
     /// Notes a follower's accepted epoch, and sends it the new one if that is chosen already.
+    ///
+    /// `advance` chooses the new epoch above all those noted, once a quorum has reported.
     pub(super) fn on_follower_info(
         &mut self,
         state: &State,
@@ -69,8 +73,13 @@ impl Discovery {
         self.histories.insert(from, last);
     }
 
-    /// Chooses the new epoch once a quorum has reported its accepted ones, and sends what is due.
-    /// Returns whether a quorum has accepted the new epoch, or never will.
+    /// Chooses the new epoch once a quorum has reported its accepted ones. It is above all of them,
+    /// and so above that of any earlier established leader. Requests may be lost, so they are
+    /// repeated in each heartbeat interval.
+    ///
+    /// Returns `Won` once a quorum has accepted the epoch, so that synchronization can begin.
+    /// `Lost` calls for a new election: time is up, this node cannot lead, or too many answers do
+    /// not count.
     pub(super) fn advance(
         &mut self,
         state: &mut State,

@@ -43,7 +43,9 @@ impl Following {
         self.replication.fingerprint(out);
     }
 
-    /// Begins an election if the leader is silent, and asks for its epoch until that has arrived.
+    /// Begins an election if the leader is silent, unless the group is at rest, when no heartbeats
+    /// are expected. Repeats `FollowerInfo` until the leader answers with its epoch. The Raft
+    /// follower gets the tick last, so that it never sees a timeout and campaigns by itself.
     fn on_tick(&mut self, state: &mut State, now: Time, out: &mut Effects<Zab>) -> Next<Zab> {
         if !state.log.is_at_rest() && state.log.has_election_timed_out(now) {
             return Looking::begin(state, now, false);
@@ -56,6 +58,10 @@ impl Following {
     }
 
     /// Joins the sender's election, unless this node still has a leader.
+    ///
+    /// If the leader itself says that it no longer leads, this node believes it. Any other sender
+    /// is ignored while the leader is alive, so that a node with a bad link cannot depose it. The
+    /// exception is an election in which the leader hands over to a successor.
     fn on_notification(
         &self,
         state: &mut State,
@@ -82,6 +88,9 @@ impl Following {
     }
 
     /// Accepts the leader's epoch, and acknowledges it with the end of this node's history.
+    ///
+    /// From that end, the leader checks that it lacks no entries, and finds where synchronization
+    /// begins. The answer leaves only once the epoch is durable.
     fn on_new_epoch(
         &mut self,
         state: &mut State,
@@ -94,9 +103,11 @@ impl Following {
             self.retire(state, out);
         }
         state.accept_epoch(epoch, Some(self.leader), out);
+        // This restarts the election timer, and ends the repeats of `FollowerInfo`.
         state.log.on_leader_message(now);
         self.asks_at = None;
-        // Two nodes may choose the same epoch. Only one of them may get a quorum for it.
+        // Two nodes may choose the same epoch, and only one may get a quorum for it. So the answer
+        // counts only for the node from which this one first accepted the epoch.
         let counts = state.log.voted_for() == Some(self.leader)
             || state.has_bug(Mutant::EpochAcknowledgedTwice);
         state.promise(self.leader, Message::AckEpoch { epoch, last: state.last(), counts }, out);
@@ -111,6 +122,9 @@ impl Following {
 
     /// Passes a message to the shared log, except for `TimeoutNow`, with which the leader asks this
     /// node to succeed it.
+    ///
+    /// Raft would answer that with its own election. This node begins one of Zab instead, with a
+    /// vote that beats all others with the same history.
     #[inline]
     fn on_leader_message(
         &mut self,
@@ -129,7 +143,9 @@ impl Following {
         self.replicate(state, now, Input::Receive { from: self.leader, message }, out)
     }
 
-    /// Passes an input to the shared log's follower. Begins an election if that leaves its role.
+    /// Passes an input to the Raft follower, which stores and applies entries for this role, and
+    /// passes on its effects. If Raft wants a new role, as after a snapshot of a later epoch, the
+    /// leader is no longer valid. Zab discards that role, and begins its own election.
     #[inline]
     fn replicate(
         &mut self,
@@ -150,6 +166,8 @@ impl Step<Zab> for Following {
         "follower"
     }
 
+    /// Handles an input as a follower. Only messages of the chosen leader in the acknowledged epoch
+    /// reach the log. They come as `Sync` until a quorum has its history, and then as `Broadcast`.
     fn step(
         &mut self,
         state: &mut State,
@@ -185,6 +203,8 @@ impl Step<Zab> for Following {
             | Message::AckEpoch { .. }
             | Message::Sync(_)
             | Message::Broadcast(_) => {
+                // The message does not fit this node's role, leader or epoch. The notification lets
+                // an outdated leader step down, and makes a current one offer its epoch again.
                 state.keep_snapshot_part(from, &message, out);
                 state.notify(from, Standing::Following, out);
                 Next::Stay
@@ -192,6 +212,7 @@ impl Step<Zab> for Following {
         }
     }
 
+    /// Stops routing calls to the leader, and refuses the reads that wait for its answer.
     fn retire(&mut self, state: &mut State, out: &mut Effects<Zab>) {
         state.disconnect(out);
         self.replication.retire(&mut state.log, &mut state.effects);

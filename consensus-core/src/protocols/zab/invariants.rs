@@ -25,6 +25,8 @@ impl Judge<Zab> for Observer {
         self.0.recovered_state(&process.state.log).map_err(|violation| self.0.broken(&violation))
     }
 
+    /// Checks a replica after a step: Raft's invariants on its log and, if it leads, primary
+    /// integrity, which says that it neither proposes nor serves before a quorum has its history.
     fn stepped(&mut self, process: &Zab, effects: &[Effect<Zab>]) -> Result<(), Broken> {
         // Raft's observer checks the shared log, and gets the writes as Raft's effects.
         let mut writes = Vec::<Effect<Raft>>::new();
@@ -64,7 +66,9 @@ impl Judge<Zab> for Observer {
         Judge::durable(&mut self.0, node, upto)
     }
 
-    /// To accept an epoch promises what a vote promises in Raft.
+    /// Checks that a message promises only what is durable at its sender. Accepting an epoch
+    /// promises what a vote does in Raft. So Raft's observer is shown `NewEpoch` as the leader's
+    /// vote for itself, and `AckEpoch` as a vote for the receiver. Elections promise nothing.
     fn sent(&mut self, from: NodeId, to: NodeId, message: &Message) -> Result<(), Broken> {
         let (leader, epoch, granted) = match message {
             Message::Notification(_) | Message::FollowerInfo { .. } => return Ok(()),
@@ -80,6 +84,9 @@ impl Judge<Zab> for Observer {
 }
 
 /// Checks that a leader neither proposes nor serves before NEWLEADER is committed.
+///
+/// NEWLEADER is the empty first entry of its epoch. Its commit also commits the inherited history,
+/// which Zab requires before any new proposal. A leader serves once it has a route for calls.
 fn check_primary_integrity(state: &State, leader: &raft::Leader) -> Result<(), Broken> {
     let new_leader_index = leader.noop();
     if state.log.committed() >= new_leader_index {

@@ -57,6 +57,9 @@ impl Leading {
         }
     }
 
+    /// Handles a peer's message. Followers join with `FollowerInfo` and `AckEpoch`. In discovery,
+    /// these count towards the quorums for the new epoch; afterwards they connect a latecomer.
+    /// `Broadcast` carries a follower's message for the log. What only a leader sends is ignored.
     #[inline]
     fn on_message(
         &mut self,
@@ -70,7 +73,8 @@ impl Leading {
             Message::Broadcast(message) if message.term().0 == state.epoch() => {
                 return self.step_log(state, now, Input::Receive { from, message }, out);
             }
-            // That member can never follow this epoch, so there must be a later one.
+            // A member that has accepted a later epoch can never follow this one. This node adopts
+            // that epoch and steps down, so that the next leader chooses one above it.
             Message::FollowerInfo { epoch } | Message::Notification(Notification { epoch, .. })
                 if epoch > state.epoch() && self.has_epoch() =>
             {
@@ -107,6 +111,9 @@ impl Leading {
     }
 
     /// Answers a node that does not follow this one, or gives way to a successor or better winner.
+    ///
+    /// After discovery, the sender is invited into the established epoch, so it needs no election.
+    /// During discovery, a sender that still looks is told that this node has won, and will follow.
     fn on_notification(
         &mut self,
         state: &mut State,
@@ -135,6 +142,10 @@ impl Leading {
     }
 
     /// Passes an input to the shared log, and begins an election if that ends the leadership.
+    ///
+    /// In discovery the log has no Raft leader yet, and only a later epoch ends the attempt to
+    /// lead. Afterwards the Raft leader decides, and steps down if it loses its quorum, for
+    /// example.
     #[inline]
     fn step_log(
         &mut self,
@@ -163,6 +174,9 @@ impl Step<Zab> for Leading {
         self.replication().map(|leader| leader.followers(&state.log)).unwrap_or_default()
     }
 
+    /// Handles an input, and then drives discovery if it is still running. Once a quorum has
+    /// accepted the new epoch, synchronization begins from the ends of the histories that the
+    /// followers have reported. If discovery fails or takes too long, a new election begins.
     fn step(
         &mut self,
         state: &mut State,

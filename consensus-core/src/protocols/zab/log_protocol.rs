@@ -50,6 +50,9 @@ impl LogProtocol for Zab {
         super::Mutant::ALL.iter().copied().map(Bug::Zab).collect()
     }
 
+    /// Rejects settings that Zab does not support, and configures the Raft log on which it runs.
+    /// With the feature `mutants`, it can switch on a known bug, to show that the tests detect it.
+    /// A bug that lies in the shared code is switched on as the matching one of Raft.
     fn configure(config: &LogConfig) -> Result<Config, Box<dyn Error + Send + Sync>> {
         config.check_capabilities(Self::LACKS)?;
         // Zab always behaves as Raft does with `pre_vote` and `check_quorum`.

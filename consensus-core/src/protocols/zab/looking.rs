@@ -48,6 +48,8 @@ pub struct Looking {
 }
 
 impl Looking {
+    /// Enters a round without any votes. The first step casts this node's own vote and sends it. If
+    /// no leader is found by `ends_at`, the next round begins, as the best candidate may have died.
     pub(super) fn new(state: &State, now: Time, round: u64) -> Self {
         Self {
             round,
@@ -66,7 +68,8 @@ impl Looking {
         Next::Redeliver(role.into(), Input::Tick)
     }
 
-    /// Joins the election of another node.
+    /// Joins the election of another node, in that node's round. The notification is delivered
+    /// again to the new role, so that the vote in it counts.
     pub(super) fn join(
         state: &State,
         now: Time,
@@ -97,13 +100,14 @@ impl Looking {
         if round < self.round {
             return true;
         }
+        // Only votes of one round count together, so this node starts over in the later one.
         if round > self.round {
             *self = Self { is_successor: self.is_successor, ..Self::new(state, now, round) };
         }
         // Notifications may arrive out of order, so the best one counts, not the last.
         let best_of_peer = self.vote_of(from).max(vote);
         let former = self.votes.insert(from, best_of_peer);
-        // A vote for this node may be from before its restart.
+        // A vote for this node may be from before its restart, so `spread` makes a current one.
         let adoptable = vote.filter(|vote| vote.candidate != state.id() && can_win(state, vote));
         self.consider(now, adoptable);
         former.is_none()
@@ -123,8 +127,9 @@ impl Looking {
         }
     }
 
-    /// Updates this node's vote, and sends it to all if that is due. The node `asking` gets it in
-    /// any case.
+    /// Updates this node's vote, and sends it to all when it has changed, and in each heartbeat
+    /// interval in case it was lost. `asking` is a node whose message shows that it lacks the vote.
+    /// It gets the vote in any case.
     fn spread(
         &mut self,
         state: &mut State,
@@ -143,6 +148,8 @@ impl Looking {
         if now >= self.ends_at || self.vote.is_some_and(is_hopeless) {
             *self = Self::new(state, now, self.round + 1);
         }
+        // Notifications and the next election take the round from `state`. Without `followed`, any
+        // established leader can make this node follow, even the one that it has just left.
         state.round = self.round;
         state.followed = None;
         self.consider(now, state.own_vote(self.is_successor));
@@ -162,8 +169,12 @@ impl Looking {
         }
     }
 
-    /// Returns the proof if this node has won. With the votes of a quorum, it wins after a
-    /// heartbeat interval, or as soon as no better vote can follow.
+    /// Counts the votes for this node. If it has won, returns the proof that `Leading::begin`
+    /// needs.
+    ///
+    /// With a quorum, it still waits one heartbeat interval, in case a better candidate shows up.
+    /// It does not wait if all reachable voters agree, or if the last leader has chosen it as
+    /// successor.
     fn count(&mut self, state: &State, now: Time) -> Option<Elected> {
         let is_for_me = |vote: Vote| vote.candidate == state.id();
         let vote = self.vote.filter(|vote| is_for_me(*vote))?;
@@ -188,6 +199,8 @@ impl Step<Zab> for Looking {
         "looking"
     }
 
+    /// Handles an input, spreads this node's vote, and begins to lead if that vote has won. Only a
+    /// candidate counts its votes, so this node follows any other that says that it has won.
     fn step(
         &mut self,
         state: &mut State,
@@ -201,6 +214,7 @@ impl Step<Zab> for Looking {
                 state.step_without_leader(now, input, out);
                 None
             }
+            // A removed node may not know that it is, and must not influence the election.
             Incoming::Message(from, _) if state.is_retired(from) => None,
             Incoming::Message(from, Message::Notification(notification)) => {
                 match notification.standing {
@@ -213,6 +227,7 @@ impl Step<Zab> for Looking {
                 }
             }
             Incoming::Message(from, message) => {
+                // The sender takes this node for its leader or follower. The vote corrects that.
                 state.keep_snapshot_part(from, &message, out);
                 Some(from)
             }

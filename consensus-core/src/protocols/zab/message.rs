@@ -181,6 +181,7 @@ impl Decode for Message {
             5 => Self::Broadcast(raft::Message::decode(input)?),
             _ => return Err(DecodeError::UnknownTag { what: "Zab message", tag }),
         };
+        // Epochs and rounds get incremented, so numbers that could overflow are rejected.
         let is_valid = match &message {
             Self::Notification(Notification { round, epoch, .. }) => {
                 *round.max(epoch) <= NUMBER_MAX

@@ -120,6 +120,10 @@ impl Seated for Zab {
     }
 
     /// Follows a leader whose epoch a quorum has accepted, whatever this node has voted.
+    ///
+    /// This runs before any role sees the input, and lets a node that has missed or lost an
+    /// election join the working leader. The returned role then handles the `NewEpoch`. With
+    /// `None`, the present role handles the input.
     fn preempt(
         state: &mut State,
         now: Time,

@@ -50,6 +50,8 @@ pub(super) enum Incoming {
 }
 
 impl From<Input<Zab>> for Incoming {
+    /// Separates the messages of peers, which Zab's roles must look at first, from all other
+    /// inputs. Those are only retyped for the Raft log on which Zab runs.
     #[inline]
     fn from(input: Input<Zab>) -> Self {
         Self::ForLog(match input {
@@ -64,6 +66,8 @@ impl From<Input<Zab>> for Incoming {
 }
 
 impl State {
+    /// Rebuilds the state from the journal. Each record wraps one of Raft, whose log holds all that
+    /// is durable: the accepted epoch and the history. Elections and the leader are not stored.
     pub(super) fn recover(
         config: Config,
         now: Time,
@@ -91,9 +95,11 @@ impl State {
         self.bugs.has(mutant)
     }
 
-    /// Stores a part of a snapshot that arrives while this node is between two contacts with the
-    /// leader of its epoch. On a slow link, most parts do. A snapshot has only committed entries,
-    /// so it is safe to store in any role.
+    /// Stores the part of a snapshot in a message that the present role would otherwise discard.
+    ///
+    /// On a slow link, heartbeats wait behind the parts, so the follower keeps losing its leader,
+    /// and most parts arrive before it has joined again. Keeping them lets the transfer finish. A
+    /// snapshot has only committed entries, so it is safe to store in any role.
     pub(super) fn keep_snapshot_part(
         &self,
         from: NodeId,
@@ -127,7 +133,8 @@ impl State {
         self.route
     }
 
-    /// Returns the end of the history.
+    /// Returns the zxid of the last entry, by which elections and discovery compare histories. The
+    /// branches only inject known bugs, which the tests must detect.
     pub(super) fn last(&self) -> Zxid {
         let log = self.log.log();
         let mut last = Zxid { epoch: log.last_term().0, counter: log.last_index() };
@@ -143,8 +150,11 @@ impl State {
         last
     }
 
-    /// Returns this node's vote for itself, if it could lead. The best vote spreads to all nodes,
-    /// so a candidate that reaches no quorum would keep all others from winning.
+    /// Returns this node's vote for itself, or `None` if it may not campaign, reaches no quorum, or
+    /// is unfit to lead, as with a full disk. The best vote spreads to all nodes, so a candidate
+    /// that cannot lead would keep all others from winning.
+    ///
+    /// `is_successor` marks the target of a transfer, whose vote beats those with equal histories.
     pub(super) fn own_vote(&self, is_successor: bool) -> Option<Vote> {
         let log = &self.log;
         let could_lead =
@@ -168,7 +178,10 @@ impl State {
         self.log.membership_at(self.log.committed()).is_retired(node)
     }
 
-    /// Accepts an epoch if it is later than the accepted one.
+    /// Accepts and persists an epoch if it is later than the accepted one. `leader` is stored as
+    /// Raft's vote, and is the only node for whose discovery this node counts in that epoch. With
+    /// `None` it counts for no node, and only ensures that it next chooses or reports no lower
+    /// epoch.
     pub(super) fn accept_epoch(
         &mut self,
         epoch: u64,
@@ -215,13 +228,16 @@ impl State {
         self.set_route(None, out);
     }
 
-    /// Passes an input to the log while there is no leader. Returns whether the epoch has risen.
+    /// Passes an input to the log during an election or discovery, when no role of Raft runs but
+    /// syncs, snapshots and calls must still be handled. Returns whether the accepted epoch has
+    /// risen, which a snapshot of a later epoch causes. A node in discovery must then give up.
     pub(super) fn step_without_leader(
         &mut self,
         now: Time,
         input: Input<Raft>,
         out: &mut Effects<Zab>,
     ) -> bool {
+        // This injects a known bug of ZooKeeper, which the tests must detect.
         if let Input::Snapshot(Report::Saved(saved)) = &input
             && self.has_bug(Mutant::SnapshotPreventsStart)
         {
@@ -240,7 +256,9 @@ impl State {
         self.flush_with(|_, message| Message::Broadcast(message), out);
     }
 
-    /// Passes on the effects of the log. `wrap` makes the message for a node.
+    /// Turns the effects that the Raft log has collected into Zab's, and passes them to the host.
+    /// `wrap` makes Zab's message for a receiver, since a leader's depends on its phase and on
+    /// whether that node has acknowledged the epoch.
     #[inline]
     pub(super) fn flush_with(
         &mut self,
@@ -258,7 +276,8 @@ impl State {
                 Effect::Apply(decided) => Effect::Apply(decided),
                 Effect::ReadReady { ticket, at } => Effect::ReadReady { ticket, at },
                 Effect::Answer { ticket, error } => Effect::Answer { ticket, error },
-                // The successor of a transfer leads, but does not serve yet.
+                // The successor of a transfer leads, but does not serve yet. `set_route` reports
+                // the transfer as done later, so that the operator's next call finds a leader.
                 Effect::Done { ticket } if self.route.is_none() && self.log.leader().is_some() => {
                     self.transfers.push(ticket);
                     continue;
