@@ -327,6 +327,9 @@ fn make_linearizable(ask: &mut Ask) {
 impl CallSink for Router {
     /// Passes a call to the region that has its key. A `Retry` with a copy of the request goes with
     /// it, so that the call can be sent again within its deadline if the key has moved.
+    ///
+    /// A remote client whose routes have expired gets new ones first. A query whose commit token
+    /// may be that of a former owner becomes linearizable.
     fn accept(self: Arc<Self>, mut call: PendingCall) {
         let Some(owner) = with_key_of(operation(&call.ask), |key| self.owner(key).ok()) else {
             // The call names no key.

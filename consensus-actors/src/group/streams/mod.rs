@@ -3,8 +3,8 @@
 //! A stream has a [`Reader`] for each group. The reader catches up by linearizable queries. Then it
 //! takes what the replica publishes in the group's [`Feed`](feed::Feed), on its own thread. If it
 //! falls behind the feed, it goes back to queries. So nothing is queued for a slow subscriber. The
-//! reader of a remote client asks the connected node, which runs a reader for it. When keys move, their
-//! reader is replaced by readers of the new owners, which go on at its place.
+//! reader of a remote client asks the connected node, which runs a reader for it. When keys move,
+//! their reader is replaced by readers of the new owners, which go on at its place.
 //!
 //! A *place* says how far a stream has got in one group. For events it is a revision, and for the
 //! answers to a query an index of the log.
@@ -277,6 +277,7 @@ impl Subscription {
             }
             match ready!(slot.reader.poll(cx)) {
                 Ok(next) => return Poll::Ready(Ok(next)),
+                // Unless the keys have moved, `opening` above fails with this error.
                 Err(error) => self.open_successors(error),
             }
         }

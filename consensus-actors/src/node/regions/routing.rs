@@ -116,8 +116,8 @@ impl Regions {
 }
 
 /// Builds this node's report in each round, and sends it if it is due. From the reports of all
-/// nodes it then tells each region where to forward calls, and the routers which region has which
-/// keys.
+/// nodes it then tells each region where to forward calls, and which releases the peers run. The
+/// routers learn which region has which keys from both the reports and the directory's map.
 pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
     let regions = &directory.regions;
     let mut changes = regions.changes.subscribe();
@@ -128,6 +128,7 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
         let hosted = regions.all();
         let mut report = report_of_node(&node, regions);
         report.directory_index = directory.newest().map_or(0, |(index, _)| index);
+        // Whether the report will soon change without waking this task, which must then poll.
         let mut changes_soon = false;
         for region in &hosted {
             changes_soon |= region.add_to_report(&mut report);

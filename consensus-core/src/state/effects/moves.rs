@@ -227,6 +227,7 @@ impl Tables {
             if item.kind() == Kind::Timer { self.set_timer(&item) } else { staged.items.push(item) }
         }
         let Some(remainder) = remainder else { return Ok(()) };
+        // These are the revisions of the messages and dead letters that the source still has.
         let [messages, _] = &remainder.left;
         // Messages are acknowledged by their revisions, so no two in an outbox may share one.
         if messages.iter().any(|revision| self.outbox.find(*revision).is_some()) {
