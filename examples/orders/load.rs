@@ -310,6 +310,7 @@ fn read_outcome(body: &[u8]) -> Option<CheckoutOutcome> {
             let cause = format!("{}: {}", text("step"), text("cause"));
             Some(CheckoutOutcome::Stuck { cause })
         }
+        "abandoned" => Some(CheckoutOutcome::Stuck { cause: "it was abandoned".to_owned() }),
         _ => None,
     }
 }

@@ -306,7 +306,7 @@ impl Router {
     /// Makes a query linearizable if its commit token may be that of a former owner. The present
     /// owner would refuse that token, and a linearizable query also sees the write that the token
     /// stands for.
-    fn replace_token(&self, call: &mut PendingCall, owner: &dyn CallSink) {
+    fn linearize_if_token_is_foreign(&self, call: &mut PendingCall, owner: &dyn CallSink) {
         let token = call.after.or_else(|| call.eventual.after.as_ref()?.commit_token());
         let is_of_other_group =
             token.is_some_and(|token| token.group() != GroupId::named(owner.name()));
@@ -337,7 +337,7 @@ impl CallSink for Router {
         };
         let sink = match owner {
             Some(owner) if !self.must_wait_for_routes() => {
-                self.replace_token(&mut call, &*owner);
+                self.linearize_if_token_is_foreign(&mut call, &*owner);
                 Some(owner)
             }
             // Without a region the call fails with `Moved`, and is repeated with new routes.

@@ -37,7 +37,7 @@ pub struct State {
     pub(super) followed: Option<NodeId>,
     /// The leader, once a quorum has its history.
     route: Option<NodeId>,
-    /// The transfers that are done when the successor serves.
+    /// The transfers that are done when the successor serves, or when this node gives it up.
     transfers: Vec<Ticket>,
     bugs: Bugs<Mutant>,
     pub(super) node_bugs: Bugs<NodeMutant>,
