@@ -121,8 +121,8 @@ async fn publisher<const IS_FENCED: bool>(node: &Node) -> Result {
     let catalogues = node.host::<Catalogues>("catalogues").await?;
     node.singleton(&catalogues, "publisher", async |catalogues, token| {
         loop {
-            let number = catalogues.count().await?;
             tokio::time::sleep(Duration::from_secs(1)).await;
+            let number = catalogues.count().await?;
             let publish = catalogues.publish(number);
             if IS_FENCED { publish.fenced(&token).await? } else { publish.await? }
         }

@@ -27,6 +27,13 @@ pub(crate) trait Hooks {
     /// Waits until a singleton may be cancelled, after its node has stopped leading.
     fn hold_cancellation(self: Rc<Self>, singleton: &str) -> LocalFuture<()>;
 
+    /// Notes the end of an attempt at a saga's step. Returns whether its outcome is to be lost.
+    fn loses_outcome(&self, attempt: &str, may_be_lost: bool) -> bool;
+
+    /// Returns for how long the answer to a call is to be held back.
+    #[cfg(feature = "simulation")]
+    fn reply_delay(&self, call: CallNumber) -> Option<Duration>;
+
     /// Runs a step of the program's code, unless its process has ended.
     #[cfg(feature = "simulation")]
     fn run_as_program(&self, role: &str, step: &mut dyn FnMut());

@@ -218,6 +218,10 @@ impl Node {
     }
 
     async fn run_until_signal(self) -> Result {
+        if crate::base::simulation::hooks().is_some() {
+            let message = "a start function must return; call `node.run()` only in `main`";
+            return Err(Error::new(Code::Config, message));
+        }
         self.shared.finish_hosting();
         if self.shared.http.is_some() {
             install_metrics_recorder();

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use actix::Addr;
-use consensus_core::saga::{AttemptOutcome, Call, Op};
+use consensus_core::saga::{AttemptOutcome, Call, Graph, Op};
 use tokio::{sync::broadcast, time::timeout};
 
 use super::{
@@ -12,7 +12,10 @@ use super::{
     executor::Attempt,
     unknown::with_reason,
 };
-use crate::{base::simulation::as_program, surroundings::Thread};
+use crate::{
+    base::simulation::{Hooks, as_program, hooks},
+    surroundings::Thread,
+};
 
 /// Reports the outcome of an attempt to the coordinator when it is dropped, so that each attempt is
 /// reported. The outcome is unknown if the attempt was dropped with its actor or its arbiter.
@@ -22,6 +25,21 @@ struct Report {
     outcome: AttemptOutcome,
     /// Why the outcome is unknown, if it is.
     reason: Option<String>,
+}
+
+impl Report {
+    /// Lets the simulation of a service record the attempt, and perhaps lose its outcome.
+    fn show_to(&mut self, simulation: &dyn Hooks, graph: &Graph) {
+        let Call { key, attempt, .. } = self.call;
+        let step = graph.step(key.step).map_or("", |step| &step.name);
+        let part = if key.op == Op::Undo { "undoing" } else { "step" };
+        let outcome = &self.outcome;
+        let text = format!("{graph}: {part} {step:?}, attempt {attempt} -> {outcome:?} ({key})");
+        // Many lost outcomes would make a correct saga stuck.
+        if simulation.loses_outcome(&text, attempt == 1) {
+            self.outcome = AttemptOutcome::Unknown;
+        }
+    }
 }
 
 impl Drop for Report {
@@ -79,6 +97,9 @@ pub(super) fn launch(
             } else {
                 tracing::debug!(%key, attempt, undo, "{text}");
             }
+        }
+        if let Some(simulation) = hooks() {
+            report.show_to(&*simulation, registered.graph());
         }
         drop(report);
     };

@@ -116,3 +116,11 @@ async fn allowed_panics_do_not_hide_assertions(sim: ServiceSim<Jars>) -> Result 
     cause_dead_letter_and_panic(sim).await?;
     panic!("the end is reached");
 }
+
+// Goal: an invariant on a type that is not hosted does not pass.
+#[simulate(service = jars, seeds = 1, nodes = 1)]
+#[should_panic = "was never checked"]
+async fn unchecked_invariant_fails(sim: ServiceSim<Jars>) -> Result {
+    sim.invariant(|_: &Hits| false);
+    sim.any().at("ada").add(1).await.map(drop)
+}

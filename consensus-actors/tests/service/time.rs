@@ -1,7 +1,7 @@
 //! `advance` skips time for timers, sleeps and sagas.
 
 use consensus_actors::saga::{SagaCx, Sagas, StepOutcome};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::*;
 
@@ -88,5 +88,35 @@ async fn saga_gets_stuck(sim: ServiceSim<Sagas>, _delivered: Count) -> Result {
     let _run = sim.any().start(Delivery { takes: DAY }).await?;
     sim.advance("12h").await;
     sim.settle().await;
+    Ok(())
+}
+
+async fn hourly_work(_: &Node, done: Count) -> Result {
+    tokio::task::spawn_local(async move {
+        loop {
+            sleep(DAY / 24).await;
+            let work = async {
+                sleep(Duration::from_secs(1)).await;
+                sleep(Duration::from_secs(1)).await;
+            };
+            timeout(Duration::from_secs(30), work).await.expect("it takes two seconds");
+            done.raise();
+        }
+    });
+    Ok(())
+}
+
+// Goal: time does not jump in the middle of a task's work, even when `advance` makes fewer stops.
+#[simulate(service = hourly_work, seeds = 1, nodes = 1)]
+async fn skipped_time_causes_no_timeout(sim: ServiceSim<()>, done: Count) {
+    sim.advance("4d").await;
+    assert!(done.read() > 40);
+}
+
+// Goal: time passes while the test polls without a sleep.
+#[simulate(service = jars, seeds = 1, nodes = 1)]
+async fn polling_takes_time(sim: ServiceSim<Jars>) -> Result {
+    sim.any().at("ada").add_every(Duration::from_millis(200)).await?;
+    while sim.any().at("ada").coins().stale("5s").await? == 0 {}
     Ok(())
 }

@@ -37,7 +37,23 @@ impl CarelessHits {
     }
 }
 
+/// A next release that cannot read the snapshots of the first.
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(name = "Hits", version = 2)]
+struct RenamedHits {
+    total: u64,
+}
+
+#[replicated]
+impl RenamedHits {
+    #[command]
+    fn hit(&mut self) {
+        self.total += 1;
+    }
+}
+
 enum Release {
+    Renamed(RenamedHitsClient),
     First(HitsClient),
     Careful(CarefulHitsClient),
     Careless(CarelessHitsClient),
@@ -46,6 +62,7 @@ enum Release {
 impl Release {
     async fn hit(&self) -> Result {
         match self {
+            Self::Renamed(hits) => hits.hit().await,
             Self::First(hits) => hits.hit().await,
             Self::Careful(hits) => hits.hit().await,
             Self::Careless(hits) => hits.hit().await,
@@ -86,5 +103,17 @@ async fn careful_update_passes(sim: ServiceSim<Release>) -> Result {
 #[should_panic = "the replicas of hits differ"]
 async fn careless_update_fails(sim: ServiceSim<Release>) {
     sim.callers(2, 100, async |release, _| release.hit().await).await;
+    sim.settle().await;
+}
+
+async fn renamed(node: &Node) -> Result<Release> {
+    node.host::<RenamedHits>("hits").await.map(Release::Renamed)
+}
+
+// Goal: the new release meets a snapshot of the old one, although the log is short.
+#[simulate(service = first, update_to = renamed, nodes = 1, faults(none), no_shrink)]
+#[should_panic = "missing field `total`"]
+async fn unreadable_snapshot_fails(sim: ServiceSim<Release>) {
+    sim.run_for("1s").await;
     sim.settle().await;
 }

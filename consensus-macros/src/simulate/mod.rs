@@ -17,7 +17,7 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> TokenStream {
     let mut errors = Errors::default();
     let entries = Entry::parse_all(options, &mut errors);
     let test = match syn::parse2::<ItemFn>(item) {
-        Ok(function) if entries.iter().any(|entry| entry.key == "service") => {
+        Ok(function) if service::is_meant(&entries, &function) => {
             service::expand(&entries, function, &mut errors)
         }
         Ok(function) => {

@@ -1,7 +1,7 @@
 //! `#[simulate(service = ..)]`: the test of a whole service.
 
 use proc_macro2::TokenStream;
-use quote::{format_ident, quote, quote_spanned};
+use quote::{ToTokens, format_ident, quote, quote_spanned};
 use syn::{ExprPath, FnArg, Ident, ItemFn, Type, ext::IdentExt, spanned::Spanned};
 
 use super::attr::{protocols, words};
@@ -31,7 +31,7 @@ const KNOWN: [&str; 15] = [
 ];
 
 /// The variants of `Fault` and `Allowed` in `consensus-actors`, and a word for an empty list.
-const FAULTS: [&str; 14] = [
+const FAULTS: [&str; 16] = [
     "crash",
     "partition",
     "slow_link",
@@ -39,7 +39,9 @@ const FAULTS: [&str; 14] = [
     "election",
     "split",
     "merge",
+    "snapshot",
     "late_message",
+    "late_reply",
     "lost_reply",
     "repeated_sink",
     "disk_full",
@@ -57,19 +59,31 @@ struct Options {
     changes: Vec<TokenStream>,
 }
 
+/// Returns whether a function is meant as the test of a service.
+pub(super) fn is_meant(entries: &[Entry], function: &ItemFn) -> bool {
+    let mut tokens = function.sig.inputs.to_token_stream().into_iter();
+    let takes_service = tokens.any(|token| token.to_string() == "ServiceSim");
+    takes_service || entries.iter().any(|entry| entry.key == "service")
+}
+
 /// Returns the test for a function, or nothing if it adds to `errors`.
 pub(super) fn expand(entries: &[Entry], mut function: ItemFn, errors: &mut Errors) -> TokenStream {
     let krate = entries.iter().find(|entry| entry.key == "crate");
     let private = crate_path::private(krate.and_then(|entry| errors.take(entry.path())).as_ref());
     let Options { service, update_to, changes } = parse(entries, &private, errors);
     let types = fake_types(&function, errors);
+    if !entries.iter().any(|entry| entry.key == "service") {
+        let help = "write `#[simulate(service = start)]`, with `async fn start(node: &Node)`";
+        errors.at_with_help(&function.sig.ident, "this test needs a start function", help);
+    }
     let Some(service) = service else { return TokenStream::new() };
 
     let attributes = std::mem::take(&mut function.attrs);
     let name = std::mem::replace(&mut function.sig.ident, format_ident!("__test"));
     let title = name.unraw().to_string();
     let values = Vec::from_iter((0..types.len()).map(|number| format_ident!("__outside{number}")));
-    let call = |start: &ExprPath| quote_spanned!(start.span()=> #start(__node, #(<#types as Clone>::clone(&#values)),*).await);
+    let node = format_ident!("__node");
+    let call = |start: &ExprPath| quote_spanned!(start.span()=> #start(#node, #(<#types as Clone>::clone(&#values)),*).await);
     let first_start = call(&service);
     let start = match update_to.as_ref().map(call) {
         Some(second_start) => quote!(if __is_updated { #second_start } else { #first_start }),
@@ -93,7 +107,7 @@ pub(super) fn expand(entries: &[Entry], mut function: ItemFn, errors: &mut Error
                             #(let #values = <#types as Clone>::clone(&#values);)*
                             async move |__sim| __test(__sim, #(#values),*).await
                         },
-                        async move |__node, __is_updated| #start,
+                        async move |#node, __is_updated| #start,
                     )
                 });
             }

@@ -38,6 +38,10 @@ pub(super) fn send(sink: Arc<dyn CallSink>, pending: PendingCall, answered: Answ
         sink.accept(pending);
         tokio::spawn(async move {
             let answer = await_answer(answered).await;
+            let delay = hooks().and_then(|simulation| simulation.reply_delay(call));
+            if let Some(delay) = delay {
+                tokio::time::sleep(delay).await;
+            }
             let replies = answer.as_ref().map(|answer| slice::from_ref(&answer.reply));
             caller.send(end(call, replies).and(answer)).ok();
         });

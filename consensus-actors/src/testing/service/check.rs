@@ -1,6 +1,13 @@
 //! Runs the seeds of a test on all cores, until one fails.
 
-use std::{collections::BTreeSet, env, io::Write, num::NonZeroUsize, ops::ControlFlow, thread};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    env,
+    io::Write,
+    num::NonZeroUsize,
+    ops::ControlFlow,
+    thread,
+};
 
 use super::{
     options::Options,
@@ -57,7 +64,7 @@ impl Options {
 
 fn run_one(plan: &Plan) -> Result<(), String> {
     let run = plan.run(None);
-    if run.failure.is_some() {
+    if run.has_failed() {
         return Err(explain_failure(plan, run));
     }
     report::check_equal(plan, &run, &plan.run(None))?;
@@ -71,13 +78,11 @@ fn run_all(plan: &Plan, seeds: u64) -> Result<(), String> {
     let plan_of = |number: u64| Plan { seed: number % seeds, ..plan.clone() };
     let mut first: Option<Run> = None;
     let mut last = None;
-    let mut best_result = None;
+    let mut coverage = Coverage::default();
     let make_run = |number| plan_of(number).run(None);
     in_order(threads(), 0..seeds.saturating_add(1), make_run, |number, run| {
-        if best_result.is_none() || run.best_result == Some(Ok(())) {
-            best_result.clone_from(&run.best_result);
-        }
-        if run.failure.is_some() || number == seeds {
+        coverage.add(&run);
+        if run.has_failed() || number == seeds {
             last = Some((number, run));
             return ControlFlow::Break(());
         }
@@ -89,15 +94,47 @@ fn run_all(plan: &Plan, seeds: u64) -> Result<(), String> {
         return Err(explain_failure(&plan_of(number), last));
     }
     report::check_equal(plan, &first.expect("the first seed has passed"), &last)?;
-    match best_result {
-        Some(Err(error)) => Err(format!(
-            "all calls of the callers have failed, so nothing was tested; the first error: {error}"
-        )),
-        Some(Ok(())) | None => Ok(()),
+    coverage.check()
+}
+
+/// What all runs together have exercised. A test that has checked nothing must not pass.
+#[derive(Default)]
+struct Coverage {
+    best_result: Option<Result<(), String>>,
+    checked_invariants: BTreeMap<String, bool>,
+}
+
+impl Coverage {
+    fn add(&mut self, run: &Run) {
+        if self.best_result.is_none() || run.best_result == Some(Ok(())) {
+            self.best_result.clone_from(&run.best_result);
+        }
+        for (place, was_checked) in &run.invariants {
+            *self.checked_invariants.entry(place.clone()).or_default() |= was_checked;
+        }
+    }
+
+    fn check(&self) -> Result<(), String> {
+        if let Some(Err(error)) = &self.best_result {
+            return Err(format!(
+                "all calls of the callers have failed, so nothing was tested; the first error: \
+                 {error}"
+            ));
+        }
+        match self.checked_invariants.iter().find(|(_, was_checked)| !**was_checked) {
+            Some((place, _)) => Err(format!(
+                "the invariant at {place} was never checked; add it before the commands, and name \
+                 a hosted type that is not eventual"
+            )),
+            None => Ok(()),
+        }
     }
 }
 
 fn explain_failure(plan: &Plan, run: Run) -> String {
+    if run.is_blocked {
+        return report::blocked(plan);
+    }
     if let Err(difference) = report::check_equal(plan, &run, &plan.run(None)) {
         return difference;
     }

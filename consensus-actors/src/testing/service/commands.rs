@@ -2,8 +2,10 @@
 
 use std::{
     any::Any,
+    cell::Cell,
     collections::BTreeMap,
     panic::{AssertUnwindSafe, Location, catch_unwind},
+    rc::Rc,
     time::Duration,
 };
 
@@ -12,7 +14,6 @@ use consensus_core::{
     msgpack::read_value,
     replica::{AnyState, Cause, Observed, Rejection, key_and_operation},
 };
-use serde_json::Value;
 
 use super::{options::Allowed, story::Subject, world::World};
 use crate::{
@@ -28,6 +29,7 @@ const ERROR_PREFIX: &[u8] = b"\x81\xa3Err";
 /// A condition on the states of one type.
 pub(super) struct Invariant {
     pub(super) place: &'static Location<'static>,
+    pub(super) was_checked: Rc<Cell<bool>>,
     pub(super) find_violation: FindViolation,
 }
 
@@ -112,11 +114,11 @@ impl World {
             }
             // Without an index, equal commands of different entries may be mistaken for each other.
             Some(first) if index.is_some() && !first.agrees_with(&result) => {
-                let [first, second] = [first, &result]
-                    .map(|result| format!("n{}: {:.400}", result.node, result.json().to_string()));
+                let [first, second] = [first, &result].map(StateOnNode::describe);
                 let message = format!(
                     "the replicas of {subject} differ after {}\n{first}\n{second}\nA command must \
-                     be deterministic, and may change its behaviour only by `cx.version()`.",
+                     be deterministic, and may change its behaviour only by `cx.version()`. A \
+                     state must be restored from a snapshot as it was saved.",
                     describe::operation(&command)
                 );
                 self.fail("divergence", message, Some(subject));
@@ -163,7 +165,7 @@ impl World {
     }
 
     fn check_invariants(&self, invariants: &[Invariant], state: &dyn Any, subject: &Subject) {
-        for Invariant { place, find_violation } in invariants {
+        for Invariant { place, find_violation, .. } in invariants {
             let message = match catch_unwind(AssertUnwindSafe(|| find_violation(state))) {
                 Ok(None) => continue,
                 Ok(Some(state)) => format!("{subject} violates the invariant at {place}: {state}"),
@@ -198,7 +200,9 @@ impl StateOnNode {
             && (self.kind.digest)(&*restored) == (self.kind.digest)(&*self.state)
     }
 
-    fn json(&self) -> Value {
-        read_value(&self.encoded).map(|Json(value)| value).unwrap_or_default()
+    fn describe(&self) -> String {
+        let state = read_value(&self.encoded).map(|Json(value)| value.to_string());
+        let version = self.kind.state.program.version();
+        format!("n{} with version {version}: {:.400}", self.node, state.unwrap_or_default())
     }
 }

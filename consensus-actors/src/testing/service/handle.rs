@@ -1,6 +1,8 @@
 //! [`ServiceSim`]: what a test can do with its simulated cluster.
 
-use std::{any::Any, fmt, marker::PhantomData, panic::Location, rc::Rc, time::Duration};
+use std::{
+    any::Any, cell::Cell, fmt, marker::PhantomData, panic::Location, rc::Rc, time::Duration,
+};
 
 use consensus_core::{Keyed, StateMachine, WallTime};
 
@@ -99,7 +101,7 @@ impl<H: 'static> ServiceSim<H> {
     }
 
     /// Ends all faults, and waits until all messages, transactions, sagas, splits and merges are
-    /// finished. If that takes more than 90 simulated seconds, the test fails.
+    /// finished. The test fails if that work makes no progress for 90 simulated seconds.
     pub async fn settle(&self) {
         self.world.as_framework(self.world.settle()).await;
     }
@@ -128,12 +130,15 @@ impl<H: 'static> ServiceSim<H> {
     /// `sim.invariant(|wallet: &Wallet| wallet.cents >= 0)`. Eventual groups are not checked.
     #[track_caller]
     pub fn invariant<S: StateMachine>(&self, holds: impl Fn(&S) -> bool + 'static) {
+        let was_checked = Rc::new(Cell::new(false));
+        let checked = Rc::clone(&was_checked);
         let find_violation = Box::new(move |copy: &dyn Any| {
             let of_family = || copy.downcast_ref::<Keyed<S>>()?.states().values().next();
             let state = copy.downcast_ref::<S>().or_else(of_family)?;
+            checked.set(true);
             (!holds(state)).then(|| serde_json::to_string(state).unwrap_or_default())
         });
-        let invariant = Invariant { place: Location::caller(), find_violation };
+        let invariant = Invariant { place: Location::caller(), was_checked, find_violation };
         self.world.invariants.borrow_mut().push(invariant);
     }
 
@@ -167,7 +172,7 @@ impl<H: 'static> ServiceSim<H> {
     pub fn restart(&self, node: u64) -> impl Future<Output = ()> {
         let node = self.checked_id(node);
         self.world.as_framework(async move {
-            self.world.start_node(node);
+            self.world.restart_node(node).await;
             self.world.await_start_function(node).await;
         })
     }

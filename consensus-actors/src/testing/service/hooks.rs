@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use super::{
     options::Fault,
     programs::{Author, TURN},
-    story::Subject,
+    story::{Line, Subject},
     world::World,
 };
 use crate::{
@@ -28,6 +28,9 @@ use crate::{
 
 /// How often these faults strike, in thousandths of their occasions.
 const LOST_REPLIES: u64 = 60;
+const LOST_OUTCOMES: u64 = 100;
+const LATE_REPLIES: u64 = 20;
+const LATE_REPLIES_TO_SINGLETONS: u64 = 300;
 const LATE_MESSAGES: u64 = 200;
 const REPEATED_SINK_CALLS: u64 = 300;
 
@@ -136,6 +139,37 @@ impl Hooks for World {
         Box::pin(async move { self.storm.sleep_unless_healed(delay).await })
     }
 
+    fn loses_outcome(&self, attempt: &str, may_be_lost: bool) -> bool {
+        self.record("saga", attempt);
+        let is_lost = may_be_lost
+            && self.storm.is_on()
+            && self.fault(Fault::LostReply, attempt.as_bytes(), LOST_OUTCOMES).is_some();
+        if is_lost {
+            self.record("fault", "the outcome of that step is lost");
+        }
+        is_lost
+    }
+
+    fn reply_delay(&self, call: CallNumber) -> Option<Duration> {
+        let calls = self.open_calls.borrow();
+        let OpenCall { author, operations } = calls.unanswered.get(&call)?;
+        if !self.storm.is_on() || author.process.is_none() || author.has_ended() {
+            return None;
+        }
+        // A singleton meets its successor only if it is stalled during an election.
+        let (chance, longest_ms) = match &*author.role {
+            "singleton" => (LATE_REPLIES_TO_SINGLETONS, 3_000),
+            _ => (LATE_REPLIES, 500),
+        };
+        let operation = operations.first()?;
+        let (key, _) = key_and_operation(&operation.request)?;
+        let mut random = self.fault(Fault::LateReply, &operation.request, chance)?;
+        let delay = Duration::from_millis(random.between(50, longest_ms));
+        let text = format!("the reply to {author} is late by {delay:?}");
+        self.record_about(Subject::new(&operation.group, key), "fault", text);
+        Some(delay)
+    }
+
     fn run_as_program(&self, role: &str, step: &mut dyn FnMut()) {
         // `settle` asks the participants from outside of any node.
         let Some(node) = current_node() else { return step() };
@@ -185,7 +219,7 @@ impl Hooks for World {
 
 impl World {
     pub(super) fn record_about(&self, subject: Subject, source: &str, text: String) {
-        self.story.add(self.elapsed(), source.to_owned(), Some(subject), text);
+        self.story.add(Line { subject: Some(subject), ..Line::new(self.elapsed(), source, text) });
     }
 
     /// Adds the answers to queries and all errors to the story. A command in a log is added when it
@@ -203,7 +237,11 @@ impl World {
                 Err(error) => format!("fails: {error}"),
             };
             let text = format!("{} -> {result}", describe::operation(&request));
-            self.record_about(Subject::new(&operation.group, key), &call.author.to_string(), text);
+            self.story.add(Line {
+                subject: Some(Subject::new(&operation.group, key)),
+                is_query: !operation.is_command,
+                ..Line::new(self.elapsed(), &call.author.to_string(), text)
+            });
         }
     }
 

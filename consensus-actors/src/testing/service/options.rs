@@ -19,9 +19,13 @@ pub enum Fault {
     Split,
     /// Two regions are merged.
     Merge,
+    /// All nodes save their states, and read them back at their next start.
+    Snapshot,
+    /// The answer to a call is delayed.
+    LateReply,
     /// A message is held back in its outbox.
     LateMessage,
-    /// A command or a transaction takes effect, but its caller gets an error with an unknown outcome.
+    /// A command, a transaction or a saga's step takes effect, but its outcome stays unknown.
     LostReply,
     /// A sink gets a message again that it has already handled.
     RepeatedSink,
@@ -34,7 +38,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    const USUAL: [Self; 10] = [
+    const USUAL: [Self; 12] = [
         Self::Crash,
         Self::Partition,
         Self::SlowLink,
@@ -42,6 +46,8 @@ impl Fault {
         Self::Election,
         Self::Split,
         Self::Merge,
+        Self::Snapshot,
+        Self::LateReply,
         Self::LateMessage,
         Self::LostReply,
         Self::RepeatedSink,

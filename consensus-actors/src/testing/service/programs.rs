@@ -22,6 +22,7 @@ use std::{
 
 use tokio::{
     runtime::{Handle, Runtime},
+    sync::Notify,
     task::yield_now,
     time::Instant,
 };
@@ -38,8 +39,15 @@ pub(super) const TURN: Duration = Duration::from_millis(10);
 /// time, and can only be set forward.
 const LEAD: Duration = Duration::from_secs(24 * 3_600);
 
+/// The role of the tasks from `tokio::spawn`.
+const TASK: &str = "task";
+
 /// How often spawned tasks may wake each other within one turn.
 const ROUNDS: usize = 4;
+
+/// Simulated time passes only while all code waits. After this many steps at one moment, a program
+/// is taken to poll in a loop, and each turn takes a millisecond.
+const STEPS_AT_ONCE_MAX: u32 = 1_000;
 
 /// The part of the program whose code is running.
 #[derive(Clone)]
@@ -81,6 +89,13 @@ pub(super) struct Programs {
     author: RefCell<Option<Author>>,
     /// How much time the test has skipped.
     pub(super) skipped: Cell<Duration>,
+    /// Ends the nodes' turn early.
+    pub(super) turn_wanted: Notify,
+    pub(super) turn_taken: Notify,
+    /// The time of the programs' last step, and how many steps they have made since time has passed
+    /// by itself.
+    last_step_at: Cell<Option<Instant>>,
+    steps_at_once: Cell<u32>,
 }
 
 impl Programs {
@@ -99,7 +114,13 @@ impl Programs {
     /// Runs a step of a program's code.
     pub(super) fn run<T>(&self, program: &Program, role: &str, step: impl FnOnce() -> T) -> T {
         let _entered = program.runtime.enter();
-        self.set_clock();
+        let now = self.now();
+        set_clock(now);
+        let is_same_moment = self.last_step_at.replace(Some(now)) == Some(now);
+        self.steps_at_once.update(|steps| if is_same_moment { steps.saturating_add(1) } else { 0 });
+        if self.is_polling() && role != TASK {
+            self.turn_wanted.notify_one();
+        }
         let author = Author { role: role.into(), process: program.process.clone() };
         let _authorship = Authorship::begin(&self.author, Some(author));
         step()
@@ -111,17 +132,12 @@ impl Programs {
         in_runtime_of_nodes(step)
     }
 
-    /// Brings the clock of the entered runtime up to date.
-    fn set_clock(&self) {
-        let wanted = now() + LEAD + self.skipped.get();
-        // The fraction of a millisecond depends on when the runtime was really built. It would
-        // change how the runtime rounds its timers.
-        let behind = Duration::from_millis((wanted - Instant::now()).as_millis() as u64);
-        if !behind.is_zero() {
-            // The first poll moves the clock. The rest of that future only yields.
-            let advance = pin!(tokio::time::advance(behind));
-            let _ = advance.poll(&mut Context::from_waker(Waker::noop()));
-        }
+    fn now(&self) -> Instant {
+        now() + LEAD + self.skipped.get()
+    }
+
+    fn is_polling(&self) -> bool {
+        self.steps_at_once.get() > STEPS_AT_ONCE_MAX
     }
 
     /// Fires the programs' timers, and runs their spawned tasks. No runtime may be running.
@@ -134,16 +150,33 @@ impl Programs {
                 continue;
             }
             if !process.is_some_and(|process| process.is_paused()) {
-                self.run(&program, "task", || run_ready_tasks(&runtime));
+                self.run(&program, TASK, || run_ready_tasks(&runtime));
             }
             self.runtimes.borrow_mut().push((program, runtime));
         }
+        if self.is_polling() {
+            in_runtime_of_nodes(|| set_clock(Instant::now() + Duration::from_millis(1)));
+            self.last_step_at.set(Some(self.now()));
+        }
+        self.turn_taken.notify_waiters();
     }
 
     /// Drops all runtimes. None may be running.
     pub(super) fn end(&self) {
         let running = self.runtimes.take().into_iter().map(|(_, runtime)| runtime);
         running.chain(self.ended.take()).for_each(Runtime::shutdown_background);
+    }
+}
+
+/// Sets the clock of the entered runtime forward.
+fn set_clock(wanted: Instant) {
+    // The fraction of a millisecond depends on when the runtime was really built. It would change
+    // how the runtime rounds its timers.
+    let behind = Duration::from_millis((wanted - Instant::now()).as_millis() as u64);
+    if !behind.is_zero() {
+        // The first poll moves the clock. The rest of that future only yields.
+        let advance = pin!(tokio::time::advance(behind));
+        let _ = advance.poll(&mut Context::from_waker(Waker::noop()));
     }
 }
 

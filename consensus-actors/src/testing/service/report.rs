@@ -1,6 +1,9 @@
 //! Describes a run to the user.
 
-use std::{collections::BTreeSet, fs};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+};
 
 use super::{
     choices::Step,
@@ -11,6 +14,7 @@ use crate::replicated::simulate::{SEED, report_directory};
 
 /// How much of a story the message of a failure shows. The file has all of it.
 const LINES_MAX: usize = 80;
+const EARLIER_FAULTS_MAX: usize = 20;
 const LINE_CHARACTERS_MAX: usize = 200;
 
 pub(super) fn passed(plan: &Plan, run: &Run) -> String {
@@ -35,15 +39,37 @@ pub(super) fn failed(plan: &Plan, run: &Run, original_size: &str) -> String {
     let is_shown = |line: &&Line| {
         subjects.is_empty() || line.subject.as_ref().is_none_or(|state| subjects.contains(state))
     };
-    let lines = Vec::from_iter(run.lines.iter().filter(is_shown));
-    let hidden = lines.len().saturating_sub(LINES_MAX);
-    if hidden > 0 {
-        text += &format!("  ({hidden} earlier lines)\n");
+    let lines = without_unchanged_answers(run.lines.iter().filter(is_shown));
+    let (earlier, last) = lines.split_at(lines.len().saturating_sub(LINES_MAX));
+    let show = |line: &&Line| format!("{:.LINE_CHARACTERS_MAX$}\n", line.to_string());
+    if !earlier.is_empty() {
+        let faults = earlier.iter().filter(|line| line.source == "fault");
+        text.extend(faults.take(EARLIER_FAULTS_MAX).map(show));
+        text += &format!("  (of the {} lines up to here, only faults are shown)\n", earlier.len());
     }
-    for line in &lines[hidden..] {
-        text += &format!("{:.LINE_CHARACTERS_MAX$}\n", line.to_string());
-    }
+    text.extend(last.iter().map(show));
     format!("{text}\n{}\n{}", save(plan, run), how_to_repeat(plan))
+}
+
+/// Leaves out the answers that repeat the previous line of their state, as those to a polling task do.
+fn without_unchanged_answers<'a>(lines: impl Iterator<Item = &'a Line>) -> Vec<&'a Line> {
+    let mut previous = BTreeMap::new();
+    let is_news = |line: &&'a Line| {
+        let content = (&line.source, &line.text);
+        let is_repeat = previous.insert(&line.subject, content) == Some(content);
+        !(is_repeat && line.is_query)
+    };
+    lines.filter(is_news).collect()
+}
+
+pub(super) fn blocked(plan: &Plan) -> String {
+    format!(
+        "{} has blocked its thread for a minute of real time\nAll nodes share that thread. Look for \
+         a loop that retries without a sleep, and for a `std::sync::Mutex` that is held across an \
+         `.await`.\n{}",
+        title(plan),
+        how_to_repeat(plan)
+    )
 }
 
 /// Returns the state that has failed, or else those whose keys the failure's message names.

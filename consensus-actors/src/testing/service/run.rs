@@ -7,6 +7,7 @@ use std::{
     future::poll_fn,
     panic::resume_unwind,
     rc::Rc,
+    sync::mpsc::{self, RecvTimeoutError, SyncSender},
     thread,
     time::{Duration, Instant},
 };
@@ -35,6 +36,9 @@ use crate::{
 
 /// The thread of a run also does the work of the threads that encode deeply nested states.
 const STACK_BYTES: usize = consensus_core::msgpack::STATE_STACK_BYTES;
+
+/// A run that ends no turn within this real time is blocked.
+const TURN_REAL_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Calls the start function of the first release, or with `true` that of the second.
 pub(super) type Start = Box<dyn Fn(Node, bool) -> LocalFuture<Result<Rc<dyn Any>>>>;
@@ -108,7 +112,12 @@ pub(super) struct Failure {
 }
 
 /// What a run has shown.
+#[derive(Default)]
 pub(super) struct Run {
+    /// Whether some code has kept the thread for itself. Nothing else is known of the run then.
+    pub(super) is_blocked: bool,
+    /// The place of each invariant, and whether any state was checked against it.
+    pub(super) invariants: Vec<(String, bool)>,
     pub(super) failure: Option<Failure>,
     pub(super) lines: Vec<Line>,
     /// The hash of all bytes that were sent and written.
@@ -118,19 +127,36 @@ pub(super) struct Run {
     pub(super) best_result: Option<Result<(), String>>,
 }
 
+impl Run {
+    pub(super) fn has_failed(&self) -> bool {
+        self.is_blocked || self.failure.is_some()
+    }
+}
+
 impl Plan {
     /// Makes the run. If the real time reaches `deadline`, the run ends without a failure.
     pub(super) fn run(&self, deadline: Option<Instant>) -> Run {
+        let (turns, turn_ended) = mpsc::sync_channel(1);
+        let plan = self.clone();
         // A new thread has no thread-local values of earlier runs.
         let builder = thread::Builder::new().stack_size(STACK_BYTES);
-        thread::scope(|scope| {
-            let thread = builder.spawn_scoped(scope, || self.run_here(deadline));
-            let ended = thread.expect("the system starts a thread").join();
-            ended.unwrap_or_else(|panic| resume_unwind(panic))
-        })
+        let thread = builder.spawn(move || plan.run_here(deadline, &turns));
+        let thread = thread.expect("the system starts a thread");
+        loop {
+            match turn_ended.recv_timeout(TURN_REAL_TIME_MAX) {
+                Ok(()) => {}
+                // Such a thread cannot be ended. It stays until the process ends.
+                Err(RecvTimeoutError::Timeout) => {
+                    return Run { is_blocked: true, ..Run::default() };
+                }
+                Err(RecvTimeoutError::Disconnected) => {
+                    return thread.join().unwrap_or_else(|panic| resume_unwind(panic));
+                }
+            }
+        }
     }
 
-    fn run_here(&self, deadline: Option<Instant>) -> Run {
+    fn run_here(&self, deadline: Option<Instant>, turns: &SyncSender<()>) -> Run {
         let Script { start, test } = (self.new_script)();
         let _recording = panics::record();
         let _subscribed = tracing::subscriber::set_default(LogsIntoStory);
@@ -140,15 +166,22 @@ impl Plan {
         let test = spawn(run_test(Rc::clone(&world), test));
 
         while !has_ended(&world, &test) && deadline.is_none_or(|end| Instant::now() < end) {
-            time.block_on(async { timeout(TURN, world.turn_wanted.notified()).await.ok() });
+            time.block_on(async {
+                timeout(TURN, world.programs.turn_wanted.notified()).await.ok()
+            });
             world.programs.take_turn();
-            world.turn_taken.notify_waiters();
+            turns.try_send(()).ok();
         }
         if test.is_finished() && time.block_on(test).is_err() {
             fail_by_panic(&world, &panics::last().unwrap_or_default());
         }
 
+        let invariants = world.invariants.take().into_iter();
         let run = Run {
+            is_blocked: false,
+            invariants: invariants
+                .map(|added| (added.place.to_string(), added.was_checked.get()))
+                .collect(),
             failure: world.failure.take(),
             lines: world.story.take_lines(),
             trace: world.machines.seen().0,
@@ -175,6 +208,10 @@ async fn run_test(world: Rc<World>, test: Test) {
         let kind = error.split_whitespace().next().unwrap_or_default();
         world.fail(kind, format!("the test returns an error: {error}"), None);
     }
+    if world.plan.options.has_update && world.updated.borrow().is_empty() {
+        let message = "no node was updated; call `callers` or `run_for`, and then `settle`";
+        world.fail("no update", message.to_owned(), None);
+    }
 }
 
 /// Looks for the failures that nobody reports. Returns whether the run is over.
@@ -191,7 +228,8 @@ fn has_ended(world: &World, test: &JoinHandle<()>) -> bool {
     if Duration::from_millis(world.machines.moment()).as_secs() >= seconds_max {
         let message = format!(
             "the test has not ended after {seconds_max} simulated seconds\nIt may wait for ever. \
-             To skip a long time, use `advance`. To run through it, raise `seconds_max`."
+             To skip a long time, use `advance`. To run through it, raise `seconds_max`.\n{}",
+            world.current_wait.borrow()
         );
         world.fail("hang", message, None);
     }

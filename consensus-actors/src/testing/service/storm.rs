@@ -19,7 +19,10 @@ use tokio::{
 
 use super::{options::Fault, programs::TURN, story::Subject, world::World};
 use crate::{
-    base::error::{Code, Error, Result},
+    base::{
+        error::{Code, Error, Result},
+        runtime::join_all,
+    },
     config::sharding::{family_of, is_split_off},
     node::regions::{
         splitting::{merge_region, split_region},
@@ -43,7 +46,7 @@ const OUTAGES: [Fault; 8] = [
     Fault::SlowDisk,
     Fault::ClockJump,
 ];
-const CHANGES: [Fault; 3] = [Fault::Election, Fault::Split, Fault::Merge];
+const CHANGES: [Fault; 4] = [Fault::Snapshot, Fault::Election, Fault::Split, Fault::Merge];
 
 const CLOCK_ERROR_MAX_MS: u64 = 3_600_000;
 
@@ -118,7 +121,9 @@ impl World {
             sleep(TURN).await;
             self.storm.healed.notify_waiters();
         }
-        self.nodes().into_iter().for_each(|node| self.start_node(node));
+        for node in self.nodes() {
+            self.restart_node(node).await;
+        }
     }
 
     async fn cause_faults(self: Rc<Self>, sequence: &'static [Fault]) {
@@ -196,7 +201,11 @@ impl World {
             Fault::Election | Fault::Split | Fault::Merge => {
                 timeout(CHANGE_TIME_MAX, self.change_at_random(kind, random)).await.ok();
             }
-            Fault::LateMessage | Fault::LostReply | Fault::RepeatedSink => {
+            Fault::Snapshot => {
+                self.record("fault", "all nodes take snapshots");
+                join_all(self.hosts().iter().map(|host| host.take_snapshots())).await;
+            }
+            Fault::LateMessage | Fault::LateReply | Fault::LostReply | Fault::RepeatedSink => {
                 unreachable!("these strike single calls and messages")
             }
         }

@@ -39,11 +39,18 @@ impl fmt::Display for Subject {
 
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Line {
-    time: Duration,
+    pub(super) time: Duration,
     /// Who has acted, such as "caller 2 on n3", "timer" or "fault".
     pub(super) source: String,
     pub(super) subject: Option<Subject>,
     pub(super) text: String,
+    pub(super) is_query: bool,
+}
+
+impl Line {
+    pub(super) fn new(time: Duration, source: &str, text: String) -> Self {
+        Self { time, source: source.to_owned(), subject: None, text, is_query: false }
+    }
 }
 
 impl fmt::Display for Line {
@@ -60,14 +67,8 @@ impl fmt::Display for Line {
 pub(super) struct Story(RefCell<Vec<Line>>);
 
 impl Story {
-    pub(super) fn add(
-        &self,
-        time: Duration,
-        source: String,
-        subject: Option<Subject>,
-        text: String,
-    ) {
-        self.0.borrow_mut().push(Line { time, source, subject, text });
+    pub(super) fn add(&self, line: Line) {
+        self.0.borrow_mut().push(line);
     }
 
     /// Returns the states that have been used.

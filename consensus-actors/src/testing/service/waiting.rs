@@ -8,9 +8,10 @@ use tokio::time::{Instant, sleep};
 use super::{options::Allowed, programs::TURN, world::World};
 use crate::{node::health::readiness::unready_reason, testing::pending_work};
 
-/// How long a cluster without faults may take to finish its work. A sink that has failed is called
+/// How long a cluster without faults may make no progress. A sink that has failed is called
 /// again within 30 s.
 const PATIENCE: Duration = Duration::from_secs(90);
+const RAISE_TIME_MAX: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// How many pieces of unfinished work a failure names.
@@ -25,6 +26,10 @@ const EXACT_STOPS_FOR_TIMERS: u32 = 100;
 const EXACT_STOPS_FOR_SLEEPS: u32 = 40;
 const COARSE_STOPS: u32 = 20;
 
+/// A task that has woken may sleep this many more times, briefly, before time jumps far again. A
+/// jump in the middle of its work would make its timeouts expire.
+const SHORT_SLEEPS_MAX: u32 = 6;
+
 /// At a stop, the nodes run until the programs have done nothing for the first of these times, but
 /// at most for the second.
 const QUIET: Duration = Duration::from_millis(30);
@@ -33,19 +38,26 @@ const STOP_MAX: Duration = Duration::from_millis(500);
 impl World {
     /// Fails the run unless `find_waiting` returns nothing in time.
     async fn wait_for(&self, what: &str, find_waiting: impl AsyncFn() -> Vec<String>) {
-        let began = Instant::now();
+        let mut changed_at = Instant::now();
+        let mut previous = Vec::new();
         loop {
-            let mut waiting = find_waiting().await;
+            let waiting = find_waiting().await;
             if waiting.is_empty() {
                 return;
             }
-            if began.elapsed() > PATIENCE {
-                waiting.truncate(NAMED_MAX);
-                let list = waiting.join("\n  ");
-                self.fail(what, format!("{what} has waited for {PATIENCE:?}:\n  {list}"), None);
+            if waiting != previous {
+                changed_at = Instant::now();
+            }
+            let list = waiting[..waiting.len().min(NAMED_MAX)].join("\n  ");
+            let message = format!("{what} still waits:\n  {list}");
+            if changed_at.elapsed() > PATIENCE {
+                self.fail(what, format!("after {PATIENCE:?} without progress, {message}"), None);
                 return pending().await;
             }
-            sleep(LOOK_EVERY.max(began.elapsed() / 20)).await;
+            self.current_wait.replace(message);
+            previous = waiting;
+            sleep(LOOK_EVERY.max(changed_at.elapsed() / 20)).await;
+            self.current_wait.take();
         }
     }
 
@@ -63,6 +75,23 @@ impl World {
             self.await_start_function(node).await;
         }
         self.wait_for("the test", async || self.unready_nodes()).await;
+        // With the setting `version_max`, a group is never raised. So this wait does not fail.
+        let began = Instant::now();
+        while self.is_raise_pending() && began.elapsed() < RAISE_TIME_MAX {
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Returns whether all nodes run one release, and some group does not use its version yet.
+    fn is_raise_pending(&self) -> bool {
+        let updated = self.updated.borrow().len() as u64;
+        let is_uniform = updated == 0 || updated == self.plan.options.nodes;
+        let groups = self.shared().into_iter().flat_map(|node| node.groups.all().into_values());
+        let mut routed = groups.filter(|group| !group.is_eventual() && group.is_routed());
+        is_uniform
+            && routed.any(|group| {
+                group.log.status.versions().program < group.kind.state.program.version()
+            })
     }
 
     fn unready_nodes(&self) -> Vec<String> {
@@ -117,38 +146,55 @@ impl World {
         let end = self.wall() + duration;
         let mut timer_stops = Stops::new(EXACT_STOPS_FOR_TIMERS, duration);
         let mut sleep_stops = Stops::new(EXACT_STOPS_FOR_SLEEPS, duration);
+        let mut short_sleeps = 0;
         loop {
             let next_timer = self.run_until_quiet().await;
             if self.wall() >= end {
                 return;
             }
             let timer_stop = next_timer.map_or(end, |due| due.max(timer_stops.not_before).min(end));
-            self.skip(timer_stop, sleep_stops.not_before, duration / STEPS).await;
-            let stops = if self.wall() >= timer_stop { &mut timer_stops } else { &mut sleep_stops };
+            let step_max = duration / STEPS;
+            let soon = self.wall() + step_max;
+            if short_sleeps < SHORT_SLEEPS_MAX
+                && self.skip(timer_stop.min(soon), TURN, step_max).await
+            {
+                short_sleeps += 1;
+                continue;
+            }
+            if short_sleeps == SHORT_SLEEPS_MAX {
+                // This task never sleeps for long, so its short sleeps count too.
+                (0..short_sleeps).for_each(|_| sleep_stops.count(self.wall()));
+            }
+            short_sleeps = 0;
+            let first_step = sleep_stops.not_before.since(self.wall()).max(TURN);
+            let has_woken = self.skip(timer_stop, first_step, step_max).await;
+            let is_for_sleep = has_woken && self.wall() < timer_stop;
+            let stops = if is_for_sleep { &mut sleep_stops } else { &mut timer_stops };
             stops.count(self.wall());
         }
     }
 
-    /// Moves the clocks to `until`, while the nodes' own time stands still. From `wakes_from` on, it
-    /// stops early if a program has become active.
-    async fn skip(&self, until: WallTime, wakes_from: WallTime, step_max: Duration) {
+    /// Moves the clocks to `until`, while the nodes' own time stands still. If a program becomes
+    /// active, it stops there and returns true.
+    ///
+    /// tokio does not tell when its next timer is due, so the clocks move in steps that double.
+    async fn skip(&self, until: WallTime, mut step: Duration, step_max: Duration) -> bool {
         let activity_before = self.activity.get();
-        // tokio does not tell when its next timer is due. Small steps first keep short sleeps short.
-        let mut step = TURN;
         while self.wall() < until {
             let skipped =
                 Duration::from_millis(step.as_millis() as u64).min(until.since(self.wall()));
             self.programs.skipped.update(|total| total + skipped);
             self.machines.skip(skipped);
-            self.turn_wanted.notify_one();
-            self.turn_taken.notified().await;
+            self.programs.turn_wanted.notify_one();
+            self.programs.turn_taken.notified().await;
             // The futures that the turn has woken are polled now.
             tokio::task::yield_now().await;
-            if self.activity.get() != activity_before && self.wall() >= wakes_from {
-                return;
+            if self.activity.get() != activity_before {
+                return true;
             }
             step = (2 * step).min(step_max).max(TURN);
         }
+        false
     }
 
     /// Runs the nodes until the due timers have fired and their messages have arrived. Returns when

@@ -12,7 +12,10 @@ use std::{
 };
 
 use consensus_core::NodeId;
-use tokio::{sync::Notify, task::LocalSet, time::sleep};
+use tokio::{
+    task::LocalSet,
+    time::{sleep, timeout},
+};
 
 use super::{
     choices::Choices,
@@ -22,10 +25,14 @@ use super::{
     programs::{Program, Programs},
     run::{Failure, Plan, Start},
     storm::Storm,
-    story::{Story, Subject},
+    story::{Line, Story, Subject},
 };
 use crate::{
-    base::{error::Error, simulation::as_program},
+    base::{
+        error::{Code, Error},
+        runtime::join_all,
+        simulation::as_program,
+    },
     config::protocols::Protocol,
     net::keys::Keys,
     node::{Node, Shared},
@@ -40,6 +47,11 @@ use crate::{
 
 /// After this time, a process whose start function has failed is started again.
 const RESTART_AFTER: Duration = Duration::from_secs(1);
+
+/// The peers of a process that has ended notice that within this time.
+const DOWNTIME_MIN: Duration = Duration::from_millis(50);
+
+const SNAPSHOT_TIME_MAX: Duration = Duration::from_secs(1);
 
 pub(super) struct World {
     pub(super) plan: Plan,
@@ -57,13 +69,12 @@ pub(super) struct World {
     pub(super) next_call: Cell<u64>,
     /// The best result of those calls: `Ok` if any has succeeded.
     pub(super) best_result: RefCell<Option<Result<(), String>>>,
-    /// Ends the nodes' turn early.
-    pub(super) turn_wanted: Notify,
-    pub(super) turn_taken: Notify,
     /// Whether all nodes have started once, so that the test is running.
     pub(super) has_begun: Cell<bool>,
     /// The nodes that run the second release.
     pub(super) updated: RefCell<BTreeSet<u64>>,
+    /// What `settle` or `advance` is waiting for, or nothing.
+    pub(super) current_wait: RefCell<String>,
     pub(super) failure: RefCell<Option<Failure>>,
     start: Start,
     hosts: RefCell<BTreeMap<u64, Rc<Host>>>,
@@ -85,6 +96,14 @@ pub(super) struct Host {
 impl Host {
     pub(super) fn shared(&self) -> Arc<Shared> {
         Arc::clone(&self.process.node.shared)
+    }
+
+    /// Saves the states of all groups. A run is too short for them to do that by themselves.
+    pub(super) async fn take_snapshots(&self) {
+        let groups = self.shared().groups.all().into_values();
+        let with_state = groups.filter(|group| group.has_replica());
+        let saving = join_all(with_state.map(|group| group.take_snapshot()));
+        timeout(SNAPSHOT_TIME_MAX, saving).await.ok();
     }
 
     pub(super) fn typed_handles<H: 'static>(&self) -> Rc<H> {
@@ -111,10 +130,9 @@ impl World {
             activity: Cell::new(0),
             next_call: Cell::new(0),
             best_result: RefCell::default(),
-            turn_wanted: Notify::new(),
-            turn_taken: Notify::new(),
             has_begun: Cell::new(false),
             updated: RefCell::default(),
+            current_wait: RefCell::default(),
             failure: RefCell::default(),
             start,
             hosts: RefCell::default(),
@@ -165,20 +183,28 @@ impl World {
 
     /// Adds a line to the story that concerns no single state.
     pub(super) fn record(&self, source: &str, text: impl Into<String>) {
-        self.story.add(self.elapsed(), source.to_owned(), None, text.into());
+        self.story.add(Line::new(self.elapsed(), source, text.into()));
     }
 
     /// Fails the run at the end of this turn, unless it has failed already.
     pub(super) fn fail(&self, kind: &str, message: String, subject: Option<Subject>) {
         let failure = Failure { kind: kind.to_owned(), message, subject };
         self.failure.borrow_mut().get_or_insert(failure);
-        self.turn_wanted.notify_one();
+        self.programs.turn_wanted.notify_one();
     }
 
     /// Runs a future of the simulation that the test awaits.
     pub(super) async fn as_framework<T>(&self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         poll_fn(|cx| self.programs.run_as_framework(|| work.as_mut().poll(cx))).await
+    }
+
+    /// Starts a node that may have ended only a moment ago, unless it is running.
+    pub(super) async fn restart_node(self: &Rc<Self>, id: u64) {
+        if self.live_host(id).is_none() {
+            sleep(DOWNTIME_MIN).await;
+            self.start_node(id);
+        }
     }
 
     /// Starts the process of a node, unless it is running.
@@ -237,7 +263,7 @@ impl World {
 
     fn on_failed_start(self: &Rc<Self>, node: u64, error: &Error) {
         let message = format!("the start function fails on n{node}: {error}");
-        if !self.has_begun.get() || error.code() == crate::base::error::Code::Config {
+        if !self.has_begun.get() || error.code() == Code::Config {
             return self.fail("start", message, None);
         }
         // A fault may have caused the error. A real process would end, and be started again.
@@ -258,11 +284,15 @@ impl World {
         self.record("operator", format!("updates n{node}"));
         self.updated.borrow_mut().insert(node);
         if let Some(host) = self.live_host(node) {
+            // The new release must read both the snapshots and the logs of the old one.
+            if self.stream("update").chance(700) {
+                host.take_snapshots().await;
+            }
             let stopping = host.process.node.clone();
             host.process.run(async move { stopping.shutdown().await }).await;
         }
         self.machines.crash(node, false);
-        self.start_node(node);
+        self.restart_node(node).await;
         true
     }
 
