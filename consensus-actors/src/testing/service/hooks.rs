@@ -23,7 +23,7 @@ use crate::{
         simulation::{CallNumber, Hooks, Operation, set_hooks},
     },
     replicated::simulate::describe,
-    testing::simulator::platform::current_node,
+    testing::simulator::platform::{current_node, spawn},
 };
 
 /// How often these faults strike, in thousandths of their occasions.
@@ -156,15 +156,19 @@ impl Hooks for World {
         if !self.storm.is_on() || author.process.is_none() || author.has_ended() {
             return None;
         }
-        // A singleton meets its successor only if it is stalled during an election.
-        let (chance, longest_ms) = match &*author.role {
-            "singleton" => (LATE_REPLIES_TO_SINGLETONS, 3_000),
-            _ => (LATE_REPLIES, 500),
-        };
+        let is_singleton = &*author.role == "singleton";
+        let chance = if is_singleton { LATE_REPLIES_TO_SINGLETONS } else { LATE_REPLIES };
         let operation = operations.first()?;
         let (key, _) = key_and_operation(&operation.request)?;
         let mut random = self.fault(Fault::LateReply, &operation.request, chance)?;
-        let delay = Duration::from_millis(random.between(50, longest_ms));
+        let delay_ms =
+            if is_singleton { random.between(1_000, 3_000) } else { random.between(50, 500) };
+        let delay = Duration::from_millis(delay_ms);
+        // A singleton meets its successor only if its node loses the lead while it waits.
+        if is_singleton && let Some(random) = self.fault(Fault::Election, &operation.request, 700) {
+            let world = current_world()?;
+            spawn(async move { world.change_at_random(Fault::Election, random).await });
+        }
         let text = format!("the reply to {author} is late by {delay:?}");
         self.record_about(Subject::new(&operation.group, key), "fault", text);
         Some(delay)

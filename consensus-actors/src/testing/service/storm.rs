@@ -243,7 +243,7 @@ impl World {
     }
 
     /// Changes a leader or a region. Nothing happens if there is none, or if it refuses.
-    async fn change_at_random(&self, kind: Fault, mut random: Random) -> Option<()> {
+    pub(super) async fn change_at_random(&self, kind: Fault, mut random: Random) -> Option<()> {
         let node = self.any_host(&mut random)?.shared();
         let mut groups = Vec::from_iter(node.groups.all().into_values());
         groups.retain(|group| !group.is_eventual() && group.is_routed());

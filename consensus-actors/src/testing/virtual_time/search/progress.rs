@@ -102,7 +102,19 @@ impl Frozen {
         if has_leaders && service.hosts().iter().any(is_slow_leader) {
             return Vec::new();
         }
-        service.observer.borrow().quorum_members(service, group)
+        let members = service.observer.borrow().quorum_members(service, group);
+        // A full leader hands over only to a majority that it reaches, since a failed election would
+        // end its reads too. The previous release has no detour around a cut link.
+        let must_stay = |leader: u64| {
+            let is_unreachable = |member: &u64| !self.has_route(leader, *member);
+            service.machines.disk(leader).is_full()
+                && members.iter().any(is_unreachable)
+                && !members.iter().all(is_unreachable)
+        };
+        if service.plan.begins_outdated && self.leaders(group).into_iter().any(must_stay) {
+            return Vec::new();
+        }
+        members
     }
 
     /// Returns the groups with which any node knows a group to have a hand-over.

@@ -10,7 +10,7 @@ use super::{
     callers::{account, transfer, write},
     model::{Effect, Statements},
     plan::LONG_KEY_BYTES,
-    service::{Host, Service, zone_of},
+    service::{Host, Service, node_id, zone_of},
 };
 use crate::{
     api::findings::{Findings, cluster::Cluster as Diagnosed},
@@ -265,12 +265,29 @@ async fn check_doctor(service: &Service, host: &Host) -> Result<(), String> {
         TRUE_FINDINGS.iter().any(|words| problem.contains(words))
             || service.plan.has_wrong_clocks() && problem.contains("ahead of the clocks")
             || lacks_zone && problem.contains("the loss of one zone")
+            || lacks_room_for_repairs(host) && problem.contains("lack replicas")
             || has_branches_in_doubt && problem.contains("has branches in doubt")
     };
     match findings.0.into_iter().find(|finding| !is_true(&finding.problem)) {
         Some(finding) => Err(finding.problem),
         None => Ok(()),
     }
+}
+
+/// Returns whether some regions have too few replicas, and none of these fits on a further voter.
+fn lacks_room_for_repairs(host: &Host) -> bool {
+    let list = describe_regions(&host.shared(), None);
+    let members = known_members(&host.shared());
+    let voters =
+        Vec::from_iter(list.nodes.iter().filter(|node| members.is_voter(node_id(node.id))));
+    let short = Vec::from_iter(
+        list.regions.iter().filter(|region| region.nodes.len() < voters.len().min(3)),
+    );
+    !short.is_empty()
+        && short.iter().all(|region| {
+            let mut others = voters.iter().filter(|node| !region.nodes.contains(&node.id));
+            others.all(|node| node.bytes + region.bytes > node.capacity)
+        })
 }
 
 /// Words in the findings that a plan causes on purpose: a small table of keys, a small node, and a
