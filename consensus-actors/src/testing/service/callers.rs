@@ -16,9 +16,8 @@ use crate::{
     replicated::simulate::Generator,
 };
 
-/// With a chance of one half, a caller waits for up to this time before a call. So some calls follow
-/// each other closely, and all together last long enough to meet several faults.
-const PAUSE_MAX_MS: u64 = 150;
+/// The pauses of a caller add up to about this time, so that even quick calls meet several faults.
+const PAUSES_MS: u64 = 3_000;
 
 /// How the calls of [`ServiceSim::callers`](super::ServiceSim::callers) have ended. Each list is
 /// in the order of completion.
@@ -53,12 +52,16 @@ impl World {
     ) -> Calls<T> {
         let _storm = self.begin_storm();
         let first = self.next_call.replace(self.next_call.get() + calls);
+        // Half of the calls have no pause, and the others have half of the longest one on average.
+        let pause_max_ms = 4 * PAUSES_MS * callers / calls.max(1);
         let ended =
             RefCell::new(Calls { succeeded: Vec::new(), failed: Vec::new(), died: Vec::new() });
         let work_as = async |caller: u64| {
             let role = format!("caller {caller}");
             for number in (first + caller - 1..first + calls).step_by(callers as usize) {
-                let Some(host) = self.begin_call_on_any_node(number).await else { continue };
+                let Some(host) = self.begin_call_on_any_node(number, pause_max_ms).await else {
+                    continue;
+                };
                 let handles = host.typed_handles::<H>();
                 let mut random = consensus_core::sim::Random::new(self.plan.seed, number);
                 let work = async { call(&handles, &mut Generator::new(&mut random)).await };
@@ -80,11 +83,11 @@ impl World {
     }
 
     /// Waits for the moment of a call, and returns its node. Returns `None` if the call is left out.
-    async fn begin_call_on_any_node(&self, number: u64) -> Option<Rc<Host>> {
+    async fn begin_call_on_any_node(&self, number: u64, pause_max_ms: u64) -> Option<Rc<Host>> {
         let mut random = self.stream(&format!("call {number}"));
         // A call that is left out keeps its pause, so that the later ones meet the same faults.
         if random.chance(500) {
-            sleep(Duration::from_millis(random.between(0, PAUSE_MAX_MS))).await;
+            sleep(Duration::from_millis(random.between(0, pause_max_ms))).await;
         }
         if !self.choices.borrow_mut().take_call(number) {
             return None;
