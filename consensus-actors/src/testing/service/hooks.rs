@@ -8,7 +8,7 @@ use consensus_core::{
     effects::{Item, Kind},
     replica::{Observer, key_and_operation},
 };
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{
     options::Fault,
@@ -129,9 +129,9 @@ impl Hooks for World {
         let mut delay = Duration::ZERO;
         if self.storm.is_on()
             && let Some(node) = current_node()
-            && let Some(mut random) = self.fault(Fault::Election, singleton.as_bytes(), 800)
+            && let Some(mut random) = self.fault(Fault::Election, singleton.as_bytes(), 1_000)
         {
-            delay = Duration::from_millis(random.between(500, 5_000));
+            delay = Duration::from_millis(random.between(3_000, 5_000));
             let text =
                 format!("n{node} no longer leads, but runs {singleton:?} for {delay:?} more");
             self.record("fault", text);
@@ -165,10 +165,10 @@ impl Hooks for World {
             if is_singleton { random.between(1_000, 3_000) } else { random.between(50, 500) };
         let delay = Duration::from_millis(delay_ms);
         // A singleton meets its successor only if its node loses the lead while it waits.
-        if is_singleton && let Some(random) = self.fault(Fault::Election, &operation.request, 700) {
-            let world = current_world()?;
-            spawn(async move { world.change_at_random(Fault::Election, random).await });
+        if is_singleton && self.fault(Fault::Election, &operation.request, 800).is_some() {
+            spawn(current_world()?.depose_singletons_of(author.process.as_ref()?.node_run.node));
         }
+        self.storm.last_reply_at.update(|known| known.max(Some(Instant::now() + delay)));
         let text = format!("the reply to {author} is late by {delay:?}");
         self.record_about(Subject::new(&operation.group, key), "fault", text);
         Some(delay)

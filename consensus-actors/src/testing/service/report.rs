@@ -14,6 +14,7 @@ use crate::replicated::simulate::{SEED, report_directory};
 
 /// How much of a story the message of a failure shows. The file has all of it.
 const LINES_MAX: usize = 80;
+const FEW_FAULTS: usize = 10;
 const EARLIER_FAULTS_MAX: usize = 20;
 const LINE_CHARACTERS_MAX: usize = 200;
 
@@ -36,8 +37,13 @@ pub(super) fn failed(plan: &Plan, run: &Run, original_size: &str) -> String {
         let names = Vec::from_iter(subjects.iter().map(ToString::to_string));
         text += &format!("This is what has happened to {}:\n", names.join(", "));
     }
+    // The faults that are left in a small run are its cause, even if they strike other states.
+    let fault_count = run.lines.iter().filter(|line| line.source == "fault").count();
     let is_shown = |line: &&Line| {
-        subjects.is_empty() || line.subject.as_ref().is_none_or(|state| subjects.contains(state))
+        let is_cause = line.source == "fault" && fault_count <= FEW_FAULTS;
+        is_cause
+            || subjects.is_empty()
+            || line.subject.as_ref().is_none_or(|state| subjects.contains(state))
     };
     let lines = without_unchanged_answers(run.lines.iter().filter(is_shown));
     let (earlier, last) = lines.split_at(lines.len().saturating_sub(LINES_MAX));

@@ -14,7 +14,7 @@ use consensus_core::client::Admin;
 use tokio::{
     sync::Notify,
     task::JoinHandle,
-    time::{sleep, timeout},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 
 use super::{options::Fault, programs::TURN, story::Subject, world::World};
@@ -61,6 +61,8 @@ pub(super) struct Storm {
     /// The tasks with the outages and with the changes.
     sequences: RefCell<[Option<JoinHandle<()>>; 2]>,
     healed: Notify,
+    /// When the last of the late replies arrives.
+    pub(super) last_reply_at: Cell<Option<Instant>>,
     /// The groups, families and sinks whose messages the test holds back.
     pub(super) held_recipients: RefCell<BTreeSet<String>>,
 }
@@ -106,6 +108,10 @@ impl World {
 
     /// Ends all faults, and starts the nodes that are down.
     pub(super) async fn heal(self: &Rc<Self>) {
+        // A task that gets a late reply must still be able to act on it.
+        if let Some(arrival) = self.storm.last_reply_at.take() {
+            sleep_until(arrival + TURN).await;
+        }
         self.storm.healed.notify_waiters();
         self.storm.held_recipients.take();
         self.machines.network.heal();
@@ -243,7 +249,7 @@ impl World {
     }
 
     /// Changes a leader or a region. Nothing happens if there is none, or if it refuses.
-    pub(super) async fn change_at_random(&self, kind: Fault, mut random: Random) -> Option<()> {
+    async fn change_at_random(&self, kind: Fault, mut random: Random) -> Option<()> {
         let node = self.any_host(&mut random)?.shared();
         let mut groups = Vec::from_iter(node.groups.all().into_values());
         groups.retain(|group| !group.is_eventual() && group.is_routed());
@@ -269,6 +275,18 @@ impl World {
         random.shuffle(&mut states);
         let Subject { key, .. } = states.into_iter().find(|state| state.name == family)?;
         self.split(family, &key?).await.ok()
+    }
+
+    /// Gives another leader to the groups whose singletons a node runs.
+    pub(super) async fn depose_singletons_of(self: Rc<Self>, node: u64) {
+        let Some(host) = self.started_host(node) else { return };
+        for (name, group) in host.shared().groups.all() {
+            if group.log.status.has_singletons()
+                && group.status().leader == Some(group.identity.node)
+            {
+                self.elect(&name).await.ok();
+            }
+        }
     }
 
     pub(super) async fn elect(&self, group: &str) -> Result {
