@@ -43,8 +43,7 @@ crate::base::bug_switch::mutants! {
     /// A new member that has no state yet is taken for a witness, which needs none.
     EmptyReplicaIsCurrent = "node-empty-replica-is-current", "whole_nodes_show_known_bugs",
         "a replica that has caught up knows the members of its group";
-    /// An EPaxos node takes calls and fires timers while it is far behind.
-    #[cfg_attr(not(feature = "epaxos"), allow(dead_code))]
+    /// An EPaxos node takes calls, and is the only one to fire timers, while it is far behind.
     LaggingNodeServes = "node-lagging-node-serves", "whole_nodes_show_known_bugs",
         "a node that catches up leaves the timers to the others";
 }

@@ -36,17 +36,32 @@ impl<C, R> Server<C, R> {
         self.drive_effects(now, out);
     }
 
+    /// Fires the timers that the node on duty has left due for long. Its links may be congested.
+    fn stand_in_for_timers(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
+        if now.node.is_paused() || self.replica.effects().timers().is_empty() {
+            return;
+        }
+        let stamp = self.stamp(now, out);
+        let Self { client, config, replica, timers, .. } = self;
+        timers.stand_in(now.time, stamp, replica, &mut |command| {
+            let ask = Ask::Command(command.to_request());
+            client.call(ask, None, stamp, now.time + config.deadline).ok()
+        });
+    }
+
     /// Starts the timers, deliveries and acknowledgements that are due. Returns when to look again.
     fn start_effects(&mut self, now: Now<'_>, out: &mut Effects<C, R>) -> Option<Time> {
         let leads =
             (self.leads() && self.reads.has_caught_up()) || self.has_bug(Mutant::FollowerCallsSink);
         if !leads || self.is_stopped() || !self.has_state() {
+            self.timers.forget_neglected();
             return None;
         }
         if !self.is_on_duty(now) {
             // Another node does this work. If this one takes over, it begins as a new leader does.
             self.outbox.step_down();
             self.timers.on_election(now.time);
+            self.stand_in_for_timers(now, out);
             return Some(now.time + self.config.heartbeat);
         }
         if now.node.is_paused() {

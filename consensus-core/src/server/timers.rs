@@ -32,6 +32,9 @@ const UNLOGGED_SHARE: u32 = 32;
 const UNLOGGED_MIN: Duration = Duration::from_millis(250);
 const UNLOGGED_MAX: Duration = Duration::from_secs(30);
 
+/// Without a leader, any node fires a timer that it has seen due for this time.
+const NEGLECTED_MAX: Duration = Duration::from_millis(1_500);
+
 #[derive(Default)]
 pub(super) struct Timers {
     /// The entry in flight. There is only one, so that callers get turns.
@@ -41,6 +44,8 @@ pub(super) struct Timers {
     waiting: Option<CallId>,
     not_before: Time,
     is_new_leader_until: Time,
+    /// The time of the first due timer that another node should fire, and since when it is seen due.
+    neglected: Option<(WallTime, Time)>,
 }
 
 impl Timers {
@@ -105,6 +110,34 @@ impl Timers {
         }
         self.not_before = now + SPACING;
         Some(self.not_before)
+    }
+
+    /// Proposes to fire the due timers if the first of them has not changed for long. A timer fires
+    /// once, however many nodes propose that.
+    pub(super) fn stand_in(
+        &mut self,
+        now: Time,
+        wall: WallTime,
+        replica: &AnyReplica,
+        propose: &mut dyn FnMut(EffectCommand) -> Option<CallId>,
+    ) {
+        let may_fire = self.firing.is_none()
+            && !replica.is_outbox_full()
+            && !replica.node_bugs.has(NodeMutant::LaggingNodeServes);
+        let first_due = replica.due_timers(wall).find(|(_, is_locked)| !is_locked);
+        let Some((timer, _)) = first_due.filter(|_| may_fire) else {
+            return self.forget_neglected();
+        };
+        self.neglected.take_if(|(due_at, _)| *due_at != timer.time());
+        let (_, seen_since) = *self.neglected.get_or_insert_with(|| (timer.time(), now));
+        if now.since(seen_since) >= NEGLECTED_MAX {
+            self.firing = propose(EffectCommand::Fire { behind: None });
+        }
+    }
+
+    /// Begins that wait anew. After an outage, renewals of timers thus still come first.
+    pub(super) fn forget_neglected(&mut self) {
+        self.neglected = None;
     }
 
     /// Notes the end of a call of the server, with its reply.
