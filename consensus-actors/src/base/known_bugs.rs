@@ -49,6 +49,8 @@ pub(crate) enum KnownBug {
     CutOffPeersCount,
     /// `resume` misses a region that is being split off, whose timers then never fire.
     ResumeMissesSplit,
+    /// A node that has just joined removes a member without moving its replicas of regions.
+    RemovalSkipsDrain,
     /// A bug in `consensus-core`.
     #[cfg(test)]
     OfCore(NodeMutant),

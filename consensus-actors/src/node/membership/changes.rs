@@ -11,6 +11,7 @@ use crate::{
     answers::{Change, GroupChange},
     base::{
         error::{ACCEPTORS_LOST, Code, Error, Result},
+        known_bugs::KnownBug,
         runtime,
     },
     config::constants::DIRECTORY,
@@ -137,7 +138,27 @@ async fn check_request(
         return Err(Error::new(Code::BadChange, message));
     }
     await_directory(node, Instant::now() + FOUNDING_TIMEOUT).await;
+    if change_request.removed_member().is_some() && !KnownBug::RemovalSkipsDrain.is_back() {
+        check_regions_are_known(node).await?;
+    }
     check_change(node, change_request, only).await
+}
+
+/// Refuses a removal if the cluster may have regions of which this node has not learned yet, as on
+/// a node that has just joined. It would remove the member without moving its replicas first.
+async fn check_regions_are_known(node: &Shared) -> Result {
+    let Some(directory) = &node.directory else { return Ok(()) };
+    let families = sharded_families(node);
+    let has_joined = directory.founders.is_empty();
+    let may_have_regions = !families.is_empty() && (directory.is_founded() || has_joined);
+    if has_placed_family(node) || !may_have_regions {
+        return Ok(());
+    }
+    let state = directory.current_state().await.map_err(|_| members_unknown(&families[0].name))?;
+    match families.iter().find(|family| state.regions().has_family(&family.name)) {
+        Some(family) if !has_placed_family(node) => Err(members_unknown(&family.name)),
+        Some(_) | None => Ok(()),
+    }
 }
 
 /// Makes a change in these groups, and with `is_whole` then in the directory.

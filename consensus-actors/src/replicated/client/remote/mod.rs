@@ -41,8 +41,8 @@ mod replica_link;
 mod signing_task;
 
 use std::{
-    collections::BTreeSet, future::IntoFuture, marker::PhantomData, path::PathBuf, pin::Pin,
-    sync::Arc, time::Duration,
+    collections::BTreeSet, future::IntoFuture, marker::PhantomData, panic::AssertUnwindSafe,
+    path::PathBuf, pin::Pin, sync::Arc, time::Duration,
 };
 
 use consensus_core::GroupId;
@@ -100,7 +100,8 @@ pub struct Connecting<S> {
     deadline: Result<Duration>,
     /// Whether the client runs on the caller's runtime instead of a thread of its own.
     on_caller_runtime: bool,
-    surroundings: Surroundings,
+    /// This type was unwind safe in earlier releases. It only passes its surroundings on.
+    surroundings: AssertUnwindSafe<Surroundings>,
     state: PhantomData<fn() -> S>,
 }
 
@@ -118,10 +119,10 @@ impl<S: Replicated> Connecting<S> {
             tls_node_name: std::env::var(TLS_NODE_NAME.key.variable()).ok(),
             deadline: Ok(DEFAULT_DEADLINE),
             on_caller_runtime: false,
-            surroundings: Surroundings {
+            surroundings: AssertUnwindSafe(Surroundings {
                 clocks: Arc::new(MachineTimeSource),
                 ..Surroundings::of_this_machine()
-            },
+            }),
             state: PhantomData,
         }
     }
@@ -167,7 +168,7 @@ impl<S: Replicated> Connecting<S> {
     /// Runs the client in these surroundings, on the caller's runtime.
     #[cfg(test)]
     pub(crate) fn within(self, surroundings: Surroundings) -> Self {
-        Self { surroundings, on_caller_runtime: true, ..self }
+        Self { surroundings: AssertUnwindSafe(surroundings), on_caller_runtime: true, ..self }
     }
 
     fn read_certificates(&self) -> Result<Option<Tls>> {
@@ -225,7 +226,7 @@ impl<S: Replicated> Connecting<S> {
             seed: self.surroundings.platform.random()?,
             greeting,
             network,
-            clock: NodeClock::start(self.surroundings.clocks),
+            clock: NodeClock::start(self.surroundings.0.clocks),
             tick: TICK,
         };
         let is_keyed = S::IS_KEYED;

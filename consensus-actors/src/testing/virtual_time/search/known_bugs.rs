@@ -5,6 +5,7 @@ use consensus_core::mutants::NodeMutant;
 use super::{
     absence::Missed,
     callers::Work,
+    operator::Action,
     plan::{Ending, Finale, Plan},
 };
 use crate::{
@@ -33,6 +34,7 @@ pub(super) fn all() -> impl Iterator<Item = KnownBug> {
         KnownBug::DecisionsListedEarly,
         KnownBug::LocksOutlastWrongClock,
         KnownBug::LogTimeUnknown,
+        KnownBug::RemovalSkipsDrain,
     ];
     of_this_crate.into_iter().chain(NodeMutant::ALL.iter().copied().map(KnownBug::OfCore))
 }
@@ -84,6 +86,7 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
             plan.work.contains(&Work::Booking)
         }
         KnownBug::CutOffPeersCount => plan.protocol == Protocol::Pbft && freezes(Fault::OneLink),
+        KnownBug::RemovalSkipsDrain => is_sharded && plan.actions.contains(&Action::Replace),
         KnownBug::ResumeMissesSplit => is_sharded && plan.ending != Ending::None,
         KnownBug::OfCore(mutant) => match mutant {
             NodeMutant::FailedCommandChangesState | NodeMutant::FailedCommandHasEffects => true,

@@ -308,12 +308,29 @@ impl Operator {
             _ => "voter added",
         });
         if let Some(removed) = change.removed_member() {
+            self.check_drained(removed);
             self.service.give_up(removed.number());
             self.non_voters.retain(|node| *node != removed.number());
         }
         self.service.lacks_disk.set(false);
         self.change = None;
         Ok(())
+    }
+
+    /// No region may still count on a removed node, or the next loss could take its majority.
+    fn check_drained(&self, removed: consensus_core::NodeId) {
+        // A family that is converted to sharding may begin with a member that is being removed.
+        if self.service.plan.sharding == Sharding::Fixed {
+            return;
+        }
+        let hosts = self.service.hosts();
+        let states = hosts.iter().filter_map(|host| host.shared().directory.as_ref()?.state());
+        for state in states.filter(|state| state.members().is_retired(removed)) {
+            for region in state.regions().regions.values() {
+                let name = &region.name;
+                assert!(region.replica_on(removed).is_none(), "{name} has the removed {removed}");
+            }
+        }
     }
 
     /// Returns whether the node has no replicas any more.
