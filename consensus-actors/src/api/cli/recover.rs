@@ -97,9 +97,7 @@ fn print_copies(recovery: &Recovery) {
         let mut copies = Vec::new();
         for disk in survivors {
             let Some(copy) = disk.groups.get(&group) else { continue };
-            let is_absent =
-                copy.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
-            if !is_absent {
+            if !recover::is_absent(copy) {
                 copies.push((disk, copy));
             }
         }

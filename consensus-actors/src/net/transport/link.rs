@@ -171,6 +171,11 @@ impl Link {
 
     /// Looks for a detour if the peer is out of reach, and for the direct route if it has one.
     fn look_for_route(&mut self, ctx: &mut Context<Self>) {
+        // A relay that has lost its power does not close the connection, so nothing else ends it.
+        let detector = &self.identity.failure_detector;
+        if detector.relay_to(self.peer).is_some_and(|relay| !detector.is_direct(relay)) {
+            self.on_lost(&io::Error::other("the relay is out of reach"), ctx);
+        }
         let search = self.route_search.begin_if_due(&self.network, &self.identity, self.peer);
         let Some(search) = search else { return };
         ctx.spawn(search.into_actor(self).map(|found, link, ctx| {

@@ -146,6 +146,11 @@ impl Survivor {
             };
             survivor.groups.insert(group, copy);
         }
+        if survivor.groups.values().all(is_absent) && is_absent(&survivor.read_group(directory_id()))
+        {
+            let reason = "it is empty, since its node had not joined yet; leave this directory out";
+            return Err(io::Error::other(reason));
+        }
         Ok(survivor)
     }
 
@@ -181,7 +186,13 @@ impl Survivor {
             Some((_, first)) => first.clone(),
             None => first_membership(founders),
         };
-        self.read_replica(group, 0, first)
+        let has_joined_later = !first.is_member(*node);
+        let copy = self.read_replica(group, 0, first)?;
+        // The empty log of a new member does not show that its group is empty.
+        if has_joined_later && copy.log.last() == Index::ZERO {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        Ok(copy)
     }
 
     /// Reads a replica's log, and finds the state that precedes it: that of an earlier seed, an
@@ -270,6 +281,11 @@ impl Survivor {
             intact.ok_or_else(|| io::Error::other("its snapshot is damaged or missing"))?;
         Ok(Base::Snapshot(directory, intact.clone()))
     }
+}
+
+/// Returns whether a node has no replica of a group, as opposed to a usable or a damaged one.
+pub(crate) fn is_absent(copy: &io::Result<GroupCopy>) -> bool {
+    copy.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
 }
 
 /// The copies from which a new cluster would be founded.

@@ -27,7 +27,7 @@ use crate::{
             request::{MemberRole, MembershipRequest},
         },
         regions::{
-            drain_and_move::{self, end_drain, move_replica, pause_driver},
+            drain_and_move::{has_placed_family, self, end_drain, move_replica, pause_driver},
             splitting::{merge_region, split_region},
             summary::describe_regions,
         },
@@ -475,6 +475,11 @@ impl Operator {
             }
         }
         if self.is_sharded() {
+            // A family becomes sharded only when all members agree, so a member that was lost
+            // before that must be replaced first.
+            if !self.service.hosts().iter().any(|host| has_placed_family(&host.shared())) {
+                eventually("a change of members", async || self.continue_change().await).await;
+            }
             let text = |error: Error| error.to_string();
             eventually("regions resume", async || self.pause_driver(false).await.map_err(text))
                 .await;
