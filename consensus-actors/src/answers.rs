@@ -235,7 +235,25 @@ pub(crate) struct EffectReport {
     pub(crate) is_suspended: bool,
 }
 
-/// A page of a scan.
+/// The number of keys that a lookup finds.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Count {
+    pub(crate) count: u64,
+}
+
+/// An index of a family.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct IndexRow {
+    pub(crate) name: String,
+    pub(crate) version: u32,
+    /// The type of its values.
+    pub(crate) r#type: String,
+    pub(crate) doc: String,
+}
+
+/// A page of a scan or a lookup.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Keys {
@@ -323,6 +341,7 @@ pub(crate) struct ActorRow {
     pub(crate) sagas: bool,
     pub(crate) events: bool,
     pub(crate) effects: bool,
+    pub(crate) indexed: bool,
     pub(crate) groups: usize,
     pub(crate) leaderless: usize,
     /// How many groups each node leads.
@@ -535,6 +554,8 @@ pub(crate) struct Interface {
     pub(crate) name: String,
     pub(crate) commands: Vec<Operation>,
     pub(crate) queries: Vec<Operation>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) indexes: Vec<IndexRow>,
     pub(crate) keyed: bool,
     pub(crate) members: Vec<GroupMember>,
     pub(crate) deadline_ms: u64,

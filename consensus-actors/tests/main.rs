@@ -8,6 +8,7 @@ mod client;
 mod decisions;
 mod effects;
 mod eventual;
+mod indexes;
 mod leadership;
 mod macros;
 mod memory;

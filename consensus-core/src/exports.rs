@@ -66,3 +66,6 @@ pub use crate::{
     },
     storage::{identity, journal, snapshot},
 };
+
+#[doc(hidden)]
+pub use crate::state::index;

@@ -174,6 +174,12 @@ pub fn derive_deterministic(item: TokenStream) -> TokenStream {
 /// private reply. The typed client and its methods are always `pub`, so the client can be used
 /// wherever the block's module is visible.
 ///
+/// # Indexes
+/// In a keyed state, `#[index]` marks a method `fn name(&self) -> T` by whose result callers find
+/// states, with `family.by_name()`. It may also return `Option<T>`, `Vec<T>` or `BTreeSet<T>`, and
+/// may be a `#[query]` too. When a release changes its results, write `#[index(version = 2)]`. See
+/// `docs/indexes.md`.
+///
 /// # What a command must not do
 /// Its body is searched for code that behaves differently on different replicas: clocks, random
 /// numbers, files, threads, the environment, hash maps, printing. The search only compares names,

@@ -165,6 +165,13 @@ impl Cart {
         self.note.set(cx, text);
     }
 
+    /// Each item, after whether it was taken.
+    #[index]
+    fn item(&self) -> Vec<(bool, String)> {
+        let present = self.items.iter().map(|name| (false, name.clone()));
+        present.chain(self.taken.iter().map(|name| (true, name.clone()))).collect()
+    }
+
     /// Returns the items, those that were taken, the number of puts, and the length of the note.
     #[query]
     fn show(&self) -> (Vec<String>, Vec<String>, i64, u64) {

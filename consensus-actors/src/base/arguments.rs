@@ -70,6 +70,25 @@ impl Arguments<'_> {
     }
 }
 
+/// A single value, as a tool sends it.
+#[derive(Clone, Copy)]
+pub(crate) enum RawArgument<'a> {
+    Json(&'a str),
+    Text(&'a str),
+}
+
+/// Reads a single value by the rules for arguments. An error includes `name`.
+pub(crate) fn read_argument<T: DeserializeOwned>(
+    name: &str,
+    raw: RawArgument<'_>,
+) -> Result<T, String> {
+    let value = match raw {
+        RawArgument::Json(json) => RawValue::Json(json),
+        RawArgument::Text(text) => RawValue::Text(Text(text)),
+    };
+    T::deserialize(Argument { name, value }).map_err(|error| error.to_string())
+}
+
 /// Refuses an argument that is named twice.
 pub(crate) fn check_names(mut names: Vec<&str>) -> Result<(), String> {
     names.sort_unstable();

@@ -27,12 +27,14 @@ pub use crate::{
     replicated::{
         Answer, Apply, Command, Commands, Deletable, KeyedState, Query, Replicated, TypedClient,
         client::{Client, remote::Connecting},
+        family::Family,
+        lookup::{Indexed, Lookup},
         simulate::{Sim, check_merge_laws},
     },
     saga,
     saga::macro_support as steps,
     schema::{
-        EventType, Schemas,
+        EventType, IndexType, Schemas, ValuePart,
         deterministic::{Deterministic, SeenTypes},
     },
 };

@@ -6,6 +6,7 @@ pub mod disk;
 pub mod effects;
 pub mod eventual;
 pub mod http;
+pub mod index;
 pub mod network;
 pub mod prelude;
 pub mod scan;

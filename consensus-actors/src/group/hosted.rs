@@ -79,6 +79,7 @@ pub(crate) struct HostedType {
     pub(crate) keeps_sagas: bool,
     pub(crate) merge: Option<Machine>,
     pub(crate) event_type: Option<crate::schema::EventType>,
+    pub(crate) indexes: &'static [crate::schema::IndexType],
     pub(crate) trusted_field: Option<&'static str>,
     pub(crate) digest: fn(&dyn AnyState) -> Option<StateDigest>,
     /// Returns a hash of the version and of the types in the state.

@@ -15,6 +15,9 @@ use crate::{
 ///
 /// [`Node::family`](crate::Node::family) hosts it. The keys are spread over several groups, each with a leader and a log
 /// of its own. An eventual family has no leaders, and so needs only one group.
+///
+/// For each `#[index]` of `S`, it has a method `by_<name>` that begins a
+/// [`Lookup`](crate::index::Lookup).
 pub struct Family<S: KeyedState> {
     groups: Arc<[Client<Keyed<S>>]>,
 }
@@ -70,6 +73,7 @@ where
     const HAS_KEYS: bool = true;
     const MERGE: Option<Machine> = S::MERGE;
     const EVENT_TYPE: Option<crate::schema::EventType> = S::EVENT_TYPE;
+    const INDEX_TYPES: &'static [crate::schema::IndexType] = S::INDEX_TYPES;
     const TRUSTED_FIELD: Option<&'static str> = S::TRUSTED_FIELD;
 
     fn state_digest(&self) -> Option<StateDigest> {

@@ -6,6 +6,7 @@
 
 pub(crate) mod client;
 pub(crate) mod family;
+pub(crate) mod lookup;
 pub(crate) mod scan;
 pub(crate) mod simulate;
 pub(crate) mod streams;
@@ -64,6 +65,10 @@ pub trait Replicated: StateMachine {
     #[doc(hidden)]
     const EVENT_TYPE: Option<schema::EventType> = None;
 
+    /// The indexes of a family.
+    #[doc(hidden)]
+    const INDEX_TYPES: &'static [schema::IndexType] = &[];
+
     /// The first field that is marked `trust`.
     #[doc(hidden)]
     const TRUSTED_FIELD: Option<&'static str> = None;
@@ -104,6 +109,7 @@ impl HostedType {
                 keeps_sagas: S::KEEPS_SAGAS,
                 merge: S::MERGE,
                 event_type: S::EVENT_TYPE,
+                indexes: S::INDEX_TYPES,
                 trusted_field: S::TRUSTED_FIELD,
                 digest: |state| state.typed::<S>().state_digest(),
                 schema: schema::state_schema::<S>,
@@ -213,6 +219,7 @@ pub trait Commands: StateMachine {
             Self::BODIES,
             Self::defaults(),
             Self::EVENT_TYPE,
+            Self::INDEX_TYPES,
             file.as_ref(),
         );
     }

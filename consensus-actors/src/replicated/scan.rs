@@ -30,10 +30,10 @@ use crate::{
 };
 
 /// A page ends early if its keys and answers are this long.
-const PAGE_BYTES: usize = 4 << 20;
+pub(super) const PAGE_BYTES: usize = 4 << 20;
 
 /// How many groups a scan asks at a time. Each answers with up to 1 MiB, or with one reply.
-const GROUPS_AT_ONCE: usize = 16;
+pub(super) const GROUPS_AT_ONCE: usize = 16;
 
 /// A scan of a family that has not been sent: `bank.scan().prefix("eu/").keys().await?`.
 ///
@@ -42,13 +42,14 @@ const GROUPS_AT_ONCE: usize = 16;
 #[must_use = "a scan does nothing without `keys` or `query`"]
 pub struct Scan<S>(ScanPlan, PhantomData<fn() -> S>);
 
-/// A page of a scan.
+/// A page of a scan, or of a lookup in an index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Page<T> {
     /// The keys, or the keys with their answers.
     pub items: Vec<T>,
-    /// The key to pass to [`Scan::after`] for the next page; `None` after the last page.
+    /// What to pass to `after` for the next page; `None` after the last page. For a scan, this is
+    /// a key.
     pub next: Option<String>,
 }
 
@@ -94,8 +95,7 @@ impl<S: KeyedState> Scan<S> {
     /// # Errors
     /// Those of a query.
     pub async fn keys(self) -> Result<Page<String>> {
-        let Page { items, next } = self.0.run().await?;
-        Ok(Page { items: items.into_iter().map(|(key, _)| key).collect(), next })
+        Ok(self.0.run().await?.into_keys())
     }
 
     /// Returns a page of keys, each with its answer to a query:
@@ -107,14 +107,35 @@ impl<S: KeyedState> Scan<S> {
         mut self,
         query: impl FnOnce(&S::Client) -> Call<R, Reads>,
     ) -> Result<Page<(String, R)>> {
-        // This call is never sent. It only encodes the query, so the client of any group will do.
-        let client = Client::of_sink(Arc::clone(&self.0.groups[0]));
-        let (_, ask) = query(&client.into()).into_parts();
-        self.0.range.query = Some(Bytes::copy_from_slice(operation(&ask?)));
-        let Page { items, next } = self.0.run().await?;
-        let decoded = items.into_iter().map(|(key, answer)| Ok((key, decode(&answer)?)));
-        Ok(Page { items: decoded.collect::<Result<_>>()?, next })
+        self.0.range.query = Some(encode_query_of_each::<S, R>(&self.0.groups[0], query)?);
+        self.0.run().await?.decoded()
     }
+}
+
+/// Encodes the query that each listed state answers. The call that `query` makes is never sent, so
+/// any group of the family will do.
+pub(super) fn encode_query_of_each<S: KeyedState, R: DeserializeOwned>(
+    group: &Arc<dyn CallSink>,
+    query: impl FnOnce(&S::Client) -> Call<R, Reads>,
+) -> Result<Bytes> {
+    let client = Client::of_sink(Arc::clone(group));
+    let (_, ask) = query(&client.into()).into_parts();
+    Ok(Bytes::copy_from_slice(operation(&ask?)))
+}
+
+pub(super) fn check_limit(keys: usize) -> Result {
+    if (1..=PAGE_KEYS_MAX).contains(&keys) {
+        return Ok(());
+    }
+    let message =
+        format!("a page has 1 to {PAGE_KEYS_MAX} keys; ask for further pages with `after`");
+    Err(Error::new(Code::InvalidArgument, message))
+}
+
+/// Returns how many keys to ask of each group for a page of `limit`. Hashing spreads keys evenly, so
+/// twice the average is nearly always enough.
+pub(super) fn usual_share(limit: usize, groups: usize) -> usize {
+    limit.min(2 * limit / groups + 8)
 }
 
 /// Returns the first text after `key`.
@@ -128,7 +149,18 @@ pub(crate) struct ScanPlan {
     pub(crate) range: KeyRange,
 }
 
-type EncodedPage = Page<(String, Bytes)>;
+pub(crate) type EncodedPage = Page<(String, Bytes)>;
+
+impl EncodedPage {
+    pub(crate) fn into_keys(self) -> Page<String> {
+        Page { items: self.items.into_iter().map(|(key, _)| key).collect(), next: self.next }
+    }
+
+    pub(super) fn decoded<R: DeserializeOwned>(self) -> Result<Page<(String, R)>> {
+        let decoded = self.items.into_iter().map(|(key, answer)| Ok((key, decode(&answer)?)));
+        Ok(Page { items: decoded.collect::<Result<_>>()?, next: self.next })
+    }
+}
 
 impl ScanPlan {
     pub(crate) fn new(groups: Vec<Arc<dyn CallSink>>) -> Self {
@@ -156,12 +188,7 @@ impl ScanPlan {
     pub(crate) fn run(self) -> Pin<Box<dyn Future<Output = Result<EncodedPage>> + Send>> {
         let Self { groups, mut range } = self;
         Box::pin(async move {
-            if !(1..=PAGE_KEYS_MAX).contains(&range.limit) {
-                let message = format!(
-                    "a page has 1 to {PAGE_KEYS_MAX} keys; ask for further pages with `after`"
-                );
-                return Err(Error::new(Code::InvalidArgument, message));
-            }
+            check_limit(range.limit)?;
             let mut items = Vec::new();
             let mut bytes = 0;
             // One round of queries may not fill the page, for example at the end of a region.
@@ -218,9 +245,8 @@ async fn read_page(roots: &[Arc<dyn CallSink>], range: &KeyRange) -> Result<KeyP
 /// their number. An error comes with the part that has failed, so that the caller can ask that
 /// region where its keys have moved.
 async fn read_parts<'a>(parts: &'a [Part], range: &KeyRange) -> Result<KeyPage, (&'a Part, Error)> {
-    // Hashing spreads keys evenly, so twice its share is nearly always enough from each group. If
-    // not, the merged page ends early, and the scan reads on from there.
-    let limit = range.limit.min(2 * range.limit / parts.len() + 8);
+    // If the share is too small, the merged page ends early, and the scan reads on from there.
+    let limit = usual_share(range.limit, parts.len());
     let mut merged = KeyPage::default();
     for some_parts in parts.chunks(GROUPS_AT_ONCE) {
         // Later keys can no longer get into the page, so the remaining parts need not send them.

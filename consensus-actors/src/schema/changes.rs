@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::{
     file::Section,
-    shape::{Key, Lines, OPTIONAL, SINCE, find_reachable_types},
+    shape::{Key, Lines, OPTIONAL, SINCE, find_reachable_types, index_version},
 };
 
 /// The program that is compared with the file.
@@ -71,7 +71,7 @@ pub(super) fn find_changes(locked: &Section, program: &Program) -> Vec<Change> {
         let what = match (old, new) {
             (None, _) => format!("new {}", DisplayKey(key)),
             (_, None) => format!("{} is gone", DisplayKey(key)),
-            (Some(_), Some(_)) if matches!(key, Key::Body(_)) => {
+            (Some(_), Some(_)) if matches!(key, Key::Body(_) | Key::Index(_)) => {
                 format!("{} is changed", DisplayKey(key))
             }
             (Some(old), Some(new)) => format!("{} was `{old}` and is `{new}`", DisplayKey(key)),
@@ -93,6 +93,7 @@ impl fmt::Display for DisplayKey<'_> {
             Key::Default(command, name) => write!(f, "default of `{name}` of `{command}`"),
             Key::Body(name) => write!(f, "body of `{name}`"),
             Key::Atomic(name) => write!(f, "option `atomic` of `{name}`"),
+            Key::Index(name) => write!(f, "index `{name}`"),
             Key::State => f.write_str("state"),
             Key::Events => f.write_str("type of events"),
             Key::Option(name) => write!(f, "option `{name}`"),
@@ -167,7 +168,7 @@ impl<'a> Comparison<'a> {
                 let is_of = |key: &Key| key.label() == Some(of);
                 !lines.iter().all(|lines| lines.keys().any(is_of))
             }
-            Key::Events | Key::Option(_) | Key::Command(_) | Key::State => false,
+            Key::Events | Key::Option(_) | Key::Command(_) | Key::Index(_) | Key::State => false,
         }
     }
 
@@ -190,6 +191,7 @@ impl<'a> Comparison<'a> {
         match key {
             Key::Command(name) => self.judge_added_command(name),
             Key::Atomic(_) => self.judge_added_atomic(new),
+            Key::Index(_) => judge_index_version(),
             Key::Events => (
                 SafeIf,
                 format!(
@@ -322,6 +324,7 @@ impl<'a> Comparison<'a> {
             }
             Key::Atomic(_) => format!("{FAILURES_DIFFER}: keep it"),
             Key::Events => EVENTS_ARE_STORED.to_owned(),
+            Key::Index(_) => return judge_index_version(),
             Key::Option(_) => return judge_option(),
             Key::State | Key::Type(_) => return self.judge_type(key),
         };
@@ -331,6 +334,7 @@ impl<'a> Comparison<'a> {
     fn judge_changed(&self, key: &Key, old: &str, new: &str) -> (Verdict, String) {
         match key {
             Key::Command(_) => (Safe, String::new()),
+Key::Index(_) => judge_changed_index(old, new),
             Key::Atomic(_) => (Unsafe, format!("{FAILURES_DIFFER}: undo this change")),
             Key::Events => (Unsafe, EVENTS_ARE_STORED.to_owned()),
             Key::Option(_) => judge_option(),
@@ -461,6 +465,25 @@ const FAILURES_DIFFER: &str =
 
 const EVENTS_ARE_STORED: &str =
     "subscribers must read the retained events: keep their type, and add variants to it";
+
+/// Judges an index that only one of two releases has in this version.
+fn judge_index_version() -> (Verdict, String) {
+    let why = "each node builds its indexes when it starts; while two releases run, a lookup in \
+        this one may be refused";
+    (Safe, why.to_owned())
+}
+
+fn judge_changed_index(old: &str, new: &str) -> (Verdict, String) {
+    if index_version(new) > index_version(old) {
+        return judge_index_version();
+    }
+    let why = format!(
+        "it returns the same values as before, in the same order; if not, write \
+         `#[index(version = {})]`, so that no lookup mixes the answers of two releases",
+        index_version(old).unwrap_or(1).saturating_add(1)
+    );
+    (SafeIf, why)
+}
 
 fn judge_option() -> (Verdict, String) {
     (Safe, "it takes effect on each node that runs this release".to_owned())

@@ -51,7 +51,9 @@ impl Section {
         let former = std::mem::take(&mut self.lines);
         for (key, (since, text)) in &former {
             // A body is only a number, of which former values are of no use.
-            if lines.get(key) != Some(text) && !matches!(key, Key::Body(_) | Key::Option(_)) {
+            if lines.get(key) != Some(text)
+                && !matches!(key, Key::Body(_) | Key::Index(_) | Key::Option(_))
+            {
                 self.former_lines.insert((key.clone(), *since, version), text.clone());
             }
         }
@@ -141,7 +143,7 @@ impl Key {
         match self {
             Self::Command(_) | Self::Argument(..) => 0,
             Self::Default(..) => 1,
-            Self::Body(_) | Self::Atomic(_) => 2,
+            Self::Body(_) | Self::Atomic(_) | Self::Index(_) => 2,
             Self::Events | Self::Option(_) | Self::State => 3,
             Self::Type(_) | Self::Variant(..) | Self::Field(..) => 4,
         }
@@ -156,6 +158,7 @@ impl fmt::Display for Key {
             Self::Default(command, name) => write!(f, "default {command}.{name}"),
             Self::Body(name) => write!(f, "body {name}"),
             Self::Atomic(name) => write!(f, "atomic {name}"),
+            Self::Index(name) => write!(f, "index {name}"),
             Self::State => f.write_str("state"),
             Self::Events => f.write_str("events"),
             Self::Option(name) => write!(f, "option {name}"),
@@ -187,6 +190,9 @@ impl FromStr for Key {
         }
         if let Some(name) = text.strip_prefix("atomic ") {
             return Ok(Self::Atomic(name.to_owned()));
+        }
+        if let Some(name) = text.strip_prefix("index ") {
+            return Ok(Self::Index(name.to_owned()));
         }
         if let Some(name) = text.strip_prefix("type ") {
             return Ok(Self::Type(name.to_owned()));

@@ -43,6 +43,17 @@ impl Schemas {
         self.schema(&format)
     }
 
+    /// Returns the schema of the values of an index.
+    pub(crate) fn of_index(&mut self, index: &super::IndexType) -> Value {
+        let format = index.trace(&mut self.traces);
+        let mut schema = self.schema(&format);
+        // A lookup may leave out the last parts of a tuple.
+        if index.parts.len() > 1 {
+            schema["minItems"] = 1.into();
+        }
+        schema
+    }
+
     /// Adds the arguments of each variant of an enum of commands or queries.
     pub(crate) fn add_arguments<T: DeserializeOwned>(&mut self, is_command: bool) {
         // In a family, the enum follows the key.

@@ -15,12 +15,17 @@ use consensus_core::StateMachine;
 
 use self::changes::Program;
 pub(crate) use self::shape::state_schema;
-pub use self::{json_schema::Schemas, shape::EventType};
+pub use self::{
+    index_type::{IndexType, ValuePart},
+    json_schema::Schemas,
+    shape::EventType,
+};
 
 mod changes;
 pub(crate) mod deterministic;
 mod file;
 mod format;
+mod index_type;
 mod json_schema;
 mod parts;
 mod shape;
@@ -39,15 +44,13 @@ pub(crate) fn check<S: StateMachine>(
     bodies: &'static [(&'static str, &'static str)],
     defaults: Vec<(&'static str, &'static str, String)>,
     events: Option<EventType>,
+    indexes: &[IndexType],
     path: &Path,
 ) {
     let update = std::env::var_os("UPDATE_STATE_LOCK").is_some_and(|value| value == "1");
-    let program = Program {
-        version: S::VERSION,
-        form: S::FORM,
-        since: S::since,
-        lines: shape::describe::<S>(bodies, defaults, events),
-    };
+    let mut lines = shape::describe::<S>(bodies, defaults, events);
+    lines.extend(indexes.iter().map(shape::describe_index));
+    let program = Program { version: S::VERSION, form: S::FORM, since: S::since, lines };
     if let Err(problem) = compare(name, program, path, update) {
         panic!("{problem}");
     }

@@ -9,6 +9,7 @@ use consensus_core::{
 };
 
 use super::{
+    IndexType,
     format::{Format, Id, UNTRACED},
     tracer::trace,
     type_traces::TypeTraces,
@@ -27,6 +28,8 @@ pub(super) enum Key {
     Body(String),
     /// The version from which a command is atomic.
     Atomic(String),
+    /// The version of an index, and a hash of its definition.
+    Index(String),
     /// The state.
     State,
     /// The type of the events.
@@ -87,6 +90,27 @@ pub(super) fn describe<S: StateMachine>(
     let defaults = defaults.map(|(of, name, text)| (Key::Default(escape(of), escape(name)), text));
     shape.lines.extend(defaults);
     shape.lines
+}
+
+/// Returns the line of an index, such as `version 2, 0123456789abcdef`.
+pub(super) fn describe_index(index: &IndexType) -> (Key, String) {
+    let mut shape = Shape::default();
+    let format = index.trace(&mut shape.traces);
+    let mut value_type = shape.text(&format);
+    shape.add_types();
+    value_type.extend(shape.lines.iter().map(|(key, text)| format!("\n{key} = {text}")));
+    // The lines are sorted by name, but values are ordered as their variants and fields are listed.
+    value_type.extend(shape.traces.enums.values().map(|variants| variants.listed.join(",")));
+    value_type.extend(shape.traces.structs.values().map(|fields| fields.listed.join(",")));
+    let hash = twox_hash::XxHash3_64::oneshot_with_seed(index.body, value_type.as_bytes());
+    let line = format!("version {}, {hash:016x}", index.definition.version);
+    (Key::Index(escape(index.definition.name)), line)
+}
+
+/// Reads the version in the line of an index.
+pub(super) fn index_version(line: &str) -> Option<u32> {
+    let (version, _) = line.strip_prefix("version ")?.split_once(',')?;
+    version.parse().ok()
 }
 
 /// Returns a hash of the version of `S` and of the types in its state.
@@ -245,6 +269,7 @@ impl Key {
             | Self::Default(..)
             | Self::Body(_)
             | Self::Atomic(_)
+            | Self::Index(_)
             | Self::Events
             | Self::Option(_)
             | Self::State => None,
@@ -266,6 +291,7 @@ impl Key {
             | Self::Default(..)
             | Self::Body(_)
             | Self::Atomic(_)
+            | Self::Index(_)
             | Self::Events
             | Self::Option(_)
             | Self::State => self.clone(),

@@ -145,7 +145,10 @@ fn restore(
     manifest: &Manifest,
 ) -> Result<Box<AnyReplica>, RestoreError> {
     let mut replica = state.replica(manifest.group);
-    Reader::new(disk, manifest.clone()).load(&mut replica).map(|()| replica)
+    Reader::new(disk, manifest.clone()).load(&mut replica)?;
+    // This runs on a worker. On the group's thread it would delay heartbeats.
+    replica.build_indexes();
+    Ok(replica)
 }
 
 /// The log message for a replica that has lost its state and waits for a snapshot of a peer.

@@ -58,6 +58,11 @@ impl<T: Part + PartialEq, const SIZE: u32> Parts<T, SIZE> {
     fn contains(&self, part: T) -> bool {
         self.parts.contains(&part)
     }
+
+    #[index]
+    fn parts(&self) -> Vec<T> {
+        self.parts.clone()
+    }
 }
 
 // Goal: a state has the type of its keys from the option `keyed`, also with other options and with
@@ -68,6 +73,7 @@ fn keyed_states_have_keys() {
         assert!(S::IS_KEYED);
         key.to_string()
     }
+    let _ = |family: consensus_actors::Family<Parts<u8, 3>>| family.by_parts().equal(1);
     assert_eq!(key::<Account>(7), "7");
     assert_eq!(key::<Parts<u8, 3>>("a".to_owned()), "a");
     assert_eq!((Account::NAME, Account::VERSION, Account::SETTINGS.len()), ("konto", 2, 1));

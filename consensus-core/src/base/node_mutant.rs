@@ -43,6 +43,12 @@ crate::base::bug_switch::mutants! {
     /// A new member that has no state yet is taken for a witness, which needs none.
     EmptyReplicaIsCurrent = "node-empty-replica-is-current", "whole_nodes_show_known_bugs",
         "a replica that has caught up knows the members of its group";
+    /// A lookup does not wait for prepared transactions.
+    LookupIgnoresLocks = "node-lookup-ignores-locks", "whole_nodes_show_known_bugs",
+        "a lookup sees each transaction that was committed before it began";
+    /// A lookup also lists the copies of keys that a region has during a hand-over.
+    LookupIgnoresSpan = "node-lookup-ignores-span", "whole_nodes_show_known_bugs",
+        "a lookup finds a key once during a hand-over";
     /// An EPaxos node takes calls, and is the only one to fire timers, while it is far behind.
     LaggingNodeServes = "node-lagging-node-serves", "whole_nodes_show_known_bugs",
         "a node that catches up leaves the timers to the others";

@@ -123,8 +123,9 @@ impl Config {
         }
     }
 
-    /// Gives a new or restored replica what a simulation has configured.
+    /// Gives a new or restored replica its indexes, and what a simulation has configured.
     pub(super) fn prepare(&self, replica: &mut AnyReplica) {
+        replica.build_indexes();
         replica.node_bugs = self.node_bugs();
         replica.observation = self.observer.map(Observation::new);
     }

@@ -1,6 +1,7 @@
 //! Splits and merges a family of the user's states while it takes commands.
 //!
-//! This checks the user's type. The hand-over itself meets faults in `tests/regions`.
+//! This checks the user's type and its indexes. The hand-over itself meets faults in
+//! `tests/regions`.
 
 use std::time::Duration;
 
@@ -121,6 +122,9 @@ impl Family<'_> {
         let reply =
             replica.apply(&Decided { index: replica.applied().next(), command, ticket: None });
         check(replica.machine())?;
+        if let Some(states) = replica.machine().as_indexed() {
+            states.check()?;
+        }
         reply.ok_or_else(|| replica.stopped().map(ToString::to_string).unwrap_or_default())
     }
 

@@ -1,6 +1,11 @@
 //! Many states of the same type in one group, each with a key: one account for each owner.
 
-use std::{collections::BTreeMap, io::Read, ops::Bound};
+use std::{
+    collections::BTreeMap,
+    io::Read,
+    ops::Bound,
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -9,6 +14,7 @@ use crate::{
     contract::read::ReadLevel,
     state::{
         effects::Options,
+        index::{IndexedStates, Indexes, LazyIndexes, Values},
         state_machine::{Cx, Key, StateError, StateMachine, read_state},
         transaction::Parts,
     },
@@ -28,6 +34,9 @@ pub struct Keyed<S> {
     /// The key that the last command used. [`StateMachine::withhold`] concerns only its state.
     #[serde(skip)]
     last: Option<String>,
+    /// Each change of `states` must update these.
+    #[serde(skip)]
+    indexes: LazyIndexes,
 }
 
 /// A command or query for the state of one key.
@@ -53,11 +62,15 @@ impl<S: Eq> Eq for Keyed<S> {}
 
 impl<S> Default for Keyed<S> {
     fn default() -> Self {
-        Self { states: BTreeMap::new(), last: None }
+        Self::of_states(BTreeMap::new())
     }
 }
 
 impl<S> Keyed<S> {
+    fn of_states(states: BTreeMap<String, S>) -> Self {
+        Self { states, last: None, indexes: LazyIndexes::default() }
+    }
+
     /// Returns the states by their keys.
     pub fn states(&self) -> &BTreeMap<String, S> {
         &self.states
@@ -79,7 +92,8 @@ impl<S: StateMachine> StateMachine for Keyed<S> {
     const ATOMIC_COMMANDS: &'static [(&'static str, u32)] = S::ATOMIC_COMMANDS;
 
     fn delete_state(&mut self, key: &str) {
-        self.states.remove(key);
+        let removed = self.states.remove(key);
+        self.indexes.on_replaced(key, removed.as_ref(), None);
     }
 
     fn drop_default_state(&mut self) {
@@ -91,7 +105,8 @@ impl<S: StateMachine> StateMachine for Keyed<S> {
             && let Some(bytes) = self.states.get(key).and_then(encode)
             && Some(bytes) == encode(&S::default())
         {
-            self.states.remove(key);
+            let removed = self.states.remove(key);
+            self.indexes.on_replaced(key, removed.as_ref(), None);
         }
     }
 
@@ -104,7 +119,16 @@ impl<S: StateMachine> StateMachine for Keyed<S> {
     }
 
     fn add_states(&mut self, other: &mut Self) {
-        self.states.extend(std::mem::take(&mut other.states));
+        for (key, state) in std::mem::take(other).states {
+            if const { has_indexes::<S>() } {
+                self.indexes.on_replaced(&key, self.states.get(&key), Some(&state));
+            }
+            self.states.insert(key, state);
+        }
+    }
+
+    fn indexed_states(&self) -> Option<&dyn IndexedStates> {
+        if const { has_indexes::<S>() } { Some(self) } else { None }
     }
 
     fn state_count(&self) -> usize {
@@ -116,15 +140,17 @@ impl<S: StateMachine> StateMachine for Keyed<S> {
     }
 
     fn apply(&mut self, cx: &mut Cx, ForKey(key, command): Self::Command) -> S::Reply {
-        self.last = Some(key.clone());
+        let last = self.last.insert(key.clone());
         if !S::EFFECTS.commands.is_empty() {
             cx.collected.key.clone_from(&key);
         }
+        let mut is_new = false;
         let state = self.states.entry(key).or_insert_with(|| {
+            is_new = true;
             cx.collected.is_new_key = true;
             S::default()
         });
-        state.apply(cx, command)
+        self.indexes.change(last, state, is_new, |state| state.apply(cx, command))
     }
 
     fn answer(&self, ForKey(key, query): Self::Query) -> S::Answer {
@@ -168,19 +194,19 @@ impl<S: StateMachine> StateMachine for Keyed<S> {
         let count = read_map_length(state)?;
         let entry = |_| Ok((read_state::<String>(state)?, S::restore(form, state)?));
         let states = (0..count).map(entry).collect::<Result<_, StateError>>()?;
-        Ok(Self { states, last: None })
+        Ok(Self::of_states(states))
     }
 
     fn withhold(&mut self, known: &[String]) {
         match &self.last {
             Some(last) => {
                 if let Some(state) = self.states.get_mut(last) {
-                    state.withhold(known);
+                    self.indexes.change(last, state, false, |state| state.withhold(known));
                 }
             }
             None => {
-                for state in self.states.values_mut() {
-                    state.withhold(known);
+                for (key, state) in &mut self.states {
+                    self.indexes.change(key, state, false, |state| state.withhold(known));
                 }
             }
         }
@@ -206,7 +232,72 @@ impl<S: StateMachine> StateMachine for Keyed<S> {
         let Parts::Keys(keys) = parts else { return self.clone() };
         let state = |key: &Key| Some((key.as_str().to_owned(), self.states.get(key.as_str())?));
         let states = keys.iter().filter_map(state).map(|(key, state)| (key, state.clone()));
-        Self { states: states.collect(), last: None }
+        Self::of_states(states.collect())
+    }
+}
+
+impl<S: StateMachine> IndexedStates for Keyed<S> {
+    fn indexes(&self) -> &Indexes {
+        self.indexes.0.get_or_init(|| self.build_indexes())
+    }
+
+    fn build_indexes(&self) -> Indexes {
+        Indexes::build(S::INDEX_DEFINITIONS, &|visit| {
+            for (key, state) in &self.states {
+                visit(key, &values_of(Some(state)));
+            }
+        })
+    }
+
+    fn add_values(&self, key: &str, index: &str, values: &mut Values) {
+        values_of(self.states.get(key))(index, values);
+    }
+}
+
+/// Callers test this in a `const` block, so that a family without indexes compiles no code for them.
+const fn has_indexes<S: StateMachine>() -> bool {
+    !S::INDEX_DEFINITIONS.is_empty()
+}
+
+/// Returns the function through which indexes read the values of a state.
+fn values_of<S: StateMachine>(state: Option<&S>) -> impl Fn(&str, &mut Values) {
+    move |index, values| {
+        if let Some(state) = state {
+            state.add_index_values(index, values);
+        }
+    }
+}
+
+impl LazyIndexes {
+    /// Updates the indexes when the state of a key is added, replaced or removed as a whole.
+    fn on_replaced<S: StateMachine>(&mut self, key: &str, old: Option<&S>, new: Option<&S>) {
+        if const { has_indexes::<S>() }
+            && let Some(indexes) = self.0.get_mut()
+        {
+            indexes.begin_change(key, &values_of(old));
+            indexes.end_change(key, &values_of(new));
+        }
+    }
+
+    /// Changes a state in place, and updates the indexes. A state that `is_new` has no entries yet.
+    #[inline(always)]
+    fn change<S: StateMachine, R>(
+        &mut self,
+        key: &str,
+        state: &mut S,
+        is_new: bool,
+        change: impl FnOnce(&mut S) -> R,
+    ) -> R {
+        if const { has_indexes::<S>() }
+            && let Some(indexes) = self.0.get_mut()
+        {
+            indexes.begin_change(key, &values_of((!is_new).then_some(&*state)));
+            // A command that panics keeps the changes that it has made, so these are indexed too.
+            let result = catch_unwind(AssertUnwindSafe(|| change(state)));
+            indexes.end_change(key, &values_of(Some(&*state)));
+            return result.unwrap_or_else(|panic| resume_unwind(panic));
+        }
+        change(state)
     }
 }
 

@@ -5,6 +5,8 @@ pub mod divergence;
 pub(crate) mod dot;
 pub mod effects;
 pub(crate) mod fields;
+#[doc(hidden)]
+pub mod index;
 pub(crate) mod keyed;
 pub mod releases;
 pub mod replica;

@@ -17,6 +17,7 @@ use crate::{
         dot::{Dot, Writer},
         effects::{Collected, Options},
         fields::encoded_fields,
+        index::{Definition, IndexedStates, Values},
         keyed::without_key,
         transaction::Parts,
     },
@@ -220,6 +221,22 @@ pub trait StateMachine: Clone + Default + Serialize + DeserializeOwned + Send + 
     /// The commands that are marked `atomic`, each with the version from which that applies.
     #[doc(hidden)]
     const ATOMIC_COMMANDS: &'static [(&'static str, u32)] = &[];
+
+    /// The indexes of a family with states of this type.
+    #[doc(hidden)]
+    const INDEX_DEFINITIONS: &'static [Definition] = &[];
+
+    /// Adds the values that this state has in the index with this name.
+    #[doc(hidden)]
+    fn add_index_values(&self, index: &str, values: &mut Values) {
+        let _ = (index, values);
+    }
+
+    /// Returns the states of a family, if it has indexes.
+    #[doc(hidden)]
+    fn indexed_states(&self) -> Option<&dyn IndexedStates> {
+        None
+    }
 
     /// Deletes the state with this key, or the only state.
     #[doc(hidden)]

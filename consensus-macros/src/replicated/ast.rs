@@ -4,7 +4,7 @@ use proc_macro2::TokenStream;
 use quote::ToTokens;
 use syn::{Attribute, Expr, ExprLit, Generics, Ident, ImplItemFn, Lit, LitInt, Meta, Type};
 
-use super::read::Level;
+use super::{index::Index, read::Level};
 
 /// A checked block.
 pub(crate) struct Block<'a> {
@@ -18,6 +18,8 @@ pub(crate) struct Block<'a> {
     pub(crate) operations: Vec<Operation<'a>>,
     /// The invalid ones. Their errors have been reported.
     pub(crate) broken: Vec<&'a ImplItemFn>,
+    /// The valid indexes.
+    pub(crate) indexes: Vec<Index<'a>>,
 }
 
 impl Block<'_> {
@@ -100,17 +102,23 @@ impl Operation<'_> {
 
     /// Returns the text of the method's doc comment.
     pub(crate) fn doc_text(&self) -> String {
-        let lines = self.docs().into_iter().filter_map(|attribute| match &attribute.meta {
+        doc_text(self.function)
+    }
+}
+
+/// Returns the text of a method's doc comment.
+pub(crate) fn doc_text(function: &ImplItemFn) -> String {
+    let lines =
+        attributes(function, "doc").into_iter().filter_map(|attribute| match &attribute.meta {
             Meta::NameValue(meta) => match &meta.value {
                 Expr::Lit(ExprLit { lit: Lit::Str(line), .. }) => Some(line.value()),
                 _ => None,
             },
             Meta::Path(_) | Meta::List(_) => None,
         });
-        let lines: Vec<String> =
-            lines.map(|line| line.strip_prefix(' ').unwrap_or(&line).to_owned()).collect();
-        lines.join("\n").trim().to_owned()
-    }
+    let lines: Vec<String> =
+        lines.map(|line| line.strip_prefix(' ').unwrap_or(&line).to_owned()).collect();
+    lines.join("\n").trim().to_owned()
 }
 
 /// Returns the `#[cfg]` attributes of a method.

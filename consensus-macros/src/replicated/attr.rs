@@ -5,7 +5,7 @@ use syn::{
     Attribute, FnArg, Ident, ImplItem, ImplItemFn, ItemImpl, LitInt, LitStr, Meta, Path, Visibility,
 };
 
-use super::{ast::Kind, read::Level};
+use super::{ast::Kind, index, read::Level};
 use crate::{crate_path, error::Errors, names, options::Entry};
 
 /// The options of `#[replicated(..)]`.
@@ -204,7 +204,7 @@ pub(crate) fn stripped(block: &ItemImpl) -> ItemImpl {
     let mut block = block.clone();
     for item in &mut block.items {
         let ImplItem::Fn(function) = item else { continue };
-        function.attrs.retain(|attribute| kind(attribute).is_none());
+        function.attrs.retain(|attribute| kind(attribute).is_none() && !index::is_mark(attribute));
         for input in &mut function.sig.inputs {
             if let FnArg::Typed(argument) = input {
                 argument

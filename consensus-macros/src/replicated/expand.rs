@@ -9,7 +9,7 @@ use super::{
     ast::{Kind, Operation},
     client,
     context::{Context, located, role},
-    messages, state,
+    index, messages, state,
 };
 use crate::warning;
 
@@ -26,6 +26,7 @@ pub(crate) fn expand(
     let operations = block.operations.iter().map(|each| operation(each, context));
     let state = state::expand(context);
     let typed_client = client::expand(context);
+    let lookups = index::lookup_methods(context);
     let warnings = block.operations.iter().map(|each| warnings(each, item));
     quote_spanned! {located(block.ident.span())=>
         #item
@@ -48,6 +49,7 @@ pub(crate) fn expand(
             #(#operations)*
             #state
             #typed_client
+            #lookups
         }
         #[allow(unused_imports, unreachable_pub, clippy::pub_use)]
         pub use #module::#client;

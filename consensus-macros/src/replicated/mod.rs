@@ -12,6 +12,7 @@ mod client;
 mod context;
 mod expand;
 mod fallback;
+mod index;
 mod interface;
 mod messages;
 mod read;

@@ -17,11 +17,20 @@ pub(crate) fn command(function: &ImplItemFn, errors: &mut Errors) {
     // For an `async` function, the error about `async` has been reported. Each `.await` would
     // repeat it.
     let awaits = function.sig.asyncness.is_none();
-    Scan { awaits, errors }.visit_block(&function.block);
+    Scan { awaits, help: None, errors }.visit_block(&function.block);
+}
+
+/// Reports code in the body of an index that makes it depend on more than the state.
+pub(crate) fn index(function: &ImplItemFn, errors: &mut Errors) {
+    let help = "an index must depend only on the state; for example, return a time, and compare it \
+        with the clock in the lookup";
+    Scan { awaits: false, help: Some(help), errors }.visit_block(&function.block);
 }
 
 struct Scan<'a> {
     awaits: bool,
+    /// Replaces the advice about a path, which is meant for commands.
+    help: Option<&'static str>,
     errors: &'a mut Errors,
 }
 
@@ -31,6 +40,7 @@ impl<'a> Visit<'a> for Scan<'_> {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         match find_problem(&names) {
             Some((problem, help)) => {
+                let help = self.help.unwrap_or(help);
                 // The last two segments of the path are enough for the message.
                 let name = names.get(names.len().saturating_sub(2)..).unwrap_or_default();
                 self.errors.at_with_help(path, &problem.replace("{}", &name.join("::")), help);
@@ -64,7 +74,7 @@ impl<'a> Visit<'a> for Scan<'_> {
         let arguments = Punctuated::<Expr, Token![,]>::parse_terminated.parse2(mac.tokens.clone());
         for argument in arguments.iter().flatten() {
             // `arguments` does not live as long as `'a`, so a new scan visits it.
-            Scan { awaits: self.awaits, errors: self.errors }.visit_expr(argument);
+            Scan { awaits: self.awaits, help: self.help, errors: self.errors }.visit_expr(argument);
         }
     }
 }

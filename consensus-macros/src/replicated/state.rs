@@ -7,7 +7,7 @@ use syn::{Ident, LitInt, ext::IdentExt};
 use super::{
     ast::{Kind, Operation},
     context::{Context, located, role},
-    interface, transactions,
+    index, interface, transactions,
 };
 use crate::tokens;
 
@@ -24,6 +24,7 @@ pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
     let since = since_checks(context);
     let bodies = bodies(context);
     let defaults = defaults(context);
+    let indexes = index::descriptions(context);
     quote_spanned! {located(block.ident.span())=>
         #state_machine
 
@@ -44,6 +45,7 @@ pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
             const TRUSTED_FIELD: ::core::option::Option<&'static str> = #declared::TRUSTED_FIELD;
             const MERGE: ::core::option::Option<#private::Machine> = #declared::MERGE;
             const EVENT_TYPE: ::core::option::Option<#private::EventType> = #declared::EVENT_TYPE;
+            #indexes
 
             #digest
 
@@ -109,6 +111,7 @@ fn state_machine(context: &Context<'_>) -> TokenStream {
     let optional = optional(context);
     let atomic = atomic_commands(context);
     let transactions = transactions::methods(context);
+    let indexes = index::state_machine_items(context);
     let batches = batches(context, &command);
     quote_spanned! {located(block.ident.span())=>
         #[automatically_derived]
@@ -163,6 +166,8 @@ fn state_machine(context: &Context<'_>) -> TokenStream {
             }
 
             #transactions
+
+            #indexes
         }
     }
 }
@@ -333,7 +338,7 @@ fn defaults(context: &Context<'_>) -> Option<TokenStream> {
 
 /// Returns the 64-bit FNV-1a hash of a text. The hashes of the standard library may change between
 /// its versions.
-fn digest(text: &str) -> u64 {
+pub(super) fn digest(text: &str) -> u64 {
     text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
     })

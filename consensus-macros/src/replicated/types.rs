@@ -34,6 +34,16 @@ pub(crate) fn reply(ty: &Type, errors: &mut Errors) {
     .visit_type(ty);
 }
 
+/// Checks the type that an index method returns.
+pub(crate) fn index_values(ty: &Type, errors: &mut Errors) {
+    Owned {
+        sentence: "the values of an index own their data: lookups are made with the same type",
+        concrete: "an index needs a type with a name, such as `Vec<String>`",
+        errors,
+    }
+    .visit_type(ty);
+}
+
 /// Checks that a command's argument or reply has the same encoding on every replica.
 pub(crate) fn signature(ty: &Type, errors: &mut Errors) {
     for (ty, violation) in nondeterministic_types::violations(ty, Place::Signature) {

@@ -7,6 +7,7 @@ use syn::{Ident, ImplItem, ImplItemFn, ItemImpl, LitStr, ReturnType, Type, ext::
 use super::{
     ast::{self, Block, Kind, Operation},
     attr::Mark,
+    index::Index,
     scan, shape, types,
 };
 use crate::{error::Errors, names, tokens};
@@ -23,6 +24,7 @@ pub(crate) fn block<'a>(item: &'a ItemImpl, errors: &mut Errors) -> Option<Block
         generics: &item.generics,
         operations: Vec::new(),
         broken: Vec::new(),
+        indexes: Vec::new(),
     };
     let state = item.self_ty.to_token_stream();
     // The operations of a trait's block are all invalid. They are still checked for further errors.
@@ -30,6 +32,7 @@ pub(crate) fn block<'a>(item: &'a ItemImpl, errors: &mut Errors) -> Option<Block
     let mut marked = false;
     for item in &item.items {
         let ImplItem::Fn(function) = item else { continue };
+        block.indexes.extend(Index::parse(function, errors));
         let marks = Mark::all(function, errors);
         let Some(mark) = marks.first() else { continue };
         marked = true;

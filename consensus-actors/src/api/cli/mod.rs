@@ -99,7 +99,7 @@ fn operate(verb: OperatorVerb) -> Result<ExitCode> {
         OperatorVerb::AcceptLoss(options) => change::accept_loss(options),
         OperatorVerb::Call(call) => call::call(&call),
         OperatorVerb::Delete(options) => call::delete(&options),
-        OperatorVerb::Scan(options) => scan::scan(options),
+        OperatorVerb::Scan(options) => scan::scan(*options),
         OperatorVerb::Events(options) => streams::events(options),
         OperatorVerb::Watch(options) => streams::watch(&options),
         OperatorVerb::Timers(verb) => effects::timers(verb),

@@ -1,4 +1,4 @@
-//! `scan`: lists the keys of a family.
+//! `scan`: lists the keys of a family, in their own order or by an index.
 
 use std::process::ExitCode;
 
@@ -11,7 +11,10 @@ use super::{
     options::{Output, Target, argument},
     say, shown, warn,
 };
-use crate::{answers::Keys, base::error::Result};
+use crate::{
+    answers::{Count, Keys},
+    base::error::Result,
+};
 
 #[derive(Debug, Args)]
 pub(super) struct Scan {
@@ -22,36 +25,66 @@ pub(super) struct Scan {
     /// The arguments of the query.
     #[arg(value_name = "NAME=VALUE", value_parser = argument)]
     arguments: Vec<(String, String)>,
+    /// Lists the keys in the order of this index. --prefix, --start and --end then apply to its values.
+    #[arg(long, value_name = "NAME")]
+    index: Option<String>,
     /// Lists only keys that begin with this text.
     #[arg(long, value_name = "TEXT")]
     prefix: Option<String>,
     /// Begins at this key.
-    #[arg(long, value_name = "KEY")]
+    #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
     start: Option<String>,
-    /// Begins after this key.
+    /// Begins after this key. With --index, give the cursor that the previous page has printed.
     #[arg(long, value_name = "KEY")]
     after: Option<String>,
     /// Ends before this key.
-    #[arg(long, value_name = "KEY")]
+    #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
     end: Option<String>,
     /// Lists one page of up to so many keys. Default: all pages.
     #[arg(long, value_name = "COUNT")]
     limit: Option<String>,
+    /// With --index: lists only the keys that have this value.
+    #[arg(long, value_name = "VALUE", requires = "index", allow_negative_numbers = true)]
+    equal: Option<String>,
+    /// With --index: lists only keys that begin with this text.
+    #[arg(long, value_name = "TEXT", requires = "index")]
+    key_prefix: Option<String>,
+    /// With --index: lists the highest values first.
+    #[arg(long, requires = "index")]
+    descending: bool,
+    /// With --index: prints only the number of keys.
+    #[arg(long, requires = "index", conflicts_with_all = ["query", "limit"])]
+    count: bool,
     #[command(flatten)]
     target: Target,
 }
 
+impl Scan {
+    fn path(&self) -> String {
+        let mut segments = vec!["v1", "groups", &self.family];
+        if let Some(index) = &self.index {
+            segments.extend(["indexes", index]);
+        }
+        match &self.query {
+            Some(query) => segments.extend(["scan", query]),
+            None if self.count => segments.push("count"),
+            None => segments.push("keys"),
+        }
+        http::path(&segments)
+    }
+}
+
 pub(super) fn scan(options: Scan) -> Result<ExitCode> {
-    let Scan { family, query, arguments, prefix, start, mut after, end, limit, target } = options;
-    let path = match &query {
-        Some(query) => http::path(&["v1", "groups", &family, "scan", query]),
-        None => http::path(&["v1", "groups", &family, "keys"]),
-    };
+    let path = options.path();
+    let Scan { arguments, mut after, limit, target, .. } = options;
     let mut for_all_pages = http::parameters(&[
-        ("prefix", prefix),
-        ("start", start),
-        ("end", end),
+        ("prefix", options.prefix),
+        ("start", options.start),
+        ("end", options.end),
         ("limit", limit.clone()),
+        ("equal", options.equal),
+        ("key_prefix", options.key_prefix),
+        ("order", options.descending.then(|| "descending".to_owned())),
     ]);
     for_all_pages.extend(arguments.into_iter().map(|(name, value)| (format!("arg.{name}"), value)));
     loop {
@@ -63,6 +96,7 @@ pub(super) fn scan(options: Scan) -> Result<ExitCode> {
         let Keys { keys, replies, next } = typed(&body)?;
         match (target.output, replies) {
             (Output::Json, _) => say(&body),
+            (Output::Table, _) if options.count => say(typed::<Count>(&body)?.count),
             (Output::Table, None) => {
                 for key in &keys {
                     say(shown(key));

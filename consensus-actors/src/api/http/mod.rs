@@ -30,6 +30,7 @@ mod dev;
 mod effects;
 mod encoding;
 mod levels;
+mod lookup;
 
 mod dispatch;
 mod metrics;

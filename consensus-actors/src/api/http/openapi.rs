@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::{
     Request,
     levels::SESSION_TOKEN,
+    lookup,
     routes::{ROUTES, RouteInfo},
 };
 use crate::{
@@ -17,7 +18,7 @@ use crate::{
     config::sharding::family_of,
     group::hosted::Group,
     node::Shared,
-    schema::Schemas,
+    schema::{IndexType, Schemas},
 };
 
 pub(super) async fn openapi(request: Request) -> Result<HttpResponse> {
@@ -96,6 +97,8 @@ impl Document {
         (group.kind.add_schemas)(&mut self.arguments, &mut self.replies);
         let interface = group.kind.state.interface;
         let key = if is_family { "/keys/{key}" } else { "" };
+        let mut listings = vec![Listing::of_scan(name)];
+        listings.extend(group.kind.indexes.iter().map(|index| self.add_index(name, index)));
         for (method, kind, operations) in
             [("POST", "commands", interface.commands), ("GET", "queries", interface.queries)]
         {
@@ -124,7 +127,9 @@ impl Document {
                     );
                 }
                 if method == "GET" && is_family {
-                    self.add_scan(name, operation, &described);
+                    for listing in &listings {
+                        self.add_scan(listing, operation, &described);
+                    }
                 }
                 self.add(method, &path, format!("{name}_{}", operation.name), described);
             }
@@ -132,33 +137,51 @@ impl Document {
         self.add_events(name, is_family, group);
     }
 
-    /// Adds the scan of a family with a query. `call` describes that query for one key.
-    fn add_scan(&mut self, family: &str, query: &Operation, call: &Value) {
-        let mut parameters = Vec::from(RANGE_PARAMETERS.map(|name| parameter(name, "query")));
-        let limit = parameters.last_mut().expect("the list is not empty");
-        limit["schema"] = json!({ "type": "integer", "minimum": 1, "maximum": PAGE_KEYS_MAX });
+    /// Adds the routes that list and count keys by an index. Returns how they choose their keys.
+    fn add_index(&mut self, family: &str, index: &IndexType) -> Listing {
+        let value = in_url(&self.arguments.of_index(index));
+        let mut parameters = Vec::from(lookup::PARAMETERS.map(listing_parameter));
+        for condition in &mut parameters[..4] {
+            condition["schema"] = value.clone();
+        }
+        let name = index.definition.name;
+        let path = format!("/v1/groups/{family}/indexes/{}", utf8_percent_encode(name, &ENCODED));
+        let id = format!("{family}_by_{name}");
+        let count = object(json!({ "count": { "type": "integer", "format": "int64" } }));
+        for (result, schema) in [("keys", page_of_keys(None)), ("count", count)] {
+            let mut described =
+                json!({ "description": index.doc, "tags": [family], "parameters": parameters });
+            described["responses"]["200"] =
+                json!({ "description": "The result.", "content": content(JSON, schema) });
+            self.add_with_form(&format!("{path}/{result}"), format!("{id}_{result}"), described);
+        }
+        Listing { path, id, parameters }
+    }
+
+    /// Adds the scan or the lookup that runs a query on each key. `call` describes that query for
+    /// one key.
+    fn add_scan(&mut self, listing: &Listing, query: &Operation, call: &Value) {
+        let mut parameters = listing.parameters.clone();
         let of_call = call["parameters"].as_array().into_iter().flatten();
         for mut argument in of_call.filter(|parameter| parameter["in"] == "query").cloned() {
-            if let Some(name) = RANGE_PARAMETERS.iter().find(|name| argument["name"] == **name) {
+            let name = argument["name"].as_str().unwrap_or_default();
+            if listing.parameters.iter().any(|taken| taken["name"] == name) {
                 argument["name"] = format!("arg.{name}").into();
             }
             parameters.push(argument);
         }
         let reply = &call["responses"]["200"]["content"][JSON]["schema"]["properties"]["reply"];
-        let page = object(json!({
-            "keys": { "type": "array", "items": text() },
-            "replies": { "type": "array", "items": reply },
-            "next": { "type": ["string", "null"] },
-        }));
         let mut scan =
-            json!({ "description": query.doc, "tags": [family], "parameters": parameters });
-        scan["responses"]["200"] =
-            json!({ "description": "A page.", "content": content(JSON, page) });
-        let path =
-            format!("/v1/groups/{family}/scan/{}", utf8_percent_encode(query.name, &ENCODED));
-        let id = format!("{family}_{}_scan", query.name);
-        self.add("POST", &path, format!("{id}_by_form"), with_form(scan.clone()));
-        self.add("GET", &path, id, scan);
+            json!({ "description": query.doc, "tags": call["tags"], "parameters": parameters });
+        scan["responses"]["200"] = json!({ "description": "A page.", "content": content(JSON, page_of_keys(Some(reply))) });
+        let path = format!("{}/scan/{}", listing.path, utf8_percent_encode(query.name, &ENCODED));
+        self.add_with_form(&path, format!("{}_{}_scan", listing.id, query.name), scan);
+    }
+
+    /// Adds an operation as a GET, and as a POST that has the parameters in its body.
+    fn add_with_form(&mut self, path: &str, id: String, operation: Value) {
+        self.add("POST", path, format!("{id}_by_form"), with_form(operation.clone()));
+        self.add("GET", path, id, operation);
     }
 
     fn add_events(&mut self, name: &str, is_family: bool, group: &Group) {
@@ -216,6 +239,45 @@ impl Document {
         described["parameters"] = parameters.into();
         described
     }
+}
+
+/// A way to list the keys of a family: in their own order, or by an index.
+struct Listing {
+    /// The beginning of the paths of its operations.
+    path: String,
+    /// The beginning of their ids.
+    id: String,
+    /// The parameters that choose the keys.
+    parameters: Vec<Value>,
+}
+
+impl Listing {
+    fn of_scan(family: &str) -> Self {
+        let parameters = RANGE_PARAMETERS.map(listing_parameter).into();
+        Self { path: format!("/v1/groups/{family}"), id: family.to_owned(), parameters }
+    }
+}
+
+fn listing_parameter(name: &str) -> Value {
+    let mut described = parameter(name, "query");
+    described["schema"] = match name {
+        "limit" => json!({ "type": "integer", "minimum": 1, "maximum": PAGE_KEYS_MAX }),
+        "order" => json!({ "type": "string", "enum": ["ascending", "descending"] }),
+        _ => text(),
+    };
+    described
+}
+
+/// Returns the schema of a page of keys, each with a `reply` if there is a query.
+fn page_of_keys(reply: Option<&Value>) -> Value {
+    let mut properties = json!({
+        "keys": { "type": "array", "items": text() },
+        "next": { "type": ["string", "null"] },
+    });
+    if let Some(reply) = reply {
+        properties["replies"] = json!({ "type": "array", "items": reply });
+    }
+    object(properties)
 }
 
 /// Describes an answer of server-sent events, each of which has `data` of this schema.

@@ -138,6 +138,24 @@ routes! {
     /// Lists keys with their answers, with the parameters as a form in the body.
     scan_by_form("prefix", "start", "after", "end", "limit"): POST "/v1/groups/{group}/scan/{name}",
         Some(Read) => scan::scan;
+    /// Lists keys by the values of an index.
+    look_up_keys("equal", "prefix", "start", "end", "key_prefix", "order", "after", "limit"):
+        GET "/v1/groups/{group}/indexes/{index}/keys", Some(Read) => lookup::page;
+    /// Lists keys by an index, with the parameters as a form in the body.
+    look_up_keys_by_form("equal", "prefix", "start", "end", "key_prefix", "order", "after", "limit"):
+        POST "/v1/groups/{group}/indexes/{index}/keys", Some(Read) => lookup::page;
+    /// Lists keys by the values of an index, each with its answer to a query.
+    look_up("equal", "prefix", "start", "end", "key_prefix", "order", "after", "limit"):
+        GET "/v1/groups/{group}/indexes/{index}/scan/{name}", Some(Read) => lookup::page;
+    /// Lists keys with their answers by an index, with the parameters as a form in the body.
+    look_up_by_form("equal", "prefix", "start", "end", "key_prefix", "order", "after", "limit"):
+        POST "/v1/groups/{group}/indexes/{index}/scan/{name}", Some(Read) => lookup::page;
+    /// Counts keys by the values of an index.
+    count_keys("equal", "prefix", "start", "end", "key_prefix"):
+        GET "/v1/groups/{group}/indexes/{index}/count", Some(Read) => lookup::count;
+    /// Counts keys by an index, with the parameters as a form in the body.
+    count_keys_by_form("equal", "prefix", "start", "end", "key_prefix"):
+        POST "/v1/groups/{group}/indexes/{index}/count", Some(Read) => lookup::count;
     /// Streams the events of a group or a family.
     events("after"): GET "/v1/groups/{group}/events",
         Some(Read) => streams::events(PLAIN);

@@ -12,9 +12,9 @@ use crate::{
         arguments::{Arguments, to_json},
         error::{Code, Error, Result},
     },
-    group::{calls::encoding::operation, named_call::NamedCall},
+    group::{calls::encoding::operation, hosted::Group, named_call::NamedCall},
     node::access::authorization::authorize,
-    replicated::scan::ScanPlan,
+    replicated::scan::{EncodedPage, ScanPlan},
 };
 
 /// The bytes before an operation for the empty key.
@@ -36,17 +36,25 @@ pub(super) async fn scan(request: Request) -> Result<HttpResponse> {
     let arguments = apply_parameters(&request, has_query, &mut plan)?;
     if has_query {
         authorize(node, request.caller(), family, query, false)?;
-        // The query is encoded as a call to the empty key, and then that key is cut off.
-        let call = NamedCall {
-            state: Some(""),
-            name: query,
-            arguments: Arguments::Text(arguments),
-            eventual: Default::default(),
-        };
-        let (_, ask) = groups[0].query_call(call)?.into_parts();
-        plan.range.query = operation(&ask?).get(EMPTY_KEY_BYTES..).map(Bytes::copy_from_slice);
+        plan.range.query = Some(encode_query(&groups[0], query, arguments)?);
     }
-    let page = plan.run().await?;
+    answer_with_page(plan.run().await?, has_query)
+}
+
+/// Encodes the query that each listed state answers.
+pub(super) fn encode_query(
+    group: &Group,
+    name: &str,
+    arguments: Vec<(String, String)>,
+) -> Result<Bytes> {
+    // The query is encoded as a call to the empty key, and then that key is cut off.
+    let arguments = Arguments::Text(arguments);
+    let call = NamedCall { state: Some(""), name, arguments, eventual: Default::default() };
+    let (_, ask) = group.query_call(call)?.into_parts();
+    Ok(Bytes::copy_from_slice(&operation(&ask?)[EMPTY_KEY_BYTES..]))
+}
+
+pub(super) fn answer_with_page(page: EncodedPage, has_query: bool) -> Result<HttpResponse> {
     let replies = if has_query {
         Some(page.items.iter().map(|(_, reply)| to_json(reply)).collect::<Result<_>>()?)
     } else {

@@ -4,7 +4,7 @@ use actix_web::HttpResponse;
 
 use super::{Request, changes, ok};
 use crate::{
-    answers::{Argument, Groups, Interface, Operation, Overview},
+    answers::{Argument, Groups, IndexRow, Interface, Operation, Overview},
     api::findings::{Findings, cluster::Cluster},
     base::error::Result,
     node::{
@@ -120,6 +120,12 @@ pub(super) async fn group(request: Request) -> Result<HttpResponse> {
         };
         operations.iter().map(describe).collect()
     };
+    let indexes = group.kind.indexes.iter().map(|index| IndexRow {
+        name: index.definition.name.into(),
+        version: index.definition.version,
+        r#type: index.value_type.into(),
+        doc: index.doc.into(),
+    });
     ok(&Interface {
         name: name.clone(),
         commands: describe(interface.commands, false)
@@ -127,6 +133,7 @@ pub(super) async fn group(request: Request) -> Result<HttpResponse> {
             .filter(|command| !group.kind.state.effects.internal.contains(&&*command.name))
             .collect(),
         queries: describe(interface.queries, true),
+        indexes: indexes.collect(),
         keyed: node.catalog.is_family(&name),
         members: changes::member_roles(group.as_ref()),
         deadline_ms: node.settings.deadline_of(&name).as_millis() as u64,

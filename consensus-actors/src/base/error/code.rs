@@ -48,7 +48,7 @@ pub enum Code {
     /// CX138: a snapshot could not be taken.
     SnapshotFailed,
     /// CX140: the command panicked, or its encoded reply cannot be decoded to the same value. This
-    /// happened on every replica.
+    /// happened on every replica. For a lookup, the index method has failed.
     Panicked,
     /// CX141: the command was applied before, and its reply is no longer stored.
     AlreadyAnswered,
@@ -118,7 +118,7 @@ pub enum Code {
     Application,
     // Codes that were added after the first release are last, because programs may use the numbers
     // of the other variants.
-    /// CX116: not all members run a release that knows the command.
+    /// CX116: not all members run a release that knows the command, or this version of the index.
     NotYet,
     /// CX117: no node can apply the group's commands.
     GroupStopped,

@@ -125,7 +125,10 @@ impl Addressee {
 
     /// Splits the key from the operation that follows it.
     fn split_key(&self, operation: &Bytes) -> Result<(String, Bytes)> {
-        let is_scan = matches!(EffectQuery::in_request(operation), Some(EffectQuery::Scan(_)));
+        let is_scan = matches!(
+            EffectQuery::in_request(operation),
+            Some(EffectQuery::Scan(_) | EffectQuery::Lookup(_))
+        );
         if !is_scan && consensus_core::replica::GroupCommand::is_encoded_in(operation) {
             let message = format!(
                 "{:?} is eventually consistent, so it has no streams, timers, messages or transactions",

@@ -146,7 +146,8 @@ impl Survivor {
             };
             survivor.groups.insert(group, copy);
         }
-        if survivor.groups.values().all(is_absent) && is_absent(&survivor.read_group(directory_id()))
+        if survivor.groups.values().all(is_absent)
+            && is_absent(&survivor.read_group(directory_id()))
         {
             let reason = "it is empty, since its node had not joined yet; leave this directory out";
             return Err(io::Error::other(reason));

@@ -67,6 +67,7 @@ fn actors(node: &Shared) -> Vec<ActorRow> {
             sagas: kind.keeps_sagas,
             events: kind.event_type.is_some(),
             effects: !kind.state.effects.commands.is_empty(),
+            indexed: !kind.indexes.is_empty(),
             ..ActorRow::default()
         });
         row.groups += 1;

@@ -45,7 +45,8 @@ const RUNS_FOR_ALL_FAULTS: u64 = 50;
 /// Timers that are due after the run are fired at its end.
 ///
 /// For a keyed state, each seed also splits and merges a family while it takes commands. Invariants
-/// must hold for each key, and queries must have the same answers after a move.
+/// must hold for each key, and queries must have the same answers after a move. After each command,
+/// each index is compared with a scan of the states.
 ///
 /// [`simulate`](macro@crate::simulate) turns a simulation into a test. Without the macro:
 ///
@@ -318,7 +319,9 @@ impl<S: Replicated> Sim<S> {
         }
         let Totals { operations, answered, counts, .. } = totals;
         let mut moves = 0;
-        if S::IS_KEYED && self.protocols.iter().copied().any(can_shard) {
+        // Only this part of the simulation has a whole family, which indexes need too.
+        let may_be_sharded = S::IS_KEYED && self.protocols.iter().copied().any(can_shard);
+        if may_be_sharded || !S::INDEX_DEFINITIONS.is_empty() {
             for seed in one.map_or(0..=self.seeds - 1, |seed| seed..=seed) {
                 moves += self.move_keys(seed)?;
             }

@@ -105,6 +105,12 @@ impl World {
             &*result.state,
             &subject,
         );
+        if let Some(states) = result.state.as_indexed()
+            && let Err(message) = states.check()
+            && !self.allows(Allowed::Panics)
+        {
+            self.fail("index", message, Some(subject.clone()));
+        }
         let position = applications.next_position(host.id, self.elapsed());
         match applications.results.get(position) {
             None => {

@@ -154,6 +154,7 @@ impl Replica {
         out.push(Effect::Ran(call.ticket, None));
         let answer = match EffectQuery::in_request(query) {
             Some(EffectQuery::Scan(range)) => self.scan(&range),
+            Some(EffectQuery::Lookup(lookup)) => self.look_up(&lookup),
             Some(_) | None => self.config.machine.answer(&record, query),
         };
         match answer {

@@ -8,11 +8,12 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{
     call::Failure,
     field::{Edit, FieldReader, FieldWriter, Mergeable},
-    record::Record,
+    record::{Item, Record},
 };
 use crate::{
     base::msgpack::{COMMAND_DEPTH_MAX, is_deeper, read_value},
     state::{
+        index::{Definition, Values},
         replica::{Rejection, encode_reply},
         state_machine::{Cx, StateMachine, operation_name},
     },
@@ -27,6 +28,8 @@ pub struct Machine {
     answer: fn(&Record, &[u8]) -> Reply,
     pub(crate) state: fn(&Record) -> Reply,
     pub(super) version: u32,
+    pub(super) indexes: &'static [Definition],
+    add_index_values: fn(&Record, &str, &mut Values),
 }
 
 impl Machine {
@@ -37,6 +40,11 @@ impl Machine {
             answer: |record, query| encode(&load::<S>(record)?.answer(decode(query)?)),
             state: |record| encode(&load::<S>(record)?),
             version: S::VERSION,
+            indexes: S::INDEX_DEFINITIONS,
+            add_index_values: |record, index, values| match load::<S>(record) {
+                Ok(state) => state.add_index_values(index, values),
+                Err(_) => values.fail("its state cannot be read".to_owned()),
+            },
         }
     }
 
@@ -44,6 +52,13 @@ impl Machine {
     pub(super) fn apply(&self, edit: &mut Edit, cx: &mut Cx, command: &[u8]) -> Reply {
         let apply = AssertUnwindSafe(|| (self.apply)(edit, cx, command));
         catch_unwind(apply).unwrap_or(Err(Failure::Panicked))
+    }
+
+    /// Adds the values that a record's state has in an index. A deleted state has none.
+    pub(super) fn add_index_values(&self, record: &Record, index: &str, values: &mut Values) {
+        if record.items.values().any(Item::is_live) {
+            (self.add_index_values)(record, index, values);
+        }
     }
 
     pub(super) fn answer(&self, record: &Record, query: &[u8]) -> Reply {

@@ -36,6 +36,7 @@ mod execution;
 mod field;
 mod hints;
 mod host;
+mod indexes;
 mod journal;
 mod last_write;
 mod machine;

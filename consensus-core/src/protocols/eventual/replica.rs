@@ -35,6 +35,7 @@ use crate::{
     },
     state::{
         dot::{Dot, VersionVector, Writer},
+        index::Indexes,
         replica::SCOPED_KEYS_FROM,
     },
 };
@@ -52,6 +53,7 @@ pub struct Replica {
     /// The last dot of this writer.
     pub(super) last: Dot,
     pub(super) store: Store,
+    pub(super) indexes: Indexes,
     pub(super) journal: Journal,
     pub(super) progress: Progress,
     /// The journal record from which on the view, and whether this replica counts, are as now.
@@ -101,6 +103,7 @@ impl Replica {
             clock: HybridClock::new(config.clock_error_max),
             last: Dot { writer, number: 0 },
             store: Store::default(),
+            indexes: Indexes::new(config.machine.indexes),
             journal: Journal::recovered(last, bytes),
             progress: Progress { view: View::first(&config.founders), ..Progress::default() },
             view_token: last,
@@ -380,6 +383,7 @@ impl Replica {
         is_pending: bool,
     ) {
         self.note_attempts(key, record);
+        self.update_indexes(key, record);
         let stored = if self.is_obsolete(record) { None } else { Some(stored) };
         self.store.set(key, stored, is_pending);
     }

@@ -7,7 +7,7 @@ use super::{Item, Spans};
 use crate::{
     base::codec::{from_compact, to_compact},
     contract::process::GroupId,
-    state::{keyed::split_key, replica::MARK, scan::KeyRange, spans::Span},
+    state::{index::Lookup, keyed::split_key, replica::MARK, scan::KeyRange, spans::Span},
 };
 
 /// An entry about effects. Unless stated, its reply is the number of items that it has changed.
@@ -132,6 +132,9 @@ pub enum EffectQuery {
     /// Answers with the positions at which regions have begun before they were merged into this one.
     #[doc(hidden)]
     FormerBounds,
+    /// Answers with a [`LookupAnswer`](crate::index::LookupAnswer).
+    #[doc(hidden)]
+    Lookup(Box<Lookup>),
 }
 
 impl EffectQuery {

@@ -26,6 +26,7 @@ use crate::{
     contract::{process::GroupId, read::ReadLevel},
     state::{
         effects::Options,
+        index::IndexedStates,
         state_machine::{Cx, Key, StateError, StateMachine},
         transaction::{Call, Parts},
     },
@@ -149,6 +150,12 @@ pub trait AnyState: Any + Send {
     /// Returns the keys of a family from `first` on.
     fn keys_from(&self, first: &str) -> Box<dyn Iterator<Item = &str> + '_>;
 
+    /// Returns the states of a family, if it has indexes.
+    #[doc(hidden)]
+    fn as_indexed(&self) -> Option<&dyn IndexedStates> {
+        None
+    }
+
     /// Removes the state of a key.
     fn remove_state(&mut self, key: &str);
 
@@ -250,6 +257,10 @@ impl<S: StateMachine> AnyState for S {
 
     fn keys_from(&self, first: &str) -> Box<dyn Iterator<Item = &str> + '_> {
         self.state_keys(first)
+    }
+
+    fn as_indexed(&self) -> Option<&dyn IndexedStates> {
+        self.indexed_states()
     }
 
     fn remove_state(&mut self, key: &str) {

@@ -30,13 +30,14 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.transactions.forget_changes();
     }
 
-    /// Answers a query that the framework defines, with the encoded result. Scans, events and
-    /// former bounds are limited to `span`, and are refused unless the group serves the keys asked
-    /// for.
+    /// Answers a query that the framework defines, with the encoded result. Scans, lookups, events
+    /// and former bounds are limited to `span`, and are refused unless the group serves the keys
+    /// asked for.
     pub(super) fn answer_effect_query(&self, query: EffectQuery, span: &Span) -> Reply {
         let tables = &self.effects;
         Ok(match query {
             EffectQuery::Scan(range) => to_compact(&self.scan(&range, span)?),
+            EffectQuery::Lookup(lookup) => to_compact(&self.look_up(&lookup, span)?),
             EffectQuery::Events { key, start } => {
                 match &key {
                     Some(key) => self.check_key(key.as_bytes(), false)?,
@@ -50,6 +51,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 let takes_span = matches!(
                     query,
                     EffectQuery::Scan(_)
+                        | EffectQuery::Lookup(_)
                         | EffectQuery::Events { key: None, .. }
                         | EffectQuery::FormerBounds
                 );

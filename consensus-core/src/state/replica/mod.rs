@@ -26,6 +26,7 @@ mod group_command;
 mod key_log;
 mod keyed_commands;
 mod keys;
+mod lookups;
 mod mutant;
 mod observer;
 mod pages;

@@ -126,6 +126,15 @@ impl TransactionTable {
         self.locks.has_where(is_wanted)
     }
 
+    /// Returns the transactions that have locked a key for which `is_wanted` is true.
+    pub(crate) fn holders_where(&self, is_wanted: &dyn Fn(&str) -> bool) -> Vec<TransactionId> {
+        let holders = self.branches.iter().filter(|(_, branch)| match &branch.parts {
+            Parts::All => true,
+            Parts::Keys(keys) => keys.iter().any(|key| is_wanted(key.as_str())),
+        });
+        holders.map(|(id, _)| *id).collect()
+    }
+
     /// Returns the first locked key from `first` on.
     pub(crate) fn first_locked<'a>(&'a self, first: &'a str) -> Option<&'a str> {
         self.locks.first_from(first)

@@ -55,8 +55,8 @@ pub(super) enum OperatorVerb {
     Call(Call),
     /// Deletes a state, if its type allows that.
     Delete(Delete),
-    /// Lists the keys of a family, each with its answer to a query.
-    Scan(super::scan::Scan),
+    /// Lists the keys of a family, or finds them by an index, each with its answer to a query.
+    Scan(Box<super::scan::Scan>),
     /// Prints the events of a group or a family as they happen.
     Events(super::streams::Events),
     /// Prints the answer to a query whenever it changes.

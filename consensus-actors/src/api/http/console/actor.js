@@ -1,10 +1,11 @@
-// The view of an actor: its calls, keys, timers, messages and events.
+// The view of an actor: its calls, keys, indexes, timers, messages and events.
 
 /** @import { Child } from "./dom.js" */
 /** @import { Actor, Item, Place } from "./answers" */
 import { Problem, inUrlOrForm, post, refresh, request, sleep, stream } from "./api.js";
 import { html, identified, update } from "./dom.js";
 import { callPath, describe, form } from "./forms.js";
+import { indexesTab } from "./indexes.js";
 import {
   badge,
   card,
@@ -277,6 +278,7 @@ function eventsTab(actor, place) {
  */
 function tabBar(actor, place, openTab) {
   const tabs = [{ name: "calls", label: "Calls" }];
+  if (actor.indexed) tabs.push({ name: "indexes", label: "Indexes" });
   if (actor.effects) {
     tabs.push({ name: "timers", label: "Timers" }, { name: "outbox", label: "Outbox" });
   }
@@ -304,6 +306,8 @@ function tabBar(actor, place, openTab) {
  */
 function tabContent(actor, place, tab) {
   switch (tab) {
+    case "indexes":
+      return indexesTab(actor, place);
     case "events":
       return eventsTab(actor, place);
     case "timers":

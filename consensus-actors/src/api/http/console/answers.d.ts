@@ -22,6 +22,7 @@ export interface Actor {
   sagas: boolean;
   events: boolean;
   effects: boolean;
+  indexed: boolean;
   groups: number;
   leaderless: number;
   leaders: Record<string, number>;
@@ -123,6 +124,11 @@ export interface Operation {
 export interface Interface {
   commands: Operation[];
   queries: Operation[];
+  indexes?: Index[];
+}
+export interface Index {
+  name: string;
+  type: string;
 }
 export interface Item {
   id: string;

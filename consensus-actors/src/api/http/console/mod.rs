@@ -18,6 +18,7 @@ const FILES: &[(&str, &str)] = files![
     "groups.js",
     "icon.svg",
     "index.html",
+    "indexes.js",
     "main.js",
     "parts.js",
     "regions.js",

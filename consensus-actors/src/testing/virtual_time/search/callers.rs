@@ -12,6 +12,7 @@ use tokio::{
 
 use super::{
     desks::Desks,
+    lookups::{find_transaction, look_up},
     model::{Effect, Key},
     operator,
     plan::{COMMAND_BYTES, LONG_KEY_BYTES},
@@ -53,12 +54,13 @@ pub(super) enum Work {
     Message,
     Mail,
     Timer,
+    /// A scan, or a lookup in an index.
     Scan,
     Saga,
     Decision,
     /// A command to the eventual family.
     Visit,
-    /// Commands, queries, transactions, scans and watches of a client from `connect`.
+    /// Commands, queries, transactions, scans, lookups and watches of a client from `connect`.
     Connect,
 }
 
@@ -200,6 +202,7 @@ impl Caller {
                 1 => scan(&service, std::slice::from_ref(connected), 0, &mut self.random).await,
                 2 => watch(&service, &account, key).await,
                 3..=6 => write(&service, key, Effect::None, |id| account.note(id)).await.map(drop),
+                7 => look_up(&service, connected, 0, &mut self.random).await,
                 _ => read(&service, &account, key).await,
             };
             if done.is_ok() {
@@ -257,6 +260,10 @@ async fn call(
         Work::Audit => audit(&service, &handles.families).await.map(|()| "transaction that reads"),
         Work::Booking => book(&service, &handles, &mut random).await,
         Work::Watch => watch(&service, &account, key).await.map(|()| "watch"),
+        Work::Scan if random.chance(500) => {
+            let accounts = &handles.families[key.family];
+            look_up(&service, accounts, key.family, &mut random).await.map(|()| "lookup")
+        }
         Work::Scan => {
             scan(&service, &handles.families, key.family, &mut random).await.map(|()| "scan")
         }
@@ -397,9 +404,11 @@ pub(super) async fn transfer(
     tracing::debug!(target: "caller", "transaction {id} from {from:?} to {to:?}: {result:?}");
     let (paid, received) =
         result.inspect_err(|error| record_failure(service, id, error.outcome()))?;
-    let mut model = service.model.borrow_mut();
-    model.on_receipt(from, id, lengths_before[0], paid);
-    model.on_receipt(to, id, lengths_before[1], received);
+    service.model.borrow_mut().on_receipt(from, id, lengths_before[0], paid);
+    service.model.borrow_mut().on_receipt(to, id, lengths_before[1], received);
+    if service.plan.work.contains(&Work::Scan) && random.chance(300) {
+        find_transaction(service, &families[from.family], from, id, paid.position).await?;
+    }
     Ok(())
 }
 

@@ -91,6 +91,10 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::OfCore(mutant) => match mutant {
             NodeMutant::FailedCommandChangesState | NodeMutant::FailedCommandHasEffects => true,
             NodeMutant::FormerBoundForgotten => is_sharded,
+            NodeMutant::LookupIgnoresLocks => {
+                plan.work.contains(&Work::Scan) && plan.work.contains(&Work::Transfer)
+            }
+            NodeMutant::LookupIgnoresSpan => is_sharded && plan.work.contains(&Work::Scan),
             NodeMutant::FullNodeKept => plan.has_small_node && plan.large_states > 0,
             NodeMutant::FullKeyTableKept | NodeMutant::MovedKeysKept => fills_key_table,
             NodeMutant::LearnerKeepsLeader => {

@@ -19,6 +19,7 @@ mod callers;
 mod coverage;
 mod desks;
 mod known_bugs;
+mod lookups;
 mod model;
 mod new_cluster;
 mod observer;

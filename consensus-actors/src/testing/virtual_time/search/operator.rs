@@ -27,7 +27,7 @@ use crate::{
             request::{MemberRole, MembershipRequest},
         },
         regions::{
-            drain_and_move::{has_placed_family, self, end_drain, move_replica, pause_driver},
+            drain_and_move::{self, end_drain, has_placed_family, move_replica, pause_driver},
             splitting::{merge_region, split_region},
             summary::describe_regions,
         },

@@ -37,6 +37,9 @@ pub(super) const LEDGER: &str = "ledger";
 /// A group that a later release adds.
 pub(super) const EPAXOS_GROUP: &str = "added";
 
+/// How many of an account's notes the index `last_notes` has.
+pub(super) const INDEXED_NOTES: usize = 3;
+
 const MAIL: Sink<u64> = Sink::named("mail");
 
 /// An account notes the id of an operation with one of these bits when its message arrives, or its
@@ -159,6 +162,18 @@ impl Account {
         (self.notes.len() as u64, self.notes.last().copied().unwrap_or_default())
     }
 
+    /// Every operation changes this value.
+    #[index]
+    fn length(&self) -> u64 {
+        self.notes.len() as u64
+    }
+
+    /// An operation adds its id to this index, which a transaction does for several keys at once.
+    #[index]
+    fn last_notes(&self) -> Vec<u64> {
+        self.notes.iter().rev().take(INDEXED_NOTES).copied().collect()
+    }
+
     #[query]
     fn statement(&self) -> (Vec<u64>, i64) {
         (self.notes.clone(), self.cents)
@@ -198,6 +213,7 @@ impl Page {
     }
 
     #[query]
+    #[index]
     fn visits(&self) -> i64 {
         self.visits.value()
     }

@@ -189,6 +189,11 @@ async fn check_visits(service: &Service) {
         let answer = host.process.run(query.into_future()).await.expect("the node runs");
         let visits = answer.map_err(|error| error.to_string())?;
         assert!(visits <= attempted, "{attempted} visits are counted as {visits}");
+        let found = host.process.run(pages.by_visits().equal(visits).keys()).await;
+        let found = found.expect("the node runs").map_err(|error| error.to_string())?;
+        if visits > 0 && !found.items.contains(&service.generation.to_string()) {
+            return Err(format!("a lookup does not find the page with {visits} visits"));
+        }
         match visits >= acknowledged {
             true => Ok(()),
             false => Err(format!("{acknowledged} visits are counted as {visits}")),

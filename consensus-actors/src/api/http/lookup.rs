@@ -1,0 +1,106 @@
+//! Finds the keys of a family by the values of an index.
+
+use std::ops::Bound::{Excluded, Included, Unbounded};
+
+use actix_web::HttpResponse;
+use consensus_core::index::{Order, without_text_end};
+
+use super::{
+    Request,
+    admin::roots,
+    ok,
+    scan::{answer_with_page, encode_query},
+};
+use crate::{
+    answers::Count,
+    base::{
+        error::{Code, Error, Result},
+        suggest::listed,
+    },
+    node::access::authorization::authorize,
+    replicated::lookup::plan::LookupPlan,
+    schema::IndexType,
+};
+
+/// The parameters with which a lookup chooses its keys. The first four take values of the index.
+pub(super) const PARAMETERS: [&str; 8] =
+    ["equal", "prefix", "start", "end", "key_prefix", "order", "after", "limit"];
+
+/// Answers with a page of keys. If the path names a query, each key comes with its reply.
+pub(super) async fn page(request: Request) -> Result<HttpResponse> {
+    let plan = plan(&request)?;
+    let has_query = plan.request.query.is_some();
+    answer_with_page(plan.page().await?, has_query)
+}
+
+pub(super) async fn count(request: Request) -> Result<HttpResponse> {
+    ok(&Count { count: plan(&request)?.count().await? })
+}
+
+/// Returns the lookup that a request describes, if its caller may make it.
+fn plan(request: &Request) -> Result<LookupPlan> {
+    let Request { node, path: [family, index, query], .. } = request;
+    authorize(node, request.caller(), family, "scan", false)?;
+    let groups = roots(node, family)?;
+    let index = find_index(family, groups[0].kind.indexes, index)?;
+    let sinks = groups.iter().map(|group| group.sink()).collect();
+    let mut plan = LookupPlan::new(sinks, index.definition);
+    let mut arguments = Vec::new();
+    for (name, text) in request.parameters()? {
+        if PARAMETERS.contains(&&*name) {
+            apply_parameter(&mut plan, index, &name, text)?;
+        } else if query.is_empty() {
+            let known = listed(PARAMETERS.into_iter());
+            return Err(invalid(format!("{name:?} is not a parameter; use {known}")));
+        } else {
+            // The prefix marks an argument of the query whose name the lookup uses too.
+            arguments.push((name.strip_prefix("arg.").unwrap_or(&name).to_owned(), text));
+        }
+    }
+    if !query.is_empty() {
+        authorize(node, request.caller(), family, query, false)?;
+        plan.request.query = Some(encode_query(&groups[0], query, arguments)?);
+    }
+    Ok(plan)
+}
+
+fn find_index<'a>(family: &str, indexes: &'a [IndexType], name: &str) -> Result<&'a IndexType> {
+    indexes.iter().find(|index| index.definition.name == name).ok_or_else(|| {
+        let known = listed(indexes.iter().map(|index| index.definition.name));
+        let message = format!("{family:?} has no index {name:?} on this node; it has: {known}");
+        Error::new(Code::UnknownOperation, message)
+    })
+}
+
+fn apply_parameter(plan: &mut LookupPlan, index: &IndexType, name: &str, text: String) -> Result {
+    match (name, &*text) {
+        ("key_prefix", _) => plan.request.key_prefix = text,
+        ("order", "ascending") => plan.request.order = Order::Ascending,
+        ("order", "descending") => plan.request.order = Order::Descending,
+        ("order", _) => return Err(invalid("`order` must be ascending or descending".into())),
+        ("after", _) => plan.cursor = Some(text),
+        // The lookup refuses a limit of 0, with a message that names the valid ones.
+        ("limit", _) => plan.limit = text.parse().unwrap_or(0),
+        _ => return apply_condition(plan, index, name, &text),
+    }
+    Ok(())
+}
+
+/// Applies `equal`, `prefix`, `start` or `end`.
+fn apply_condition(plan: &mut LookupPlan, index: &IndexType, name: &str, text: &str) -> Result {
+    let value = index.parse(name, text).map_err(|reason| {
+        invalid(format!("{reason}; the values of this index are `{}`", index.value_type))
+    })?;
+    match name {
+        "start" => plan.keep_values(&Included(value.encoded), &Unbounded),
+        "end" => plan.keep_values(&Unbounded, &Excluded(value.encoded)),
+        // With only the first parts of a tuple, `equal` and `prefix` both mean that these are equal.
+        _ if !value.has_all_parts => plan.keep_prefix(&value.encoded),
+        "prefix" => plan.keep_prefix(without_text_end(&value.encoded)),
+        _ => plan.keep_values(&Included(value.encoded.clone()), &Included(value.encoded)),
+    }
+}
+
+fn invalid(message: String) -> Error {
+    Error::new(Code::InvalidArgument, message)
+}

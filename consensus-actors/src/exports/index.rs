@@ -1,0 +1,34 @@
+//! Finds the states of a family by values other than their keys.
+//!
+//! Mark a method `#[index]`, and the [`Family`](crate::Family) gets a method `by_<name>` that
+//! returns a [`Lookup`]. `docs/indexes.md` has the guarantees and the limits.
+//!
+//! ```
+//! use consensus_actors::{Family, Result, prelude::*};
+//!
+//! #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+//! #[replica(keyed = String)]
+//! struct Account {
+//!     cents: i64,
+//! }
+//!
+//! #[replicated]
+//! impl Account {
+//!     #[command]
+//!     fn add(&mut self, cents: i64) {
+//!         self.cents += cents;
+//!     }
+//!
+//!     #[index]
+//!     fn balance(&self) -> i64 {
+//!         self.cents
+//!     }
+//! }
+//!
+//! async fn count_debtors(accounts: &Family<Account>) -> Result<u64> {
+//!     accounts.by_balance().range(..0).count().await
+//! }
+//! # fn main() {}
+//! ```
+
+pub use crate::replicated::lookup::{AsValue, Indexed, Lookup, PrefixOf};

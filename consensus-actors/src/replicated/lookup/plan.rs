@@ -1,0 +1,259 @@
+//! Sends a lookup to the groups of a family, and combines their answers.
+//!
+//! A state with a given value may be in any region, so all of them are asked. A page is made from a
+//! single answer of each. If it were filled from later answers, a key whose value changes in between
+//! could be in it twice, or not at all.
+
+use std::{ops::Bound, pin::Pin, sync::Arc};
+
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use consensus_core::{
+    Outcome,
+    effects::EffectQuery,
+    index::{Definition, EntryPage, Lookup, LookupAnswer, Refusal, VALUE_BYTES_MAX, key_of_entry},
+    scan::PAGE_KEYS_MAX,
+    spans::{Layout, Span},
+};
+
+use crate::{
+    base::{
+        error::{Code, Error, Result},
+        runtime::join_all,
+    },
+    group::calls::{call::Call, pending_call::CallSink, router::Part},
+    replicated::scan::{EncodedPage, GROUPS_AT_ONCE, PAGE_BYTES, Page, check_limit, usual_share},
+};
+
+/// A lookup in any family.
+pub(crate) struct LookupPlan {
+    /// The groups with which the family was founded. Each knows the regions that it was split into.
+    pub(super) roots: Vec<Arc<dyn CallSink>>,
+    pub(crate) request: Lookup,
+    pub(crate) limit: usize,
+    /// The `next` of the previous page.
+    pub(crate) cursor: Option<String>,
+}
+
+/// An error, with the part that has failed. That region can tell where its keys have moved.
+type PartError<'a> = (&'a Part, Error);
+
+/// The futures are boxed here, so that a program does not compile them again.
+type Pending<T> = Pin<Box<dyn Future<Output = Result<T>> + Send>>;
+
+impl LookupPlan {
+    pub(crate) fn new(roots: Vec<Arc<dyn CallSink>>, index: Definition) -> Self {
+        let request =
+            Lookup { index: index.name.to_owned(), version: index.version, ..Lookup::default() };
+        Self { roots, request, limit: PAGE_KEYS_MAX, cursor: None }
+    }
+
+    /// Narrows the lookup to the encoded values between two bounds.
+    pub(crate) fn keep_values(&mut self, lower: &Bound<String>, upper: &Bound<String>) -> Result {
+        let lower = lower.as_ref().map(String::as_str);
+        let upper = upper.as_ref().map(String::as_str);
+        for bound in [lower, upper] {
+            if let Bound::Included(value) | Bound::Excluded(value) = bound {
+                check_length(value)?;
+            }
+        }
+        self.request.wanted.keep_values(lower, upper);
+        Ok(())
+    }
+
+    /// Narrows the lookup to the encoded values that begin with `prefix`.
+    pub(crate) fn keep_prefix(&mut self, prefix: &str) -> Result {
+        check_length(prefix)?;
+        self.request.wanted.keep_prefix(prefix);
+        Ok(())
+    }
+
+    /// Reads one page of keys with their encoded answers. Only the last page can be empty.
+    #[inline(never)]
+    pub(crate) fn page(mut self) -> Pending<EncodedPage> {
+        Box::pin(async move {
+            check_limit(self.limit)?;
+            self.request.limit = Some(self.limit);
+            self.skip_earlier_pages()?;
+            let mut page = self.ask_all_regions().await?;
+            // A group stops after so many entries, even if it has skipped all of them.
+            while page.entries.is_empty()
+                && let Some(last_read) = &page.last_read
+            {
+                self.request.unread.keep_after(last_read, self.request.order);
+                page = self.ask_all_regions().await?;
+            }
+            // `last_read` may have a key outside the caller's prefix, which it must not learn.
+            let has_more = page.last_read.is_some();
+            let last_listed = if has_more { page.entries.last() } else { None };
+            let next =
+                last_listed.map(|(entry, _)| URL_SAFE_NO_PAD.encode(self.cursor_head() + entry));
+            let entries = page.entries.into_iter();
+            let items = entries.map(|(entry, answer)| (key_of_entry(&entry).to_owned(), answer));
+            Ok(Page { items: items.collect(), next })
+        })
+    }
+
+    /// Counts the keys on all remaining pages.
+    #[inline(never)]
+    pub(crate) fn count(mut self) -> Pending<u64> {
+        Box::pin(async move {
+            self.skip_earlier_pages()?;
+            Ok(self.ask_all_regions().await?.count)
+        })
+    }
+
+    /// Returns what a cursor has before its entry. In another index, or in the other direction, the
+    /// entry would mean something else.
+    fn cursor_head(&self) -> String {
+        let Lookup { index, version, order, .. } = &self.request;
+        format!("{version}:{index}:{}:", *order as u8)
+    }
+
+    fn skip_earlier_pages(&mut self) -> Result {
+        let Some(cursor) = &self.cursor else { return Ok(()) };
+        let decoded = URL_SAFE_NO_PAD.decode(cursor).unwrap_or_default();
+        let text = str::from_utf8(&decoded).unwrap_or_default();
+        let Some(entry) = text.strip_prefix(&self.cursor_head()) else {
+            let message = format!(
+                "the cursor is not the `next` of a lookup in this version of the index `{}`, in \
+                 this direction; begin again without `after`",
+                self.request.index
+            );
+            return Err(Error::new(Code::ForeignToken, message));
+        };
+        self.request.unread.keep_after(entry, self.request.order);
+        Ok(())
+    }
+
+    /// Returns the merged page or the total count. If a region no longer owns the keys that it is
+    /// asked for, all regions are asked again by new routes. So each key is covered exactly once.
+    async fn ask_all_regions(&self) -> Result<EntryPage> {
+        let mut repeats = 0;
+        loop {
+            let mut parts = Vec::new();
+            for root in &self.roots {
+                parts.extend(Part::find(root, &|_| Span::default()).await?);
+            }
+            parts.retain(|part| may_have_keys(part, &self.request.key_prefix));
+            let result = match self.request.limit {
+                Some(_) => self.fill_page(&parts).await,
+                None => self.count_in(&parts).await,
+            };
+            match result {
+                Ok(page) => return Ok(page),
+                Err((part, error)) => part.recover(error, repeats).await?,
+            }
+            repeats += 1;
+        }
+    }
+
+    /// Asks each part for its usual share of the page. If the first values turn out to be in a few
+    /// parts, it begins again and asks each for a whole page.
+    async fn fill_page<'a>(&self, parts: &'a [Part]) -> Result<EntryPage, PartError<'a>> {
+        let share = usual_share(self.limit, parts.len());
+        let mut page = self.merge_pages(parts, share).await?;
+        let is_full = page.truncate(self.limit, PAGE_BYTES);
+        if is_full || page.last_read.is_none() || share == self.limit {
+            return Ok(page);
+        }
+        self.merge_pages(parts, self.limit).await
+    }
+
+    /// Merges up to `share` entries of each part. It asks a few parts at a time and keeps only one
+    /// page, so its memory does not depend on their number.
+    async fn merge_pages<'a>(
+        &self,
+        parts: &'a [Part],
+        share: usize,
+    ) -> Result<EntryPage, PartError<'a>> {
+        let mut request = Lookup { limit: Some(share), ..self.request.clone() };
+        let mut merged = EntryPage::default();
+        for some_parts in parts.chunks(GROUPS_AT_ONCE) {
+            // Later entries can no longer get into the page, so these parts need not send them.
+            if let Some(last_read) = &merged.last_read {
+                request.unread.keep_through(last_read, request.order);
+            }
+            let calls = Vec::from_iter(some_parts.iter().map(|part| ask(part, request.clone())));
+            let mut pages = vec![merged];
+            for page in join_all(calls.into_iter()).await {
+                pages.push(page?);
+            }
+            merged = EntryPage::merge(pages, request.order);
+            merged.truncate(self.limit, PAGE_BYTES);
+        }
+        Ok(merged)
+    }
+
+    async fn count_in<'a>(&self, parts: &'a [Part]) -> Result<EntryPage, PartError<'a>> {
+        let mut total = EntryPage::default();
+        for some_parts in parts.chunks(GROUPS_AT_ONCE) {
+            let calls =
+                Vec::from_iter(some_parts.iter().map(|part| count(part, self.request.clone())));
+            for count in join_all(calls.into_iter()).await {
+                total.count += count?;
+            }
+        }
+        Ok(total)
+    }
+}
+
+/// Counts the keys of one part. It answers in portions, so that its other callers need not wait.
+async fn count(part: &Part, mut request: Lookup) -> Result<u64, PartError<'_>> {
+    let mut count = 0;
+    loop {
+        let page = ask(part, request.clone()).await?;
+        count += page.count;
+        let Some(last_read) = page.last_read else { return Ok(count) };
+        request.unread.keep_after(&last_read, request.order);
+        // The first portion has waited for all transactions that the count must include.
+        request.awaited = Some(Vec::new());
+    }
+}
+
+/// Reads one page from one part. That takes a second request if the part has prepared transactions.
+async fn ask(part: &Part, mut request: Lookup) -> Result<EntryPage, PartError<'_>> {
+    let refusal = loop {
+        let query = EffectQuery::Lookup(Box::new(request.clone())).within(&part.span);
+        match Call::<LookupAnswer>::of_effect_query(Arc::clone(&part.sink), &query).await {
+            Ok(LookupAnswer::Page(page)) => return Ok(page),
+            Ok(LookupAnswer::Await(transactions)) => request.awaited = Some(transactions),
+            Ok(LookupAnswer::Refused(refusal)) => break refusal,
+            // This is how a node answers whose framework has no indexes, or that lacks the query.
+            Err(error) if matches!(error.code(), Code::InvalidArgument | Code::WrongProtocol) => {
+                let message = format!(
+                    "a node cannot read the lookup in the index `{}`, or its query; repeat it when \
+                     the caller and all nodes run the same release",
+                    request.index
+                );
+                return Err((part, Error::new(Code::NotYet, message)));
+            }
+            Err(error) => return Err((part, error)),
+        }
+    };
+    let code = match refusal {
+        Refusal::OtherRelease => Code::NotYet,
+        Refusal::Failed { .. } | Refusal::Unstable(_) => Code::Panicked,
+    };
+    let message = format!("the index `{}` {refusal}", request.index);
+    Err((part, Error::new(code, message).with_outcome(Outcome::NotApplied)))
+}
+
+/// Returns whether a part can have keys with this prefix.
+fn may_have_keys(part: &Part, key_prefix: &str) -> bool {
+    let Span { start, end } = &part.span;
+    let begins_above = start.as_str() > key_prefix && !start.starts_with(key_prefix);
+    let ends_below = end.as_deref().is_some_and(|end| end <= key_prefix);
+    part.layout == Layout::Hash || !(begins_above || ends_below)
+}
+
+/// Refuses a value that an index cannot compare exactly, since it keeps only the beginning.
+fn check_length(encoded: &str) -> Result {
+    if encoded.len() < VALUE_BYTES_MAX {
+        return Ok(());
+    }
+    let message = format!(
+        "a value in a lookup must be shorter than {VALUE_BYTES_MAX} bytes; look for a prefix of it, \
+         or index its hash"
+    );
+    Err(Error::new(Code::TooLarge, message))
+}

@@ -1,0 +1,333 @@
+//! Reads a page of an index in one group, and merges the pages of several groups.
+
+use std::{cmp::Ordering, collections::BTreeMap, ops::Bound};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Indexes, Values,
+    tables::{Table, read_values},
+    values::VALUE_END,
+};
+use crate::state::{
+    effects::{EXAMINED_MAX, PAGE_LIMIT},
+    transaction::TransactionId,
+};
+
+/// Follows a value in a text that is above all entries with that value, and below all higher ones.
+const ABOVE_KEYS: char = '\u{1}';
+
+/// A request for one page of an index.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lookup {
+    /// The name of the index.
+    pub index: String,
+    /// The version of the index in the caller's program.
+    pub version: u32,
+    /// The entries whose values the caller wants. It is the same for all pages.
+    pub wanted: Interval,
+    /// Limits `wanted` to the entries that this page may have.
+    pub unread: Interval,
+    /// The direction in which the index is read.
+    pub order: Order,
+    /// The beginning of all keys.
+    pub key_prefix: String,
+    /// The number of keys in a page. With `None`, they are only counted.
+    pub limit: Option<usize>,
+    /// The query that each state answers.
+    pub query: Option<Bytes>,
+    /// What the group has answered with [`LookupAnswer::Await`]; `None` in a first request.
+    pub awaited: Option<Vec<TransactionId>>,
+}
+
+/// A group's answer to a [`Lookup`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LookupAnswer {
+    /// The first of the requested entries.
+    Page(EntryPage),
+    /// These transactions are prepared, and may have been committed before the lookup began. The
+    /// caller repeats its request with them, and that request waits until they have ended.
+    Await(Vec<TransactionId>),
+    /// The replica cannot give a correct answer.
+    Refused(Refusal),
+}
+
+/// Why a replica refuses a lookup. The text continues a sentence that begins with the index.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum Refusal {
+    /// The replica's program has no index of this name and version.
+    #[error(
+        "is missing on a node, or has another version there; repeat the lookup when the caller and \
+         all nodes run the same release"
+    )]
+    OtherRelease,
+    /// The values of a state are not known.
+    #[error(
+        "cannot include the key {key:?}, because {reason}; change or delete that state, or correct \
+         the method"
+    )]
+    Failed {
+        /// The key of that state.
+        key: String,
+        /// What went wrong.
+        reason: String,
+    },
+    /// The index method does not depend on the state alone, as seen for this key.
+    #[error(
+        "has returned different values for the same state of the key {0:?}; let its method read \
+         nothing but the state"
+    )]
+    Unstable(String),
+}
+
+/// The direction in which an index is read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Order {
+    /// The lowest value comes first.
+    #[default]
+    Ascending,
+    /// The highest value comes first.
+    Descending,
+}
+
+impl Order {
+    fn compare(self, first: &str, second: &str) -> Ordering {
+        match self {
+            Self::Ascending => first.cmp(second),
+            Self::Descending => second.cmp(first),
+        }
+    }
+}
+
+/// The entries from `start` up to, but without, `end`. By default these are all entries, and each
+/// method can only narrow them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Interval {
+    start: String,
+    end: Option<String>,
+}
+
+impl Interval {
+    /// Keeps the entries whose encoded values lie between two bounds.
+    pub fn keep_values(&mut self, lower: Bound<&str>, upper: Bound<&str>) {
+        match lower {
+            Bound::Included(value) => self.raise_start(value),
+            Bound::Excluded(value) => self.raise_start(&format!("{value}{ABOVE_KEYS}")),
+            Bound::Unbounded => {}
+        }
+        match upper {
+            Bound::Included(value) => self.lower_end(&format!("{value}{ABOVE_KEYS}")),
+            Bound::Excluded(value) => self.lower_end(value),
+            Bound::Unbounded => {}
+        }
+    }
+
+    /// Keeps the entries whose encoded values begin with `prefix`.
+    pub fn keep_prefix(&mut self, prefix: &str) {
+        self.raise_start(prefix);
+        // The first text without the prefix has a higher last character. If there is no higher one,
+        // the character before it is raised.
+        let mut end = prefix.to_owned();
+        while let Some(last) = end.pop() {
+            if let Some(higher) = (last..=char::MAX).nth(1) {
+                end.push(higher);
+                return self.lower_end(&end);
+            }
+        }
+    }
+
+    /// Keeps the entries that are read after `entry`.
+    pub fn keep_after(&mut self, entry: &str, order: Order) {
+        match order {
+            Order::Ascending => self.raise_start(&successor(entry)),
+            Order::Descending => self.lower_end(entry),
+        }
+    }
+
+    /// Keeps `entry`, and the entries that are read before it.
+    pub fn keep_through(&mut self, entry: &str, order: Order) {
+        match order {
+            Order::Ascending => self.lower_end(&successor(entry)),
+            Order::Descending => self.raise_start(entry),
+        }
+    }
+
+    fn raise_start(&mut self, start: &str) {
+        if start > self.start.as_str() {
+            start.clone_into(&mut self.start);
+        }
+    }
+
+    fn lower_end(&mut self, end: &str) {
+        if self.end.as_deref().is_none_or(|present| end < present) {
+            self.end = Some(end.to_owned());
+        }
+    }
+
+    fn contains(&self, entry: &str) -> bool {
+        entry >= self.start.as_str() && self.end.as_deref().is_none_or(|end| entry < end)
+    }
+
+    fn is_single_value(&self) -> bool {
+        self.end.as_deref().and_then(|end| end.strip_suffix(ABOVE_KEYS)) == Some(&self.start)
+    }
+
+    /// Returns the bounds of the entries that are in both intervals.
+    fn intersection<'a>(&'a self, other: &'a Self) -> (Bound<&'a str>, Bound<&'a str>) {
+        let start = self.start.as_str().max(&other.start);
+        let end = self.end.iter().chain(&other.end).min();
+        // A `BTreeSet` panics if a range ends before its start.
+        let end = end.map(|end| end.as_str().max(start));
+        (Bound::Included(start), end.map_or(Bound::Unbounded, Bound::Excluded))
+    }
+}
+
+/// Returns the first text above `entry`.
+fn successor(entry: &str) -> String {
+    format!("{entry}\0")
+}
+
+/// Returns the key that an entry ends with.
+pub fn key_of_entry(entry: &str) -> &str {
+    entry.split_once(VALUE_END).map_or("", |(_, key)| key)
+}
+
+/// Entries in the order of a lookup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EntryPage {
+    /// The entries, each with its state's answer to the query.
+    pub entries: Vec<(String, Bytes)>,
+    /// The number of keys, if the lookup only counts them.
+    pub count: u64,
+    /// If the index has further entries: the last one that this page covers.
+    pub last_read: Option<String>,
+}
+
+impl EntryPage {
+    /// Merges the pages of several groups. The result ends where the first group has stopped
+    /// reading, since that group may have further entries before those of the others.
+    pub fn merge(pages: Vec<Self>, order: Order) -> Self {
+        let stops = pages.iter().filter_map(|page| page.last_read.as_ref());
+        let last_read = stops.min_by(|first, second| order.compare(first, second)).cloned();
+        let mut entries = Vec::from_iter(pages.into_iter().flat_map(|page| page.entries));
+        if let Some(last_read) = &last_read {
+            entries.retain(|(entry, _)| order.compare(entry, last_read).is_le());
+        }
+        entries.sort_unstable_by(|(first, _), (second, _)| order.compare(first, second));
+        Self { entries, count: 0, last_read }
+    }
+
+    /// Keeps up to `limit` entries, and none that begins after `bytes_max`. Returns whether the page
+    /// has reached one of these limits.
+    pub fn truncate(&mut self, limit: usize, bytes_max: usize) -> bool {
+        let mut bytes = 0;
+        let mut length = 0;
+        for (entry, answer) in self.entries.iter().take(limit) {
+            if bytes >= bytes_max {
+                break;
+            }
+            bytes += entry.len() + answer.len();
+            length += 1;
+        }
+        if length < self.entries.len() {
+            self.entries.truncate(length);
+            self.last_read = self.entries.last().map(|(entry, _)| entry.clone());
+        }
+        length == limit || bytes >= bytes_max
+    }
+}
+
+/// Answers a lookup from the indexes and the states of one replica. `E` is the error of a query.
+pub(crate) struct Reader<'a, E> {
+    pub(crate) lookup: &'a Lookup,
+    /// Returns whether the lookup covers a key, whatever its values are.
+    pub(crate) is_covered: &'a dyn Fn(&str) -> bool,
+    /// Takes a key and the name of an index, and adds the values of that state.
+    pub(crate) add_values: &'a dyn Fn(&str, &str, &mut Values),
+    /// Takes a key and a query, and returns the answer of that state.
+    pub(crate) answer: &'a dyn Fn(&str, &Bytes) -> Result<Bytes, E>,
+}
+
+impl<E> Reader<'_, E> {
+    /// Returns the page that the lookup asks for, unless the index is missing or may be wrong.
+    pub(crate) fn read(&self, indexes: &Indexes) -> Result<LookupAnswer, E> {
+        let is_requested = |table: &&Table| {
+            table.definition.name == self.lookup.index
+                && table.definition.version == self.lookup.version
+        };
+        let Some(table) = indexes.tables.iter().find(is_requested) else {
+            return Ok(LookupAnswer::Refused(Refusal::OtherRelease));
+        };
+        if let Some(refusal) = table.refusal(self.is_covered) {
+            return Ok(LookupAnswer::Refused(refusal));
+        }
+        let Lookup { wanted, unread, order, .. } = self.lookup;
+        let mut entries =
+            table.entries.range::<str, _>(wanted.intersection(unread)).map(|entry| &**entry);
+        let may_repeat_keys = table.definition.is_multi_valued && !wanted.is_single_value();
+        let page = match order {
+            Order::Ascending => self.page(&mut entries, may_repeat_keys)?,
+            Order::Descending => self.page(&mut entries.rev(), may_repeat_keys)?,
+        };
+        Ok(LookupAnswer::Page(page))
+    }
+
+    /// Lists or counts the first of `entries`. Keys, bytes and examined entries are all limited, so
+    /// that the query stays short even if it skips most entries.
+    fn page(
+        &self,
+        entries: &mut dyn Iterator<Item = &str>,
+        may_repeat_keys: bool,
+    ) -> Result<EntryPage, E> {
+        let keys_max = self.lookup.limit.map(|limit| limit.clamp(1, PAGE_LIMIT.items));
+        let mut page = EntryPage::default();
+        let mut bytes = 0;
+        let mut first_values = BTreeMap::new();
+        let mut last_read = None;
+        for (examined, entry) in entries.enumerate() {
+            let previous = last_read.replace(entry);
+            if keys_max == Some(page.entries.len()) || examined >= EXAMINED_MAX {
+                page.last_read = previous.map(str::to_owned);
+                break;
+            }
+            let key = key_of_entry(entry);
+            if !(self.is_covered)(key) {
+                continue;
+            }
+            // A key with several wanted values is listed once, at the first of them.
+            if may_repeat_keys {
+                let first_value = first_values.entry(key).or_insert_with(|| self.first_value(key));
+                if !entry.starts_with(first_value.as_str()) {
+                    continue;
+                }
+            }
+            if keys_max.is_none() {
+                page.count += 1;
+                continue;
+            }
+            let answer = match &self.lookup.query {
+                Some(query) => (self.answer)(key, query)?,
+                None => Bytes::new(),
+            };
+            bytes += entry.len() + answer.len();
+            // The first entry may have any size, so that the lookup always advances.
+            if bytes > PAGE_LIMIT.bytes && !page.entries.is_empty() {
+                page.last_read = previous.map(str::to_owned);
+                break;
+            }
+            page.entries.push((entry.to_owned(), answer));
+        }
+        Ok(page)
+    }
+
+    /// Returns the wanted value of a state that the lookup reaches first, on this or an earlier page.
+    fn first_value(&self, key: &str) -> String {
+        let Lookup { index, wanted, order, .. } = self.lookup;
+        let mut values = Values::default();
+        read_values(index, &|index, values| (self.add_values)(key, index, values), &mut values);
+        let wanted_values = values.sorted().into_iter().filter(|value| wanted.contains(value));
+        let first = wanted_values.min_by(|first, second| order.compare(first, second));
+        first.unwrap_or_default().to_owned()
+    }
+}

@@ -1,0 +1,56 @@
+//! Indexes, which find the states of a family by values other than their keys.
+//!
+//! An index is a sorted set of *entries*. An entry is a text: a value, encoded so that the order of
+//! the texts is that of the values, then a zero byte, then the key of a state that has this value.
+//!
+//! Each replica derives the entries from its own states. They are in no log entry, snapshot or
+//! digest, so replicas of different releases may have different indexes.
+//!
+//! * `values.rs` encodes values.
+//! * `tables.rs` keeps the entries up to date when states change.
+//! * `lookup.rs` reads a page of entries, and merges the pages of several groups.
+
+mod lookup;
+mod tables;
+#[cfg(test)]
+mod tests;
+mod values;
+
+pub(crate) use lookup::Reader;
+pub use lookup::{EntryPage, Interval, Lookup, LookupAnswer, Order, Refusal, key_of_entry};
+pub use tables::Indexes;
+pub(crate) use tables::LazyIndexes;
+pub use values::{Unordered, VALUE_BYTES_MAX, Values, encode, without_text_end};
+
+/// What `#[index]` declares about an index.
+#[derive(Clone, Copy, Debug)]
+pub struct Definition {
+    /// The name of the method that returns a state's values.
+    pub name: &'static str,
+    /// A replica answers only lookups that were made for this version.
+    pub version: u32,
+    /// Whether one state may have several values.
+    pub is_multi_valued: bool,
+}
+
+/// The states of a group whose type has indexes.
+pub trait IndexedStates {
+    /// Returns the indexes. The first call builds them, and from then on each change updates them.
+    fn indexes(&self) -> &Indexes;
+
+    /// Builds new indexes by a scan of all states.
+    fn build_indexes(&self) -> Indexes;
+
+    /// Adds the values that the state with this key has in an index.
+    fn add_values(&self, key: &str, index: &str, values: &mut Values);
+}
+
+impl dyn IndexedStates + '_ {
+    /// Compares each index with a scan of the states. Simulations call this after each command.
+    ///
+    /// # Errors
+    /// What is wrong with an index method, for people.
+    pub fn check(&self) -> Result<(), String> {
+        self.indexes().compare_with(&self.build_indexes())
+    }
+}

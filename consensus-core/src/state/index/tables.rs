@@ -1,0 +1,188 @@
+//! The entries of a group's indexes, and how they follow the changes of its states.
+//!
+//! An index does not remember which values each key has, which would double its memory. Instead it
+//! calls the index method before and after each change of a state, and compares the results.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::OnceLock,
+};
+
+use super::{Definition, Refusal, Values, key_of_entry};
+
+/// Adds the values that one state has in the index with the given name. It adds none if the state
+/// does not exist. It calls the user's code, so it may panic.
+pub(crate) type Source<'a> = &'a dyn Fn(&str, &mut Values);
+
+/// All indexes of a group on one replica.
+#[derive(Clone, Debug, Default)]
+pub struct Indexes {
+    pub(super) tables: Vec<Table>,
+}
+
+/// One index.
+#[derive(Clone, Debug)]
+pub(super) struct Table {
+    pub(super) definition: Definition,
+    pub(super) entries: BTreeSet<Box<str>>,
+    /// The keys for whose present state the index method has failed, each with the reason. They
+    /// have no entries.
+    failures: BTreeMap<String, String>,
+    /// A key for which the method has given different results for the same state. Its former
+    /// entries can no longer be found, so the index stays unusable until it is built again.
+    unstable_key: Option<String>,
+    /// The values of the state that is being changed. They are kept to reuse their memory.
+    before: Values,
+    after: Values,
+}
+
+/// Indexes that are built at their first use.
+///
+/// A clone begins without them. Copies of states are made for snapshots, digests and trial runs,
+/// none of which needs an index.
+#[derive(Debug, Default)]
+pub(crate) struct LazyIndexes(pub(crate) OnceLock<Indexes>);
+
+impl Clone for LazyIndexes {
+    fn clone(&self) -> Self {
+        Self::default()
+    }
+}
+
+/// Gets the key and the values of one state.
+type Visitor<'a> = &'a mut dyn FnMut(&str, Source<'_>);
+
+impl Indexes {
+    /// Creates the indexes of a group without states.
+    pub(crate) fn new(definitions: &[Definition]) -> Self {
+        Self { tables: definitions.iter().copied().map(Table::new).collect() }
+    }
+
+    /// Builds the indexes of existing states. `for_each_state` calls its argument for each of them.
+    pub(crate) fn build(definitions: &[Definition], for_each_state: &dyn Fn(Visitor<'_>)) -> Self {
+        let mut indexes = Self::new(definitions);
+        for table in &mut indexes.tables {
+            let mut entries = Vec::new();
+            for_each_state(&mut |key, source| {
+                read_values(table.definition.name, source, &mut table.after);
+                entries.extend(table.after.sorted().into_iter().map(|value| entry(value, key)));
+                table.record_failure(key);
+            });
+            // Sorting all entries at once is faster than inserting each, and fills the tree's nodes.
+            table.entries = BTreeSet::from_iter(entries);
+        }
+        indexes
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.tables.is_empty()
+    }
+
+    /// Notes the values of a state that is about to be created, changed or deleted.
+    /// [`Self::end_change`] must follow for the same key.
+    pub(crate) fn begin_change(&mut self, key: &str, source: Source<'_>) {
+        for table in &mut self.tables {
+            if table.failures.contains_key(key) {
+                table.before.clear();
+            } else {
+                read_values(table.definition.name, source, &mut table.before);
+            }
+        }
+    }
+
+    /// Replaces the entries of a state after its change.
+    pub(crate) fn end_change(&mut self, key: &str, source: Source<'_>) {
+        for table in &mut self.tables {
+            read_values(table.definition.name, source, &mut table.after);
+            table.replace_entries(key);
+            table.record_failure(key);
+        }
+    }
+
+    /// Checks that all indexes are usable, and have the entries of newly `built` ones.
+    pub(super) fn compare_with(&self, built: &Self) -> Result<(), String> {
+        for (table, built) in self.tables.iter().zip(&built.tables) {
+            let difference = table.entries.symmetric_difference(&built.entries).next();
+            let unstable = difference.map(|entry| Refusal::Unstable(key_of_entry(entry).into()));
+            if let Some(refusal) = table.refusal(&|_| true).or(unstable) {
+                return Err(format!("the index `{}` {refusal}", table.definition.name));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Table {
+    fn new(definition: Definition) -> Self {
+        Self {
+            definition,
+            entries: BTreeSet::new(),
+            failures: BTreeMap::new(),
+            unstable_key: None,
+            before: Values::default(),
+            after: Values::default(),
+        }
+    }
+
+    /// Returns why the entries may be wrong or incomplete for the keys that a lookup covers.
+    pub(super) fn refusal(&self, is_covered: &dyn Fn(&str) -> bool) -> Option<Refusal> {
+        if let Some(key) = &self.unstable_key {
+            // A caller that is kept to a prefix must not learn the keys of others.
+            let shown_key = if is_covered(key) { key.clone() } else { "..".to_owned() };
+            return Some(Refusal::Unstable(shown_key));
+        }
+        let (key, reason) = self.failures.iter().find(|(key, _)| is_covered(key))?;
+        Some(Refusal::Failed { key: key.clone(), reason: reason.clone() })
+    }
+
+    /// Removes the entries for values that only `before` has, and adds those that only `after` has.
+    fn replace_entries(&mut self, key: &str) {
+        // The method has succeeded for this state earlier, or it would not have been called again.
+        let mut is_as_expected = self.before.failure.is_none();
+        if self.before != self.after {
+            let before = self.before.sorted();
+            let after = self.after.sorted();
+            for gone in before.iter().filter(|value| after.binary_search(value).is_err()) {
+                is_as_expected &= self.entries.remove(&entry(gone, key));
+            }
+            for new in after.iter().filter(|value| before.binary_search(value).is_err()) {
+                is_as_expected &= self.entries.insert(entry(new, key));
+            }
+        }
+        if !is_as_expected {
+            self.unstable_key = Some(key.to_owned());
+        }
+    }
+
+    /// Records whether the method has failed for the state whose values are in `after`.
+    fn record_failure(&mut self, key: &str) {
+        let Some(reason) = self.after.failure.take() else {
+            self.failures.remove(key);
+            return;
+        };
+        if self.failures.is_empty() {
+            let index = self.definition.name;
+            tracing::error!(
+                index,
+                key,
+                reason,
+                "an index method fails, so its lookups are refused"
+            );
+        }
+        self.failures.insert(key.to_owned(), reason);
+    }
+}
+
+/// Replaces `values` by those of a state in one index. A panic becomes their failure.
+pub(super) fn read_values(index: &str, source: Source<'_>, values: &mut Values) {
+    values.clear();
+    if catch_unwind(AssertUnwindSafe(|| source(index, values))).is_err() {
+        values.fail("its method panics".to_owned());
+    }
+}
+
+/// Joins a value, which ends with its separator, and a key.
+fn entry(value: &str, key: &str) -> Box<str> {
+    [value, key].concat().into_boxed_str()
+}

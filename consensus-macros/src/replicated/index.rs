@@ -1,0 +1,263 @@
+//! `#[index]` on a method: its checks, and the code that is generated for it.
+
+use proc_macro2::TokenStream;
+use quote::{ToTokens, format_ident, quote, quote_spanned};
+use syn::{
+    Attribute, GenericArgument, ImplItemFn, Meta, PathArguments, ReturnType, Safety, Type,
+    ext::IdentExt, parse_quote, spanned::Spanned,
+};
+
+use super::{
+    ast::{self, peel},
+    context::{Context, located},
+    scan, state, types,
+};
+use crate::{crate_path, error::Errors, options::Entry, tokens};
+
+/// A method that returns one of these gives a state a value for each item.
+const COLLECTIONS: [&str; 4] = ["Vec", "VecDeque", "BTreeSet", "HashSet"];
+
+/// A well-formed index.
+pub(crate) struct Index<'a> {
+    function: &'a ImplItemFn,
+    version: u32,
+    /// The type of one value.
+    value: &'a Type,
+    values_per_state: Count,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Count {
+    One,
+    AtMostOne,
+    Any,
+}
+
+/// Returns whether an attribute is `#[index]`.
+pub(crate) fn is_mark(attribute: &Attribute) -> bool {
+    crate_path::own_name(attribute).as_deref() == Some("index")
+}
+
+impl<'a> Index<'a> {
+    /// Reads a method as an index. Returns `None` if it is not marked as one, or is invalid.
+    pub(crate) fn parse(function: &'a ImplItemFn, errors: &mut Errors) -> Option<Self> {
+        let mut marks = function.attrs.iter().filter(|attribute| is_mark(attribute));
+        let version = parse_version(marks.next()?, errors);
+        if let Some(second) = marks.next() {
+            errors.at(second, "one `#[index]` is enough");
+        }
+        scan::index(function, errors);
+        let Some(output) = output_of_plain_getter(function) else {
+            errors.at_with_help(
+                &function.sig,
+                "an index takes only `&self`, and returns the values of this state",
+                "write `fn name(&self) -> T`, or return `Option<T>` or `Vec<T>`",
+            );
+            return None;
+        };
+        let earlier_errors = errors.count();
+        types::index_values(output, errors);
+        let (value, values_per_state) = value_type(output);
+        (errors.count() == earlier_errors).then_some(Self {
+            function,
+            version,
+            value,
+            values_per_state,
+        })
+    }
+
+    fn name(&self) -> String {
+        self.function.sig.ident.unraw().to_string()
+    }
+
+    fn definition(&self, private: &TokenStream) -> TokenStream {
+        let name = self.name();
+        let version = self.version;
+        let is_multi_valued = self.values_per_state == Count::Any;
+        quote! {
+            #private::core::index::Definition {
+                name: #name,
+                version: #version,
+                is_multi_valued: #is_multi_valued,
+            }
+        }
+    }
+}
+
+fn parse_version(mark: &Attribute, errors: &mut Errors) -> u32 {
+    let mut version = 1;
+    if matches!(mark.meta, Meta::Path(_)) {
+        return version;
+    }
+    let Some(list) = errors.take(mark.meta.require_list()) else { return version };
+    for entry in Entry::parse_all(list.tokens.clone(), errors) {
+        if entry.key == "version" {
+            version = errors.take(entry.version()).unwrap_or(version);
+        } else {
+            errors.push(entry.unknown(&["version"]));
+        }
+    }
+    version
+}
+
+/// Returns `T` if the method has the form `fn name(&self) -> T`.
+fn output_of_plain_getter(function: &ImplItemFn) -> Option<&Type> {
+    let signature = &function.sig;
+    let ReturnType::Type(_, output) = &signature.output else { return None };
+    let takes_only_self =
+        signature.inputs.len() == 1 && signature.inputs.first() == Some(&parse_quote!(&self));
+    let is_plain = signature.asyncness.is_none()
+        && signature.generics.params.is_empty()
+        && !matches!(signature.safety, Safety::Unsafe(_));
+    (takes_only_self && is_plain).then_some(output)
+}
+
+/// Returns the type of one value in a method's result, and how many the result has.
+fn value_type(output: &Type) -> (&Type, Count) {
+    if let Type::Path(path) = peel(output)
+        && let Some(last) = path.path.segments.last()
+        && let PathArguments::AngleBracketed(arguments) = &last.arguments
+        && let Some(GenericArgument::Type(item)) = arguments.args.first()
+    {
+        if last.ident == "Option" {
+            return (item, Count::AtMostOne);
+        }
+        if COLLECTIONS.iter().any(|collection| last.ident == collection) {
+            return (item, Count::Any);
+        }
+    }
+    (output, Count::One)
+}
+
+/// Returns a type of the method's signature as it is written in the generated module.
+fn moved(kind: &Type, context: &Context<'_>) -> TokenStream {
+    let state = context.block.state.to_token_stream();
+    context.moved(tokens::without_self(&kind.to_token_stream(), &state))
+}
+
+/// Returns the items of `StateMachine` with which replicas keep the indexes.
+pub(crate) fn state_machine_items(context: &Context<'_>) -> Option<TokenStream> {
+    let Context { block, private, state, .. } = context;
+    if block.indexes.is_empty() {
+        return None;
+    }
+    let definitions = block.indexes.iter().map(|index| {
+        let cfgs = ast::cfgs(index.function);
+        let definition = index.definition(private);
+        quote!(#(#cfgs)* #definition)
+    });
+    let arms = block.indexes.iter().map(|index| {
+        let cfgs = ast::cfgs(index.function);
+        let name = index.name();
+        let method = &index.function.sig.ident;
+        let result = quote!(<#state>::#method(self));
+        let all = if index.values_per_state == Count::One { quote!([#result]) } else { result };
+        quote_spanned! {located(index.value.span())=>
+            #(#cfgs)*
+            #name => #all.iter().for_each(|__value| __values.add(__value)),
+        }
+    });
+    Some(quote! {
+        const INDEX_DEFINITIONS: &'static [#private::core::index::Definition] = &[#(#definitions),*];
+
+        fn add_index_values(&self, __index: &str, __values: &mut #private::core::index::Values) {
+            match __index {
+                #(#arms)*
+                _ => {}
+            }
+        }
+    })
+}
+
+/// Returns the constant of `Replicated` that describes the indexes for HTTP and the lock file.
+pub(crate) fn descriptions(context: &Context<'_>) -> Option<TokenStream> {
+    let Context { block, private, .. } = context;
+    if block.indexes.is_empty() {
+        return None;
+    }
+    let described = block.indexes.iter().map(|index| {
+        let cfgs = ast::cfgs(index.function);
+        let definition = index.definition(private);
+        let doc = ast::doc_text(index.function);
+        let value_type = tokens::text(index.value);
+        let body = state::digest(&tokens::text(&index.function.block));
+        let parts = match peel(index.value) {
+            Type::Tuple(tuple) if !tuple.elems.is_empty() => Vec::from_iter(&tuple.elems),
+            single => vec![single],
+        };
+        let parts = parts.into_iter().map(|part| moved(part, context));
+        quote! {
+            #(#cfgs)*
+            #private::IndexType {
+                definition: #definition,
+                doc: #doc,
+                value_type: #value_type,
+                body: #body,
+                parts: &[#(#private::ValuePart::of::<#parts>()),*],
+            }
+        }
+    });
+    Some(quote!(const INDEX_TYPES: &'static [#private::IndexType] = &[#(#described),*];))
+}
+
+/// Returns the trait with a method `by_<name>` for each index, and makes it reachable from a family.
+pub(crate) fn lookup_methods(context: &Context<'_>) -> Option<TokenStream> {
+    let Context { block, private, state, .. } = context;
+    let first = block.indexes.first()?;
+    let mut declarations = Vec::new();
+    let mut methods = Vec::new();
+    for index in &block.indexes {
+        let cfgs = ast::cfgs(index.function);
+        let name = index.name();
+        let method = format_ident!("by_{name}", span = index.function.sig.ident.span());
+        let doc =
+            format!("Begins a lookup in the index `{name}`.\n\n{}", ast::doc_text(index.function));
+        let value = moved(index.value, context);
+        let signature = quote!(#(#cfgs)* fn #method(&self) -> #private::Lookup<#state, #value>);
+        let definition = index.definition(private);
+        declarations.push(quote!(#[doc = #doc] #signature;));
+        methods.push(quote!(#signature { #private::Lookup::new(self, #definition) }));
+    }
+    let name = context.enumeration("Indexes");
+    let doc = format!("The lookups of a family of [`{}`].", block.ident);
+    let (plain, types, plain_clause) = context.generics.split_for_impl();
+    // The compiler does not check a bound with `for` until the implementation is used. So a state
+    // without keys causes only the error of `check_is_keyed`.
+    let mut keyed = context.generics.clone();
+    keyed.make_where_clause().predicates.push(parse_quote!(for<'a> #state: #private::KeyedState));
+    let keyed_clause = &keyed.where_clause;
+    let check = check_is_keyed(first, context);
+    Some(quote_spanned! {located(block.ident.span())=>
+        #[doc = #doc]
+        pub trait #name #plain: ::core::marker::Sync #plain_clause {
+            #(#declarations)*
+        }
+
+        #[automatically_derived]
+        impl #plain #name #types for #private::Family<#state> #keyed_clause {
+            #(#methods)*
+        }
+
+        #[automatically_derived]
+        impl #plain #private::Indexed for #state #keyed_clause {
+            type Indexes = dyn #name #types;
+
+            fn indexes_of(family: &#private::Family<Self>) -> &Self::Indexes {
+                family
+            }
+        }
+
+        #check
+    })
+}
+
+/// Returns code that does not compile if the state has no keys. A constant cannot check that for a
+/// generic state.
+fn check_is_keyed(index: &Index<'_>, context: &Context<'_>) -> Option<TokenStream> {
+    let declared = state::declared(context);
+    let message = "only a family has indexes: add `#[replica(keyed = String)]` to the state";
+    let check = quote_spanned! {located(index.function.sig.ident.span())=>
+        const _: () = ::core::assert!(#declared::IS_KEYED, #message);
+    };
+    context.generics.params.is_empty().then_some(check)
+}
