@@ -82,11 +82,8 @@ impl LookupPlan {
                 self.request.unread.keep_after(last_read, self.request.order);
                 page = self.ask_all_regions().await?;
             }
-            // `last_read` may have a key outside the caller's prefix, which it must not learn.
-            let has_more = page.last_read.is_some();
-            let last_listed = if has_more { page.entries.last() } else { None };
             let next =
-                last_listed.map(|(entry, _)| URL_SAFE_NO_PAD.encode(self.cursor_head() + entry));
+                page.last_read.map(|entry| URL_SAFE_NO_PAD.encode(self.cursor_head() + &entry));
             let entries = page.entries.into_iter();
             let items = entries.map(|(entry, answer)| (key_of_entry(&entry).to_owned(), answer));
             Ok(Page { items: items.collect(), next })

@@ -273,8 +273,8 @@ impl<E> Reader<'_, E> {
         Ok(LookupAnswer::Page(page))
     }
 
-    /// Lists or counts the first of `entries`. Keys, bytes and examined entries are all limited, so
-    /// that the query stays short even if it skips most entries.
+    /// Lists or counts the first of `entries`. Keys, bytes and examined entries are limited, so that
+    /// the group's other callers need not wait long.
     fn page(
         &self,
         entries: &mut dyn Iterator<Item = &str>,
@@ -285,6 +285,10 @@ impl<E> Reader<'_, E> {
         let mut bytes = 0;
         let mut first_values = BTreeMap::new();
         let mut last_read = None;
+        // A caller may be kept to its prefix, and `last_read` would show it the key and the value of
+        // another one. So a page never ends at such an entry, however many of them it must pass.
+        let entries =
+            entries.filter(|entry| key_of_entry(entry).starts_with(&self.lookup.key_prefix));
         for (examined, entry) in entries.enumerate() {
             let previous = last_read.replace(entry);
             if keys_max == Some(page.entries.len()) || examined >= EXAMINED_MAX {

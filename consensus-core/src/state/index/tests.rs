@@ -210,3 +210,14 @@ fn long_values_are_cut() {
     group.set("a", Vec::new());
     assert_eq!(group.page(&lookup_of_all()).count, 0);
 }
+
+// Goal: a long count comes in portions, and no answer shows an entry outside the caller's prefix.
+#[test]
+fn pages_end_within_the_key_prefix() {
+    let mut group = Group::new();
+    group.set("other", (0..20_000).map(|number| number.to_string()).collect());
+    group.set("own", vec!["last".into()]);
+    assert!(group.page(&lookup_of_all()).last_read.is_some());
+    let own = group.page(&Lookup { key_prefix: "own".into(), ..lookup_of_all() });
+    assert_eq!((own.count, own.last_read), (1, None));
+}
