@@ -12,6 +12,7 @@ mod indexes;
 mod leadership;
 mod macros;
 mod memory;
+mod modelling;
 mod once;
 mod ports;
 #[cfg(feature = "postgres")]

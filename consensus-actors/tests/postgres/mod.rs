@@ -15,6 +15,7 @@ mod failures;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod proxy;
+mod read_model;
 mod recovery;
 mod sagas;
 mod server;

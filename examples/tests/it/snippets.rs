@@ -8,7 +8,7 @@ fn lines(text: &str) -> Vec<&str> {
     text.lines().map(str::trim).collect()
 }
 
-// Goal: each Rust snippet of the README and the guide is part of an example, line by line.
+// Goal: each Rust snippet of these pages is part of an example, line by line.
 #[test]
 fn snippets_are_compiled() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -24,10 +24,16 @@ fn snippets_are_compiled() {
         "auction/house.rs",
         "auction/states.rs",
         "auction/tests.rs",
+        "../consensus-actors/tests/modelling/accounts.rs",
+        "../consensus-actors/tests/modelling/calendar.rs",
+        "../consensus-actors/tests/modelling/ledger.rs",
+        "../consensus-actors/tests/modelling/service.rs",
+        "../consensus-actors/tests/modelling/tests.rs",
+        "../consensus-actors/tests/postgres/read_model.rs",
         "../consensus-actors/tests/service/update.rs",
     ]
     .map(read);
-    for page in ["../README.md", "../docs/guide.md", "../docs/testing.md"] {
+    for page in ["../README.md", "../docs/guide.md", "../docs/modelling.md", "../docs/testing.md"] {
         let text = read(page);
         let snippets: Vec<&str> = text.split("```rust\n").skip(1).collect();
         assert!(!snippets.is_empty(), "{page} has snippets");

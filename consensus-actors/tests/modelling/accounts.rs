@@ -1,0 +1,149 @@
+//! A prepaid account. It holds only what its commands need for their decisions.
+
+use consensus_actors::prelude::*;
+use time::UtcOffset;
+
+use crate::modelling::{
+    calendar::next_fee_time,
+    ledger::{ENTRIES_PER_PAGE, Entry, LEDGER, ledger_page, page_key},
+};
+
+pub(crate) const FEE_CENTS: i64 = 500;
+
+// So few events are retained that a test can quickly outrun a cursor.
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(keyed = String, outbox, events = Entry, retain(events = 100))]
+pub(crate) struct Account {
+    status: Status,
+    cents: i64,
+    entry_count: u64,
+    utc_offset_seconds: i32,
+}
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize, Deterministic)]
+enum Status {
+    #[default]
+    Unused,
+    Open,
+    Archiving {
+        page: u64,
+    },
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Summary {
+    pub(crate) cents: i64,
+    pub(crate) entry_count: u64,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Refused {
+    Exists,
+    BadId,
+    BadOffset,
+    NotOpen,
+    TooLittleMoney,
+}
+
+#[replicated(pub(crate))]
+impl Account {
+    #[command]
+    fn open(&mut self, utc_offset_seconds: i32, cx: &mut Cx<Self>) -> Result<(), Refused> {
+        if self.status != Status::Unused {
+            return Err(Refused::Exists);
+        }
+        // The id becomes the first part of the keys of the ledger.
+        if cx.key().contains('/') || cx.key().len() > 256 {
+            return Err(Refused::BadId);
+        }
+        UtcOffset::from_whole_seconds(utc_offset_seconds).map_err(|_| Refused::BadOffset)?;
+        self.status = Status::Open;
+        self.utc_offset_seconds = utc_offset_seconds;
+        self.schedule_fee(cx.time(), cx);
+        Ok(())
+    }
+
+    #[command]
+    fn deposit(&mut self, cents: u32, cx: &mut Cx<Self>) -> Result<(), Refused> {
+        self.require_open()?;
+        self.book(i64::from(cents), cx.time(), cx);
+        Ok(())
+    }
+
+    #[command]
+    fn spend(&mut self, cents: u32, cx: &mut Cx<Self>) -> Result<(), Refused> {
+        self.require_open()?;
+        if self.cents < i64::from(cents) {
+            return Err(Refused::TooLittleMoney);
+        }
+        self.book(-i64::from(cents), cx.time(), cx);
+        Ok(())
+    }
+
+    #[command(internal)]
+    fn charge_fee(&mut self, due: WallTime, cx: &mut Cx<Self>) {
+        self.book(-FEE_CENTS, due, cx);
+        self.schedule_fee(due, cx);
+    }
+
+    #[command]
+    fn close(&mut self, cx: &mut Cx<Self>) -> Result<(), Refused> {
+        self.require_open()?;
+        cx.cancel("fee");
+        self.archive_from(0, cx);
+        Ok(())
+    }
+
+    #[command]
+    fn confirm_archived(&mut self, page: u64, cx: &mut Cx<Self>) {
+        // A sink can run twice, so this confirmation may be a repeat.
+        if self.status != (Status::Archiving { page }) {
+            return;
+        }
+        cx.send(LEDGER.at(page_key(cx.key(), page)), ledger_page::Discard {});
+        self.archive_from(page + 1, cx);
+    }
+
+    #[query]
+    fn summary(&self) -> Summary {
+        Summary { cents: self.cents, entry_count: self.entry_count }
+    }
+
+    #[index]
+    fn debt(&self) -> Option<i64> {
+        (self.cents < 0).then_some(-self.cents)
+    }
+}
+
+impl Account {
+    fn require_open(&self) -> Result<(), Refused> {
+        if self.status == Status::Open { Ok(()) } else { Err(Refused::NotOpen) }
+    }
+
+    fn book(&mut self, cents: i64, time: WallTime, cx: &mut Cx<Self>) {
+        let entry = Entry { number: self.entry_count, cents, time };
+        self.cents += cents;
+        self.entry_count += 1;
+
+        let key = page_key(cx.key(), entry.number / ENTRIES_PER_PAGE);
+        cx.send(LEDGER.at(key), ledger_page::Append { entry });
+        cx.emit(entry);
+    }
+
+    fn schedule_fee(&self, after: WallTime, cx: &mut Cx<Self>) {
+        let due = next_fee_time(after, self.utc_offset_seconds)
+            .expect("`open` has checked the offset, and the year is below 9999");
+        cx.schedule("fee", due, account::ChargeFee { due });
+    }
+
+    fn archive_from(&mut self, page: u64, cx: &mut Cx<Self>) {
+        let page_count = self.entry_count.div_ceil(ENTRIES_PER_PAGE);
+        if page == page_count {
+            cx.delete();
+            return;
+        }
+        self.status = Status::Archiving { page };
+        let account = cx.key().to_owned();
+        cx.send(LEDGER.at(page_key(&account, page)), ledger_page::Export { account, page });
+    }
+}

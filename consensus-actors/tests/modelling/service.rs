@@ -1,0 +1,34 @@
+//! What each node hosts, and the sink that writes the archive.
+
+use consensus_actors::{Family, Result, Sharding, prelude::*};
+
+use crate::modelling::{
+    accounts::Account,
+    ledger::{ARCHIVE, Entry, ExportedPage, LedgerPage},
+};
+
+pub(crate) struct Billing {
+    pub(crate) accounts: Family<Account>,
+    pub(crate) ledger: Family<LedgerPage>,
+}
+
+/// Storage outside of the cluster, such as an object store.
+pub(crate) trait Archive: Send + 'static {
+    /// Creates or replaces an object, and returns once it is durable.
+    async fn put(&self, name: &str, entries: &[Entry]) -> Result;
+}
+
+pub(crate) async fn billing(node: &Node, archive: impl Archive) -> Result<Billing> {
+    let accounts = node.family::<Account>("accounts").await?;
+    let ledger = node.family::<LedgerPage>("ledger").sharding(Sharding::Range).await?;
+    add_archive(node, accounts.clone(), archive)?;
+    Ok(Billing { accounts, ledger })
+}
+
+fn add_archive(node: &Node, accounts: Family<Account>, archive: impl Archive) -> Result {
+    node.sink(ARCHIVE, async move |message| {
+        let ExportedPage { account, page, entries } = message.value;
+        archive.put(&message.key, &entries).await?;
+        accounts.at(account).confirm_archived(page).await
+    })
+}

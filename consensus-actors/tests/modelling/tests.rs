@@ -1,0 +1,175 @@
+//! The claims of the page, checked on a cluster in memory.
+
+use std::time::Duration;
+
+use consensus_actors::{Error, Family, MemoryCluster, Result, prelude::*};
+use futures_util::future::try_join_all;
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::timeout,
+};
+
+use crate::modelling::{
+    accounts::{Account, FEE_CENTS, Refused, Summary},
+    calendar::next_fee_time,
+    ledger::{Entry, LedgerPage, page_key},
+    service::{Archive, Billing, billing},
+};
+
+/// How long to wait for a condition.
+pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(60);
+
+/// A write to the archive, which waits until the test answers it.
+pub(crate) struct Put {
+    name: String,
+    entries: Vec<Entry>,
+    pub(crate) answer: oneshot::Sender<Result>,
+}
+
+impl Archive for mpsc::Sender<Put> {
+    async fn put(&self, name: &str, entries: &[Entry]) -> Result {
+        let (answer, answered) = oneshot::channel();
+        let put = Put { name: name.to_owned(), entries: entries.to_vec(), answer };
+        self.send(put).await.map_err(Error::application)?;
+        answered.await.map_err(Error::application)?
+    }
+}
+
+pub(crate) async fn next_put(puts: &mut mpsc::Receiver<Put>) -> Put {
+    timeout(TIME_LIMIT, puts.recv()).await.expect("the archive is called").unwrap()
+}
+
+/// Starts the service with three empty accounts, just after a due time. So no fee surprises a test,
+/// whatever the date is.
+pub(crate) async fn start() -> Result<(MemoryCluster, Billing, mpsc::Receiver<Put>)> {
+    let cluster = MemoryCluster::start(1)?;
+    let (archive, puts) = mpsc::channel(1);
+    let billing = billing(&cluster.nodes()[0], archive).await?;
+    skip_due_times(&cluster, 1).await?;
+    for id in ["ada", "adam", "bob"] {
+        billing.accounts.at(id).open(0).await?.unwrap();
+    }
+    Ok((cluster, billing, puts))
+}
+
+/// Jumps to an hour after the last of the next due times, and returns those times.
+async fn skip_due_times(cluster: &MemoryCluster, count: usize) -> Result<Vec<WallTime>> {
+    let now = cluster.nodes()[0].time();
+    let mut last = now;
+    let mut times = Vec::new();
+    for _ in 0..count {
+        last = next_fee_time(last, 0).unwrap();
+        times.push(last);
+    }
+    cluster.advance(Duration::from_millis(last.0 - now.0) + Duration::from_secs(3600))?;
+    cluster.settle().await?;
+    Ok(times)
+}
+
+/// Makes `count` deposits of one cent.
+pub(crate) async fn deposit_cents(accounts: &Family<Account>, id: &str, count: u32) -> Result {
+    let replies =
+        try_join_all((0..count).map(|_| accounts.at(id).deposit(1).into_future())).await?;
+    assert!(replies.iter().all(Result::is_ok));
+    Ok(())
+}
+
+async fn entries_of_ada(ledger: &Family<LedgerPage>) -> Result<Vec<Entry>> {
+    let found = ledger.scan().prefix("ada/").limit(20).query(|page| page.entries()).await?;
+    assert_eq!(found.next, None);
+    Ok(found.items.into_iter().flat_map(|(_, entries)| entries).collect())
+}
+
+// Goal: an account enforces its rules alone. Ten concurrent calls compete for the money for three.
+#[tokio::test]
+async fn account_enforces_its_rules() -> Result {
+    let (_cluster, Billing { accounts, .. }, _puts) = start().await?;
+    let ada = accounts.at("ada");
+    ada.deposit(100).await?.unwrap();
+    try_join_all((0..10).map(|_| ada.spend(30).into_future())).await?;
+    assert_eq!(ada.summary().await?, Summary { cents: 10, entry_count: 4 });
+
+    assert_eq!(ada.open(0).await?, Err(Refused::Exists));
+    assert_eq!(accounts.at("eve").deposit(1).await?, Err(Refused::NotOpen));
+    assert_eq!(accounts.at("ada/1").open(0).await?, Err(Refused::BadId));
+    assert_eq!(accounts.at("eve").open(i32::MAX).await?, Err(Refused::BadOffset));
+    Ok(())
+}
+
+// Goal: the index lists only debtors, the largest debt first, and follows a deposit at once.
+#[tokio::test]
+async fn index_lists_the_debtors() -> Result {
+    let (cluster, Billing { accounts, .. }, _puts) = start().await?;
+    accounts.at("ada").deposit(100).await?.unwrap();
+    accounts.at("adam").deposit(500).await?.unwrap();
+    skip_due_times(&cluster, 1).await?;
+
+    let debtors = accounts.by_debt().descending().limit(50).keys().await?;
+    assert_eq!(debtors.items, ["bob", "ada"]);
+    accounts.at("bob").deposit(500).await?.unwrap();
+    assert_eq!(accounts.by_debt().keys().await?.items, ["ada"]);
+    Ok(())
+}
+
+// Goal: a scan returns one account's entries in order. There are more than ten pages, and another
+// account's id begins with the same letters.
+#[tokio::test]
+async fn ledger_is_read_in_order() -> Result {
+    let (cluster, Billing { accounts, ledger }, _puts) = start().await?;
+    deposit_cents(&accounts, "ada", 330).await?;
+    deposit_cents(&accounts, "adam", 1).await?;
+    cluster.settle().await?;
+
+    let entries = entries_of_ada(&ledger).await?;
+    assert!(entries.iter().map(|entry| entry.number).eq(0..330));
+    assert_eq!(ledger.scan().prefix("ada/").keys().await?.items.len(), 11);
+    Ok(())
+}
+
+// Goal: nothing is deleted before the archive has it, and everything is deleted afterwards. The
+// first write of each page fails, and each confirmation is repeated.
+#[tokio::test]
+async fn pages_are_deleted_only_after_they_are_archived() -> Result {
+    let (cluster, Billing { accounts, ledger }, mut puts) = start().await?;
+    let ada = accounts.at("ada");
+    deposit_cents(&accounts, "ada", 70).await?;
+    ada.close().await?.unwrap();
+    assert_eq!(ada.deposit(1).await?, Err(Refused::NotOpen));
+
+    let mut archived = Vec::new();
+    for page in 0..3 {
+        let failing = next_put(&mut puts).await;
+        for earlier in 0..page {
+            ada.confirm_archived(earlier).await?;
+        }
+        failing.answer.send(Err(Error::application("the archive is down"))).unwrap();
+
+        let put = next_put(&mut puts).await;
+        assert_eq!(put.name, page_key("ada", page));
+        assert_eq!(ledger.at(put.name).entries().await?, put.entries);
+        assert_eq!(ada.summary().await?.entry_count, 70);
+        archived.extend(put.entries);
+        put.answer.send(Ok(())).unwrap();
+    }
+    cluster.settle().await?;
+    ada.confirm_archived(2).await?;
+
+    assert!(archived.iter().map(|entry| entry.number).eq(0..70));
+    assert!(ledger.scan().keys().await?.items.is_empty());
+    assert_eq!(accounts.scan().keys().await?.items, ["adam", "bob"]);
+    Ok(())
+}
+
+// Goal: each missed month is charged once under its own date, and the schedule then goes on. The
+// clock jumps over three due times, as it does for a cluster that was down.
+#[tokio::test]
+async fn missed_fees_are_charged_once_each() -> Result {
+    let (cluster, Billing { accounts, ledger }, _puts) = start().await?;
+    let mut due_times = skip_due_times(&cluster, 3).await?;
+    assert_eq!(accounts.at("ada").summary().await?.cents, -3 * FEE_CENTS);
+
+    due_times.extend(skip_due_times(&cluster, 1).await?);
+    let entries = entries_of_ada(&ledger).await?;
+    assert_eq!(Vec::from_iter(entries.iter().map(|entry| entry.time)), due_times);
+    Ok(())
+}
