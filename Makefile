@@ -1,7 +1,7 @@
 # CONTRIBUTING.md says when to run which target. Only `make fix` changes source files.
 
 .PHONY: check verify fix build-tests test test-docs test-ops soak sample-tests format deny \
-	verify-ops verify-ops-half verify-simulations verify-lints lint doc packages bench bench-http bench-regions bench-peers
+	verify-tests verify-ops verify-ops-half verify-simulations verify-lints lint doc packages bench bench-http bench-regions bench-peers
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
@@ -13,10 +13,15 @@ EVERYTHING := --workspace --features examples/postgres,examples/simulation
 check:
 	cargo nextest run --cargo-profile dev -p consensus-core --lib --test it -E 'kind(lib) | test(scripts::)'
 
-# What CI runs. The tests in `ops` mostly wait, so the work that only computes runs beside them.
+# What CI runs. Many tests wait more than they compute, so the lints and simulations run beside them
+# with a low priority.
 verify:
-	$(MAKE) format deny build-tests test test-docs
-	$(MAKE) --jobs=4 verify-ops verify-ops-half verify-simulations verify-lints
+	$(MAKE) format deny
+	$(MAKE) --jobs=8 verify-tests verify-lints
+
+verify-tests:
+	$(MAKE) --jobs=1 build-tests test test-docs
+	$(MAKE) verify-ops verify-ops-half verify-simulations
 
 # Two halves of about equal time run beside each other, each in a network of its own.
 OPS_TESTS := $(basename $(notdir $(wildcard ops/tests/test_*.py)))
@@ -32,8 +37,9 @@ verify-simulations:
 	nice $(MAKE) --jobs=1 sample-tests
 	nice .ci/soak $(TARGET)/debug/consensus $(SAMPLE)
 
+# With a directory of their own, the lints do not wait for the build of the tests.
 verify-lints:
-	nice $(MAKE) --jobs=1 lint doc packages
+	CARGO_TARGET_DIR=$(TARGET)/lints nice -n 19 $(MAKE) --jobs=1 lint doc packages
 
 fix:
 	cargo clippy $(EVERYTHING) --all-targets --fix --allow-dirty --allow-staged
