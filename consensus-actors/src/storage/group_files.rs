@@ -30,20 +30,45 @@ fn divergence_marker_name(group: GroupId) -> String {
 
 pub(crate) fn read_names(data: &DiskPath) -> BTreeMap<GroupId, String> {
     let text = data.join(NAMES).read_text().unwrap_or_default();
-    text.lines().map(|name| (GroupId::named(name), name.to_owned())).collect()
+    intact_lines(&text).map(|name| (GroupId::named(name), name.to_owned())).collect()
+}
+
+/// Leaves out what a loss of power has made of the last lines: they may be cut off, or have zeros.
+fn intact_lines(text: &str) -> impl Iterator<Item = &str> {
+    let whole_lines = text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
+    whole_lines.filter(|line| !line.contains('\0'))
 }
 
 pub(crate) fn add_name(data: &DiskPath, name: &str) -> io::Result<()> {
     let path = data.join(NAMES);
-    if path.read_text().is_ok_and(|text| text.lines().any(|known| known == name)) {
+    let text = path.read_text().unwrap_or_default();
+    if intact_lines(&text).any(|known| known == name) {
         return Ok(());
     }
+    // The zero keeps a line that was cut off from passing for a name.
+    let end_of_torn_line = if text.is_empty() || text.ends_with('\n') { "" } else { "\0\n" };
     let file = path.open_or_create()?;
-    file.write_at(file.length()?, format!("{name}\n").as_bytes())
+    file.write_at(file.length()?, format!("{end_of_torn_line}{name}\n").as_bytes())
 }
 
 /// Returns the ids that have a directory for snapshots.
 pub(crate) fn with_snapshots(data: &DiskPath) -> io::Result<Vec<GroupId>> {
     let names = data.join("snapshots").list()?;
     Ok(names.iter().filter_map(|name| u64::from_str_radix(name, 16).ok()).map(GroupId).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // Goal: the remains of a torn write are not taken for groups, and do not spoil the next name.
+    #[test]
+    fn torn_names_are_ignored() {
+        let folder = tempfile::tempdir().unwrap();
+        let data = DiskPath::local(folder.path());
+        std::fs::write(folder.path().join(NAMES), "\0\0ts\nban").unwrap();
+        assert!(read_names(&data).is_empty());
+        add_name(&data, "bank").unwrap();
+        assert_eq!(Vec::from_iter(read_names(&data).into_values()), ["bank"]);
+    }
 }
