@@ -3,6 +3,7 @@
 
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "this is no node")]
 
+mod access;
 mod check;
 mod client;
 mod decisions;

@@ -146,6 +146,7 @@ pub fn derive_deterministic(item: TokenStream) -> TokenStream {
 /// * `messages = "ops"`: the name of the messages' module; by default the type's in snake case.
 /// * `pub`, `pub(crate)` and so on: the visibility of that module and the messages. By default they
 ///   are private to the module that contains the block.
+/// * `program_only`: all methods are `program_only`, and so are scans, events and deletes.
 /// * `crate = "path"`: the path of `consensus_actors`, if it cannot be found through the manifest.
 ///
 /// Of a method, in `#[command(..)]` and `#[query(..)]`:
@@ -159,6 +160,8 @@ pub fn derive_deterministic(item: TokenStream) -> TokenStream {
 ///   the command has no effects. Each call copies the state. For a command that was released
 ///   without it, write `atomic(since = 2)` with the next version of the state.
 /// * `internal`, of a command: only timers and messages call it, by way of a `Cx<Self>`.
+/// * `program_only`: only the program that hosts the state calls the method. `/v1`, `connect` and
+///   the command line refuse it, and OpenAPI omits it.
 /// * `tx`, of a command: it can be part of a transaction. If it returns a `Result`, an error
 ///   refuses the transaction, which then changes nothing. Write the type as `Result<..>`, not as an
 ///   alias. Queries can be part of a transaction without this option.

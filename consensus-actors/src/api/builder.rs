@@ -16,8 +16,8 @@ use crate::{
         protocols::Protocol,
         table::{
             ADVERTISE, CLUSTER, DATA, DEADLINE, DECISIONS_PROTOCOL, ELECTION_TIMEOUT, HEARTBEAT,
-            HTTP, ID, JOIN, KEYS, LEASE, LISTEN, PLACEMENT, PRIORITY, PROTOCOL, SHUTDOWN_GRACE,
-            THREADS, TLS_DIR, TLS_MODE,
+            HTTP, ID, JOIN, KEYS, LEASE, LISTEN, PLACEMENT, PRIORITY, PROTOCOL, PUBLIC_HTTP,
+            PUBLIC_TLS_DIR, SHUTDOWN_GRACE, THREADS, TLS_DIR, TLS_MODE,
         },
     },
     node::{Node, lifecycle::launch},
@@ -159,6 +159,20 @@ impl NodeBuilder {
     #[must_use]
     pub fn http(self, address: impl Into<String>) -> Self {
         self.set(&HTTP, Address(address.into()))
+    }
+
+    /// Serves only the program's [routes](Node::routes) and the health checks on this address. No
+    /// caller is trusted there without credentials. Default: no public listener.
+    #[must_use]
+    pub fn public_http(self, address: impl Into<String>) -> Self {
+        self.set(&PUBLIC_HTTP, Address(address.into()))
+    }
+
+    /// Sets the directory with `tls.crt` and `tls.key` for [`NodeBuilder::public_http`]. Default:
+    /// that address serves plain HTTP.
+    #[must_use]
+    pub fn public_tls(self, directory: impl Into<PathBuf>) -> Self {
+        self.set(&PUBLIC_TLS_DIR, directory.into())
     }
 
     /// Keeps the node's data in this directory. Default `./data`.

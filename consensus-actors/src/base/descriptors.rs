@@ -29,14 +29,15 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 const CONNECTIONS_MAX: u64 = 20_000;
 
 /// Raises the limit on open files to the maximum that the system allows, and opens the reserved
-/// files. Returns the maximum number of HTTP connections from clients: half of the limit, but at
-/// most [`CONNECTIONS_MAX`].
-pub(crate) fn prepare() -> usize {
+/// files. Returns the maximum number of HTTP connections for each of so many listeners. They
+/// share half of the limit, and each has at most [`CONNECTIONS_MAX`].
+pub(crate) fn prepare(listeners: u64) -> usize {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
     let limit = if raised.is_ok() { maximum } else { current };
     refill();
-    let connections = limit.map_or(CONNECTIONS_MAX, |limit| (limit / 2).clamp(1, CONNECTIONS_MAX));
+    let connections =
+        limit.map_or(CONNECTIONS_MAX, |limit| (limit / 2 / listeners).clamp(1, CONNECTIONS_MAX));
     usize::try_from(connections).unwrap_or(usize::MAX)
 }
 
@@ -83,7 +84,7 @@ mod tests {
     // afterwards; other errors are returned at once.
     #[test]
     fn reserved_file_is_closed_for_an_own_file() {
-        prepare();
+        prepare(1);
         let mut refusals = 3;
         let opened = open(|| {
             if refusals == 0 {

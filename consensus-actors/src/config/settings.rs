@@ -17,7 +17,7 @@ use super::{
     rules,
     table::{
         ACCESS, ADVERTISE, CLUSTER, DATA, HTTP, HTTP_TLS, ID, JOIN, KEYS, LISTEN, PEERS, PROTOCOL,
-        TLS_DIR, TLS_MODE,
+        PUBLIC_HTTP, PUBLIC_TLS_DIR, TLS_DIR, TLS_MODE,
     },
 };
 use crate::{
@@ -39,6 +39,7 @@ pub(crate) struct Settings {
     /// The address at which peers reach this node, if it is set.
     pub(crate) address: Option<String>,
     pub(crate) http: Option<SocketAddr>,
+    pub(crate) public_http: Option<SocketAddr>,
     pub(crate) data: PathBuf,
     pub(crate) cluster: String,
     layers: Arc<Layers>,
@@ -106,15 +107,8 @@ impl Settings {
         if !join.is_empty() && !has_joined(&surroundings.path(&data)) {
             check_can_join(&layers, selector)?;
         }
-        let http = find(&layers, &HTTP, selector);
-        let http = http.map(|http| resolve(&http.value.0, &http.origin, "HTTP")).transpose()?;
-        if let Some(http) = http
-            && listen == Some(http)
-        {
-            return Err(config_error(format!(
-                "the peer address and the HTTP address are both {http}; give each its own port"
-            )));
-        }
+        let http = http_address(&layers, selector, listen)?;
+        let public_http = public_address(&layers, selector, [listen, http])?;
         let settings = Self {
             id,
             peers,
@@ -122,6 +116,7 @@ impl Settings {
             listen,
             address,
             http,
+            public_http,
             data,
             cluster: require(&layers, &CLUSTER, selector)?.value,
             layers: Arc::new(layers),
@@ -235,6 +230,46 @@ impl Settings {
     fn selector<'a>(&self, group: Option<&'a str>) -> Selector<'a> {
         Selector { node: Some(self.id.number()), group }
     }
+}
+
+fn http_address(
+    layers: &Layers,
+    selector: Selector<'_>,
+    listen: Option<SocketAddr>,
+) -> Result<Option<SocketAddr>> {
+    let Some(given) = find(layers, &HTTP, selector) else { return Ok(None) };
+    let http = resolve(&given.value.0, &given.origin, "HTTP")?;
+    if listen == Some(http) {
+        return Err(config_error(format!(
+            "the peer address and the HTTP address are both {http}; give each its own port"
+        )));
+    }
+    Ok(Some(http))
+}
+
+/// Returns the address of the public listener. `taken` has the node's other addresses.
+fn public_address(
+    layers: &Layers,
+    selector: Selector<'_>,
+    taken: [Option<SocketAddr>; 2],
+) -> Result<Option<SocketAddr>> {
+    let Some(given) = find(layers, &PUBLIC_HTTP, selector) else {
+        if find(layers, &PUBLIC_TLS_DIR, selector).is_some() {
+            let message = "public_tls_dir needs a public address; set --public-http HOST:PORT";
+            return Err(config_error(message));
+        }
+        return Ok(None);
+    };
+    let public = resolve(&given.value.0, &given.origin, "public HTTP")?;
+    // With port 0, the system chooses another port for each listener.
+    if public.port() != 0 && taken.contains(&Some(public)) {
+        return Err(config_error(format!(
+            "the public address {public} ({}) is also the peer address or the HTTP address; give \
+             each its own port",
+            given.origin
+        )));
+    }
+    Ok(Some(public))
 }
 
 impl Layers {

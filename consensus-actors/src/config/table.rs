@@ -56,7 +56,8 @@ settings! {
     /// listens.
     ADVERTISE: Address = Key::node("advertise");
 
-    /// The address on which the node serves HTTP. Without it, the node does not serve HTTP.
+    /// The address on which the node serves HTTP: `/v1`, the console, metrics and the program's own
+    /// routes. Without it, the node serves HTTP only at `public_http`.
     HTTP: Address = Key::node("http");
 
     /// The host names under which a reverse proxy forwards requests, separated by commas:
@@ -64,6 +65,14 @@ settings! {
     /// make a browser send them. Name only hosts for which the proxy checks who is calling. Over TLS,
     /// these are the hosts whose pages may call the node, besides the node's own.
     HTTP_HOSTS: String = Key::node("http_hosts").check(not_empty);
+
+    /// The address on which the node serves only the program's own routes and the health checks.
+    /// No caller is trusted there without credentials. It may be beyond loopback without TLS.
+    PUBLIC_HTTP: Address = Key::node("public_http");
+
+    /// The directory with the certificate `tls.crt` and the key `tls.key` for `public_http`.
+    /// Without it, that address serves plain HTTP. Changed files are used within seconds.
+    PUBLIC_TLS_DIR: PathBuf = Key::node("public_tls_dir").check(not_empty);
 
     /// Whether the node serves the web console at `/console`.
     CONSOLE: bool = Key::node("console").default("true");
@@ -320,7 +329,7 @@ settings! {
     THREADS: u64 = Key::node("threads").default("1").check(threads);
 
     /// The number of threads that serve HTTP, from 1 to 1024. Without it, there is one for each
-    /// core, and at most 16.
+    /// core, and at most 16. `public_http` has as many again.
     HTTP_WORKERS: u64 = Key::node("http_workers").check(threads);
 
     /// Whether the group's state has a thread of its own. A state that is large to copy or slow to

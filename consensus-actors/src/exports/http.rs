@@ -15,11 +15,27 @@
 //! ```
 //!
 //! A handler may return [`Result`](crate::Result). Its error becomes a problem document.
-//! For other items of actix-web, add version 4 of it to your dependencies.
+//! [`Error::with_status`](crate::Error::with_status) chooses its status.
+//!
+//! The setting `public_http` opens a second address that serves only these routes. A program can
+//! authenticate its own users there with an extractor ([`FromRequest`]) or with middleware
+//! ([`Routes::wrap`]). For other items of actix-web, add version 4 of it to your dependencies.
 
-pub use actix_web::{HttpRequest, HttpResponse, Responder, http::StatusCode, web};
+// Neither the crate nor its module `header` is exported. They have items named `From` and `Future`,
+// so the compiler would spell out the paths of the standard traits in each error of a program.
+pub use actix_web::{
+    Error as ActixError, FromRequest, HttpMessage, HttpRequest, HttpResponse, Responder,
+    ResponseError,
+    body::BoxBody,
+    dev::{Payload, ServiceRequest, ServiceResponse},
+    http::{
+        Method, StatusCode,
+        header::{HeaderName, HeaderValue},
+    },
+    middleware, web,
+};
 
 pub use crate::api::http::{
-    streams::server_sent_events,
+    streams::{EventStream, server_sent_events},
     user_routes::{Caller, Routes},
 };

@@ -44,7 +44,7 @@ pub use crate::{
     },
     group::{calls::call::Call, replica::Replica},
     net::{
-        access::{Access, Role},
+        access::{Access, Role, ScanRange},
         keys::files::generate_keys,
     },
     node::{Node, decisions::calls::Decided},

@@ -75,6 +75,8 @@ pub(crate) struct HostedType {
     pub(crate) name: &'static str,
     pub(crate) protocol: Protocol,
     pub(crate) settings: &'static [(&'static str, &'static str)],
+    pub(crate) is_program_only: bool,
+    pub(crate) program_only_operations: &'static [&'static str],
     pub(crate) has_keys: bool,
     pub(crate) keeps_sagas: bool,
     pub(crate) merge: Option<Machine>,
@@ -89,6 +91,18 @@ pub(crate) struct HostedType {
     /// Adds the types of the arguments, and those of the replies.
     pub(crate) add_schemas: fn(&mut Schemas, &mut Schemas),
     pub(crate) launch: fn(BoxedHost, Option<&Thread>) -> ReplicaHandle,
+}
+
+impl HostedType {
+    /// Returns whether only the program itself may call an operation.
+    pub(crate) fn is_for_program_only(&self, operation: &str) -> bool {
+        self.is_program_only || self.program_only_operations.contains(&operation)
+    }
+
+    /// Returns whether callers from outside the process can call an operation.
+    pub(crate) fn offers(&self, operation: &str) -> bool {
+        !self.is_for_program_only(operation) && !self.state.effects.internal.contains(&operation)
+    }
 }
 
 type Encoder<T> = fn(&Operation, &NamedCall<'_>) -> Result<T>;

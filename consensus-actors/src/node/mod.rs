@@ -120,6 +120,7 @@ pub(crate) struct Shared {
     pub(crate) request_gate: Arc<RequestGate>,
     pub(crate) network: Arc<Dialer>,
     pub(crate) http: Option<SocketAddr>,
+    pub(crate) public_http: Option<SocketAddr>,
     /// The limit for connections of external clients.
     pub(crate) client_limit: ConnectionLimit,
     pub(crate) records: Records,
@@ -164,6 +165,11 @@ impl Node {
     /// Returns the address at which the node serves HTTP, if it does.
     pub fn http(&self) -> Option<SocketAddr> {
         self.shared.http
+    }
+
+    /// Returns the address of the public listener, if the node has one.
+    pub fn public_http(&self) -> Option<SocketAddr> {
+        self.shared.public_http
     }
 
     /// Returns the arbiter of the node's actors. Actors and futures that call the node's groups

@@ -70,6 +70,8 @@ where
     const NAME: &'static str = S::NAME;
     const PROTOCOL: crate::config::protocols::Protocol = S::PROTOCOL;
     const SETTINGS: &'static [(&'static str, &'static str)] = S::SETTINGS;
+    const IS_PROGRAM_ONLY: bool = S::IS_PROGRAM_ONLY;
+    const PROGRAM_ONLY_OPERATIONS: &'static [&'static str] = S::PROGRAM_ONLY_OPERATIONS;
     const HAS_KEYS: bool = true;
     const MERGE: Option<Machine> = S::MERGE;
     const EVENT_TYPE: Option<crate::schema::EventType> = S::EVENT_TYPE;

@@ -49,6 +49,14 @@ pub trait Replicated: StateMachine {
     /// values are written as in command-line options: `[("deadline", "2s")]`.
     const SETTINGS: &'static [(&'static str, &'static str)] = &[];
 
+    /// Whether only the program that hosts the state may call, scan, follow or delete it.
+    /// `#[replicated(program_only)]` sets it.
+    const IS_PROGRAM_ONLY: bool = false;
+
+    /// The names of the commands and queries that only the program that hosts the state may call.
+    /// `#[command(program_only)]` and `#[query(program_only)]` add to it.
+    const PROGRAM_ONLY_OPERATIONS: &'static [&'static str] = &[];
+
     /// Whether the state is one of a family, with a state for each key: see [`KeyedState`].
     #[doc(hidden)]
     const IS_KEYED: bool = false;
@@ -105,6 +113,8 @@ impl HostedType {
                 name: S::NAME,
                 protocol: S::PROTOCOL,
                 settings: S::SETTINGS,
+                is_program_only: S::IS_PROGRAM_ONLY,
+                program_only_operations: S::PROGRAM_ONLY_OPERATIONS,
                 has_keys: S::HAS_KEYS,
                 keeps_sagas: S::KEEPS_SAGAS,
                 merge: S::MERGE,
@@ -116,8 +126,8 @@ impl HostedType {
                 encode_command: encode_command::<S>,
                 encode_query: encode_query::<S>,
                 add_schemas: |arguments, replies| {
-                    arguments.add_arguments::<S::Command>(true);
-                    arguments.add_arguments::<S::Query>(false);
+                    arguments.add_arguments::<S::Command>(true, S::PROGRAM_ONLY_OPERATIONS);
+                    arguments.add_arguments::<S::Query>(false, S::PROGRAM_ONLY_OPERATIONS);
                     S::add_reply_schemas(replies);
                 },
                 launch: Replica::<S>::launch,

@@ -130,7 +130,7 @@ impl<T: DeserializeOwned> Stream for Events<T> {
 
 /// A stream of the answers to a query. Each differs from the one before. Answers in between may be
 /// skipped. It ends as [`Events`] do.
-pub struct Watch<R>(Subscription, PhantomData<fn() -> R>);
+pub struct Watch<R>(pub(crate) Subscription, PhantomData<fn() -> R>);
 
 impl<R: DeserializeOwned> Watch<R> {
     /// Waits for the next answer. Nothing is lost if the future is dropped.

@@ -54,13 +54,19 @@ impl Schemas {
         schema
     }
 
-    /// Adds the arguments of each variant of an enum of commands or queries.
-    pub(crate) fn add_arguments<T: DeserializeOwned>(&mut self, is_command: bool) {
+    /// Adds the arguments of each variant of an enum of commands or queries, except the `omitted`.
+    pub(crate) fn add_arguments<T: DeserializeOwned>(
+        &mut self,
+        is_command: bool,
+        omitted: &[&str],
+    ) {
         // In a family, the enum follows the key.
         let id = trace::<T>(&mut self.traces).types().pop();
         let variants = id.and_then(|id| Some(self.traces.enums.get(&id)?.formats.clone()));
         for (name, format) in variants.unwrap_or_default() {
-            if let Format::Type(id) = format {
+            if let Format::Type(id) = format
+                && !omitted.contains(&name)
+            {
                 let schema = self.define(id);
                 self.operations.insert((is_command, name), schema);
             }

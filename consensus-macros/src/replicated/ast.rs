@@ -74,6 +74,8 @@ pub(crate) struct Operation<'a> {
     pub(crate) transactional: bool,
     /// Whether only timers and messages may call the command.
     pub(crate) internal: bool,
+    /// Whether only the program itself may call the method.
+    pub(crate) program_only: bool,
     /// If a failure undoes the command: the version of the state from which it does.
     pub(crate) atomic_since: Option<LitInt>,
 }

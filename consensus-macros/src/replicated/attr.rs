@@ -16,14 +16,21 @@ pub(crate) struct Options {
     pub(crate) visibility: Visibility,
     /// The path of `consensus_actors`, if the attribute gives one.
     pub(crate) krate: Option<Path>,
+    /// Whether only the program itself may use the type.
+    pub(crate) program_only: bool,
 }
 
 impl Options {
-    const KNOWN: [&str; 3] = ["messages", "pub", "crate"];
+    const KNOWN: [&str; 4] = ["messages", "pub", "crate", "program_only"];
 
     /// Parses the options in the attribute's parentheses.
     pub(crate) fn parse(tokens: TokenStream, errors: &mut Errors) -> Self {
-        let mut options = Self { messages: None, visibility: Visibility::Inherited, krate: None };
+        let mut options = Self {
+            messages: None,
+            visibility: Visibility::Inherited,
+            krate: None,
+            program_only: false,
+        };
         for entry in Entry::parse_all(tokens, errors) {
             match &*entry.key.to_string() {
                 "messages" => {
@@ -42,6 +49,7 @@ impl Options {
                     options.visibility = errors.take(visibility).unwrap_or(Visibility::Inherited);
                 }
                 "crate" => options.krate = errors.take(entry.path()),
+                "program_only" => options.program_only = errors.take(entry.flag()).is_some(),
                 "vis" => errors.at(&entry.key, "write the visibility itself: `#[replicated(pub)]`"),
                 _ => errors.push(entry.unknown(&Self::KNOWN)),
             }
@@ -68,6 +76,8 @@ pub(crate) struct Mark<'a> {
     pub(crate) transactional: bool,
     /// Whether only timers and messages may call the command.
     pub(crate) internal: bool,
+    /// Whether only the program itself may call the method.
+    pub(crate) program_only: bool,
     /// If a failure undoes the command: the version of the state from which it does.
     pub(crate) atomic_since: Option<LitInt>,
 }
@@ -90,6 +100,7 @@ impl<'a> Mark<'a> {
             since: None,
             transactional: false,
             internal: false,
+            program_only: false,
             atomic_since: None,
         };
         let tokens = match &attribute.meta {
@@ -105,12 +116,15 @@ impl<'a> Mark<'a> {
             }
         };
         let known: &[&str] = match kind {
-            Kind::Command => &["name", "since", "trust", "tx", "internal", "atomic"],
-            Kind::Query => &["name", "read"],
+            Kind::Command => {
+                &["name", "since", "trust", "tx", "internal", "atomic", "program_only"]
+            }
+            Kind::Query => &["name", "read", "program_only"],
         };
         for entry in Entry::parse_all(tokens, errors) {
             match (&*entry.key.to_string(), kind) {
                 ("name", _) => mark.name = errors.take(entry.string()),
+                ("program_only", _) => mark.program_only = errors.take(entry.flag()).is_some(),
                 ("trust", Kind::Command) => {
                     mark.trusted = true;
                     errors.take(entry.reason());

@@ -29,6 +29,8 @@ pub(crate) struct Context<'a> {
     /// `generics` with the bound that the type parameters in a generic state's fields are
     /// `Deterministic`.
     pub(crate) deterministic: Generics,
+    /// Whether only the program itself may use the type.
+    pub(crate) program_only: bool,
     relocation: Relocation,
 }
 
@@ -63,6 +65,7 @@ impl<'a> Context<'a> {
             generics,
             replicated,
             deterministic,
+            program_only: options.program_only,
             relocation,
         }
     }

@@ -20,6 +20,7 @@ pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
     let declared = declared(context);
     let digest = digest_method(context);
     let replies = replies_method(context);
+    let program_only = program_only(context);
     let merge = merge_checks(context);
     let since = since_checks(context);
     let bodies = bodies(context);
@@ -46,6 +47,7 @@ pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
             const MERGE: ::core::option::Option<#private::Machine> = #declared::MERGE;
             const EVENT_TYPE: ::core::option::Option<#private::EventType> = #declared::EVENT_TYPE;
             #indexes
+            #program_only
 
             #digest
 
@@ -62,6 +64,21 @@ pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
 pub(super) fn declared(context: &Context<'_>) -> TokenStream {
     let Context { block, private, state, .. } = context;
     tokens::at(block.ident.span(), &quote!(<#state as #private::Declared>))
+}
+
+/// Returns the constants that say what only the program itself may call.
+fn program_only(context: &Context<'_>) -> TokenStream {
+    let is_whole_type = context.program_only;
+    let marked = context.block.operations.iter().filter(|operation| operation.program_only);
+    let names = marked.map(|operation| {
+        let cfgs = operation.cfgs();
+        let name = &operation.name;
+        quote!(#(#cfgs)* #name)
+    });
+    quote! {
+        const IS_PROGRAM_ONLY: bool = #is_whole_type;
+        const PROGRAM_ONLY_OPERATIONS: &'static [&'static str] = &[#(#names),*];
+    }
 }
 
 fn digest_method(context: &Context<'_>) -> TokenStream {
@@ -83,7 +100,8 @@ fn digest_method(context: &Context<'_>) -> TokenStream {
 fn replies_method(context: &Context<'_>) -> TokenStream {
     let private = &context.private;
     let (_, types, _) = context.generics.split_for_impl();
-    let replies = context.block.operations.iter().map(|operation| {
+    let described = context.block.operations.iter().filter(|operation| !operation.program_only);
+    let replies = described.map(|operation| {
         let cfgs = operation.cfgs();
         let Operation { name, message, kind, .. } = operation;
         let is_command = *kind == Kind::Command;

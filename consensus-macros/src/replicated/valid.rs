@@ -154,6 +154,7 @@ fn operation<'a>(
         trusted: mark.trusted,
         transactional: mark.transactional,
         internal: mark.internal,
+        program_only: mark.program_only,
         atomic_since: mark.atomic_since.clone(),
     })
 }

@@ -116,6 +116,23 @@ fn default_ports() -> MutexGuard<'static, ()> {
     guard
 }
 
+// Goal: each node has a public listener, also if another process has its usual port.
+#[test]
+fn dev_opens_public_listeners() {
+    let base = free_base();
+    let _taken = std::net::TcpListener::bind(loopback(base + 52)).expect("the port is free");
+    let dev = Dev::start(2, base, &["--nodes", "2", "--base-port", &base.to_string()]);
+    let out = dev.process.out();
+    let line = out.lines().find(|line| line.starts_with("public ")).expect("they are printed");
+    let urls = line.split(' ').filter_map(|word| word.strip_prefix("http://"));
+    let addresses: Vec<SocketAddr> = urls.map(|url| url.parse().expect("an address")).collect();
+    assert_eq!((addresses.len(), addresses[0]), (2, loopback(base + 51)));
+    for address in addresses {
+        assert_eq!(http::get(address, "/livez").status, 200);
+        http::get(address, "/v1/status").refused(404, "CX154");
+    }
+}
+
 // Goal: without flags, three nodes run on the documented ports, print their addresses within
 // seconds, and answer.
 // Method: run `counter dev`, read its output, and add on each node.

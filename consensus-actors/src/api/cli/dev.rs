@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    net::{Ipv4Addr, SocketAddr, TcpListener},
     path::PathBuf,
     process::{Child, Command, ExitCode, ExitStatus, Stdio},
     time::{Duration, Instant},
@@ -44,6 +45,8 @@ struct Cluster {
 
 struct Node {
     id: u16,
+    /// The address of its public listener.
+    public: SocketAddr,
     child: State,
 }
 
@@ -110,8 +113,9 @@ impl Cluster {
         }
         for id in 1..=self.count {
             self.check_ports(id)?;
-            let child = State::Running(self.start(id)?);
-            self.nodes.push(Node { id, child });
+            let public = self.find_public_address(id)?;
+            let child = State::Running(self.start(id, public)?);
+            self.nodes.push(Node { id, public, child });
         }
         self.print_introduction();
         loop {
@@ -133,10 +137,22 @@ impl Cluster {
         format!("127.0.0.1:{}", self.options.base_port + 100 + id)
     }
 
+    fn usual_public_address(&self, id: u16) -> SocketAddr {
+        (Ipv4Addr::LOCALHOST, self.options.base_port + 50 + id).into()
+    }
+
+    /// Returns a free address for a node's public listener. Many programs have no routes, so a
+    /// taken port is no reason to fail, and the system then chooses another.
+    fn find_public_address(&self, id: u16) -> Result<SocketAddr> {
+        let usual = TcpListener::bind(self.usual_public_address(id));
+        let listener = usual.or_else(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))?;
+        Ok(listener.local_addr()?)
+    }
+
     /// Returns an error if a port is in use. Otherwise only the child's log would show the error.
     fn check_ports(&self, id: u16) -> Result {
         for address in [self.http(id), self.peer(id)] {
-            if let Err(error) = std::net::TcpListener::bind(&address) {
+            if let Err(error) = TcpListener::bind(&address) {
                 let message = format!(
                     "cannot listen on {address}: {error}; stop the process that uses this address, \
                      or choose other ports with --base-port"
@@ -147,7 +163,7 @@ impl Cluster {
         Ok(())
     }
 
-    fn start(&self, id: u16) -> Result<Child> {
+    fn start(&self, id: u16, public: SocketAddr) -> Result<Child> {
         let peers: Vec<String> =
             (1..=self.count).map(|peer| format!("{peer}={}", self.peer(peer))).collect();
         let mut command = Command::new(std::env::current_exe()?);
@@ -167,6 +183,7 @@ impl Cluster {
         let child = command
             .args(["--id", &id.to_string(), "--peers", &peers.join(",")])
             .args(["--http", &self.http(id), "--cluster", "dev"])
+            .args(["--public-http", &public.to_string()])
             .arg("--data")
             .arg(self.data.join(format!("node-{id}")))
             // The child ends when this pipe closes, so the pipe must stay open.
@@ -185,6 +202,9 @@ impl Cluster {
                 say(format_args!("node {id}  http://{http}  pid {pid}"));
             }
         }
+        let public_urls =
+            Vec::from_iter(self.nodes.iter().map(|node| format!("http://{}", node.public)));
+        say(format_args!("public  {}  (only the program's routes)", public_urls.join("  ")));
         let first = self.http(1);
         let addr =
             if self.options.base_port == 4700 { String::new() } else { format!(" --addr {first}") };
@@ -212,6 +232,7 @@ impl Cluster {
         let join = self.peer(1);
         let listen = self.peer(next);
         let http = self.http(next);
+        let public = self.usual_public_address(next);
         let data = self.data.join(format!("node-{next}"));
         let given = |flag: &str, value: String| format!(" --{flag} {value}");
         let Dev { configured, protocol, sharding, .. } = &self.options;
@@ -221,7 +242,8 @@ impl Cluster {
         let sharding = sharding.clone().map(|name| given("sharding", name)).unwrap_or_default();
         format!(
             "add:  {name} serve --id {next} --join {join} --listen {listen} --http {http} \
-             --cluster dev{config}{protocol}{sharding} --dev-defaults --data {}\n      \
+             --public-http {public} --cluster dev{config}{protocol}{sharding} --dev-defaults \
+             --data {}\n      \
              {name} add {next}{addr}",
             data.display()
         )
@@ -231,13 +253,13 @@ impl Cluster {
     fn check_nodes(&mut self) -> Result {
         for position in 0..self.nodes.len() {
             let Some(node) = self.nodes.get_mut(position) else { continue };
-            let id = node.id;
+            let Node { id, public, .. } = *node;
             let next = match &mut node.child {
                 State::Running(child) => match child.try_wait() {
                     Ok(Some(status)) => self.on_exit(id, status)?,
                     Ok(None) | Err(_) => continue,
                 },
-                State::Waiting(at) if Instant::now() >= *at => match self.start(id) {
+                State::Waiting(at) if Instant::now() >= *at => match self.start(id, public) {
                     Ok(child) => {
                         say(format_args!("node {id} is back, pid {}", child.id()));
                         State::Running(child)

@@ -37,7 +37,7 @@ pub(super) fn note_certificate(
 }
 
 pub(super) fn authenticate(node: &Shared, request: &HttpRequest) -> Result<Principal> {
-    if !super::server::is_secure(request) {
+    if super::server::is_local(request) {
         return Ok(Principal::LOCAL);
     }
     let refusal =
@@ -53,6 +53,9 @@ pub(super) fn authenticate(node: &Shared, request: &HttpRequest) -> Result<Princ
                 }
             }
             (None, Some(certificate)) => return authorization::authenticate(node, certificate),
+            (None, None) if super::server::is_public(request) => {
+                "send `Authorization: Bearer TOKEN`"
+            }
             (None, None) => {
                 "send `Authorization: Bearer TOKEN`, or connect with a client certificate"
             }

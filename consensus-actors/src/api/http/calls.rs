@@ -19,6 +19,7 @@ use crate::{
         hosted::{Group, Replied},
         named_call::NamedCall,
     },
+    net::access::{Intent, Reach},
     node::access::authorization::authorize,
 };
 
@@ -36,8 +37,9 @@ pub(super) fn group(
     is_command: bool,
 ) -> Result<Arc<Group>> {
     let Request { node, path: [group, ..], .. } = request;
-    authorize(node, request.caller(), group, name, is_command)?;
     let group = node.catalog.group_of(group, state)?;
+    let intent = Intent { operation: name, is_command, reach: Reach::of_key(state) };
+    authorize(node, request.caller(), &group, &intent)?;
     // Groups with a log count their calls themselves.
     if group.is_eventual() {
         node.metrics.totals.calls.fetch_add(1, std::sync::atomic::Ordering::Relaxed);

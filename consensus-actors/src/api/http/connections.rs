@@ -11,10 +11,17 @@ use crate::base::error::{Code, Error};
 /// connection ends.
 struct ConnectionPermit(Option<OwnedSemaphorePermit>);
 
-/// The permits for connections.
+/// Each listener has its own permits, so that the public cannot lock the operators out.
+pub(super) struct AllConnections {
+    pub(super) cluster: HttpConnections,
+    pub(super) public: HttpConnections,
+}
+
+/// The permits for the connections of one listener. Clones share them.
+#[derive(Clone)]
 pub(super) struct HttpConnections {
     permits: Arc<Semaphore>,
-    limit: usize,
+    pub(super) limit: usize,
 }
 
 impl HttpConnections {

@@ -3,6 +3,7 @@
 
 use std::{
     pin::Pin,
+    rc::Rc,
     sync::Arc,
     task::{Context, Poll},
 };
@@ -23,8 +24,8 @@ use super::{
     BODY_BYTES_MAX, Request,
     auth::{self, Audit},
     connections,
-    deadline::Answering,
-    encoding, origin, routes, streams,
+    deadline::{Answering, ReadDeadline},
+    encoding, origin, routes, server, streams,
 };
 use crate::{
     base::error::{Code, Error, Result},
@@ -45,16 +46,33 @@ pub(super) struct Needs {
 }
 
 /// What lasts from the checks of a request until its answer is written.
-#[derive(Default)]
 pub(super) struct Exchange {
     pub(super) caller: Option<Principal>,
     closes_connection: bool,
     audit: Option<Audit>,
     running: Option<RunningRequest>,
     answering: Option<Answering>,
+    deadline: Option<Rc<ReadDeadline>>,
+    version: Version,
+    /// `Some` if a browser's `EventSource` has sent the request.
+    event_source_cursor: Option<String>,
 }
 
 impl Exchange {
+    /// Notes what the answer depends on, because a middleware may consume the request.
+    pub(super) fn new(request: &HttpRequest) -> Self {
+        Self {
+            caller: None,
+            closes_connection: !connections::has_permit(request),
+            audit: None,
+            running: None,
+            answering: None,
+            deadline: request.conn_data().cloned(),
+            version: request.version(),
+            event_source_cursor: streams::event_source_cursor(request),
+        }
+    }
+
     /// Checks a request, and returns its body.
     pub(super) async fn begin(
         &mut self,
@@ -63,11 +81,13 @@ impl Exchange {
         payload: &mut Payload,
         needs: Needs,
     ) -> Result<web::Bytes> {
-        self.closes_connection = !connections::has_permit(request);
-        if self.closes_connection && !matches!(request.path(), "/livez" | "/readyz") {
+        if self.closes_connection && !routes::is_health_check(request.path()) {
             return Err(connections::too_many());
         }
-        origin::refuse_foreign(request)?;
+        // The rule protects the trust that comes with a connection, and a public one has none.
+        if !server::is_public(request) {
+            origin::refuse_foreign(request)?;
+        }
         if let Some(role) = needs.role {
             let caller = self.caller.insert(auth::authenticate(node, request)?);
             self.audit = auth::require(caller, role, request)?;
@@ -93,21 +113,21 @@ impl Exchange {
         if let Some(audit) = &self.audit {
             audit.on_request(if needs.logs_body { &body } else { &[] });
         }
-        self.answering = request.conn_data().map(Answering::begin);
+        self.answering = self.deadline.as_ref().map(Answering::begin);
         Ok(body)
     }
 
-    pub(super) fn end(mut self, request: &HttpRequest, mut response: HttpResponse) -> HttpResponse {
-        if !response.status().is_success() {
-            response = streams::keep_event_source_trying(request, response);
+    pub(super) fn end(mut self, mut response: HttpResponse) -> HttpResponse {
+        if let Some(cursor) = &self.event_source_cursor {
+            response = streams::keep_event_source_trying(cursor, response);
         }
         // HTTP/1.0 has no chunks, so the end of the connection ends the body.
-        if request.version() < Version::HTTP_11 && response.body().size() == BodySize::Stream {
+        if self.version < Version::HTTP_11 && response.body().size() == BodySize::Stream {
             response.head_mut().no_chunking(true);
             response.head_mut().set_connection_type(ConnectionType::Close);
         }
         // A refusal counts too, or the connection would take it for an answer of the HTTP library.
-        self.answering = self.answering.or_else(|| request.conn_data().map(Answering::begin));
+        self.answering = self.answering.or_else(|| self.deadline.as_ref().map(Answering::begin));
         if self.closes_connection {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
@@ -128,7 +148,7 @@ impl Exchange {
     }
 }
 
-/// Answers a request for which the program has no route.
+/// Answers a request to the cluster's listener for which the program has no route.
 pub(super) async fn dispatch(
     node: Arc<Shared>,
     request: ServiceRequest,
@@ -156,7 +176,7 @@ pub(super) async fn dispatch(
         reads_body: !http.method().is_safe(),
         logs_body: true,
     };
-    let mut exchange = Exchange::default();
+    let mut exchange = Exchange::new(&http);
     let mut response = match (exchange.begin(&node, &http, &mut payload, needs).await, found) {
         (Err(error), _) => error.error_response(),
         (Ok(_), None) => page.unwrap_or_else(|| without_route(&node, &http)),
@@ -179,17 +199,55 @@ pub(super) async fn dispatch(
     if let Some(origin) = origin {
         response.headers_mut().insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
     }
-    let response = exchange.end(&http, response);
+    let response = exchange.end(response);
     Ok(ServiceResponse::new(http, response))
+}
+
+/// Answers a request to the public listener for which the program has no route.
+pub(super) async fn dispatch_public(
+    node: Arc<Shared>,
+    request: ServiceRequest,
+) -> actix_web::Result<ServiceResponse> {
+    let (http, mut payload) = request.into_parts();
+    let needs = Needs { role: None, is_call: false, reads_body: false, logs_body: false };
+    let mut exchange = Exchange::new(&http);
+    let answer = match exchange.begin(&node, &http, &mut payload, needs).await {
+        Ok(_) => answer_public(node, &http).await,
+        Err(error) => Err(error),
+    };
+    let response = exchange.end(answer.unwrap_or_else(|error| error.error_response()));
+    Ok(ServiceResponse::new(http, response))
+}
+
+/// Answers a health check. The public gets none of the framework's other routes.
+async fn answer_public(node: Arc<Shared>, http: &HttpRequest) -> Result<HttpResponse> {
+    let path = http.path();
+    if node.catalog.is_starting() && !routes::is_reserved(path) {
+        return Err(not_yet_routed(path));
+    }
+    if !routes::is_health_check(path) {
+        let message = format!(
+            "there is nothing at {path}; this address serves only the program's own routes"
+        );
+        return Err(Error::new(Code::UnknownPath, message));
+    }
+    let Some((route, path)) = routes::find(http.method(), path) else {
+        return Ok(wrong_method(http, &["GET"], true));
+    };
+    let request = Request { node, http: http.clone(), path, body: web::Bytes::new(), caller: None };
+    (route.handler)(request).await
+}
+
+fn not_yet_routed(path: &str) -> Error {
+    let message = format!("this node has just started and has nothing at {path} yet; call again");
+    Error::new(Code::Starting, message)
 }
 
 fn without_route(node: &Shared, request: &HttpRequest) -> HttpResponse {
     let path = request.path();
     let methods = routes::methods(request.match_info().as_str());
     if methods.is_empty() && node.catalog.is_starting() && !routes::is_reserved(path) {
-        let message =
-            format!("this node has just started and has nothing at {path} yet; call again");
-        return Error::new(Code::Starting, message).error_response();
+        return not_yet_routed(path).error_response();
     }
     if methods.is_empty() {
         let message = format!(

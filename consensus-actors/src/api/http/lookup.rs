@@ -17,6 +17,7 @@ use crate::{
         error::{Code, Error, Result},
         suggest::listed,
     },
+    net::access::{Intent, Reach},
     node::access::authorization::authorize,
     replicated::lookup::plan::LookupPlan,
     schema::IndexType,
@@ -40,7 +41,6 @@ pub(super) async fn count(request: Request) -> Result<HttpResponse> {
 /// Returns the lookup that a request describes, if its caller may make it.
 fn plan(request: &Request) -> Result<LookupPlan> {
     let Request { node, path: [family, index, query], .. } = request;
-    authorize(node, request.caller(), family, "scan", false)?;
     let groups = roots(node, family)?;
     let index = find_index(family, groups[0].kind.indexes, index)?;
     let sinks = groups.iter().map(|group| group.sink()).collect();
@@ -57,8 +57,10 @@ fn plan(request: &Request) -> Result<LookupPlan> {
             arguments.push((name.strip_prefix("arg.").unwrap_or(&name).to_owned(), text));
         }
     }
+    let reach = Reach::of_lookup(&plan.request);
+    authorize(node, request.caller(), &groups[0], &Intent::query("scan", reach.clone()))?;
     if !query.is_empty() {
-        authorize(node, request.caller(), family, query, false)?;
+        authorize(node, request.caller(), &groups[0], &Intent::query(query, reach))?;
         plan.request.query = Some(encode_query(&groups[0], query, arguments)?);
     }
     Ok(plan)

@@ -1,14 +1,14 @@
 //! `GET /metrics`. Gauges are read anew for each request, so none outlives its peer or leader.
 
-use std::{cell::RefCell, time::Duration};
+use std::{cell::RefCell, sync::Arc, time::Duration};
 
-use actix_web::{HttpResponse, web};
+use actix_web::HttpResponse;
 use consensus_core::{divergence::Verdict, sorted::SortedMap};
 use metrics::{Label, describe_gauge, gauge, with_local_recorder};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
 use tokio::time::timeout;
 
-use super::{Request, connections::HttpConnections};
+use super::{Request, connections::AllConnections};
 use crate::{
     answers::{EffectReport, KeyReport},
     base::{error::Result, sync::lock},
@@ -73,7 +73,7 @@ pub(super) async fn metrics(request: Request) -> Result<HttpResponse> {
     let Request { node, http, .. } = request;
     let recorder = PrometheusBuilder::new().build_recorder();
     let gauges = Gauges { recorder: &recorder, labels: Vec::new(), family: None };
-    let connections = http.app_data::<web::Data<HttpConnections>>().expect("the server has set it");
+    let connections = http.app_data::<Arc<AllConnections>>().expect("the server has set it");
     read_node(&node, connections, &gauges);
     let mut groups = node.groups.all();
     let combined = Combined::default();
@@ -113,7 +113,7 @@ pub(super) async fn metrics(request: Request) -> Result<HttpResponse> {
         .body(recorder.handle().render() + &node.metrics.render()))
 }
 
-fn read_node(node: &Shared, connections: &HttpConnections, gauges: &Gauges<'_>) {
+fn read_node(node: &Shared, connections: &AllConnections, gauges: &Gauges<'_>) {
     let info = gauges.with("cluster", &node.cluster).with("node", node.id.number());
     info.with("version", env!("CARGO_PKG_VERSION")).set(
         "node_info",
@@ -142,9 +142,12 @@ fn read_node(node: &Shared, connections: &HttpConnections, gauges: &Gauges<'_>) 
         }
         peers += usize::from(is_up);
     }
-    for (kind, count) in
-        [("peer", peers), ("client", node.client_limit.count()), ("http", connections.count())]
-    {
+    for (kind, count) in [
+        ("peer", peers),
+        ("client", node.client_limit.count()),
+        ("http", connections.cluster.count()),
+        ("public_http", connections.public.count()),
+    ] {
         gauges.with("kind", kind).set("connections", "Open incoming connections.", count as f64);
     }
     for (name, branches) in node.transactions.in_doubt() {

@@ -94,6 +94,9 @@ impl Document {
     }
 
     fn add_group(&mut self, name: &str, is_family: bool, group: &Group) {
+        if group.kind.is_program_only {
+            return;
+        }
         (group.kind.add_schemas)(&mut self.arguments, &mut self.replies);
         let interface = group.kind.state.interface;
         let key = if is_family { "/keys/{key}" } else { "" };
@@ -102,9 +105,7 @@ impl Document {
         for (method, kind, operations) in
             [("POST", "commands", interface.commands), ("GET", "queries", interface.queries)]
         {
-            for operation in operations
-                .iter()
-                .filter(|operation| !group.kind.state.effects.internal.contains(&operation.name))
+            for operation in operations.iter().filter(|operation| group.kind.offers(operation.name))
             {
                 let path = format!(
                     "/v1/groups/{name}{key}/{kind}/{}",

@@ -20,7 +20,7 @@ use crate::base::error::{Code, Error, Result};
 pub(super) struct Hosts(pub(super) Vec<String>);
 
 pub(super) fn refuse_foreign(request: &HttpRequest) -> Result {
-    if super::server::is_secure(request) {
+    if !super::server::is_local(request) {
         // The browser has checked `Host` against the node's certificate.
         if is_own_page(request)
             || host_in(request, &ORIGIN).is_none_or(|host| is_listed(request, host))

@@ -8,8 +8,9 @@ use crate::{
     base::error::{Code, Error},
 };
 
-impl ResponseError for Error {
-    fn status_code(&self) -> StatusCode {
+impl Error {
+    /// Returns the status that follows from the code and the outcome.
+    fn default_status(&self) -> StatusCode {
         match self.code() {
             Code::UnknownGroup
             | Code::UnknownOperation
@@ -81,6 +82,12 @@ impl ResponseError for Error {
             | Code::Disk
             | Code::Application => StatusCode::INTERNAL_SERVER_ERROR,
         }
+    }
+}
+
+impl ResponseError for Error {
+    fn status_code(&self) -> StatusCode {
+        self.chosen_status().unwrap_or_else(|| self.default_status())
     }
 
     fn error_response(&self) -> HttpResponse {

@@ -280,6 +280,10 @@ pub(super) fn is_reserved(path: &str) -> bool {
         .any(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
+pub(super) fn is_health_check(path: &str) -> bool {
+    matches!(path, "/livez" | "/readyz")
+}
+
 #[cfg(test)]
 mod tests {
     use actix_web::dev::{Path, ResourceDef};

@@ -13,6 +13,7 @@ use crate::{
         error::{Code, Error, Result},
     },
     group::{calls::encoding::operation, hosted::Group, named_call::NamedCall},
+    net::access::{Intent, Reach},
     node::access::authorization::authorize,
     replicated::scan::{EncodedPage, ScanPlan},
 };
@@ -24,7 +25,6 @@ const EMPTY_KEY_BYTES: usize = 2;
 pub(super) async fn scan(request: Request) -> Result<HttpResponse> {
     let Request { node, path: [family, query, _], .. } = &request;
     let has_query = !query.is_empty();
-    authorize(node, request.caller(), family, "scan", false)?;
     let groups = roots(node, family)?;
     if !groups[0].kind.has_keys {
         return Err(Error::new(
@@ -34,8 +34,10 @@ pub(super) async fn scan(request: Request) -> Result<HttpResponse> {
     }
     let mut plan = ScanPlan::new(groups.iter().map(|group| group.sink()).collect());
     let arguments = apply_parameters(&request, has_query, &mut plan)?;
+    let reach = Reach::of_scan(&plan.range);
+    authorize(node, request.caller(), &groups[0], &Intent::query("scan", reach.clone()))?;
     if has_query {
-        authorize(node, request.caller(), family, query, false)?;
+        authorize(node, request.caller(), &groups[0], &Intent::query(query, reach))?;
         plan.range.query = Some(encode_query(&groups[0], query, arguments)?);
     }
     answer_with_page(plan.run().await?, has_query)

@@ -8,19 +8,24 @@ use actix_service::{ServiceFactoryExt, fn_factory, fn_service};
 use actix_web::{
     HttpRequest,
     dev::{Extensions, Server},
-    web,
 };
+use rustls::ServerConfig;
 use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::TlsAcceptor;
 
 use super::{
     auth,
-    connections::HttpConnections,
+    connections::{AllConnections, HttpConnections},
     deadline::{READ_TIME_LIMIT, Stream, TimedStream},
     origin,
     user_routes::{AppData, Router},
 };
-use crate::{config::table::HTTP_WORKERS, net::tls::Tls, node::Shared, surroundings::keep_alive};
+use crate::{
+    config::table::HTTP_WORKERS,
+    net::tls::Tls,
+    node::{Shared, lifecycle::launch::HttpPorts},
+    surroundings::keep_alive,
+};
 
 /// How long a TLS handshake may take.
 const HANDSHAKE_TIME_LIMIT: Duration = Duration::from_secs(3);
@@ -31,37 +36,45 @@ const SURPLUS_TIME_LIMIT: Duration = Duration::from_secs(1);
 /// How long a client may go on sending after its last answer.
 const CLOSE_TIME_LIMIT: Duration = Duration::from_secs(1);
 
-/// Marks a connection without TLS.
-struct Plain;
+/// Marks a connection to the cluster's listener without TLS, which is possible only on loopback.
+struct Local;
 
-/// Returns whether a request has come over TLS.
-pub(super) fn is_secure(request: &HttpRequest) -> bool {
-    request.conn_data::<Plain>().is_none()
+/// Marks a connection to the public listener.
+struct Public;
+
+/// Returns whether a request is trusted for coming from this machine.
+pub(super) fn is_local(request: &HttpRequest) -> bool {
+    request.conn_data::<Local>().is_some()
 }
 
-/// Serves HTTP for a node on `listener`, with up to `connections` connections at once.
-pub(crate) fn serve(
-    listener: TcpListener,
-    connections: usize,
-    node: Arc<Shared>,
-) -> io::Result<Server> {
-    let tls = match node.security.tls.clone() {
-        Some(tls) if node.settings.current().serves_https() => {
-            let mut config = tls.server_config(false);
-            config.alpn_protocols = vec![b"http/1.1".to_vec()];
-            Some((tls, TlsAcceptor::from(Arc::new(config))))
-        }
-        Some(_) | None => None,
-    };
+pub(super) fn is_public(request: &HttpRequest) -> bool {
+    request.conn_data::<Public>().is_some()
+}
+
+/// Serves HTTP for a node. Each port gets a server with its own threads and connections.
+pub(crate) fn serve(ports: HttpPorts, node: Arc<Shared>) -> io::Result<Vec<Server>> {
+    let connections = Arc::new(AllConnections {
+        cluster: HttpConnections::new(ports.connections),
+        public: HttpConnections::new(ports.connections),
+    });
     let hosts = Arc::new(origin::Hosts(node.settings.http_hosts()));
-    let permits = web::Data::new(HttpConnections::new(connections));
-    let workers = node
-        .settings
-        .current()
-        .find(&HTTP_WORKERS)
-        .map_or_else(default_workers, |workers| workers as usize);
-    let data = AppData { node, hosts, permits: permits.clone() };
-    let acceptor = Arc::new(Acceptor { tls, permits });
+    let data = AppData { node, hosts, connections, is_public: false };
+    let mut servers = Vec::new();
+    if let Some(listener) = ports.cluster {
+        servers.push(serve_on(listener, Acceptor::for_cluster(&data), data.clone())?);
+    }
+    if let Some(listener) = ports.public {
+        let data = AppData { is_public: true, ..data };
+        servers.push(serve_on(listener, Acceptor::for_public(&data), data)?);
+    }
+    Ok(servers)
+}
+
+fn serve_on(listener: TcpListener, acceptor: Acceptor, data: AppData) -> io::Result<Server> {
+    let workers = data.node.settings.current().find(&HTTP_WORKERS);
+    let workers = workers.map_or_else(default_workers, |workers| workers as usize);
+    let connections = acceptor.permits.limit;
+    let acceptor = Arc::new(acceptor);
     let service = move || {
         let data = data.clone();
         let http = HttpService::build()
@@ -90,29 +103,66 @@ fn default_workers() -> usize {
     std::thread::available_parallelism().map_or(1, |cores| cores.get().min(16))
 }
 
+fn https_acceptor(mut config: ServerConfig) -> TlsAcceptor {
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    TlsAcceptor::from(Arc::new(config))
+}
+
 struct Acceptor {
-    tls: Option<(Tls, TlsAcceptor)>,
-    permits: web::Data<HttpConnections>,
+    kind: ListenerKind,
+    permits: HttpConnections,
+}
+
+enum ListenerKind {
+    Cluster,
+    ClusterWithTls(Tls, TlsAcceptor),
+    Public,
+    PublicWithTls(TlsAcceptor),
 }
 
 impl Acceptor {
+    fn for_cluster(AppData { node, connections, .. }: &AppData) -> Self {
+        let kind = match &node.security.tls {
+            Some(tls) if node.settings.current().serves_https() => {
+                ListenerKind::ClusterWithTls(tls.clone(), https_acceptor(tls.server_config(false)))
+            }
+            Some(_) | None => ListenerKind::Cluster,
+        };
+        Self { kind, permits: connections.cluster.clone() }
+    }
+
+    fn for_public(AppData { node, connections, .. }: &AppData) -> Self {
+        let kind = match &node.security.public_tls {
+            Some(tls) => ListenerKind::PublicWithTls(https_acceptor(tls.server_config())),
+            None => ListenerKind::Public,
+        };
+        Self { kind, permits: connections.public.clone() }
+    }
+
     async fn accept(&self, stream: TcpStream) -> io::Result<TimedStream> {
         keep_alive(&stream);
         stream.set_nodelay(true).ok();
         let mut data = Extensions::new();
         let time_limit =
             if self.permits.assign(&mut data) { READ_TIME_LIMIT } else { SURPLUS_TIME_LIMIT };
-        let stream: Pin<Box<dyn Stream>> = match &self.tls {
-            Some((tls, acceptor)) => {
-                let handshake =
-                    timeout(time_limit.min(HANDSHAKE_TIME_LIMIT), acceptor.accept(stream));
-                let stream = handshake.await??;
+        let handshake_limit = time_limit.min(HANDSHAKE_TIME_LIMIT);
+        let stream: Pin<Box<dyn Stream>> = match &self.kind {
+            ListenerKind::Cluster => {
+                data.insert(Local);
+                Box::pin(stream)
+            }
+            ListenerKind::ClusterWithTls(tls, acceptor) => {
+                let stream = timeout(handshake_limit, acceptor.accept(stream)).await??;
                 auth::note_certificate(tls, stream.get_ref().1, &mut data);
                 Box::pin(stream)
             }
-            None => {
-                data.insert(Plain);
+            ListenerKind::Public => {
+                data.insert(Public);
                 Box::pin(stream)
+            }
+            ListenerKind::PublicWithTls(acceptor) => {
+                data.insert(Public);
+                Box::pin(timeout(handshake_limit, acceptor.accept(stream)).await??)
             }
         };
         let stream = TimedStream::new(stream, time_limit);

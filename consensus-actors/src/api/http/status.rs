@@ -27,6 +27,10 @@ pub(super) async fn readyz(request: Request) -> Result<HttpResponse> {
     let only = arguments.iter().find(|(name, _)| name == "group").map(|(_, group)| group.as_str());
     let (mut response, text) = match unready_reason(&node, only) {
         None => (HttpResponse::Ok(), "ok\n".to_owned()),
+        // The reason names groups, nodes and their addresses.
+        Some(_) if super::server::is_public(&http) => {
+            (HttpResponse::ServiceUnavailable(), "not ready\n".to_owned())
+        }
         Some(reason) => (HttpResponse::ServiceUnavailable(), format!("not ready: {reason}\n")),
     };
     Ok(response.content_type("text/plain; charset=utf-8").body(text))
@@ -118,9 +122,14 @@ pub(super) async fn group(request: Request) -> Result<HttpResponse> {
             });
             Operation { name: operation.name.into(), arguments, doc: operation.doc.into(), read }
         };
-        operations.iter().map(describe).collect()
+        operations
+            .iter()
+            .filter(|operation| group.kind.offers(operation.name))
+            .map(describe)
+            .collect()
     };
-    let indexes = group.kind.indexes.iter().map(|index| IndexRow {
+    let offered_indexes = if group.kind.is_program_only { &[] } else { group.kind.indexes };
+    let indexes = offered_indexes.iter().map(|index| IndexRow {
         name: index.definition.name.into(),
         version: index.definition.version,
         r#type: index.value_type.into(),
@@ -128,10 +137,7 @@ pub(super) async fn group(request: Request) -> Result<HttpResponse> {
     });
     ok(&Interface {
         name: name.clone(),
-        commands: describe(interface.commands, false)
-            .into_iter()
-            .filter(|command| !group.kind.state.effects.internal.contains(&&*command.name))
-            .collect(),
+        commands: describe(interface.commands, false),
         queries: describe(interface.queries, true),
         indexes: indexes.collect(),
         keyed: node.catalog.is_family(&name),

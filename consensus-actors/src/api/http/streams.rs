@@ -2,7 +2,9 @@
 
 use std::{
     convert::Infallible,
+    marker::PhantomData,
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll},
     time::{Duration, Instant},
 };
@@ -10,7 +12,10 @@ use std::{
 use actix_web::{
     HttpRequest, HttpResponse, HttpResponseBuilder,
     body::{BodySize, MessageBody},
-    http::{StatusCode, header::CONTENT_TYPE},
+    http::{
+        Method, StatusCode,
+        header::{ACCEPT, CONTENT_TYPE},
+    },
 };
 use bytes::Bytes;
 use consensus_core::effects::{Item, Kind, Start};
@@ -26,11 +31,13 @@ use crate::{
         error::{Code, Error, Result},
     },
     group::{
+        hosted::Group,
         named_call::NamedCall,
         streams::{Plan, Subscription, Topic, without_streams},
     },
+    net::access::{Intent, Reach},
     node::access::authorization::authorize,
-    replicated::streams::{Subscribing, watch_plan},
+    replicated::streams::{Subscribing, Watch, watch_plan},
 };
 
 /// A chunk of the body ends at about this length.
@@ -45,34 +52,61 @@ const RETRY: &str = "retry: 1000\n";
 /// Fails if the caller may no longer read a stream.
 type Check = Box<dyn Fn() -> Result>;
 
-/// Answers a request to one of the program's routes with a stream for a browser's `EventSource`:
-/// `server_sent_events(&request, shows.at("hamlet").events()).await`.
+/// What [`server_sent_events`] sends: a subscription to events, or a watch.
+pub struct EventStream<T>(Source, PhantomData<fn() -> T>);
+
+enum Source {
+    /// The events have not begun, because the request may say where they do.
+    Events(Plan),
+    Answers(Subscription),
+}
+
+impl<T> From<Subscribing<T>> for EventStream<T> {
+    fn from(events: Subscribing<T>) -> Self {
+        Self(Source::Events(events.0), PhantomData)
+    }
+}
+
+impl<T> From<Watch<T>> for EventStream<T> {
+    fn from(watch: Watch<T>) -> Self {
+        Self(Source::Answers(watch.0), PhantomData)
+    }
+}
+
+/// Answers a request to one of the program's routes with a stream for a browser's `EventSource`.
 ///
-/// The header `Last-Event-ID`, or else the parameter `after`, overrides where `events` begin. The
-/// stream ends within ten seconds if the caller loses the role of the route.
+/// The stream has events, as in `shows.at("hamlet").events()`, or the answers to a query, as in
+/// `shows.at("hamlet").seats().watch().await?`. The header `Last-Event-ID`, or else the parameter
+/// `after`, overrides where events begin. A watch begins with the present answer. The stream ends
+/// within ten seconds if the caller loses the role of the route.
 ///
 /// # Errors
 /// Those of the subscription, and [`Code::ForeignToken`] for an invalid cursor.
 pub async fn server_sent_events<T>(
     request: &HttpRequest,
-    events: Subscribing<T>,
+    events: impl Into<EventStream<T>>,
 ) -> Result<HttpResponse> {
-    let mut plan = events.0;
-    let After { after } = read_parameters(request, "?after=CURSOR")?;
-    begin_after(&mut plan, request, after.as_deref())?;
+    let stream = match events.into().0 {
+        Source::Events(mut plan) => {
+            let After { after } = read_parameters(request, "?after=CURSOR")?;
+            begin_after(&mut plan, request, after.as_deref())?;
+            plan.open().await?
+        }
+        Source::Answers(stream) => stream,
+    };
     let admitted = request.clone();
-    respond(request, plan, Box::new(move || user_routes::check_role_again(&admitted))).await
+    respond(request, stream, Box::new(move || user_routes::check_role_again(&admitted)))
 }
 
 pub(super) async fn events(request: Request, is_for_key: bool) -> Result<HttpResponse> {
     let name = &request.path[0];
     let (key, _) = calls::target(&request, is_for_key);
-    let check = authorize_reader(&request, "events")?;
     let groups = if is_for_key {
         vec![calls::group(&request, key, "events", false)?]
     } else {
         roots(&request.node, name)?
     };
+    let check = authorize_reader(&request, Arc::clone(&groups[0]), "events", key)?;
     if groups[0].is_eventual() {
         return Err(without_streams());
     }
@@ -92,7 +126,7 @@ pub(super) async fn events(request: Request, is_for_key: bool) -> Result<HttpRes
         Topic::Events(key.map(str::to_owned)),
     );
     begin_after(&mut plan, &request.http, parameters.last().map(|(_, cursor)| &**cursor))?;
-    respond(&request.http, plan, check).await
+    respond(&request.http, plan.open().await?, check)
 }
 
 pub(super) async fn watch(request: Request, is_for_key: bool) -> Result<HttpResponse> {
@@ -103,19 +137,28 @@ pub(super) async fn watch(request: Request, is_for_key: bool) -> Result<HttpResp
         arguments: Arguments::Text(url_arguments(&request.http)?),
         eventual: Default::default(),
     };
-    let query = calls::group(&request, state, name, false)?.query_call(call)?;
-    let plan = watch_plan(query)?;
-    respond(&request.http, plan, authorize_reader(&request, name)?).await
+    let group = calls::group(&request, state, name, false)?;
+    let plan = watch_plan(group.query_call(call)?)?;
+    let check = authorize_reader(&request, group, name, state)?;
+    respond(&request.http, plan.open().await?, check)
 }
 
 /// Checks that the caller may read. Returns the function that does so again.
-fn authorize_reader(request: &Request, operation: &str) -> Result<Check> {
+fn authorize_reader(
+    request: &Request,
+    group: Arc<Group>,
+    operation: &str,
+    key: Option<&str>,
+) -> Result<Check> {
     let node = request.node.clone();
     let http = request.http.clone();
-    let group = request.path[0].clone();
     let operation = operation.to_owned();
-    let check =
-        move || authorize(&node, &auth::authenticate(&node, &http)?, &group, &operation, false);
+    let key = key.map(str::to_owned);
+    let check = move || {
+        let caller = auth::authenticate(&node, &http)?;
+        let intent = Intent::query(&operation, Reach::of_key(key.as_deref()));
+        authorize(&node, &caller, &group, &intent)
+    };
     check()?;
     Ok(Box::new(check))
 }
@@ -142,11 +185,10 @@ fn last_event_id(request: &HttpRequest) -> Result<Option<&str>> {
     Ok(header(request, "Last-Event-ID", Code::ForeignToken)?.filter(|id| !id.is_empty()))
 }
 
-async fn respond(request: &HttpRequest, plan: Plan, check: Check) -> Result<HttpResponse> {
-    let is_watch = matches!(plan.topic, Topic::Answers(_));
+fn respond(request: &HttpRequest, stream: Subscription, check: Check) -> Result<HttpResponse> {
     let mut body = EventBody {
-        stream: Some(plan.open().await?),
-        is_watch,
+        is_watch: stream.is_watch(),
+        stream: Some(stream),
         check,
         checked_at: Instant::now(),
         chunk: RETRY.to_owned(),
@@ -168,10 +210,20 @@ fn stream_head() -> HttpResponseBuilder {
     response
 }
 
-/// Turns an error that will pass into a stream with one `problem`, if an `EventSource` has asked.
+/// If an `EventSource` has sent the request, returns its cursor, which may be empty.
+pub(super) fn event_source_cursor(request: &HttpRequest) -> Option<String> {
+    let is_event_source = request.method() == Method::GET
+        && request.headers().get(ACCEPT).is_some_and(|accepted| accepted == "text/event-stream");
+    if !is_event_source {
+        return None;
+    }
+    Some(last_event_id(request).ok().flatten().unwrap_or_default().to_owned())
+}
+
+/// Turns an error that will pass into a stream with one `problem`, for an `EventSource`.
 ///
 /// A browser connects again after a stream has ended, but gives up for good at any status but 200.
-pub(super) fn keep_event_source_trying(request: &HttpRequest, error: HttpResponse) -> HttpResponse {
+pub(super) fn keep_event_source_trying(cursor: &str, error: HttpResponse) -> HttpResponse {
     let will_pass = matches!(
         error.status(),
         StatusCode::TOO_MANY_REQUESTS
@@ -180,17 +232,21 @@ pub(super) fn keep_event_source_trying(request: &HttpRequest, error: HttpRespons
     );
     let is_problem =
         error.headers().get(CONTENT_TYPE).is_some_and(|kind| kind == "application/problem+json");
-    let is_event_source = request.method() == "GET"
-        && request.headers().get("Accept").is_some_and(|accepted| accepted == "text/event-stream");
-    if !(will_pass && is_problem && is_event_source) {
+    if !(will_pass && is_problem) {
         return error;
+    }
+    let mut head = stream_head();
+    // Without the headers of a CORS middleware, a page of another origin would give up, too.
+    for (name, value) in error.headers() {
+        if name.as_str().starts_with("access-control-") {
+            head.append_header((name.clone(), value.clone()));
+        }
     }
     let body = error.into_body().try_into_bytes().unwrap_or_default();
     // A program's own document may have line breaks. They would end the event.
     let problem = String::from_utf8_lossy(&body).replace(['\r', '\n'], " ");
     // By the standard, an event without an id would make the browser forget its cursor.
-    let cursor = last_event_id(request).ok().flatten().unwrap_or_default();
-    stream_head().body(format!("{RETRY}id: {cursor}\nevent: problem\ndata: {problem}\n\n"))
+    head.body(format!("{RETRY}id: {cursor}\nevent: problem\ndata: {problem}\n\n"))
 }
 
 struct EventBody {

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use actix_web::HttpResponse;
 use consensus_core::{
     GroupId,
+    scan::KeyRange,
     transaction::{Decision, TransactionCommand, TransactionId},
 };
 use serde::Deserialize;
@@ -19,6 +20,7 @@ use crate::{
         error::{Code, Error, Result},
     },
     group::{calls::encoding::idempotency_key, named_call::NamedCall},
+    net::access::{Intent, Reach},
     node::{
         Shared, access::authorization::authorize, health::open_transactions::open_transactions,
         regions::summary::describe_regions,
@@ -87,7 +89,9 @@ pub(super) async fn run(request: Request) -> Result<HttpResponse> {
         let call = node.catalog.group_of(&requested.group, state).and_then(|group| {
             let is_command =
                 group.kind.state.interface.queries.iter().all(|query| query.name != requested.call);
-            authorize(&node, &caller, &requested.group, &requested.call, is_command)?;
+            let intent =
+                Intent { operation: &requested.call, is_command, reach: Reach::of_key(state) };
+            authorize(&node, &caller, &group, &intent)?;
             group
                 .transaction_call(named)
                 .map(|ask| transactions::PlannedCall::Group { sink: group.sink(), ask })
@@ -129,7 +133,7 @@ pub(super) async fn list(request: Request) -> Result<HttpResponse> {
 fn answer_with(request: &Request, mut transactions: Vec<OpenTransaction>) -> Result<HttpResponse> {
     for OpenTransaction { group, locks, .. } in &mut transactions {
         if let Some(locks) = locks
-            && authorize(&request.node, request.caller(), group, "scan", false).is_err()
+            && !may_list_all_keys(request, group)
         {
             locks.keys.clear();
         }
@@ -137,6 +141,12 @@ fn answer_with(request: &Request, mut transactions: Vec<OpenTransaction>) -> Res
     let unlisted_regions =
         describe_regions(&request.node, None).families.iter().map(|family| family.leaderless).sum();
     ok(&Transactions { transactions, unlisted_regions })
+}
+
+fn may_list_all_keys(request: &Request, group: &str) -> bool {
+    let Some(group) = request.node.groups.find(group) else { return false };
+    let scan = Intent::query("scan", Reach::of_scan(&KeyRange::default()));
+    authorize(&request.node, request.caller(), &group, &scan).is_ok()
 }
 
 fn read_id(text: &str) -> Result<TransactionId> {

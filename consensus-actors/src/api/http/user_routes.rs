@@ -4,7 +4,7 @@
 //! one for all others, which it builds again when routes were added.
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     future::{Ready, ready},
     panic::{AssertUnwindSafe, catch_unwind},
     rc::Rc,
@@ -13,14 +13,15 @@ use std::{
 };
 
 use actix_service::{
-    IntoServiceFactory, Service, ServiceFactory, always_ready,
-    boxed::{BoxFuture, RcService, rc_service},
+    IntoServiceFactory, Service, ServiceFactory, Transform, always_ready,
+    boxed::{BoxFuture, BoxService, RcService, rc_service},
     fn_service,
 };
 use actix_web::{
     App, FromRequest, HttpMessage, HttpRequest, HttpResponse, Resource, ResponseError, Route,
-    body::BoxBody,
+    body::{BoxBody, MessageBody},
     dev::{AppConfig, Payload, ResourceDef, ServiceRequest, ServiceResponse},
+    error::InternalError,
     http::Method,
     middleware::{Next, from_fn},
     test::TestRequest,
@@ -31,8 +32,8 @@ use percent_encoding::percent_decode_str;
 
 use super::{
     BODY_BYTES_MAX, auth,
-    connections::HttpConnections,
-    dispatch::{Exchange, Needs, dispatch, wrong_method},
+    connections::AllConnections,
+    dispatch::{Exchange, Needs, dispatch, dispatch_public, wrong_method},
     origin::Hosts,
     routes::{RESERVED, ROUTES, is_reserved},
 };
@@ -51,15 +52,19 @@ pub struct Routes {
     /// The routes of each path, in the order in which the paths were added.
     paths: Vec<PathRoutes>,
     data: Vec<AddData>,
+    /// The innermost comes first.
+    middleware: Vec<AddMiddleware>,
 }
 
 struct PathRoutes {
     path: String,
-    routes: Vec<Route>,
+    /// Each route, with the role that it needs.
+    routes: Vec<(Route, Option<Role>)>,
     methods: Vec<Method>,
 }
 
 type AddData = Box<dyn Fn(Resource) -> Resource>;
+type AddMiddleware = Box<dyn Fn(Route) -> Route>;
 type AddRoutes = Arc<dyn Fn(&mut Routes) + Send + Sync>;
 
 impl RouteSource for AddRoutes {}
@@ -78,6 +83,28 @@ impl Routes {
         self
     }
 
+    /// Adds actix-web middleware to all routes of this call of [`Node::routes`]. The middleware
+    /// that is added last runs first.
+    ///
+    /// It gets the requests to their paths with any method, so it can answer a CORS preflight. It
+    /// also gets those that the node refuses for a role or a limit, without their bodies. It can
+    /// add headers to such a refusal, but the handler does not run.
+    pub fn wrap<M, B>(&mut self, middleware: M) -> &mut Self
+    where
+        M: Transform<
+                BoxService<ServiceRequest, ServiceResponse, actix_web::Error>,
+                ServiceRequest,
+                Response = ServiceResponse<B>,
+                Error = actix_web::Error,
+                InitError = (),
+            > + 'static,
+        B: MessageBody + 'static,
+    {
+        let middleware = Rc::new(middleware);
+        self.middleware.push(Box::new(move |route| route.wrap(Rc::clone(&middleware))));
+        self
+    }
+
     fn of(add: &AddRoutes) -> Self {
         let mut routes = Self::default();
         add(&mut routes);
@@ -86,15 +113,16 @@ impl Routes {
 
     fn add(&mut self, path: &str, role: Option<Role>, route: Route) {
         let methods = methods_of(&route);
-        let route = guarded(path, role, route);
         match self.paths.iter_mut().find(|known| known.path == path) {
             Some(known) => {
-                known.routes.push(route);
+                known.routes.push((route, role));
                 known.methods.extend(methods);
             }
-            None => {
-                self.paths.push(PathRoutes { path: path.to_owned(), routes: vec![route], methods })
-            }
+            None => self.paths.push(PathRoutes {
+                path: path.to_owned(),
+                routes: vec![(route, role)],
+                methods,
+            }),
         }
     }
 
@@ -112,7 +140,8 @@ impl Routes {
             config.service(
                 routes
                     .into_iter()
-                    .chain([guarded(&path, None, others)])
+                    .chain([(others, None)])
+                    .map(|(route, role)| guarded(&path, role, route, &self.middleware))
                     .fold(resource, Resource::route),
             );
         }
@@ -150,8 +179,8 @@ impl Node {
     /// Adds actix-web routes to the node's HTTP server, with its TLS, tokens, limits and shutdown.
     ///
     /// `add` is called here, and again later on each HTTP thread. So create shared values outside
-    /// of it. A node without the setting `http` serves no routes. [`http`](crate::http) has an
-    /// example.
+    /// of it. The routes are served at the addresses of the settings `http` and `public_http`.
+    /// [`http`](crate::http) has an example.
     ///
     /// # Errors
     /// [`Code::Config`] if a path is invalid, or collides with one of the framework or an earlier
@@ -212,7 +241,8 @@ fn check_path(
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Caller {
-    /// The name of its token or certificate; `None` on a loopback connection without TLS.
+    /// The name of its token or certificate; `None` on a loopback connection without TLS, which
+    /// the public listener does not accept as a caller.
     pub name: Option<String>,
     /// Its role.
     pub role: Role,
@@ -247,41 +277,134 @@ fn node_of(request: &HttpRequest) -> Result<&Arc<Shared>> {
     request.app_data().ok_or_else(|| Error::application("add this route with `Node::routes`"))
 }
 
-fn guarded(path: &str, role: Option<Role>, route: Route) -> Route {
-    let path = Rc::<str>::from(path);
-    route.wrap(from_fn(move |request, next| check_and_call(Rc::clone(&path), role, request, next)))
+/// Puts the program's middleware around a route, and the node's checks around both.
+fn guarded(
+    path: &str,
+    role: Option<Role>,
+    mut route: Route,
+    middleware: &[AddMiddleware],
+) -> Route {
+    let has_middleware = !middleware.is_empty();
+    if has_middleware {
+        route = route.wrap(from_fn(stop_if_refused));
+        route = middleware.iter().fold(route, |route, add| add(route));
+    }
+    let guard = Rc::new(RouteGuard { path: path.to_owned(), role, has_middleware });
+    route.wrap(from_fn(move |request, next| check_and_call(Rc::clone(&guard), request, next)))
+}
+
+/// What the node's checks need to know of a route.
+struct RouteGuard {
+    path: String,
+    role: Option<Role>,
+    has_middleware: bool,
 }
 
 async fn check_and_call(
-    path: Rc<str>,
-    role: Option<Role>,
+    guard: Rc<RouteGuard>,
     request: ServiceRequest,
     next: Next<BoxBody>,
 ) -> actix_web::Result<ServiceResponse> {
     let (http, mut payload) = request.into_parts();
-    let mut exchange = Exchange::default();
-    let needs = Needs { role, is_call: true, reads_body: true, logs_body: false };
-    let response = match exchange.begin(node_of(&http)?, &http, &mut payload, needs).await {
-        Ok(body) => {
-            if let Some(role) = role {
-                http.extensions_mut().insert(AdmittedAs(role));
+    let mut exchange = Exchange::new(&http);
+    let needs = Needs { role: guard.role, is_call: true, reads_body: true, logs_body: false };
+    let Handled { request, response } =
+        match exchange.begin(node_of(&http)?, &http, &mut payload, needs).await {
+            Ok(body) => {
+                call_admitted(&guard, next, ServiceRequest::from_parts(http, body.into())).await
             }
-            in_span(&path, &http, call(next, ServiceRequest::from_parts(http.clone(), body.into())))
-                .await
-        }
-        Err(error) => error.error_response(),
-    };
-    let response = exchange.end(&http, response);
-    Ok(ServiceResponse::new(http, response))
+            // A foreign page must run none of the program's code with the trust of its browser.
+            Err(error) if guard.has_middleware && error.code() != Code::ForeignOrigin => {
+                call_refused(error, next, ServiceRequest::from_request(http)).await
+            }
+            Err(error) => Handled { request: Some(http), response: error.error_response() },
+        };
+    let response = exchange.end(response);
+    match request {
+        Some(request) => Ok(ServiceResponse::new(request, response)),
+        // Without its request, actix-web takes an answer only in the form of an error.
+        None => Err(InternalError::from_response("the route has failed", response).into()),
+    }
 }
 
-async fn call(next: Next<BoxBody>, request: ServiceRequest) -> HttpResponse {
+/// The answer of the program's middleware and handler.
+struct Handled {
+    /// `None` if it was lost with an error or a panic. No clone is kept meanwhile, because
+    /// actix-web panics if a middleware changes a request that has one.
+    request: Option<HttpRequest>,
+    response: HttpResponse,
+}
+
+/// What the node has decided about a request that is on its way through the program's middleware.
+#[derive(Clone)]
+enum Verdict {
+    Admitted,
+    /// The error is taken out when it becomes the answer.
+    Refused(Rc<Cell<Option<Error>>>),
+}
+
+async fn call_admitted(
+    guard: &RouteGuard,
+    next: Next<BoxBody>,
+    request: ServiceRequest,
+) -> Handled {
+    if let Some(role) = guard.role {
+        request.extensions_mut().insert(AdmittedAs(role));
+    }
+    if guard.has_middleware {
+        request.extensions_mut().insert(Verdict::Admitted);
+    }
+    let mut returned_request = None;
+    let request_for_span = request.request().clone();
+    let traced = in_span(&guard.path, &request_for_span, async {
+        let handled = call(next, request).await;
+        returned_request = handled.request;
+        handled.response
+    });
+    drop(request_for_span);
+    let response = traced.await;
+    Handled { request: returned_request, response }
+}
+
+/// Passes a refusal through the program's middleware, which may log it or add the headers of CORS.
+async fn call_refused(error: Error, next: Next<BoxBody>, request: ServiceRequest) -> Handled {
+    let refusal = Rc::new(Cell::new(Some(error)));
+    request.extensions_mut().insert(Verdict::Refused(Rc::clone(&refusal)));
+    let mut handled = call(next, request).await;
+    // A middleware that answers by itself, such as a cache, must not overrule the node.
+    if let Some(error) = refusal.take() {
+        handled.response = error.error_response();
+    }
+    handled
+}
+
+/// Stands between the program's middleware and its handler, and lets only admitted requests pass.
+async fn stop_if_refused(
+    request: ServiceRequest,
+    next: Next<BoxBody>,
+) -> actix_web::Result<ServiceResponse> {
+    let verdict = request.extensions().get::<Verdict>().cloned();
+    let refusal = match verdict {
+        Some(Verdict::Admitted) => return next.call(request).await,
+        Some(Verdict::Refused(refusal)) => refusal.take(),
+        None => None,
+    };
+    let message = "a middleware has dropped the extensions of the request; it must keep them";
+    Ok(request.error_response(refusal.unwrap_or_else(|| Error::application(message))))
+}
+
+async fn call(next: Next<BoxBody>, request: ServiceRequest) -> Handled {
     match catch_panic(async { next.call(request).await }).await {
-        Some(Ok(response)) => response.into(),
-        Some(Err(error)) => error.error_response(),
-        None => Error::new(Code::Panicked, "the handler has panicked; see the node's log")
-            .with_outcome(Outcome::Unknown)
-            .error_response(),
+        Some(Ok(answer)) => {
+            let (request, response) = answer.into_parts();
+            Handled { request: Some(request), response }
+        }
+        Some(Err(error)) => Handled { request: None, response: error.error_response() },
+        None => {
+            let error = Error::new(Code::Panicked, "the handler has panicked; see the node's log");
+            let response = error.with_outcome(Outcome::Unknown).error_response();
+            Handled { request: None, response }
+        }
     }
 }
 
@@ -313,25 +436,32 @@ fn configure_extractors(config: &mut web::ServiceConfig) {
 
 type Application = RcService<actix_http::Request, ServiceResponse, actix_web::Error>;
 
-/// What all applications of a node have.
+/// What all applications of a listener have.
 #[derive(Clone)]
 pub(super) struct AppData {
     pub(super) node: Arc<Shared>,
     pub(super) hosts: Arc<Hosts>,
-    pub(super) permits: web::Data<HttpConnections>,
+    pub(super) connections: Arc<AllConnections>,
+    pub(super) is_public: bool,
 }
 
 impl AppData {
     async fn build(self, all: &[AddRoutes]) -> Result<Application, ()> {
-        let Self { node, hosts, permits } = self;
+        let Self { node, hosts, connections, is_public } = self;
         let app = App::new()
             .app_data(hosts)
-            .app_data(permits)
+            .app_data(connections)
             .app_data(Arc::clone(&node))
             .app_data(web::PayloadConfig::new(BODY_BYTES_MAX))
             .configure(configure_extractors)
-            .configure(|config| all.iter().for_each(|add| Routes::of(add).configure(config)))
-            .default_service(fn_service(move |request| dispatch(Arc::clone(&node), request)));
+            .configure(|config| all.iter().for_each(|add| Routes::of(add).configure(config)));
+        let app = if is_public {
+            app.default_service(fn_service(move |request| {
+                dispatch_public(Arc::clone(&node), request)
+            }))
+        } else {
+            app.default_service(fn_service(move |request| dispatch(Arc::clone(&node), request)))
+        };
         app.into_factory().new_service(AppConfig::default()).await.map(rc_service)
     }
 }

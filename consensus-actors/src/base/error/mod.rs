@@ -6,6 +6,7 @@ mod transaction;
 
 use std::{fmt, path::Path};
 
+use actix_web::http::StatusCode;
 use bytes::Bytes;
 pub use code::Code;
 use consensus_core::{
@@ -31,6 +32,8 @@ pub struct Error {
     message: String,
     /// The call that has refused a transaction, and its reply.
     refusal: Option<Box<(usize, Bytes)>>,
+    /// The HTTP status, if the application has chosen one.
+    status: Option<StatusCode>,
 }
 
 impl Error {
@@ -38,12 +41,31 @@ impl Error {
     pub(crate) fn new(code: Code, message: impl Into<String>) -> Self {
         let outcome = Outcome::NotApplied;
         let message = message.into();
-        Self { code, outcome, message, refusal: None }
+        Self { code, outcome, message, refusal: None, status: None }
     }
 
-    /// Creates an error of the application, to return from `main`.
+    /// Creates an error of the application, to return from `main` or from the handler of a route.
     pub fn application(message: impl fmt::Display) -> Self {
         Self::new(Code::Application, message.to_string())
+    }
+
+    /// Sets the HTTP status with which a route answers if its handler returns this error:
+    /// `Error::application("there is no such lot").with_status(StatusCode::NOT_FOUND)`.
+    ///
+    /// A status outside of 400 to 599 is logged and ignored, so that no caller takes the error for
+    /// a success.
+    #[must_use]
+    pub fn with_status(mut self, status: StatusCode) -> Self {
+        if status.is_client_error() || status.is_server_error() {
+            self.status = Some(status);
+        } else {
+            tracing::warn!(%status, "`with_status` is ignored; give it a status from 400 to 599");
+        }
+        self
+    }
+
+    pub(crate) fn chosen_status(&self) -> Option<StatusCode> {
+        self.status
     }
 
     /// Returns the error for a file that a setting or an option names.
@@ -187,7 +209,8 @@ impl Error {
                 (Code::OrderRefused, format!("{group:?}: {error}"))
             }
             CallError::Refused(error @ SubmitError::Forbidden) => {
-                (Code::Forbidden, format!("{group:?}: {error}; ask an operator"))
+                let advice = "ask an operator, unless it is `program_only`";
+                (Code::Forbidden, format!("{group:?}: {error}; {advice}"))
             }
             CallError::Refused(SubmitError::NoLeases) => {
                 let message = format!(
@@ -207,7 +230,7 @@ impl Error {
             }
             _ => (Code::Deadline, error.to_string()),
         };
-        Self { code, outcome, message, refusal: None }
+        Self { code, outcome, message, refusal: None, status: None }
     }
 
     pub(crate) fn describe_rejection(rejection: Rejection) -> (Code, String) {
@@ -286,6 +309,8 @@ pub(crate) struct ErrorFields {
     outcome: Outcome,
     message: String,
     refusal: Option<Box<(usize, Bytes)>>,
+    #[serde(skip)]
+    status: Option<StatusCode>,
 }
 
 impl fmt::Display for Error {

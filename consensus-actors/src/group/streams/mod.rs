@@ -205,6 +205,10 @@ struct Slot {
 type Successors = std::pin::Pin<Box<dyn Future<Output = Result<Vec<Reader>>> + Send>>;
 
 impl Subscription {
+    pub(crate) fn is_watch(&self) -> bool {
+        matches!(self.topic, Topic::Answers(_))
+    }
+
     /// Returns the place after the last item that was returned.
     pub(crate) fn cursor(&self) -> Cursor {
         let id = cursor::stream_id(&*self.groups[0], self.key.as_deref());

@@ -2,9 +2,10 @@
 
 pub(crate) mod list;
 
-use std::fmt;
+use std::{borrow::Cow, fmt};
 
 use clap::ValueEnum;
+use consensus_core::{index::Lookup, scan::KeyRange};
 use serde::Deserialize;
 
 use crate::base::error::{Code, Error, Result};
@@ -41,10 +42,96 @@ pub struct Access<'a> {
     pub role: Role,
     /// The group or family.
     pub group: &'a str,
-    /// The name of the command or query.
+    /// The name of the command or query, or else `scan`, `events` or `delete`. A lookup is a `scan`.
     pub operation: &'a str,
     /// Whether the operation is a command.
     pub is_command: bool,
+    /// The key, if the call is for one state of a family. It is `None` for a scan and for the
+    /// events of a whole family, so prefer [`Access::is_within`] to keep a caller to its keys.
+    pub key: Option<&'a str>,
+    /// The keys that the call may list, if it is a scan or the query that a scan runs on each key.
+    pub range: Option<ScanRange<'a>>,
+}
+
+impl Access<'_> {
+    /// Returns whether the call can only reach keys that begin with `prefix`.
+    ///
+    /// The events of a whole family, and a group without keys, are within the empty prefix only.
+    pub fn is_within(&self, prefix: &str) -> bool {
+        match (self.key, self.range) {
+            (Some(key), _) => key.starts_with(prefix),
+            (None, Some(range)) => range.is_within(prefix),
+            (None, None) => prefix.is_empty(),
+        }
+    }
+}
+
+/// The keys that a scan may list, as [`Node::authorize`](crate::Node::authorize) sees them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ScanRange<'a> {
+    /// The text with which all keys begin, which may be empty. In a lookup it is `key_prefix`.
+    pub prefix: &'a str,
+    /// The lowest key. It is empty if the scan begins at the first key.
+    pub start: &'a str,
+    /// The first key after the range, if the range has an end.
+    pub end: Option<&'a str>,
+}
+
+impl ScanRange<'_> {
+    fn is_within(&self, prefix: &str) -> bool {
+        // All keys between two keys with a prefix have that prefix too.
+        let are_bounds_within =
+            self.start.starts_with(prefix) && self.end.is_some_and(|end| end.starts_with(prefix));
+        self.prefix.starts_with(prefix) || are_bounds_within
+    }
+}
+
+/// What a caller wants of a group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Intent<'a> {
+    pub(crate) operation: &'a str,
+    pub(crate) is_command: bool,
+    pub(crate) reach: Reach<'a>,
+}
+
+impl<'a> Intent<'a> {
+    pub(crate) fn command(operation: &'a str, reach: Reach<'a>) -> Self {
+        Self { operation, is_command: true, reach }
+    }
+
+    pub(crate) fn query(operation: &'a str, reach: Reach<'a>) -> Self {
+        Self { operation, is_command: false, reach }
+    }
+}
+
+/// The states that a call can read or change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Reach<'a> {
+    /// All states of a family, or the only state of a group.
+    All,
+    Key(Cow<'a, str>),
+    Range {
+        prefix: String,
+        start: String,
+        end: Option<String>,
+    },
+}
+
+impl<'a> Reach<'a> {
+    pub(crate) fn of_key(key: Option<impl Into<Cow<'a, str>>>) -> Self {
+        key.map_or(Self::All, |key| Self::Key(key.into()))
+    }
+
+    /// The bounds of a lookup are values of its index, so only its prefix limits the keys.
+    pub(crate) fn of_lookup(lookup: &Lookup) -> Self {
+        Self::Range { prefix: lookup.key_prefix.clone(), start: String::new(), end: None }
+    }
+
+    pub(crate) fn of_scan(range: &KeyRange) -> Self {
+        let KeyRange { prefix, start, end, .. } = range.clone();
+        Self::Range { prefix, start, end }
+    }
 }
 
 /// An authenticated caller.

@@ -66,7 +66,7 @@ pub(crate) fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'stati
     })
 }
 
-fn read_key(path: &Path, chain: Vec<CertificateDer<'static>>) -> Result<CertifiedKey> {
+pub(super) fn read_key(path: &Path, chain: Vec<CertificateDer<'static>>) -> Result<CertifiedKey> {
     let unsupported = || {
         Error::of_file(
             path,

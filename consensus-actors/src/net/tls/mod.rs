@@ -8,6 +8,7 @@ pub(crate) mod authority;
 mod certificate;
 mod credentials;
 mod expiry;
+mod public;
 mod verifier;
 
 use std::{
@@ -25,6 +26,7 @@ use rustls::{
 pub(crate) use self::{
     certificate::PeerCertificate,
     credentials::{CA_FILE, CERTIFICATE_FILE, KEY_FILE, provider, read_certificates},
+    public::PublicTls,
 };
 use self::{
     certificate::{Summary, unix_time},

@@ -14,8 +14,9 @@ use crate::{
         sync::lock,
     },
     config::sharding::family_of,
+    group::hosted::Group,
     net::{
-        access::{Access, Principal, Role},
+        access::{Access, Intent, Principal, Reach, Role, ScanRange},
         tls::PeerCertificate,
     },
     node::{Node, Shared},
@@ -24,7 +25,8 @@ use crate::{
 impl Node {
     /// Sets a rule for the commands and queries that arrive over HTTP or from
     /// [`Client::connect`](crate::Client::connect), also within transactions. A call needs both the
-    /// caller's [`Role`] and the consent of the rule. Calls within this process are not checked.
+    /// caller's [`Role`] and the consent of the rule, even an operator's call. Calls within this
+    /// process are not checked. [`Access::is_within`] keeps a tenant to the keys with its prefix.
     ///
     /// Set the rule before the groups are hosted. It must not block. A panic refuses the call.
     ///
@@ -57,54 +59,98 @@ pub(crate) fn authenticate(node: &Shared, certificate: &PeerCertificate) -> Resu
     })
 }
 
+/// Checks a call against the caller's role, the `program_only` marks and the application's rule.
 pub(crate) fn authorize(
     node: &Shared,
     principal: &Principal,
-    group: &str,
-    operation: &str,
-    is_command: bool,
+    group: &Group,
+    intent: &Intent<'_>,
 ) -> Result {
+    let Intent { operation, is_command, .. } = *intent;
     principal.require(match is_command {
         // These commands can give up a saga.
-        true if node.catalog.group(group).is_ok_and(|hosted| hosted.kind.keeps_sagas) => {
-            Role::Operate
-        }
+        true if group.kind.keeps_sagas => Role::Operate,
         true => Role::Write,
         false => Role::Read,
     })?;
+    if group.kind.is_for_program_only(operation) {
+        let message = format!(
+            "{operation:?} of {:?} is `program_only`, so only the program itself may call it; use \
+             one of the program's own routes",
+            name_for_callers(group)
+        );
+        return Err(Error::new(Code::Forbidden, message));
+    }
     let Some(rule) = lock(&node.security.rule).clone() else { return Ok(()) };
-    let group = family_of(group).unwrap_or(group);
-    let access = Access {
-        caller: principal.name.as_deref(),
-        role: principal.role,
-        group,
-        operation,
-        is_command,
-    };
+    let access = describe_access(principal, group, intent);
     if catch_unwind(AssertUnwindSafe(|| rule(&access))).unwrap_or(false) {
         return Ok(());
     }
+    let for_keys = match (access.key, access.range) {
+        (Some(key), _) => format!(" for the key {key:?}"),
+        (None, Some(range)) => format!(" with the prefix {:?}", range.prefix),
+        (None, None) => String::new(),
+    };
     let message = format!(
-        "the application does not let {:?} call {operation:?} of {group:?}",
-        principal.label()
+        "the application does not let {:?} call {operation:?} of {:?}{for_keys}",
+        principal.label(),
+        access.group
     );
     Err(Error::new(Code::Forbidden, message))
+}
+
+fn name_for_callers(group: &Group) -> &str {
+    family_of(&group.name).unwrap_or(&group.name)
+}
+
+/// Returns a call as the application's rule sees it.
+fn describe_access<'a>(
+    principal: &'a Principal,
+    group: &'a Group,
+    intent: &'a Intent<'_>,
+) -> Access<'a> {
+    let mut access = Access {
+        caller: principal.name.as_deref(),
+        role: principal.role,
+        group: name_for_callers(group),
+        operation: intent.operation,
+        is_command: intent.is_command,
+        key: None,
+        range: None,
+    };
+    // A key in the request to a group with a single state would not limit what the call reaches.
+    if !group.kind.has_keys {
+        return access;
+    }
+    match &intent.reach {
+        Reach::All => {}
+        Reach::Key(key) => access.key = Some(key),
+        Reach::Range { prefix, start, end } => {
+            access.range = Some(ScanRange { prefix, start, end: end.as_deref() });
+        }
+    }
+    access
 }
 
 /// Checks the request of a remote client.
 pub(in crate::node) fn authorize_request(
     node: &Shared,
     principal: &Principal,
-    name: &str,
+    group: &Group,
     request: &Request,
 ) -> Result {
     if let Request::Admin(admin) = request {
-        tracing::info!(target: "audit", caller = ?principal.label(), group = name, ?admin, "requested");
+        let caller = principal.label();
+        tracing::info!(target: "audit", ?caller, group = group.name, ?admin, "requested");
+        return principal.require(Role::Operate);
     }
-    if principal.role == Role::Operate && lock(&node.security.rule).is_none() {
+    let has_program_only =
+        group.kind.is_program_only || !group.kind.program_only_operations.is_empty();
+    let is_unrestrained =
+        principal.role == Role::Operate && !has_program_only && lock(&node.security.rule).is_none();
+    if is_unrestrained {
         return Ok(());
     }
-    let group = node.catalog.group(name)?;
     let operations = match group.is_eventual() {
         true => request_roles::eventual_operation(request, group.kind.state.interface),
         false => request_roles::operations(
@@ -114,9 +160,15 @@ pub(in crate::node) fn authorize_request(
         ),
     };
     match operations {
-        Some(operations) => operations.into_iter().try_for_each(|(operation, is_command)| {
-            authorize(node, principal, name, operation, is_command)
-        }),
+        Some(operations) => {
+            operations.iter().try_for_each(|intent| authorize(node, principal, group, intent))
+        }
+        // An alias, the number of a variant or a command of the framework could run any method.
+        None if has_program_only => {
+            let message =
+                "the request is no declared operation; build the client from the same version";
+            Err(Error::new(Code::Forbidden, message))
+        }
         None => principal.require(Role::Operate),
     }
 }

@@ -7,12 +7,15 @@ use consensus_core::{
     effects::{EffectCommand, EffectQuery},
     eventual::Action,
     operation_name, pbft,
-    replica::{Batch, Body, Envelope},
+    replica::{Batch, Body, Envelope, with_key_of},
 };
 
-use crate::group::eventual::inbox::remote_request;
+use crate::{
+    group::eventual::inbox::remote_request,
+    net::access::{Intent, Reach},
+};
 
-/// Returns the names of the operations in a request, each with whether it is a command.
+/// Returns the operations in a request, each with the keys that it reaches.
 ///
 /// Returns `None` if a part is not a declared operation under its own name. Such a request needs
 /// an operator, because replicas also read the framework's commands, aliases and variant numbers.
@@ -20,7 +23,7 @@ pub(crate) fn operations(
     request: &Request,
     interface: Interface,
     is_signed: bool,
-) -> Option<Vec<(&'static str, bool)>> {
+) -> Option<Vec<Intent<'static>>> {
     let (entries, queries) = match request {
         Request::Propose(signed) if is_signed => {
             let body = pbft::Request::decode_all(signed.clone()).ok()?.body;
@@ -38,13 +41,14 @@ pub(crate) fn operations(
                 let batch = Batch::in_command(&command);
                 let single = batch.is_none().then_some(&*command);
                 for command in batch.into_iter().flatten().chain(single) {
-                    found.push((command_name(interface, command)?, true));
+                    let name = command_name(interface, command)?;
+                    found.push(Intent::command(name, reach_of(command)));
                 }
             }
         }
     }
     for query in queries {
-        found.extend(query_names(interface, &query)?);
+        found.extend(query_intents(interface, &query, reach_of(&query))?);
     }
     Some(found)
 }
@@ -53,12 +57,22 @@ pub(crate) fn operations(
 pub(crate) fn eventual_operation(
     request: &Request,
     interface: Interface,
-) -> Option<Vec<(&'static str, bool)>> {
-    match remote_request(request)?.action {
-        Action::Command(command) => Some(vec![(find(interface.commands, &command)?, true)]),
-        Action::Query(query) => query_names(interface, &query),
-        Action::Delete => Some(vec![("delete", true)]),
+) -> Option<Vec<Intent<'static>>> {
+    let request = remote_request(request)?;
+    // Here the key is a field of the request, and no part of the operation.
+    let reach = Reach::Key(request.key.into());
+    match request.action {
+        Action::Command(command) => {
+            Some(vec![Intent::command(find(interface.commands, &command)?, reach)])
+        }
+        Action::Query(query) => query_intents(interface, &query, reach),
+        Action::Delete => Some(vec![Intent::command("delete", reach)]),
     }
+}
+
+/// Returns the key of an encoded command or query, which is the one by which it is routed.
+pub(in crate::node) fn reach_of(operation: &[u8]) -> Reach<'static> {
+    Reach::of_key(with_key_of(operation, |key| String::from_utf8_lossy(key).into_owned()))
 }
 
 fn command_name(interface: Interface, command: &[u8]) -> Option<&'static str> {
@@ -69,21 +83,35 @@ fn command_name(interface: Interface, command: &[u8]) -> Option<&'static str> {
     }
 }
 
-fn query_names(interface: Interface, query: &[u8]) -> Option<Vec<(&'static str, bool)>> {
-    let named = |query: &[u8]| Some((find(interface.queries, query)?, false));
+/// Returns what a query asks for. `reach` counts unless the query names its keys itself.
+fn query_intents(
+    interface: Interface,
+    query: &[u8],
+    reach: Reach<'static>,
+) -> Option<Vec<Intent<'static>>> {
+    let named = |query: &[u8], reach| Some(Intent::query(find(interface.queries, query)?, reach));
+    let listing = |query_for_each_key: Option<&[u8]>, reach: Reach<'static>| {
+        let mut intents = vec![Intent::query("scan", reach.clone())];
+        if let Some(query) = query_for_each_key {
+            intents.push(named(query, reach)?);
+        }
+        Some(intents)
+    };
     let inner = match EffectQuery::in_request(query) {
         Some(EffectQuery::Within(_, inner)) => EffectQuery::in_request(&inner),
         other => other,
     };
     match inner {
-        Some(EffectQuery::Scan(range)) => {
-            [Some(("scan", false))].into_iter().chain(range.query.as_deref().map(named)).collect()
+        Some(EffectQuery::Scan(range)) => listing(range.query.as_deref(), Reach::of_scan(&range)),
+        Some(EffectQuery::Lookup(lookup)) => {
+            listing(lookup.query.as_deref(), Reach::of_lookup(&lookup))
         }
-        Some(EffectQuery::Events { .. } | EffectQuery::FormerBounds) => {
-            Some(vec![("events", false)])
+        Some(EffectQuery::Events { key, .. }) => {
+            Some(vec![Intent::query("events", Reach::of_key(key))])
         }
-        Some(EffectQuery::WithCursor(query)) => Some(vec![named(&query)?]),
-        Some(_) | None => Some(vec![named(query)?]),
+        Some(EffectQuery::FormerBounds) => Some(vec![Intent::query("events", Reach::All)]),
+        Some(EffectQuery::WithCursor(query)) => Some(vec![named(&query, reach)?]),
+        Some(_) | None => Some(vec![named(query, reach)?]),
     }
 }
 
@@ -113,11 +141,14 @@ mod tests {
                 false,
             )
         };
-        assert_eq!(find(b"\x81\xa3add\x80"), Some(vec![("add", true)]));
+        assert_eq!(find(b"\x81\xa3add\x80"), Some(vec![Intent::command("add", Reach::All)]));
         assert_eq!(find(b"\x81\x00\x80"), None);
         assert_eq!(find(b"\x81\xa4plus\x80"), None);
         let batch = |second| Batch::encode(&[&b"\x81\xa3add\x80"[..], second].map(Into::into));
-        assert_eq!(find(&batch(b"\x81\xa3add\x80")), Some(vec![("add", true); 2]));
+        assert_eq!(
+            find(&batch(b"\x81\xa3add\x80")),
+            Some(vec![Intent::command("add", Reach::All); 2])
+        );
         assert_eq!(find(&batch(b"\x81\xa4plus\x80")), None);
         assert_eq!(find(&GroupCommand::PassOver { index: Index(1) }.encoded()), None);
     }

@@ -16,14 +16,14 @@ use crate::{
     config::{
         Settings,
         node_names::NodeNames,
-        table::{ACCESS, TLS_DIR, TLS_NODE_NAME},
+        table::{ACCESS, PUBLIC_TLS_DIR, TLS_DIR, TLS_NODE_NAME},
     },
     net::{
         access::{
             Access,
             list::{ACCESS_FILE, AccessList},
         },
-        tls::{RELOAD_EVERY, Tls, WARN_DAYS},
+        tls::{PublicTls, RELOAD_EVERY, Tls, WARN_DAYS},
     },
 };
 
@@ -35,6 +35,7 @@ pub(in crate::node) type Rule = Arc<dyn Fn(&Access<'_>) -> bool + Send + Sync>;
 #[derive(Default)]
 pub(crate) struct Security {
     pub(crate) tls: Option<Tls>,
+    pub(crate) public_tls: Option<PublicTls>,
     /// The path of the access list, and whether the file must exist.
     access_file: Option<(PathBuf, bool)>,
     pub(crate) access_list: Mutex<AccessList>,
@@ -45,7 +46,10 @@ pub(crate) struct Security {
 
 impl Security {
     pub(crate) fn open(settings: &Settings) -> Result<Self> {
-        let Some(directory) = settings.find(&TLS_DIR) else { return Ok(Self::default()) };
+        let public_tls = settings.find(&PUBLIC_TLS_DIR).map(PublicTls::open).transpose()?;
+        let Some(directory) = settings.find(&TLS_DIR) else {
+            return Ok(Self { public_tls, ..Self::default() });
+        };
         let names =
             NodeNames::parse(&settings.get(&TLS_NODE_NAME)).expect("the setting was checked");
         let mut tls = Tls::open(&directory, names, Some(settings.id))?;
@@ -53,7 +57,8 @@ impl Security {
         let file = settings
             .find(&ACCESS)
             .map_or_else(|| (directory.join(ACCESS_FILE), false), |file| (file, true));
-        let security = Self { tls: Some(tls), access_file: Some(file), ..Self::default() };
+        let security =
+            Self { tls: Some(tls), public_tls, access_file: Some(file), ..Self::default() };
         security.reload_access_list()?;
         Ok(security)
     }
@@ -66,12 +71,22 @@ impl Security {
         Ok(())
     }
 
+    /// Reloads all files, even if one of them is invalid. Returns the first error.
+    fn reload(&self) -> Result {
+        let of_cluster = self.tls.as_ref().map_or(Ok(()), Tls::reload);
+        let of_access_list = self.reload_access_list();
+        let of_public = self.public_tls.as_ref().map_or(Ok(()), PublicTls::reload);
+        of_cluster.and(of_access_list).and(of_public)
+    }
+
     /// Reloads the files and warns of their expiry, until the task is dropped.
     pub(in crate::node) async fn watch(self: Arc<Self>) {
-        let Some(tls) = &self.tls else { return };
+        if self.tls.is_none() && self.public_tls.is_none() {
+            return;
+        }
         let mut warned: Option<Instant> = None;
         loop {
-            let days = tls.days_left();
+            let days = self.tls.as_ref().map_or(f64::INFINITY, Tls::days_left);
             if days >= WARN_DAYS {
                 warned = None;
             } else if warned.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
@@ -83,9 +98,7 @@ impl Security {
             }
             tokio::time::sleep(RELOAD_EVERY).await;
             let this = Arc::clone(&self);
-            let tls = tls.clone();
-            let reload =
-                move || [tls.reload(), this.reload_access_list()].into_iter().find_map(Result::err);
+            let reload = move || this.reload().err();
             #[expect(clippy::disallowed_methods, reason = "TLS is not simulated")]
             let Ok(error) = tokio::task::spawn_blocking(reload).await else { return };
             let previous = std::mem::replace(&mut *lock(&self.reload_error), error.clone());

@@ -65,6 +65,7 @@ pub(crate) struct NodeDeps {
     pub(crate) data: Option<DiskPath>,
     pub(crate) links: Links,
     pub(crate) http: Option<SocketAddr>,
+    pub(crate) public_http: Option<SocketAddr>,
 }
 
 /// Starts a node's actors on this thread, and listens to its peers if there is a peer port. Returns
@@ -74,7 +75,7 @@ pub(crate) fn assemble(
     incoming: Option<Box<dyn Listener>>,
 ) -> Result<(Arc<Shared>, Vec<JoinHandle<()>>)> {
     let NodeDeps { settings, founders, join, identity, recovered, records, .. } = deps;
-    let NodeDeps { archive, workers, time, surroundings, links, http, .. } = deps;
+    let NodeDeps { archive, workers, time, surroundings, links, http, public_http, .. } = deps;
     let platform = Arc::clone(&surroundings.platform);
     let tick = surroundings.limits.tick_period(settings.get(&HEARTBEAT));
     let network = Dialer::new(Arc::clone(&surroundings.network), deps.security.tls.as_ref());
@@ -149,6 +150,7 @@ pub(crate) fn assemble(
         request_gate: Arc::default(),
         network,
         http,
+        public_http,
         client_limit: ConnectionLimit::default(),
         records,
         settings: NodeSettings::new(settings),

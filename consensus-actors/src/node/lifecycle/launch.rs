@@ -101,9 +101,16 @@ const JOURNAL_THREAD: &str = "consensus-journal";
 const ARCHIVE_THREAD: &str = "consensus-archive";
 const PEERS_THREAD: &str = "consensus-peers";
 
-/// Starts the HTTP server of a node on a port, for so many connections.
-pub(crate) type ServeHttp =
-    fn(TcpListener, usize, Arc<Shared>) -> io::Result<actix_web::dev::Server>;
+/// Starts the HTTP servers of a node.
+pub(crate) type ServeHttp = fn(HttpPorts, Arc<Shared>) -> io::Result<Vec<actix_web::dev::Server>>;
+
+/// The ports on which a node serves HTTP.
+pub(crate) struct HttpPorts {
+    pub(crate) cluster: Option<TcpListener>,
+    pub(crate) public: Option<TcpListener>,
+    /// The greatest number of connections to each.
+    pub(crate) connections: usize,
+}
 
 /// Starts a node and returns once it listens.
 pub(crate) fn launch(
@@ -128,7 +135,7 @@ pub(crate) fn launch_with_keys(
     settings.check_exposure(peer_address)?;
     let security = Arc::new(Security::open(&settings)?);
     // Ports are bound first, so that a port in use is reported before the disk is touched.
-    let ports = Ports::bind(&surroundings, peer_address, settings.http, serve_http)?;
+    let ports = Ports::bind(&surroundings, peer_address, &settings, serve_http)?;
     let opened = Opened::open(&settings, &surroundings, keys)?;
 
     let threads = NodeThreads::start(&*surroundings.platform)?;
@@ -150,9 +157,7 @@ pub(crate) fn launch_with_keys(
 /// The ports that the node has bound.
 struct Ports {
     peer: Option<Box<dyn Listener>>,
-    http: Option<TcpListener>,
-    /// The greatest number of HTTP connections.
-    connections: usize,
+    http: HttpPorts,
     serve_http: ServeHttp,
 }
 
@@ -160,10 +165,11 @@ impl Ports {
     fn bind(
         surroundings: &Surroundings,
         peer: Option<SocketAddr>,
-        http: Option<SocketAddr>,
+        settings: &Settings,
         serve_http: ServeHttp,
     ) -> Result<Self> {
-        let connections = descriptors::prepare();
+        let has_both_listeners = settings.http.is_some() && settings.public_http.is_some();
+        let connections = descriptors::prepare(if has_both_listeners { 2 } else { 1 });
         let bind_peer = |address| {
             surroundings
                 .network
@@ -171,10 +177,12 @@ impl Ports {
                 .map_err(|error| bind_error(address, "peer", &error))
         };
         let bind_http =
-            |address| bind_http(address).map_err(|error| bind_error(address, "HTTP", &error));
+            |address, what| bind_http(address).map_err(|error| bind_error(address, what, &error));
         let peer = peer.map(bind_peer).transpose()?;
-        let http = http.map(bind_http).transpose()?;
-        Ok(Self { peer, http, connections, serve_http })
+        let cluster = settings.http.map(|address| bind_http(address, "HTTP")).transpose()?;
+        let public =
+            settings.public_http.map(|address| bind_http(address, "public HTTP")).transpose()?;
+        Ok(Self { peer, http: HttpPorts { cluster, public, connections }, serve_http })
     }
 }
 
@@ -324,11 +332,11 @@ impl Start {
             security,
             seed: opened.seed,
             links: Links::default(),
-            http: ports.http.as_ref().and_then(|port| port.local_addr().ok()),
+            http: ports.http.cluster.as_ref().and_then(|port| port.local_addr().ok()),
+            public_http: ports.http.public.as_ref().and_then(|port| port.local_addr().ok()),
         };
         let (shared, mut tasks) = assemble(deps, ports.peer)?;
-        let serve = |port| (ports.serve_http)(port, ports.connections, Arc::clone(&shared));
-        let server = ports.http.map(serve).transpose()?;
+        let servers = (ports.serve_http)(ports.http, Arc::clone(&shared))?;
         tasks.extend(spawn_upkeep(&shared, opened.previous_address));
         let disks = shared.identity.reports.disks().clone();
         opened.peer_disk_file.store_changes_on(&threads.peers, disks);
@@ -337,7 +345,7 @@ impl Start {
         let (end, ended) = oneshot::channel();
         shared.stop_switch.connect(stop, ended);
         tracing::info!(node = %shared.id, cluster = %shared.cluster, "started");
-        let running = Running { shared: Arc::clone(&shared), server, tasks, threads };
+        let running = Running { shared: Arc::clone(&shared), servers, tasks, threads };
         runtime::spawn(async move {
             running.run_until(stopped).await;
             end.send(()).ok();
@@ -368,7 +376,7 @@ fn spawn_upkeep(shared: &Arc<Shared>, previous_address: Option<String>) -> Vec<J
 /// What must be ended when the node stops.
 struct Running {
     shared: Arc<Shared>,
-    server: Option<actix_web::dev::Server>,
+    servers: Vec<actix_web::dev::Server>,
     tasks: Vec<JoinHandle<()>>,
     threads: NodeThreads,
 }
@@ -376,13 +384,15 @@ struct Running {
 impl Running {
     /// Serves until `stopped` has the time that the shutdown may take, and then ends the node.
     async fn run_until(self, stopped: oneshot::Receiver<Duration>) {
-        let Self { shared, server, tasks, mut threads } = self;
-        let serving = server.map(|server| (server.handle(), runtime::spawn(server)));
+        let Self { shared, servers, tasks, mut threads } = self;
+        let serving = Vec::from_iter(
+            servers.into_iter().map(|server| (server.handle(), runtime::spawn(server))),
+        );
         let grace = stopped.await.unwrap_or_default();
         if !grace.is_zero() {
             threads.is_disk_stalled = !shutdown::prepare(&shared, &shared.records, grace).await;
         }
-        if let Some((handle, task)) = serving {
+        for (handle, task) in serving {
             handle.stop(false).await;
             task.await.ok();
         }

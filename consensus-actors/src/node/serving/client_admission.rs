@@ -14,7 +14,7 @@ use tokio::sync::broadcast;
 use super::client_requests;
 use crate::{
     base::{error::Code, suggest::listed},
-    group::{calls::node_request::NodeRequest, eventual::inbox},
+    group::{calls::node_request::NodeRequest, eventual::inbox, hosted::Group},
     net::{
         access::Principal,
         tls::{PeerCertificate, Tls},
@@ -96,7 +96,7 @@ impl ClientAcceptor for Shared {
 struct AuthorizedEndpoint {
     node: Arc<Shared>,
     name: String,
-    group: Arc<dyn ClientEndpoint>,
+    group: Arc<Group>,
     certificate: Option<PeerCertificate>,
     /// If it is not 0, the client only asks for this number.
     family_size: usize,
@@ -124,7 +124,7 @@ impl ClientEndpoint for AuthorizedEndpoint {
             }
             let is_allowed = self.family_size == 0
                 && principal.as_ref().is_ok_and(|principal| {
-                    authorize_request(&self.node, principal, &self.name, request).is_ok()
+                    authorize_request(&self.node, principal, &self.group, request).is_ok()
                 });
             if !is_allowed && self.is_eventual() {
                 client.answer(inbox::response(*attempt, Err(eventual::Failure::Forbidden)));

@@ -22,7 +22,10 @@ use crate::{
         hosted::Group,
         streams::{Topic, reader::Reader},
     },
-    net::{access::Principal, transport::external_client::ExternalClient},
+    net::{
+        access::{Intent, Principal, Reach},
+        transport::external_client::ExternalClient,
+    },
     node::{
         Shared,
         access::{authorization, request_roles},
@@ -59,26 +62,22 @@ fn unknown() -> Error {
     )
 }
 
-/// Checks an encoded operation, or with `None` the reading of events.
-fn authorize(
-    node: &Shared,
-    caller: &Principal,
-    group: &Group,
-    operation: Option<&[u8]>,
-    is_command: bool,
-) -> Result {
+fn authorize(node: &Shared, caller: &Principal, group: &Group, intent: &Intent<'_>) -> Result {
     if group.protocol.is_byzantine() {
         return Err(Error::new(
             Code::WrongProtocol,
             "a group under pbft takes only signed requests of remote clients",
         ));
     }
+    authorization::authorize(node, caller, group, intent)
+}
+
+/// Reads the name and the key of an encoded command or query.
+fn intent_of(group: &Group, encoded: &[u8], is_command: bool) -> Result<Intent<'static>> {
     let interface = group.kind.state.interface;
     let known = if is_command { interface.commands } else { interface.queries };
-    let name = operation
-        .map_or(Some("events"), |operation| request_roles::find(known, operation))
-        .ok_or_else(unknown)?;
-    authorization::authorize(node, caller, &group.name, name, is_command)
+    let operation = request_roles::find(known, encoded).ok_or_else(unknown)?;
+    Ok(Intent { operation, is_command, reach: request_roles::reach_of(encoded) })
 }
 
 /// Checks that a caller may follow a topic. Returns what a reader on this node must read for it.
@@ -88,8 +87,12 @@ fn part_to_read(
     group: &Group,
     topic: Topic,
 ) -> Result<(Part, Topic)> {
-    let query = if let Topic::Answers(query) = &topic { Some(&**query) } else { None };
-    authorize(node, caller, group, query, false)?;
+    let intent = match &topic {
+        Topic::Answers(query) => intent_of(group, query, false)?,
+        Topic::Events(key) => Intent::query("events", Reach::of_key(key.as_deref())),
+        Topic::Within(_) => Intent::query("events", Reach::All),
+    };
+    authorize(node, caller, group, &intent)?;
     let layout = group.family.as_ref().map(|family| family.layout).unwrap_or_default();
     // The client has its own router, and has chosen this region.
     let sink =
@@ -125,7 +128,7 @@ async fn answer(
         NodeRequest::Transaction { calls, key, timeout } => {
             let plan = |RemoteCall { group, is_command, operation }| {
                 let group = node.catalog.group(&group)?;
-                authorize(node, caller, &group, Some(&operation), is_command)?;
+                authorize(node, caller, &group, &intent_of(&group, &operation, is_command)?)?;
                 let ask = match is_command {
                     true => Ask::Command(operation),
                     false => Ask::Query { query: operation, level: ReadLevel::Linearizable },

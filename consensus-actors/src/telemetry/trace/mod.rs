@@ -180,11 +180,11 @@ impl Spans {
 }
 
 /// Runs an HTTP request in a span, which continues the trace in the header `traceparent`.
-pub(crate) async fn in_span(
+pub(crate) fn in_span<F: Future<Output = HttpResponse>>(
     route: &str,
     request: &HttpRequest,
-    response: impl Future<Output = HttpResponse>,
-) -> HttpResponse {
+    response: F,
+) -> impl Future<Output = HttpResponse> + use<F> {
     let header = |name: &str| {
         Some((name.to_owned(), request.headers().get(name)?.to_str().ok()?.to_owned()))
     };
@@ -194,10 +194,12 @@ pub(crate) async fn in_span(
     let span =
         tracer.span_builder(format!("{} {route}", request.method())).with_kind(SpanKind::Server);
     let context = parent.with_span(span.start_with_context(&tracer, &parent));
-    let response = response.with_context(context.clone()).await;
-    context.span().set_attribute(KeyValue::new(
-        "http.response.status_code",
-        i64::from(response.status().as_u16()),
-    ));
-    response
+    async move {
+        let response = response.with_context(context.clone()).await;
+        context.span().set_attribute(KeyValue::new(
+            "http.response.status_code",
+            i64::from(response.status().as_u16()),
+        ));
+        response
+    }
 }

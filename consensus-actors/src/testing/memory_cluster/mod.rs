@@ -282,6 +282,7 @@ fn node_deps(
         time,
         links,
         http: None,
+        public_http: None,
     }
 }
 

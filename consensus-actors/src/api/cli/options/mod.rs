@@ -125,8 +125,8 @@ pub(super) struct Dev {
         value_parser = clap::value_parser!(u16).range(1..=9)
     )]
     pub(super) nodes: Option<u16>,
-    /// The base for port numbers. Node i serves HTTP at this port plus i, and peers at this port
-    /// plus 100 plus i.
+    /// The base for port numbers. Node i serves HTTP at this port plus i, the public at this port
+    /// plus 50 plus i, and peers at this port plus 100 plus i.
     #[arg(
         long,
         value_name = "PORT",

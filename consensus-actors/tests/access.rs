@@ -1,0 +1,380 @@
+//! What callers from outside the process may do: `program_only`, keys in the application's rule,
+//! and middleware on the public listener.
+
+use std::{
+    collections::BTreeMap,
+    io::{BufRead, BufReader, Read, Write},
+    net::{SocketAddr, TcpStream},
+    sync::atomic::{AtomicUsize, Ordering},
+};
+
+use consensus_actors::{
+    Family, Interface, Protocol, Result, Role,
+    eventual::Counter,
+    generate_keys,
+    http::{
+        ActixError, BoxBody, Caller, HeaderName, HeaderValue, HttpRequest, HttpResponse, Method,
+        ServiceRequest, ServiceResponse, StatusCode,
+        middleware::{DefaultHeaders, Next, from_fn},
+        web,
+    },
+    prelude::*,
+};
+use tempfile::TempDir;
+
+use crate::ports::free_address;
+
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(keyed = String, events = u8, delete)]
+struct Till {
+    cents: u64,
+}
+
+#[replicated]
+impl Till {
+    #[command(tx)]
+    fn touch(&mut self) {}
+
+    #[command(tx, program_only)]
+    fn mint(&mut self) {
+        self.cents += 1;
+    }
+
+    #[index]
+    #[query]
+    fn cents(&self) -> u64 {
+        self.cents
+    }
+
+    #[query(program_only)]
+    fn secret(&self) -> u64 {
+        self.cents
+    }
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(protocol = eventual, keyed = String)]
+struct Likes {
+    count: Counter,
+}
+
+#[replicated]
+impl Likes {
+    #[index]
+    fn count(&self) -> i64 {
+        self.count.value()
+    }
+
+    #[command]
+    fn like(&mut self, cx: &mut Cx) {
+        self.count.add(cx, 1);
+    }
+
+    #[query(program_only)]
+    fn secret(&self) -> i64 {
+        self.count.value()
+    }
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(events = u8, delete)]
+struct Vault {
+    is_open: bool,
+}
+
+#[replicated(program_only)]
+impl Vault {
+    #[command]
+    fn open(&mut self) {
+        self.is_open = true;
+    }
+}
+
+/// The vault, for a client that sends the number of a command instead of its name.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct NumberedVault;
+
+impl StateMachine for NumberedVault {
+    type Command = BTreeMap<u8, Vec<u8>>;
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+
+    const INTERFACE: Interface = Interface { commands: &[], queries: &[] };
+
+    fn apply(&mut self, _: &mut Cx, _: Self::Command) {}
+
+    fn answer(&self, (): ()) {}
+}
+
+impl Replicated for NumberedVault {
+    type Client = Client<Self>;
+
+    const NAME: &'static str = Vault::NAME;
+}
+
+/// A single node with all its ports.
+struct Served {
+    node: Node,
+    peer: String,
+    _data: TempDir,
+}
+
+impl Served {
+    fn start() -> Self {
+        let data = tempfile::tempdir().unwrap();
+        let peer = free_address();
+        let builder = Node::builder().peer(1, &peer).data(data.path());
+        let node = builder.http("127.0.0.1:0").public_http("127.0.0.1:0").start().unwrap();
+        Self { node, peer, _data: data }
+    }
+
+    /// Hosts two families, and returns remote clients of them.
+    async fn connect(&self) -> (Family<Till>, Family<Likes>) {
+        let local = self.node.family::<Till>("tills").groups(2).await.unwrap();
+        local.at("a/1").mint().await.unwrap();
+        self.node.family::<Likes>("likes").await.unwrap();
+        let tills = TillClient::connect([&self.peer], "tills").family().await.unwrap();
+        let likes = LikesClient::connect([&self.peer], "likes").family().await.unwrap();
+        (tills, likes)
+    }
+
+    /// Returns the status of a request to the cluster's port, without waiting for a stream's end.
+    fn status(&self, request: &str, body: &str) -> u16 {
+        let socket = send(self.node.http().unwrap(), request, "", body);
+        let status_line = BufReader::new(socket).lines().next().unwrap().unwrap();
+        status_line.split(' ').nth(1).unwrap().parse().unwrap()
+    }
+
+    fn transaction_status(&self, key: &str, call: &str) -> u16 {
+        let body = serde_json::json!({ "calls": [{ "group": "tills", "key": key, "call": call }] });
+        self.status("POST /v1/transactions", &body.to_string())
+    }
+}
+
+impl Drop for Served {
+    fn drop(&mut self) {
+        self.node.stop();
+    }
+}
+
+fn send(address: SocketAddr, request: &str, headers: &str, body: &str) -> TcpStream {
+    let mut socket = TcpStream::connect(address).unwrap();
+    let head = format!("{request} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{headers}");
+    let whole = format!("{head}Content-Length: {}\r\n\r\n{body}", body.len());
+    socket.write_all(whole.as_bytes()).unwrap();
+    socket
+}
+
+/// Returns the head and the body of an answer.
+fn fetch(address: SocketAddr, request: &str, headers: &str) -> String {
+    let mut answer = String::new();
+    send(address, request, headers, "").read_to_string(&mut answer).unwrap();
+    answer
+}
+
+/// Returns whether a call was allowed. It must not fail for another reason.
+#[track_caller]
+fn is_allowed<T>(result: Result<T>) -> bool {
+    result.map_err(|error| assert_eq!(error.code(), Code::Forbidden, "{error}")).is_ok()
+}
+
+// Goal: not even an operator reaches what is `program_only`, and the other methods still work.
+// Method: each kind of call, with `connect` and over HTTP.
+#[tokio::test]
+async fn only_the_program_calls_its_own_methods() {
+    let served = Served::start();
+    let (tills, likes) = served.connect().await;
+    served.node.host::<Vault>("vault").await.unwrap().open().await.unwrap();
+    let vault = VaultClient::connect([&served.peer], "vault").await.unwrap();
+    let numbered = Client::<NumberedVault>::connect([&served.peer], "vault").await.unwrap();
+    let till = tills.at("a/1");
+    let allowed = [
+        is_allowed(till.mint().await),
+        is_allowed(till.mint().key("once").await),
+        is_allowed(till.secret().await),
+        is_allowed(till.secret().cursor().await),
+        is_allowed(till.secret().watch().await),
+        is_allowed(tills.scan().query(|till| till.secret()).await),
+        is_allowed(tills.transaction().call(till.touch()).call(till.mint()).commit().await),
+        is_allowed(tills.transaction().call(till.secret()).commit().await),
+        is_allowed(likes.at("a/1").secret().await),
+        is_allowed(likes.scan().query(|likes| likes.secret()).await),
+        is_allowed(tills.by_cents().query(|till| till.secret()).await),
+        is_allowed(likes.by_count().query(|likes| likes.secret()).await),
+        is_allowed(vault.open().await),
+        is_allowed(numbered.apply(&[(0, Vec::new())].into()).await),
+        is_allowed(vault.events().await),
+        is_allowed(vault.delete().await),
+    ];
+    assert_eq!(allowed, [false; 16]);
+    for request in [
+        "POST /v1/groups/tills/keys/a/commands/mint",
+        "POST /v1/groups/tills.1-of-2/commands/mint",
+        "GET /v1/groups/tills/keys/a/queries/secret",
+        "GET /v1/groups/tills/keys/a/queries/secret/watch",
+        "GET /v1/groups/tills/scan/secret",
+        "GET /v1/groups/tills/indexes/cents/scan/secret",
+        "GET /v1/groups/likes/keys/a/queries/secret",
+        "POST /v1/groups/vault/commands/open",
+        "GET /v1/groups/vault/events",
+        "DELETE /v1/groups/vault/state",
+    ] {
+        assert_eq!(served.status(request, ""), 403, "{request}");
+    }
+    let statuses = ["mint", "secret", "touch"].map(|call| served.transaction_status("a/1", call));
+    assert_eq!(statuses, [403, 403, 200]);
+    assert_eq!(till.cents().await, Ok(1));
+    assert!(is_allowed(tills.events().await));
+
+    for request in ["GET /openapi.json", "GET /v1/groups/tills"] {
+        let description = fetch(served.node.http().unwrap(), request, "");
+        let listed = ["touch", "mint", "secret", "vault"].map(|name| description.contains(name));
+        assert_eq!(listed, [true, false, false, false], "{request}");
+    }
+}
+
+// Goal: a rule keeps a tenant to its prefix. Method: each kind of call, for two tenants' keys.
+#[tokio::test]
+async fn rule_keeps_a_tenant_to_its_prefix() {
+    let served = Served::start();
+    served.node.authorize(|call| call.is_within("a/"));
+    let (tills, likes) = served.connect().await;
+    for (tenant, status) in [("a", 200), ("b", 403)] {
+        let prefix = format!("{tenant}/");
+        let key = format!("{tenant}/1");
+        let till = tills.at(&key);
+        let own_till = tills.at("a/2");
+        let allowed = [
+            is_allowed(till.touch().await),
+            is_allowed(till.cents().cursor().await),
+            is_allowed(till.cents().watch().await),
+            is_allowed(till.events().await),
+            is_allowed(till.delete().await),
+            is_allowed(
+                tills.transaction().call(own_till.touch()).call(till.touch()).commit().await,
+            ),
+            is_allowed(tills.scan().prefix(&prefix).query(|till| till.cents()).await),
+            is_allowed(tills.scan().range("a/"..&*key).keys().await),
+            is_allowed(tills.by_cents().key_prefix(&prefix).query(|till| till.cents()).await),
+            is_allowed(likes.by_count().key_prefix(&prefix).count().await),
+            is_allowed(likes.at(&key).like().await),
+            is_allowed(likes.at(&key).delete().await),
+            is_allowed(likes.scan().prefix(&prefix).keys().await),
+        ];
+        assert_eq!(allowed, [status == 200; 13], "{tenant}");
+        for request in [
+            format!("POST /v1/groups/tills/keys/{tenant}%2F1/commands/touch"),
+            format!("GET /v1/groups/tills/keys/{tenant}%2F1/queries/cents/watch"),
+            format!("GET /v1/groups/tills/keys/{tenant}%2F1/events"),
+            format!("GET /v1/groups/tills/indexes/cents/scan/cents?key_prefix={prefix}"),
+            format!("DELETE /v1/groups/tills/keys/{tenant}%2F1"),
+            format!("GET /v1/groups/tills/scan/cents?prefix=a/&prefix={prefix}"),
+        ] {
+            assert_eq!(served.status(&request, ""), status, "{request}");
+        }
+        assert_eq!(served.transaction_status(&key, "touch"), status);
+    }
+    assert!(!is_allowed(tills.events().await));
+    assert!(!is_allowed(tills.scan().prefix("a").keys().await));
+    for path in ["events", "keys", "keys?start=a/", "keys?end=a/z", "indexes/cents/count"] {
+        assert_eq!(served.status(&format!("GET /v1/groups/tills/{path}"), ""), 403, "{path}");
+    }
+
+    // An open stream asks for later events with another kind of request.
+    let mut events = tills.at("a/2").events().await.unwrap();
+    tills.at("a/2").delete().await.unwrap();
+    assert!(is_allowed(events.try_next().await));
+}
+
+// Goal: the signed requests of PBFT get the same checks. Method: a client believes no refusal, so
+// the refused calls end at their deadlines, and the state shows that they have not run.
+#[tokio::test]
+async fn signed_requests_are_checked() {
+    let data = tempfile::tempdir().unwrap();
+    let keys = data.path().join("keys");
+    generate_keys(&keys, 1..=4, &["shop"]).unwrap();
+    let peers = [(); 4].map(|()| free_address());
+    let cluster = (1..).zip(&peers).fold(Node::builder(), |builder, (id, at)| builder.peer(id, at));
+    let mut nodes = Vec::new();
+    let mut local = Vec::new();
+    for id in 1..=4 {
+        let builder = cluster.clone().id(id).keys(&keys).protocol(Protocol::Pbft);
+        let node = builder.data(data.path().join(id.to_string())).start().unwrap();
+        node.authorize(|call| call.is_within("a/"));
+        local.push(node.family::<Till>("tills").groups(1).await.unwrap());
+        nodes.push(node);
+    }
+    local[1].at("a/1").mint().deadline("30s").await.unwrap();
+    let connect = || TillClient::connect(&peers, "tills").key_file(keys.join("client-shop.key"));
+    let tills = connect().family().await.unwrap();
+    tills.at("a/1").touch().deadline("30s").await.unwrap();
+    assert!(tills.at("a/1").mint().deadline("500ms").await.is_err());
+    assert!(tills.at("b/1").touch().deadline("500ms").await.is_err());
+    assert_eq!(tills.at("a/1").cents().deadline("30s").await, Ok(1));
+    assert_eq!(local[0].scan().keys().await.unwrap().items, ["a/1"]);
+    nodes.iter().for_each(Node::stop);
+}
+
+/// A middleware that answers by itself, fails, panics, or changes the request.
+async fn meddle(
+    mut request: ServiceRequest,
+    next: Next<BoxBody>,
+) -> Result<ServiceResponse, ActixError> {
+    if request.method() == Method::OPTIONS || request.query_string() == "cached" {
+        return Ok(request.into_response(HttpResponse::NoContent()));
+    }
+    if request.query_string() == "fail" {
+        return Err(Error::application("my reason").with_status(StatusCode::BAD_REQUEST).into());
+    }
+    assert_ne!(request.query_string(), "panic");
+    request.headers_mut().insert(HeaderName::from_static("from"), HeaderValue::from_static("ada"));
+    next.call(request).await
+}
+
+// Goal: middleware works on the program's routes, also for CORS, but cannot open a route that needs
+// a role. The public listener trusts no local caller, and accepts any origin.
+#[test]
+fn middleware_runs_within_the_checks_of_the_node() {
+    const CORS: &str = "access-control-allow-origin: *";
+    static GUARDED_CALLS: AtomicUsize = AtomicUsize::new(0);
+    let served = Served::start();
+    let who = async |request: HttpRequest, caller: Option<Caller>| {
+        format!("{:?} {caller:?}", request.headers().get("from").unwrap())
+    };
+    let fail = async |status: web::Path<u16>| -> Result<String> {
+        Err(Error::application("failed").with_status(StatusCode::from_u16(*status).unwrap()))
+    };
+    let count = async || GUARDED_CALLS.fetch_add(1, Ordering::Relaxed).to_string();
+    let added = served.node.routes(move |config| {
+        config.route("/who", None, web::get().to(who));
+        config.wrap(from_fn(meddle));
+        config.wrap(DefaultHeaders::new().add(("Access-Control-Allow-Origin", "*")));
+        config.route("/fail/{status}", None, web::get().to(fail));
+        config.route("/guarded", Role::Read, web::get().to(count));
+    });
+    added.unwrap();
+    let public = served.node.public_http().unwrap();
+    let foreign = "Origin: https://shop.example\r\n";
+    for (request, status, text) in [
+        ("GET /who", 200, "\"ada\" None"),
+        ("GET /who?fail", 400, "my reason"),
+        ("GET /who?panic", 500, "panicked"),
+        ("POST /who", 405, CORS),
+        ("OPTIONS /guarded", 204, CORS),
+        ("GET /guarded", 401, CORS),
+        ("GET /guarded?cached", 401, "Bearer TOKEN"),
+        ("GET /fail/402", 402, CORS),
+        ("GET /fail/200", 500, "failed"),
+    ] {
+        let answer = fetch(public, request, foreign);
+        assert!(answer.starts_with(&format!("HTTP/1.1 {status}")), "{request}: {answer}");
+        assert!(answer.contains(text), "{request}: {answer}");
+    }
+    let stream = fetch(public, "GET /fail/503", "Accept: text/event-stream\r\n");
+    assert!(stream.contains(CORS) && stream.contains("event: problem"), "{stream}");
+    let on_cluster_port = fetch(served.node.http().unwrap(), "GET /guarded", foreign);
+    assert!(on_cluster_port.starts_with("HTTP/1.1 403") && !on_cluster_port.contains(CORS));
+    assert_eq!(GUARDED_CALLS.load(Ordering::Relaxed), 0);
+    assert_eq!(served.status("GET /guarded", ""), 200);
+}
