@@ -46,10 +46,10 @@ fix:
 	cargo fmt --all
 	.ci/prettier --write
 
-# `cargo test` builds an example that has tests only as a test. Those in `ops` also run `kv`.
+# `cargo test` builds an example that has tests only as a test. Those in `ops` also run these two.
 build-tests:
 	cargo test $(EVERYTHING) --no-run
-	cargo build $(EVERYTHING) --profile test --example kv
+	cargo build $(EVERYTHING) --profile test --example kv --example auction
 
 test:
 	EXAMPLES_ARE_BUILT=1 cargo nextest run $(EVERYTHING) --status-level slow

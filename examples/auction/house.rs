@@ -5,6 +5,9 @@ use consensus_actors::{Family, Result, Sharding, prelude::*};
 
 use super::states::{Auction, Bid, MAIL, Mail, Wallet};
 
+/// The number of lots in a list.
+const LISTED_MAX: usize = 50;
+
 /// The mail provider. The tests pass a fake one.
 pub(crate) trait Mailer: Send + 'static {
     /// Sends a mail, unless one with this id has been sent.
@@ -25,6 +28,23 @@ pub(crate) async fn house(node: &Node, mailer: impl Mailer) -> Result<House> {
 }
 
 impl House {
+    /// Returns the open lots that close next, each with its auction.
+    pub(crate) async fn closing_next(&self, now: WallTime) -> Result<Vec<(String, Auction)>> {
+        let mut lots = self.auctions.scan().query(|auction| auction.view()).await?.items;
+        lots.retain(|(_, auction)| auction.is_open && auction.closes_at >= now);
+        lots.sort_by_key(|(_, auction)| auction.closes_at);
+        lots.truncate(LISTED_MAX);
+        Ok(lots)
+    }
+
+    /// Returns the lots for which a user has bid, each with its auction.
+    pub(crate) async fn bids_of(&self, bidder: &str) -> Result<Vec<(String, Auction)>> {
+        let mut lots = self.auctions.scan().query(|auction| auction.view()).await?.items;
+        lots.retain(|(_, auction)| auction.bidders.contains(bidder));
+        lots.truncate(LISTED_MAX);
+        Ok(lots)
+    }
+
     /// Deposits money once for each `id`.
     pub(crate) async fn deposit(&self, user: &str, cents: u64, id: &str) -> Result {
         let attempt = || self.wallets.at(user).deposit(cents).key(id);

@@ -3,45 +3,44 @@
 //! Auctions and wallets are sharded families. A bid is a transaction over one of each. The outbid
 //! money returns by a message, a timer closes the auction, and a sink mails the winner.
 //!
+//! Users sign up, sell and bid on the page at <http://localhost:4751>, the public port of node 1
+//! (`docs/public-routes.md`). A deposit needs a role in the cluster, as on port 4701.
+//!
 //! ```console
 //! $ cargo run -p examples --example auction -- dev
 //! $ curl -X PUT 'localhost:4701/wallets/ada/deposits/first?cents=1000'
-//! $ curl -X PUT 'localhost:4701/lots/vase?seller=sam&seconds=30'
-//! $ curl -X POST 'localhost:4702/lots/vase/bids?bidder=ada&cents=70'
-//! $ curl localhost:4703/lots/vase
+//! $ sam="Authorization: Bearer $(curl -X POST localhost:4751/users/sam)"
+//! $ ada="Authorization: Bearer $(curl -X POST localhost:4751/users/ada)"
+//! $ curl -H "$sam" -X PUT 'localhost:4751/lots/vase?seconds=30'
+//! $ curl -H "$ada" -X POST 'localhost:4752/lots/vase/bids?cents=70'
+//! $ curl localhost:4753/lots
 //! $ cargo test -p examples --features simulation --example auction
 //! ```
 
 mod house;
 #[cfg(all(test, feature = "simulation"))]
 mod planted_bugs;
+mod routes;
 mod states;
 #[cfg(all(test, feature = "simulation"))]
 mod tests;
+mod users;
 
-use std::{io::Write, time::Duration};
+use std::io::Write;
 
-use consensus_actors::{
-    Result, Role,
-    http::{HttpResponse, Responder, web},
-    prelude::*,
-};
+use consensus_actors::{Result, prelude::*};
 
 use self::{
-    house::{House, Mailer, house},
+    house::{Mailer, house},
     states::Mail,
+    users::Users,
 };
 
 #[consensus_actors::main]
 async fn main(node: Node) -> Result {
-    let house = web::Data::new(house(&node, Terminal).await?);
-    node.routes(move |config| {
-        config.app_data(house.clone());
-        config.route("/wallets/{user}/deposits/{id}", Role::Write, web::put().to(deposit));
-        config.route("/lots/{lot}", Role::Write, web::put().to(open));
-        config.route("/lots/{lot}", None, web::get().to(show));
-        config.route("/lots/{lot}/bids", Role::Write, web::post().to(bid));
-    })?;
+    let house = house(&node, Terminal).await?;
+    let users = Users::host(&node).await?;
+    routes::add(&node, house, users)?;
     node.run().await
 }
 
@@ -53,56 +52,4 @@ impl Mailer for Terminal {
         let line = format!("mail {id}: {mail:?}\n");
         Ok(std::io::stderr().write_all(line.as_bytes())?)
     }
-}
-
-#[derive(Deserialize)]
-struct Amount {
-    cents: u64,
-}
-
-async fn deposit(
-    house: web::Data<House>,
-    path: web::Path<(String, String)>,
-    amount: web::Query<Amount>,
-) -> Result<HttpResponse> {
-    let (user, id) = path.into_inner();
-    house.deposit(&user, amount.cents, &id).await?;
-    Ok(HttpResponse::NoContent().finish())
-}
-
-#[derive(Deserialize)]
-struct Offer {
-    seller: String,
-    seconds: u32,
-}
-
-async fn open(
-    house: web::Data<House>,
-    lot: web::Path<String>,
-    offer: web::Query<Offer>,
-) -> Result<HttpResponse> {
-    let duration = Duration::from_secs(offer.seconds.into());
-    match house.auctions.at(&*lot).open(offer.seller.clone(), duration).await? {
-        Ok(()) => Ok(HttpResponse::NoContent().finish()),
-        Err(refused) => Ok(HttpResponse::Conflict().json(refused)),
-    }
-}
-
-async fn show(house: web::Data<House>, lot: web::Path<String>) -> Result<impl Responder> {
-    Ok(web::Json(house.auctions.at(&*lot).view().await?))
-}
-
-#[derive(Deserialize)]
-struct NewBid {
-    bidder: String,
-    cents: u64,
-}
-
-async fn bid(
-    house: web::Data<House>,
-    lot: web::Path<String>,
-    bid: web::Query<NewBid>,
-) -> Result<HttpResponse> {
-    house.bid(&bid.bidder, &lot, bid.cents).await?;
-    Ok(HttpResponse::NoContent().finish())
 }

@@ -1,6 +1,12 @@
 //! The replicated states of the auction house.
+//!
+//! The methods that move money are `program_only`, because they trust their arguments: the routes
+//! know who the user is, and never place a bid without its reservation.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use consensus_actors::{
     effects::{Sink, Target},
@@ -9,6 +15,9 @@ use consensus_actors::{
 
 const WALLETS: Target<Wallet> = Target::named("wallets");
 pub(crate) const MAIL: Sink<Mail> = Sink::named("mail");
+
+/// Each bid copies the state of its auction, so that state must stay small.
+const BIDDERS_MAX: usize = 200;
 
 /// Tells a bidder that they have won a lot.
 #[derive(Clone, Debug, Serialize, Deserialize, Deterministic)]
@@ -24,6 +33,7 @@ pub(crate) enum Refused {
     NotOpen,
     TooLow,
     TooLittleMoney,
+    TooManyBidders,
 }
 
 #[derive(Clone, Serialize, Deserialize, Deterministic)]
@@ -37,14 +47,19 @@ pub(crate) struct Bid {
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 #[replica(keyed = String, outbox)]
 pub(crate) struct Auction {
-    seller: String,
+    pub(crate) seller: String,
     pub(crate) is_open: bool,
     pub(crate) best: Option<Bid>,
+    #[serde(default)]
+    pub(crate) closes_at: WallTime,
+    /// Everyone who has placed a bid, even if it was outbid.
+    #[serde(default)]
+    pub(crate) bidders: BTreeSet<String>,
 }
 
 #[replicated(pub(crate))]
 impl Auction {
-    #[command]
+    #[command(program_only)]
     fn open(
         &mut self,
         seller: String,
@@ -59,12 +74,13 @@ impl Auction {
         }
         self.seller = seller;
         self.is_open = true;
-        cx.schedule("close", cx.time() + duration, auction::Close {});
+        self.closes_at = cx.time() + duration;
+        cx.schedule("close", self.closes_at, auction::Close {});
         Ok(())
     }
 
     /// Takes a higher bid, and refunds the previous one.
-    #[command(tx, atomic)]
+    #[command(tx, atomic, program_only)]
     fn place(&mut self, bid: Bid, cx: &mut Cx<Self>) -> Result<(), Refused> {
         if !self.is_open {
             return Err(Refused::NotOpen);
@@ -72,6 +88,10 @@ impl Auction {
         if bid.cents <= self.price() {
             return Err(Refused::TooLow);
         }
+        if self.bidders.len() >= BIDDERS_MAX && !self.bidders.contains(&bid.bidder) {
+            return Err(Refused::TooManyBidders);
+        }
+        self.bidders.insert(bid.bidder.clone());
         if let Some(Bid { bidder, reservation, .. }) = self.best.replace(bid) {
             cx.send(WALLETS.at(bidder), wallet::Refund { reservation });
         }
@@ -108,12 +128,12 @@ pub(crate) struct Wallet {
 
 #[replicated(pub(crate))]
 impl Wallet {
-    #[command]
+    #[command(program_only)]
     fn deposit(&mut self, cents: u64) {
         self.cents = self.cents.saturating_add(cents);
     }
 
-    #[command(tx)]
+    #[command(tx, program_only)]
     fn reserve(&mut self, reservation: String, cents: u64) -> Result<(), Refused> {
         if cents > self.cents - self.reserved() {
             return Err(Refused::TooLittleMoney);
