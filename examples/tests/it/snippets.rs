@@ -21,7 +21,10 @@ fn snippets_are_compiled() {
         "queue.rs",
         "booking.rs",
         "locks.rs",
+        "embedded.rs",
         "auction/house.rs",
+        "auction/routes.rs",
+        "auction/users.rs",
         "auction/states.rs",
         "auction/tests.rs",
         "../consensus-actors/tests/modelling/accounts.rs",
@@ -33,7 +36,13 @@ fn snippets_are_compiled() {
         "../consensus-actors/tests/service/update.rs",
     ]
     .map(read);
-    for page in ["../README.md", "../docs/guide.md", "../docs/modelling.md", "../docs/testing.md"] {
+    for page in [
+        "../README.md",
+        "../docs/guide.md",
+        "../docs/modelling.md",
+        "../docs/public-routes.md",
+        "../docs/testing.md",
+    ] {
         let text = read(page);
         let snippets: Vec<&str> = text.split("```rust\n").skip(1).collect();
         assert!(!snippets.is_empty(), "{page} has snippets");
