@@ -5,7 +5,7 @@ use consensus_actors::{Family, Result, Sharding, prelude::*};
 
 use super::states::{Auction, Bid, MAIL, Mail, Wallet};
 
-/// The number of lots in a list.
+/// The page shows only so many lots in a list.
 const LISTED_MAX: usize = 50;
 
 /// The mail provider. The tests pass a fake one.
@@ -30,19 +30,14 @@ pub(crate) async fn house(node: &Node, mailer: impl Mailer) -> Result<House> {
 impl House {
     /// Returns the open lots that close next, each with its auction.
     pub(crate) async fn closing_next(&self, now: WallTime) -> Result<Vec<(String, Auction)>> {
-        let mut lots = self.auctions.scan().query(|auction| auction.view()).await?.items;
-        lots.retain(|(_, auction)| auction.is_open && auction.closes_at >= now);
-        lots.sort_by_key(|(_, auction)| auction.closes_at);
-        lots.truncate(LISTED_MAX);
-        Ok(lots)
+        let soonest = self.auctions.by_closes().range(now..).limit(LISTED_MAX);
+        Ok(soonest.query(|auction| auction.view()).await?.items)
     }
 
-    /// Returns the lots for which a user has bid, each with its auction.
+    /// Returns the first lots, by name, for which a user has bid, each with its auction.
     pub(crate) async fn bids_of(&self, bidder: &str) -> Result<Vec<(String, Auction)>> {
-        let mut lots = self.auctions.scan().query(|auction| auction.view()).await?.items;
-        lots.retain(|(_, auction)| auction.bidders.contains(bidder));
-        lots.truncate(LISTED_MAX);
-        Ok(lots)
+        let with_bid = self.auctions.by_bidders().equal(bidder).limit(LISTED_MAX);
+        Ok(with_bid.query(|auction| auction.view()).await?.items)
     }
 
     /// Deposits money once for each `id`.

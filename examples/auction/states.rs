@@ -51,10 +51,10 @@ pub(crate) struct Auction {
     pub(crate) is_open: bool,
     pub(crate) best: Option<Bid>,
     #[serde(default)]
-    pub(crate) closes_at: WallTime,
+    closes_at: WallTime,
     /// Everyone who has placed a bid, even if it was outbid.
     #[serde(default)]
-    pub(crate) bidders: BTreeSet<String>,
+    bidders: BTreeSet<String>,
 }
 
 #[replicated(pub(crate))]
@@ -105,6 +105,16 @@ impl Auction {
             cx.send(WALLETS.at(&bidder), wallet::Pay { reservation, seller: self.seller.clone() });
             cx.send(MAIL, Mail { winner: bidder, lot: cx.key().to_owned() });
         }
+    }
+
+    #[index]
+    fn closes(&self) -> Option<WallTime> {
+        self.is_open.then_some(self.closes_at)
+    }
+
+    #[index]
+    fn bidders(&self) -> BTreeSet<String> {
+        self.bidders.clone()
     }
 
     #[query]
