@@ -13,10 +13,8 @@ use consensus_actors::{
     eventual::Counter,
     generate_keys,
     http::{
-        ActixError, BoxBody, Caller, HeaderName, HeaderValue, HttpRequest, HttpResponse, Method,
-        ServiceRequest, ServiceResponse, StatusCode,
-        middleware::{DefaultHeaders, Next, from_fn},
-        web,
+        ActixError, BoxBody, Caller, DefaultHeaders, HeaderName, HeaderValue, HttpRequest,
+        HttpResponse, Method, Next, ServiceRequest, ServiceResponse, StatusCode, from_fn, web,
     },
     prelude::*,
 };

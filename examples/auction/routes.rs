@@ -5,8 +5,7 @@ use std::time::Duration;
 use consensus_actors::{
     Result, Role,
     http::{
-        HttpRequest, HttpResponse, Responder, StatusCode, middleware::DefaultHeaders,
-        server_sent_events, web,
+        DefaultHeaders, HttpRequest, HttpResponse, Responder, StatusCode, server_sent_events, web,
     },
     prelude::*,
 };

@@ -21,8 +21,8 @@
 //! authenticate its own users there with an extractor ([`FromRequest`]) or with middleware
 //! ([`Routes::wrap`]). For other items of actix-web, add version 4 of it to your dependencies.
 
-// Neither the crate nor its module `header` is exported. They have items named `From` and `Future`,
-// so the compiler would spell out the paths of the standard traits in each error of a program.
+// The modules `header` and `middleware` are not exported whole. They have items named `From` and
+// `Future`, so the compiler would spell out the paths of those traits in a program's errors.
 pub use actix_web::{
     Error as ActixError, FromRequest, HttpMessage, HttpRequest, HttpResponse, Responder,
     ResponseError,
@@ -32,7 +32,8 @@ pub use actix_web::{
         Method, StatusCode,
         header::{HeaderName, HeaderValue},
     },
-    middleware, web,
+    middleware::{DefaultHeaders, Next, from_fn},
+    web,
 };
 
 pub use crate::api::http::{
