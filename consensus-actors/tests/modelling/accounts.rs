@@ -94,7 +94,7 @@ impl Account {
         Ok(())
     }
 
-    #[command]
+    #[command(program_only)]
     fn confirm_archived(&mut self, page: u64, cx: &mut Cx<Self>) {
         // A sink can run twice, so this confirmation may be a repeat.
         if self.status != (Status::Archiving { page }) {

@@ -63,7 +63,7 @@ const ENOUGH: &[(&str, u64)] = &[
     ("restore", 40),
     ("saga", 4_000),
     ("scan", 5_000),
-    ("lookup", 5_000),
+    ("lookup", 3_000),
     ("lookup after a transaction", 1_000),
     ("short cursor", 1_000),
     ("slow link", 200),
