@@ -76,7 +76,7 @@ class OpenApi(Case):
 
 
 # Values for the parameters and arguments with these names.
-SAMPLES = {"key": "1", "name": "names", "text": "t", "id": "2", "order": "forget", "reason": "a test"}
+SAMPLES = {"key": "1", "index": "item", "name": "names", "text": "t", "id": "2", "order": "forget", "reason": "a test"}
 
 
 class Answers(Case):
@@ -109,7 +109,7 @@ class Answers(Case):
             query = "?preview=true" if "preview" in parameters else ""
             for group in ["diary", "bank", "trips"] if "{group}" in template else [None]:
                 status = self.check(first, method, template, query, group=group, calls=calls)
-            if "{group}" not in template and ("/scan/" in template or "/queries/" in template):
+            if "{group}" not in template and any(part in template for part in ["/scan/", "/queries/", "/indexes/"]):
                 self.assertEqual(status, 200, template)
 
         third = self.node(3, "mixed")
