@@ -325,6 +325,9 @@ async fn meddle(
     if request.query_string() == "fail" {
         return Err(Error::application("my reason").with_status(StatusCode::BAD_REQUEST).into());
     }
+    if request.query_string() == "fallback" {
+        return Ok(next.call(request).await?.into_response(HttpResponse::NoContent().finish()));
+    }
     assert_ne!(request.query_string(), "panic");
     request.headers_mut().insert(HeaderName::from_static("from"), HeaderValue::from_static("ada"));
     next.call(request).await
@@ -362,6 +365,7 @@ fn middleware_runs_within_the_checks_of_the_node() {
         ("OPTIONS /guarded", 204, CORS),
         ("GET /guarded", 401, CORS),
         ("GET /guarded?cached", 401, "Bearer TOKEN"),
+        ("GET /guarded?fallback", 401, "Bearer TOKEN"),
         ("GET /fail/402", 402, CORS),
         ("GET /fail/200", 500, "failed"),
     ] {

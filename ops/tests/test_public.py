@@ -157,7 +157,10 @@ class Listener(Case):
         node.await_ready()
         for _ in range(64):
             self.enterContext(socket.create_connection(("127.0.0.1", port)))
-        self.assertEqual(request(f"127.0.0.1:{port}", "/")[0], 429)
+        # A proxy would otherwise keep this connection, and be refused on it for ever.
+        with socket.create_connection(("127.0.0.1", port)) as surplus:
+            surplus.sendall(b"GET / HTTP/1.1\r\nHost: shop\r\n\r\n")
+            self.assertRegex(surplus.recv(4096), b"(?s)^HTTP/1.1 429.*connection: close")
         self.assertIn('connections{kind="public_http"} 64', node.get("/metrics"))
 
 

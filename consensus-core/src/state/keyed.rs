@@ -10,7 +10,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    base::{codec::to_compact, interface::Interface, msgpack::write_reply, time::WallTime},
+    base::{codec::to_compact, interface::Interface, msgpack::write_reply},
     contract::read::ReadLevel,
     state::{
         effects::Options,
@@ -166,12 +166,6 @@ impl<S: StateMachine> StateMachine for Keyed<S> {
 
     fn may_batch(ForKey(_, command): &Self::Command) -> bool {
         S::may_batch(command)
-    }
-
-    fn keys_kept(&self, now: WallTime) -> usize {
-        // Most states keep no keys, so their number is not counted each time.
-        let _ = now;
-        0
     }
 
     fn since(command: &str) -> u32 {

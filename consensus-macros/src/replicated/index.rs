@@ -58,6 +58,16 @@ impl<'a> Index<'a> {
         let earlier_errors = errors.count();
         types::index_values(output, errors);
         let (value, values_per_state) = value_type(output);
+        if ["HashSet<", "HashMap<", "BTreeMap<"]
+            .iter()
+            .any(|name| tokens::text(value).contains(name))
+        {
+            errors.at_with_help(
+                value,
+                "a value of an index cannot contain a map or a `HashSet`",
+                "return a `Vec` with one value for each item",
+            );
+        }
         (errors.count() == earlier_errors).then_some(Self {
             function,
             version,
@@ -130,7 +140,7 @@ fn value_type(output: &Type) -> (&Type, Count) {
 }
 
 /// Returns a type of the method's signature as it is written in the generated module.
-fn moved(kind: &Type, context: &Context<'_>) -> TokenStream {
+fn type_in_module(kind: &Type, context: &Context<'_>) -> TokenStream {
     let state = context.block.state.to_token_stream();
     context.moved(tokens::without_self(&kind.to_token_stream(), &state))
 }
@@ -185,7 +195,7 @@ pub(crate) fn descriptions(context: &Context<'_>) -> Option<TokenStream> {
             Type::Tuple(tuple) if !tuple.elems.is_empty() => Vec::from_iter(&tuple.elems),
             single => vec![single],
         };
-        let parts = parts.into_iter().map(|part| moved(part, context));
+        let parts = parts.into_iter().map(|part| type_in_module(part, context));
         quote! {
             #(#cfgs)*
             #private::IndexType {
@@ -212,7 +222,7 @@ pub(crate) fn lookup_methods(context: &Context<'_>) -> Option<TokenStream> {
         let method = format_ident!("by_{name}", span = index.function.sig.ident.span());
         let doc =
             format!("Begins a lookup in the index `{name}`.\n\n{}", ast::doc_text(index.function));
-        let value = moved(index.value, context);
+        let value = type_in_module(index.value, context);
         let signature = quote!(#(#cfgs)* fn #method(&self) -> #private::Lookup<#state, #value>);
         let definition = index.definition(private);
         declarations.push(quote!(#[doc = #doc] #signature;));
@@ -220,7 +230,7 @@ pub(crate) fn lookup_methods(context: &Context<'_>) -> Option<TokenStream> {
     }
     let name = context.enumeration("Indexes");
     let doc = format!("The lookups of a family of [`{}`].", block.ident);
-    let (plain, types, plain_clause) = context.generics.split_for_impl();
+    let (generics, types, clause) = context.generics.split_for_impl();
     // The compiler does not check a bound with `for` until the implementation is used. So a state
     // without keys causes only the error of `check_is_keyed`.
     let mut keyed = context.generics.clone();
@@ -229,17 +239,17 @@ pub(crate) fn lookup_methods(context: &Context<'_>) -> Option<TokenStream> {
     let check = check_is_keyed(first, context);
     Some(quote_spanned! {located(block.ident.span())=>
         #[doc = #doc]
-        pub trait #name #plain: ::core::marker::Sync #plain_clause {
+        pub trait #name #generics: ::core::marker::Sync #clause {
             #(#declarations)*
         }
 
         #[automatically_derived]
-        impl #plain #name #types for #private::Family<#state> #keyed_clause {
+        impl #generics #name #types for #private::Family<#state> #keyed_clause {
             #(#methods)*
         }
 
         #[automatically_derived]
-        impl #plain #private::Indexed for #state #keyed_clause {
+        impl #generics #private::Indexed for #state #keyed_clause {
             type Indexes = dyn #name #types;
 
             fn indexes_of(family: &#private::Family<Self>) -> &Self::Indexes {

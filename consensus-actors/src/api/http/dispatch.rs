@@ -14,7 +14,7 @@ use actix_web::{
     dev::{Payload, ServiceRequest, ServiceResponse},
     http::{
         ConnectionType, Version,
-        header::{ACCESS_CONTROL_ALLOW_ORIGIN, ALLOW, CONNECTION, HeaderValue},
+        header::{ACCESS_CONTROL_ALLOW_ORIGIN, ALLOW, HeaderValue},
     },
     web,
 };
@@ -39,7 +39,7 @@ use crate::{
 pub(super) struct Needs {
     pub(super) role: Option<Role>,
     /// Whether a shutdown waits for the request, and refuses new ones.
-    pub(super) is_call: bool,
+    pub(super) delays_shutdown: bool,
     pub(super) reads_body: bool,
     /// Whether the audit log gets the body. That of a program's route may have secrets.
     pub(super) logs_body: bool,
@@ -84,7 +84,8 @@ impl Exchange {
         if self.closes_connection && !routes::is_health_check(request.path()) {
             return Err(connections::too_many());
         }
-        // The rule protects the trust that comes with a connection, and a public one has none.
+        // The check of the origin protects callers that are trusted for loopback or a client
+        // certificate. On the public listener, no caller is.
         if !server::is_public(request) {
             origin::refuse_foreign(request)?;
         }
@@ -92,7 +93,7 @@ impl Exchange {
             let caller = self.caller.insert(auth::authenticate(node, request)?);
             self.audit = auth::require(caller, role, request)?;
         }
-        if needs.is_call {
+        if needs.delays_shutdown {
             self.running = node.request_gate.enter();
             if self.running.is_none() {
                 self.closes_connection = true;
@@ -126,10 +127,11 @@ impl Exchange {
             response.head_mut().no_chunking(true);
             response.head_mut().set_connection_type(ConnectionType::Close);
         }
-        // A refusal counts too, or the connection would take it for an answer of the HTTP library.
+        // A refusal is marked as our answer too. Otherwise `TimedStream` would take it for a bare
+        // error of the HTTP library, and rewrite it.
         self.answering = self.answering.or_else(|| self.deadline.as_ref().map(Answering::begin));
         if self.closes_connection {
-            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            response.head_mut().set_connection_type(ConnectionType::Close);
         }
         if let Some(audit) = self.audit {
             audit.on_answer(response.status());
@@ -137,10 +139,9 @@ impl Exchange {
         // A shutdown does not wait for a subscriber that has stopped reading.
         self.running.take_if(|_| {
             response.body().size() == BodySize::Stream
-                && response
-                    .headers()
-                    .get("Content-Type")
-                    .is_some_and(|content_type| content_type == "text/event-stream")
+                && response.headers().get("Content-Type").is_some_and(|content_type| {
+                    content_type.as_bytes().starts_with(b"text/event-stream")
+                })
         });
         response.map_body(|_, body| {
             BoxBody::new(GuardedBody { body, _guard: (self.running, self.answering) })
@@ -166,13 +167,14 @@ pub(super) async fn dispatch(
     let role = match &found {
         Some((route, _)) => route.role,
         None if page.is_some() => None,
+        // A 404 needs the lowest role. A wrong method has no role of its own, and gets the highest.
         None if routes::methods(path).is_empty() => Some(Role::Read),
         None => Some(Role::Operate),
     };
     // Requests for the status are answered until the node ends.
     let needs = Needs {
         role,
-        is_call: path.starts_with("/v1/groups/"),
+        delays_shutdown: path.starts_with("/v1/groups/"),
         reads_body: !http.method().is_safe(),
         logs_body: true,
     };
@@ -209,7 +211,7 @@ pub(super) async fn dispatch_public(
     request: ServiceRequest,
 ) -> actix_web::Result<ServiceResponse> {
     let (http, mut payload) = request.into_parts();
-    let needs = Needs { role: None, is_call: false, reads_body: false, logs_body: false };
+    let needs = Needs { role: None, delays_shutdown: false, reads_body: false, logs_body: false };
     let mut exchange = Exchange::new(&http);
     let answer = match exchange.begin(&node, &http, &mut payload, needs).await {
         Ok(_) => answer_public(node, &http).await,

@@ -30,7 +30,7 @@ use crate::{
 /// How long a TLS handshake may take.
 const HANDSHAKE_TIME_LIMIT: Duration = Duration::from_secs(3);
 
-/// The time for each step of a connection beyond the limit. Health checks need its place.
+/// Each step of a connection beyond the limit times out quickly, to leave room for health checks.
 const SURPLUS_TIME_LIMIT: Duration = Duration::from_secs(1);
 
 /// How long a client may go on sending after its last answer.
@@ -74,16 +74,18 @@ fn serve_on(listener: TcpListener, acceptor: Acceptor, data: AppData) -> io::Res
     let workers = data.node.settings.current().find(&HTTP_WORKERS);
     let workers = workers.map_or_else(default_workers, |workers| workers as usize);
     let connections = acceptor.permits.limit;
+    let has_tls =
+        matches!(acceptor.kind, ListenerKind::ClusterWithTls(..) | ListenerKind::PublicWithTls(_));
     let acceptor = Arc::new(acceptor);
     let service = move || {
         let data = data.clone();
         let http = HttpService::build()
             .client_disconnect_timeout(CLOSE_TIME_LIMIT)
-            .on_connect_ext(|stream: &TimedStream, data| {
-                *data = stream.data.take();
-                data.insert(Rc::clone(&stream.deadline));
+            .on_connect_ext(|stream: &TimedStream, extensions| {
+                *extensions = stream.data.take();
+                extensions.insert(Rc::clone(&stream.deadline));
             })
-            .finish(fn_factory(move || Router::new(data.clone())));
+            .finish(fn_factory(move || Router::new(data.clone(), has_tls)));
         let acceptor = Arc::clone(&acceptor);
         let accept = fn_service(move |stream: TcpStream| {
             let acceptor = Arc::clone(&acceptor);

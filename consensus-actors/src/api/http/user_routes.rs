@@ -22,7 +22,10 @@ use actix_web::{
     body::{BoxBody, MessageBody},
     dev::{AppConfig, Payload, ResourceDef, ServiceRequest, ServiceResponse},
     error::InternalError,
-    http::Method,
+    http::{
+        Method,
+        header::{HeaderValue, X_FORWARDED_PROTO},
+    },
     middleware::{Next, from_fn},
     test::TestRequest,
     web,
@@ -128,7 +131,7 @@ impl Routes {
 
     fn configure(self, config: &mut web::ServiceConfig) {
         for PathRoutes { path, routes, methods } in self.paths {
-            let others = web::to(move |request: HttpRequest| {
+            let wrong_method_route = web::to(move |request: HttpRequest| {
                 ready(wrong_method(
                     &request,
                     &Vec::from_iter(methods.iter().map(Method::as_str)),
@@ -140,7 +143,7 @@ impl Routes {
             config.service(
                 routes
                     .into_iter()
-                    .chain([(others, None)])
+                    .chain([(wrong_method_route, None)])
                     .map(|(route, role)| guarded(&path, role, route, &self.middleware))
                     .fold(resource, Resource::route),
             );
@@ -256,7 +259,9 @@ impl FromRequest for Caller {
         let principal = node_of(request).and_then(|node| auth::authenticate(node, request));
         // The handler may grant more than the route does, because of this role.
         if let Ok(principal) = &principal {
-            request.extensions_mut().insert(AdmittedAs(principal.role));
+            let mut extensions = request.extensions_mut();
+            let AdmittedAs(role) = extensions.get_or_insert(AdmittedAs(principal.role));
+            *role = principal.role.max(*role);
         }
         ready(principal.map(|principal| Self { name: principal.name, role: principal.role }))
     }
@@ -307,7 +312,8 @@ async fn check_and_call(
 ) -> actix_web::Result<ServiceResponse> {
     let (http, mut payload) = request.into_parts();
     let mut exchange = Exchange::new(&http);
-    let needs = Needs { role: guard.role, is_call: true, reads_body: true, logs_body: false };
+    let needs =
+        Needs { role: guard.role, delays_shutdown: true, reads_body: true, logs_body: false };
     let Handled { request, response } =
         match exchange.begin(node_of(&http)?, &http, &mut payload, needs).await {
             Ok(body) => {
@@ -361,6 +367,7 @@ async fn call_admitted(
         returned_request = handled.request;
         handled.response
     });
+    // The middleware runs only below, and must not find a clone: see `Handled::request`.
     drop(request_for_span);
     let response = traced.await;
     Handled { request: returned_request, response }
@@ -368,11 +375,12 @@ async fn call_admitted(
 
 /// Passes a refusal through the program's middleware, which may log it or add the headers of CORS.
 async fn call_refused(error: Error, next: Next<BoxBody>, request: ServiceRequest) -> Handled {
-    let refusal = Rc::new(Cell::new(Some(error)));
+    let refusal = Rc::new(Cell::new(Some(error.clone())));
     request.extensions_mut().insert(Verdict::Refused(Rc::clone(&refusal)));
     let mut handled = call(next, request).await;
     // A middleware that answers by itself, such as a cache, must not overrule the node.
-    if let Some(error) = refusal.take() {
+    let has_skipped_refusal = refusal.take().is_some();
+    if has_skipped_refusal || handled.response.status().is_success() {
         handled.response = error.error_response();
     }
     handled
@@ -469,16 +477,22 @@ impl AppData {
 /// Passes each request of a worker to one of its two applications.
 pub(super) struct Router {
     data: AppData,
+    has_tls: bool,
     framework: Application,
     /// The other one, and how many calls of [`Node::routes`] it has.
     program: Rc<RefCell<(Application, usize)>>,
 }
 
 impl Router {
-    pub(super) async fn new(data: AppData) -> Result<Self, ()> {
+    pub(super) async fn new(data: AppData, has_tls: bool) -> Result<Self, ()> {
         Inbox::collect_calls_on_this_thread();
         let framework = data.clone().build(&[]).await?;
-        Ok(Self { data, program: Rc::new(RefCell::new((Rc::clone(&framework), 0))), framework })
+        Ok(Self {
+            data,
+            has_tls,
+            program: Rc::new(RefCell::new((Rc::clone(&framework), 0))),
+            framework,
+        })
     }
 }
 
@@ -489,11 +503,16 @@ impl Service<actix_http::Request> for Router {
 
     always_ready!();
 
-    fn call(&self, request: actix_http::Request) -> Self::Future {
+    fn call(&self, mut request: actix_http::Request) -> Self::Future {
         if is_reserved(request.path())
             || is_reserved(&percent_decode_str(request.path()).decode_utf8_lossy())
         {
             return self.framework.call(request);
+        }
+        // Only its own server can tell actix-web that a listener has TLS. Without this header, a
+        // middleware that redirects to HTTPS would do so forever.
+        if self.has_tls && !request.headers().contains_key(X_FORWARDED_PROTO) {
+            request.headers_mut().insert(X_FORWARDED_PROTO, HeaderValue::from_static("https"));
         }
         let (application, built) = &*self.program.borrow();
         if self.data.node.routes.count() <= *built {

@@ -3,6 +3,8 @@
 //! A state with a given value may be in any region, so all of them are asked. A page is made from a
 //! single answer of each. If it were filled from later answers, a key whose value changes in between
 //! could be in it twice, or not at all.
+//!
+//! A *part* is a span of keys, together with the group or region that owns it.
 
 use std::{ops::Bound, pin::Pin, sync::Arc};
 
@@ -77,13 +79,13 @@ impl LookupPlan {
             let mut page = self.ask_all_regions().await?;
             // A group stops after so many entries, even if it has skipped all of them.
             while page.entries.is_empty()
-                && let Some(last_read) = &page.last_read
+                && let Some(resume_after) = &page.resume_after
             {
-                self.request.unread.keep_after(last_read, self.request.order);
+                self.request.unread.keep_after(resume_after, self.request.order);
                 page = self.ask_all_regions().await?;
             }
             let next =
-                page.last_read.map(|entry| URL_SAFE_NO_PAD.encode(self.cursor_head() + &entry));
+                page.resume_after.map(|entry| URL_SAFE_NO_PAD.encode(self.cursor_head() + &entry));
             let entries = page.entries.into_iter();
             let items = entries.map(|(entry, answer)| (key_of_entry(&entry).to_owned(), answer));
             Ok(Page { items: items.collect(), next })
@@ -150,7 +152,7 @@ impl LookupPlan {
         let share = usual_share(self.limit, parts.len());
         let mut page = self.merge_pages(parts, share).await?;
         let is_full = page.truncate(self.limit, PAGE_BYTES);
-        if is_full || page.last_read.is_none() || share == self.limit {
+        if is_full || page.resume_after.is_none() || share == self.limit {
             return Ok(page);
         }
         self.merge_pages(parts, self.limit).await
@@ -167,8 +169,8 @@ impl LookupPlan {
         let mut merged = EntryPage::default();
         for some_parts in parts.chunks(GROUPS_AT_ONCE) {
             // Later entries can no longer get into the page, so these parts need not send them.
-            if let Some(last_read) = &merged.last_read {
-                request.unread.keep_through(last_read, request.order);
+            if let Some(resume_after) = &merged.resume_after {
+                request.unread.keep_through(resume_after, request.order);
             }
             let calls = Vec::from_iter(some_parts.iter().map(|part| ask(part, request.clone())));
             let mut pages = vec![merged];
@@ -200,8 +202,8 @@ async fn count(part: &Part, mut request: Lookup) -> Result<u64, PartError<'_>> {
     loop {
         let page = ask(part, request.clone()).await?;
         count += page.count;
-        let Some(last_read) = page.last_read else { return Ok(count) };
-        request.unread.keep_after(&last_read, request.order);
+        let Some(resume_after) = page.resume_after else { return Ok(count) };
+        request.unread.keep_after(&resume_after, request.order);
         // The first portion has waited for all transactions that the count must include.
         request.awaited = Some(Vec::new());
     }

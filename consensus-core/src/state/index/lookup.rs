@@ -15,7 +15,7 @@ use crate::state::{
     transaction::TransactionId,
 };
 
-/// Follows a value in a text that is above all entries with that value, and below all higher ones.
+/// A value followed by this character sorts just after all entries with that value.
 const ABOVE_KEYS: char = '\u{1}';
 
 /// A request for one page of an index.
@@ -200,22 +200,22 @@ pub struct EntryPage {
     pub entries: Vec<(String, Bytes)>,
     /// The number of keys, if the lookup only counts them.
     pub count: u64,
-    /// If the index has further entries: the last one that this page covers.
-    pub last_read: Option<String>,
+    /// The entry after which the next page begins; `None` if there are no further entries.
+    pub resume_after: Option<String>,
 }
 
 impl EntryPage {
-    /// Merges the pages of several groups. The result ends where the first group has stopped
-    /// reading, since that group may have further entries before those of the others.
+    /// Merges the pages of several groups. The result ends at the earliest entry at which any
+    /// group has stopped, since that group may have further entries before those of the others.
     pub fn merge(pages: Vec<Self>, order: Order) -> Self {
-        let stops = pages.iter().filter_map(|page| page.last_read.as_ref());
-        let last_read = stops.min_by(|first, second| order.compare(first, second)).cloned();
+        let stops = pages.iter().filter_map(|page| page.resume_after.as_ref());
+        let resume_after = stops.min_by(|first, second| order.compare(first, second)).cloned();
         let mut entries = Vec::from_iter(pages.into_iter().flat_map(|page| page.entries));
-        if let Some(last_read) = &last_read {
-            entries.retain(|(entry, _)| order.compare(entry, last_read).is_le());
+        if let Some(resume_after) = &resume_after {
+            entries.retain(|(entry, _)| order.compare(entry, resume_after).is_le());
         }
         entries.sort_unstable_by(|(first, _), (second, _)| order.compare(first, second));
-        Self { entries, count: 0, last_read }
+        Self { entries, count: 0, resume_after }
     }
 
     /// Keeps up to `limit` entries, and none that begins after `bytes_max`. Returns whether the page
@@ -232,7 +232,7 @@ impl EntryPage {
         }
         if length < self.entries.len() {
             self.entries.truncate(length);
-            self.last_read = self.entries.last().map(|(entry, _)| entry.clone());
+            self.resume_after = self.entries.last().map(|(entry, _)| entry.clone());
         }
         length == limit || bytes >= bytes_max
     }
@@ -284,15 +284,15 @@ impl<E> Reader<'_, E> {
         let mut page = EntryPage::default();
         let mut bytes = 0;
         let mut first_values = BTreeMap::new();
-        let mut last_read = None;
-        // A caller may be kept to its prefix, and `last_read` would show it the key and the value of
-        // another one. So a page never ends at such an entry, however many of them it must pass.
+        let mut current = None;
+        // The caller may be authorized for one prefix only, and `resume_after` must not reveal other
+        // keys. So a page never ends at such a key, however many of them it must pass.
         let entries =
             entries.filter(|entry| key_of_entry(entry).starts_with(&self.lookup.key_prefix));
         for (examined, entry) in entries.enumerate() {
-            let previous = last_read.replace(entry);
+            let previous = current.replace(entry);
             if keys_max == Some(page.entries.len()) || examined >= EXAMINED_MAX {
-                page.last_read = previous.map(str::to_owned);
+                page.resume_after = previous.map(str::to_owned);
                 break;
             }
             let key = key_of_entry(entry);
@@ -317,7 +317,7 @@ impl<E> Reader<'_, E> {
             bytes += entry.len() + answer.len();
             // The first entry may have any size, so that the lookup always advances.
             if bytes > PAGE_LIMIT.bytes && !page.entries.is_empty() {
-                page.last_read = previous.map(str::to_owned);
+                page.resume_after = previous.map(str::to_owned);
                 break;
             }
             page.entries.push((entry.to_owned(), answer));

@@ -69,7 +69,8 @@ impl Indexes {
                 entries.extend(table.after.sorted().into_iter().map(|value| entry(value, key)));
                 table.record_failure(key);
             });
-            // Sorting all entries at once is faster than inserting each, and fills the tree's nodes.
+            // Sorting all entries at once is faster than inserting each. It also leaves the nodes
+            // of the tree full, which saves memory.
             table.entries = BTreeSet::from_iter(entries);
         }
         indexes
@@ -128,7 +129,7 @@ impl Table {
     /// Returns why the entries may be wrong or incomplete for the keys that a lookup covers.
     pub(super) fn refusal(&self, is_covered: &dyn Fn(&str) -> bool) -> Option<Refusal> {
         if let Some(key) = &self.unstable_key {
-            // A caller that is kept to a prefix must not learn the keys of others.
+            // The caller may be authorized for one prefix only, so it must not see other keys.
             let shown_key = if is_covered(key) { key.clone() } else { "..".to_owned() };
             return Some(Refusal::Unstable(shown_key));
         }
@@ -138,7 +139,8 @@ impl Table {
 
     /// Removes the entries for values that only `before` has, and adds those that only `after` has.
     fn replace_entries(&mut self, key: &str) {
-        // The method has succeeded for this state earlier, or it would not have been called again.
+        // `begin_change` skips the keys that are known to fail. So a failure in `before` means that
+        // the method has first succeeded and then failed for the same state.
         let mut is_as_expected = self.before.failure.is_none();
         if self.before != self.after {
             let before = self.before.sorted();

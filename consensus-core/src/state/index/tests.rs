@@ -120,8 +120,8 @@ fn read_all_pages(groups: &[Group], mut lookup: Lookup, random: &mut Random) -> 
         let mut page = EntryPage::merge(pages, lookup.order);
         page.truncate(1 + random.below(4) as usize, 20);
         keys.extend(page.entries.iter().map(|(entry, _)| key_of_entry(entry).to_owned()));
-        let Some(last_read) = page.last_read else { return keys };
-        lookup.unread.keep_after(&last_read, lookup.order);
+        let Some(resume_after) = page.resume_after else { return keys };
+        lookup.unread.keep_after(&resume_after, lookup.order);
     }
 }
 
@@ -217,7 +217,7 @@ fn pages_end_within_the_key_prefix() {
     let mut group = Group::new();
     group.set("other", (0..20_000).map(|number| number.to_string()).collect());
     group.set("own", vec!["last".into()]);
-    assert!(group.page(&lookup_of_all()).last_read.is_some());
+    assert!(group.page(&lookup_of_all()).resume_after.is_some());
     let own = group.page(&Lookup { key_prefix: "own".into(), ..lookup_of_all() });
-    assert_eq!((own.count, own.last_read), (1, None));
+    assert_eq!((own.count, own.resume_after), (1, None));
 }

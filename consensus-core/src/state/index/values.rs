@@ -23,7 +23,7 @@ pub(super) const VALUE_END: char = '\0';
 /// Ends a text. It is lower than all that a text can contain, so "a" comes before "ab".
 const TEXT_END: char = '\u{1}';
 
-/// Within a text, this character and the two lower ones are written as this one and a digit.
+/// Within a text, the characters 0, 1 and 2 are written as the character 2 and a digit.
 const ESCAPE: char = '\u{2}';
 
 /// Comes before the content of an `Option`, and before each item of a list.
@@ -305,8 +305,8 @@ impl ser::SerializeSeq for &mut Encoder<'_> {
     }
 }
 
-/// Implements serde's traits for tuples and structs, whose parts just follow each other. The parts
-/// of structs also have a name, of the type in parentheses.
+/// Implements serde's traits for tuples and structs, whose parts just follow each other. The methods
+/// for structs also take the name of a field, and the parentheses give the type of that argument.
 macro_rules! concatenated {
     ($($compound:ident::$method:ident($($name:ty)?),)+) => {
         $(impl ser::$compound for &mut Encoder<'_> {
