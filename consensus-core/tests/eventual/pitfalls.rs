@@ -1,4 +1,4 @@
-//! One script for each known mistake. `docs/pitfalls.md` explains the codes.
+//! One script for each known mistake. `docs/internals/pitfalls.md` explains the codes.
 
 use std::time::Duration;
 

@@ -110,7 +110,7 @@ fn codes(text: &str) -> impl Iterator<Item = &str> {
 #[test]
 fn pitfalls_are_defined() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let page = fs::read_to_string(root.join("docs/pitfalls.md")).expect("the page is there");
+    let page = fs::read_to_string(root.join("docs/internals/pitfalls.md")).expect("the page is there");
     let defined: BTreeSet<&str> = codes(&page).collect();
     let mut folders = vec![root.join("consensus-core"), root.join("consensus-actors")];
     let mut cited = 0;

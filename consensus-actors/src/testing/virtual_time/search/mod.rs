@@ -12,7 +12,7 @@
 //!    the first two phases there.
 //! 4. The faults end. All work must be finished, and must have taken effect once (`rest.rs`).
 //!
-//! `docs/simulating-nodes.md` says how to run seeds, and how to read a failure.
+//! `docs/internals/simulating-nodes.md` says how to run seeds, and how to read a failure.
 
 mod absence;
 mod callers;
