@@ -1,0 +1,33 @@
+//! The snippets of the pages in `docs/protocols`.
+
+use consensus_actors::{eventual::*, prelude::*};
+
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(protocol = eventual, keyed = String)]
+struct Cart {
+    items: AddWinsSet<String>,
+}
+
+#[replicated]
+impl Cart {
+    #[command]
+    fn put(&mut self, item: String, cx: &mut Cx) {
+        self.items.insert(cx, item);
+    }
+
+    #[query]
+    fn items(&self) -> Vec<String> {
+        self.items.iter().cloned().collect()
+    }
+}
+
+async fn shop(node: Node) -> consensus_actors::Result {
+    let carts = node.family::<Cart>("carts").await?;
+    carts.at("alice").put("pen").write(Level::Quorum).await?;
+    let items = carts.at("alice").items().read(Level::Quorum).await?;
+    carts.at("alice").delete().await?;
+
+    let ((), token) = carts.at("bob").put("ink").write(Level::One).token().await?;
+    let items = carts.at("bob").items().read(Level::One).after(token).await?;
+    Ok(())
+}
