@@ -1,0 +1,7 @@
+//! The code of docs/storage.md.
+
+use consensus_actors::{disk::Disk, network::Network, prelude::*};
+
+fn start(disk: impl Disk, network: impl Network) -> consensus_actors::Result<Node> {
+    Node::builder().disk(disk).network(network).start()
+}
