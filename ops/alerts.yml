@@ -13,7 +13,7 @@ groups:
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} does not hear node {{ $labels.peer }}"
+          summary: "{{ $labels.instance }} receives no messages from node {{ $labels.peer }}"
           runbook: docs/operating.md#a-node-is-dead
       - alert: NoLeader
         expr: consensus_has_leader == 0
@@ -43,7 +43,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.group }} will refuse new keys: lower idempotency_key_lifetime, or raise idempotency_keys_max"
+          summary: "{{ $labels.group }} will refuse new idempotency keys: lower idempotency_key_lifetime, or raise idempotency_keys_max"
           runbook: docs/idempotency.md#lifetime-and-capacity
       - alert: PeerLags
         expr: consensus_peer_lag_entries > 1000
@@ -92,7 +92,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} applies no commands to {{ $labels.group }}"
+          summary: "{{ $labels.instance }} has stopped applying commands to {{ $labels.group }}"
           runbook: docs/operating.md#a-release-goes-wrong
       - alert: CertificateExpiring
         expr: consensus_certificate_expiry_days < 30
@@ -113,7 +113,7 @@ groups:
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.group }} fires its timers late, or waits for resume"
+          summary: "{{ $labels.group }} fires its timers late, or is suspended until you run `resume`"
           runbook: docs/effects.md#operating
       - alert: LogTimeAhead
         expr: consensus_log_time_ahead_seconds > 60 and consensus_log_time_slowdown_ratio > 0.01
@@ -127,7 +127,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.group }} has messages that do not arrive"
+          summary: "{{ $labels.group }} cannot deliver its messages; run `outbox list`"
           runbook: docs/effects.md#operating
       - alert: DeadLetters
         expr: consensus_dead_letters > 0
@@ -155,5 +155,5 @@ groups:
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: "no region is repaired until regions resume"
+          summary: "Placement is paused, so no region is repaired; run `regions resume`"
           runbook: docs/sharding.md#operating

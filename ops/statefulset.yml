@@ -31,7 +31,7 @@ spec:
   serviceName: counter
   replicas: 3
   ordinals: { start: 1 }
-  # No pod is ready before a majority runs.
+  # The pods start together, because none becomes ready until a majority is running.
   podManagementPolicy: Parallel
   # A rolling update would delete a pod while another is down. Evict the pods to update them.
   updateStrategy: { type: OnDelete, rollingUpdate: null }
@@ -57,7 +57,7 @@ spec:
       containers:
         - name: counter
           image: counter # Name your own image here.
-          # With an empty volume, a node joins the others, unless its secret says to found a cluster.
+          # A node with an empty volume joins the existing cluster, unless its secret sets `peers`.
           command:
             - sh
             - -ec
@@ -79,7 +79,7 @@ spec:
             - { name: CONSENSUS_HTTP, value: "0.0.0.0:4701" }
             - { name: CONSENSUS_TLS__DIR, value: /etc/counter/node-$(POD) }
             - { name: CONSENSUS_ADVERTISE, value: "counter-$(POD).counter:4801" }
-            # It has the node's id, which changes when the volume is replaced.
+            # This file sets the node's id, which changes when the volume is replaced.
             - { name: CONSENSUS_CONFIG, value: /etc/counter/node-$(POD)/consensus.toml }
           ports:
             - { name: https, containerPort: 4701 }

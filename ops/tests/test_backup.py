@@ -54,7 +54,7 @@ class Backup(Case):
             Path("file").write_bytes(content)
             self.assertIn(reason, cli("backup", "check", "file", code=1))
             self.assertIn(reason, cli("backup", "restore", "file", "new", code=1))
-        self.assertIn("is no backup", cli("backup", "save", "file", code=1))
+        self.assertIn("is not a backup", cli("backup", "save", "file", code=1))
         Path("file").write_bytes(whole)
         self.assertIn("not empty", cli("backup", "restore", "file", ".", code=1))
         self.assertIn("CX190", cli("backup", "save", "file", code=1))

@@ -94,7 +94,7 @@ class Runbooks(Case):
         self.assertEqual(self.value("n2"), value)
 
         self.shell("ssh n3 'systemctl stop; rm -r data; mv found-again data; systemctl start'")
-        eventually(lambda: "not of the same restore" in self.shell("counter doctor", code=None))
+        eventually(lambda: "not come from the same restore" in self.shell("counter doctor", code=None))
         self.assertEqual(request("n3:4701", "/readyz", tls=credentials())[0], 503)
         self.assertEqual(int(self.shell("counter call hits add by=1")), value + 1)
 

@@ -77,7 +77,7 @@ impl Settings {
         let is_founder = peers.contains_key(&id);
         if is_founder && join.is_some() {
             return Err(config_error(format!(
-                "node {number} cannot both found a cluster and join one; remove it from {}, or do \
+                "node {number} cannot both create a cluster and join one; remove it from {}, or do \
                  not set join",
                 peers_source(&layers)
             )));

@@ -35,39 +35,43 @@ settings! {
     /// The node's id: 1 or higher, unique in the cluster, and never reused.
     ID: u64 = Key::node("id").required().check(node_id);
 
-    /// The name of the cluster. Data directories and connections are checked against it.
+    /// The name of the cluster. A node refuses data directories and connections that belong to a
+    /// cluster with another name.
     CLUSTER: String = Key::node("cluster").required().check(not_empty);
 
-    /// The founders of the cluster, including this node, with the addresses of their peer ports.
-    /// Later starts may omit it, and members are then changed with `add`, `remove` and `replace`.
-    /// Without `peers` and `join`, the node founds a cluster of its own. If several sources name
-    /// peers, only the one with the highest precedence counts.
+    /// The initial nodes of the cluster, including this node, with the addresses of their peer
+    /// ports. You may omit this setting after the first start. To change the members later, use
+    /// `add`, `remove` and `replace`. A node with neither `peers` nor `join` creates a single-node
+    /// cluster. Lists from several sources are not merged: the source with the highest precedence
+    /// wins.
     PEERS: Peers = Key::node("peers");
 
-    /// The peer ports of a cluster that this node joins. The node becomes a member once `add` has
-    /// been run there. Requires `listen`. Later starts may omit it.
+    /// The peer addresses of an existing cluster that this node should join. The node becomes a
+    /// member when you run `add` on that cluster. This setting requires `listen`, and you may omit
+    /// it on later starts.
     JOIN: Addresses = Key::node("join");
 
     /// The address on which the node accepts connections from peers. Default: the node's address in
     /// `peers`. Without either, the node has no peer port.
     LISTEN: Address = Key::node("listen");
 
-    /// The address or name at which peers reach this node, if it is not the one on which it
-    /// listens.
+    /// The address at which peers reach this node. Set it if that address differs from `listen`.
     ADVERTISE: Address = Key::node("advertise");
 
     /// The address on which the node serves HTTP: `/v1`, the console, metrics and the program's own
     /// routes. Without it, the node serves HTTP only at `public_http`.
     HTTP: Address = Key::node("http");
 
-    /// The host names under which a reverse proxy forwards requests, separated by commas:
-    /// `counter.example`. Requests that name another machine are refused, because any web page can
-    /// make a browser send them. Name only hosts for which the proxy checks who is calling. Over TLS,
-    /// these are the hosts whose pages may call the node, besides the node's own.
+    /// Additional host names that the `http` address accepts, separated by commas. Over plain HTTP,
+    /// a node refuses requests that name another machine, because any web page can make a browser
+    /// send them. If a reverse proxy forwards requests for `counter.example`, list that name here,
+    /// and make sure that the proxy authenticates its callers. Over TLS, this setting lists the
+    /// other hosts whose web pages may call the node.
     HTTP_HOSTS: String = Key::node("http_hosts").check(not_empty);
 
-    /// The address on which the node serves only the program's own routes and the health checks.
-    /// No caller is trusted there without credentials. It may be beyond loopback without TLS.
+    /// The address on which the node serves only the program's own routes and the health checks. No
+    /// caller is trusted there without credentials. Unlike `http`, this address may be reachable
+    /// from other machines without TLS.
     PUBLIC_HTTP: Address = Key::node("public_http");
 
     /// The directory with the certificate `tls.crt` and the key `tls.key` for `public_http`.
@@ -85,30 +89,32 @@ settings! {
     /// authorities `ca.crt`. Changed files are used within seconds.
     TLS_DIR: PathBuf = Key::node("tls.dir").check(not_empty);
 
-    /// Whether the peer port uses TLS: off, optional or required. Default: required with `tls.dir`,
-    /// and off without. Only required allows an address beyond loopback.
+    /// Whether the peer port uses TLS: off, optional or required. The default is `required` if
+    /// `tls.dir` is set, and `off` otherwise. A peer address other than loopback needs `required`.
     TLS_MODE: TlsMode = Key::node("tls.mode").check(choice::<TlsMode>);
 
-    /// The DNS name by which a certificate names its node. It need not resolve.
+    /// The DNS name that identifies a node in its certificate. `{id}` stands for the node's id. The
+    /// name does not have to resolve.
     TLS_NODE_NAME: String = Key::node("tls.node_name").default(NODE_NAME_DEFAULT).check(node_name);
 
-    /// Whether HTTP needs TLS and a token or client certificate on loopback, too. On other
-    /// addresses it always does.
+    /// Whether a loopback `http` address requires TLS and a token or client certificate. Any other
+    /// `http` address always requires them.
     HTTP_TLS: bool = Key::node("http_tls").default("false");
 
     /// The file with the roles of client certificates and tokens. Default: `access.toml` in
     /// `tls.dir`, if it exists.
     ACCESS: PathBuf = Key::node("access").check(not_empty);
 
-    /// The directory with `public.json` and this node's secret key, from `keys generate`. pbft
-    /// needs it. A node with keys accepts only the listed nodes as peers, so all nodes of a cluster
-    /// have keys or none has, and the members cannot change.
+    /// The directory with the signing keys that pbft needs. It contains `public.json` and this
+    /// node's secret key, which `keys generate` creates. A node with keys accepts only the nodes in
+    /// `public.json` as peers. So either all nodes of a cluster have keys or none has, and a
+    /// cluster with keys cannot change its members.
     KEYS: PathBuf = Key::node("keys").check(not_empty);
 
-    /// The shortest time without a message from a leader after which a replica campaigns. Each
-    /// timeout is drawn at random between this value and twice this value. A client also waits this
-    /// long before it sends a request again. With pbft, it is how long a request may wait before
-    /// the primary is suspected.
+    /// How long a replica waits for a message from the leader before it starts an election. Each
+    /// actual timeout is drawn at random between this value and twice this value. A client also
+    /// waits this long before it retries a request. With pbft, the replicas suspect the primary
+    /// (the leader) when a request has waited this long.
     ELECTION_TIMEOUT: Duration = Key::node("election_timeout").default("1s").dev("300ms");
 
     /// The interval between a leader's heartbeats. It must be at most a third of
@@ -119,97 +125,110 @@ settings! {
     /// members must use the same one. It cannot be changed while the group has data.
     PROTOCOL: Protocol = Key::group("protocol").default("raft").check(protocol);
 
-    /// The number of groups of a family, up to 1024. The keys of the family are spread over them.
-    /// All nodes must use the same number. It cannot be changed after the family was founded.
+    /// The number of groups over which a family spreads its keys, up to 1024. All nodes must use
+    /// the same number. You cannot change it after the family has been created.
     GROUPS: u64 = Key::group("groups").default("4").check(above_zero);
 
-    /// Where a family has its replicas: fixed (on all nodes), or in regions that split and spread
-    /// over the nodes, by hash or by range of keys. The only possible change is from fixed to hash.
-    /// Regions need raft or multi_paxos.
+    /// How a family is distributed over the nodes: fixed, hash or range. With `fixed`, every node
+    /// stores the whole family. With `hash` or `range`, the family is divided into regions (shards)
+    /// by the hashes of its keys or by key range, and the regions split and move between nodes
+    /// automatically. Regions need raft or multi_paxos. For an existing family, the only possible
+    /// change is from `fixed` to `hash`.
     SHARDING: Sharding = Key::group("sharding").default("fixed").check(choice::<Sharding>);
 
-    /// The name of the nodes that may fail together with this one, such as a rack. The replicas of
-    /// a region are kept in different zones. Default: the node is a zone of its own.
+    /// The failure domain of this node, such as its rack or availability zone. The replicas of a
+    /// region are kept in different zones. By default, each node is a zone of its own.
     ZONE: String = Key::node("zone").check(zone);
 
-    /// The number of replicas of each region, from 1 to 9. The highest value on any node counts.
+    /// The number of replicas of each region, from 1 to 9. If the nodes have different values, the
+    /// cluster uses the highest.
     REGIONS_REPLICAS: u64 = Key::group("regions.replicas").default("3").check(replicas);
 
-    /// After how long the replicas of a silent node are made anew on other nodes.
+    /// How long a node may be unreachable before its region replicas are rebuilt on other nodes.
     REGIONS_DEAD_AFTER: Duration = Key::node("regions.dead_after").default("300s").check(above_zero);
 
-    /// The encoded size of regions beyond which no replica moves to this node. Default: half of the
-    /// memory that the process can use when it starts.
+    /// How much region data this node may hold, measured by its serialized size. No replica moves
+    /// to the node beyond this limit. Default: half of the memory that the process can use when it
+    /// starts.
     REGIONS_CAPACITY: Size = Key::node("regions.capacity").check(above_zero);
 
-    /// How many replicas a node sends or receives at once.
+    /// How many region replicas a node may send or receive at the same time.
     REGIONS_COPIES_MAX: u64 = Key::node("regions.copies_max").default("2").check(above_zero);
 
-    /// How many bytes of replicas a node sends or receives in a second, on average.
+    /// How many bytes per second a node may send or receive, on average, to copy region replicas.
     REGIONS_COPY_RATE: Size = Key::node("regions.copy_rate").default("32MiB").check(above_zero);
 
-    /// The encoded size beyond which a region is split.
+    /// The serialized size above which a region is split.
     REGIONS_SPLIT_BYTES: Size = Key::node("regions.split_bytes").default("32MiB").check(above_zero);
 
-    /// The calls in a second beyond which a region is split, if that lasts for 30 seconds.
+    /// The number of calls per second above which a region is split. The load must last for 30
+    /// seconds.
     REGIONS_SPLIT_CALLS: u64 = Key::node("regions.split_calls").default("10000").check(above_zero);
 
-    /// For how long two neighbours must together stay below a quarter of both limits to be merged.
+    /// How long two adjacent regions must stay small and quiet before they are merged. Together,
+    /// they must stay below a quarter of both `regions.split_bytes` and `regions.split_calls`.
     REGIONS_MERGE_AFTER: Duration = Key::node("regions.merge_after").default("600s");
 
-    /// For how long commands may wait for a split or a merge. It is then aborted, and tried later.
+    /// How long a split or merge may block commands. A split or merge that takes longer is aborted
+    /// and retried later.
     REGIONS_FREEZE_MAX: Duration = Key::node("regions.freeze_max").default("1s").check(above_zero);
 
-    /// For how long a merged region tells late callers that its keys have moved.
+    /// How long a region remains after it has been merged into another. During this time, it tells
+    /// callers that its keys have moved.
     REGIONS_LINGER: Duration = Key::node("regions.linger").default("60s").check(above_zero);
 
-    /// Whether the leaders of groups that are no regions are spread over the nodes too. Default:
-    /// true if the node has a sharded family.
+    /// Whether the leaders of unsharded groups are spread over the nodes, as the leaders of regions
+    /// are. Default: true if the node has a sharded family.
     BALANCE_LEADERS: bool = Key::node("balance_leaders");
 
-    /// What the group does if a transaction stays in doubt because its home group cannot be
-    /// reached: wait, commit or abort. If the home has decided otherwise, the transaction takes
-    /// effect only in part. `tx list` shows these decisions until `tx forget`.
+    /// What a group does with a prepared transaction whose coordinator group is unreachable: wait,
+    /// commit or abort. The coordinator group stores the transaction's decision. If you choose
+    /// `commit` or `abort` and the coordinator group has decided the opposite, the transaction
+    /// takes effect only in part. `tx list` shows such forced decisions until you run `tx forget`.
     HEURISTIC_DECISION: HeuristicDecision =
         Key::group("heuristic_decision").default("wait").check(choice::<HeuristicDecision>);
 
-    /// How long the group waits for the home group before `heuristic_decision` applies.
+    /// How long a group waits for a transaction's coordinator group before it applies
+    /// `heuristic_decision`.
     HEURISTIC_AFTER: Duration = Key::group("heuristic_after").default("3600s");
 
-    /// The number of acceptors that must promise before a proposer leads, with multi_paxos.
-    /// Default: a majority. The sum of `phase1` and `phase2` must be greater than the number of
-    /// acceptors. All members should use the same value.
+    /// With multi_paxos, the number of acceptors (voters) needed to elect a leader. Default: a
+    /// majority. The sum of `phase1` and `phase2` must be greater than the number of acceptors. All
+    /// members should use the same value.
     PHASE1: u64 = Key::group("phase1").check(above_zero);
 
-    /// The number of acceptors that must accept a command, with multi_paxos. Default: a majority.
-    /// With a lower number, commands wait for fewer disks, but more acceptors must be available to
-    /// elect a leader.
+    /// With multi_paxos, the number of acceptors (voters) needed to commit a command. Default: a
+    /// majority. With a lower number, commands wait for fewer disks, but more acceptors must be
+    /// available to elect a leader.
     PHASE2: u64 = Key::group("phase2").check(above_zero);
 
-    /// The actors and threads for the group's roles on this node, with multi_paxos. With
-    /// `together`, one actor has all roles. With `apart`, three actors share the node's thread.
-    /// With `acceptor` or `learner`, this role has a thread of its own, and with `threads` each of
-    /// these two has one. Nodes may use different values.
+    /// With multi_paxos, how the three Paxos roles are assigned to actors and threads on this node.
+    /// With `together`, one actor is proposer, acceptor and learner. With `apart`, three actors
+    /// share the node's thread. With `acceptor` or `learner`, the named role gets its own thread.
+    /// With `threads`, the acceptor and the learner each get a thread. Nodes may use different
+    /// values.
     PLACEMENT: Placement = Key::group("placement").default("together").check(choice::<Placement>);
 
-    /// Which commands of a family need an order, with epaxos. With `key`, only those of one key do,
-    /// and others commit in one round trip. With `all`, waiting commands share their messages,
-    /// which is cheaper where nodes are close. Nodes may use different values.
+    /// With epaxos, which commands of a family conflict and must be ordered. With `key`, only
+    /// commands for the same key conflict, and other commands commit in one round trip. With `all`,
+    /// all commands conflict, but waiting commands are batched, which is cheaper if the nodes are
+    /// close to each other. Nodes may use different values.
     INTERFERENCE: Interference =
         Key::group("interference").default("key").check(choice::<Interference>);
 
-    /// The protocol for the cluster's decisions: paxos or fast_paxos. With fast_paxos, a decision
-    /// without competing values takes one round trip instead of two, while about three quarters of
-    /// the voters are available: all of three, four of five. All nodes must use the same
-    /// protocol. It cannot be changed while there are decisions.
+    /// The protocol that `decide` uses: paxos or fast_paxos. With fast_paxos, a decision without
+    /// competing values takes one round trip instead of two. This needs about three quarters of the
+    /// voters to be available: three of three, or four of five. All nodes must use the same
+    /// protocol, and you cannot change it once decisions are stored.
     DECISIONS_PROTOCOL: DecisionProtocol =
         Key::node("decisions.protocol").default("paxos").check(choice::<DecisionProtocol>);
 
-    /// The deadline of calls that do not set one.
+    /// How long a call may take, unless the caller sets its own deadline.
     DEADLINE: Duration = Key::group("deadline").default("5s").check(above_zero);
 
-    /// Whether a replica asks a majority before it campaigns. Then a replica that was cut off does
-    /// not depose a working leader when it comes back. All members should use the same value.
+    /// Whether a replica checks that a majority would vote for it before it starts an election.
+    /// This keeps a replica that returns from a network partition from deposing a working leader.
+    /// All members should use the same value.
     PRE_VOTE: bool = Key::group("pre_vote").default("true");
 
     /// Whether a leader steps down after an election timeout without answers from a majority. It
@@ -217,56 +236,59 @@ settings! {
     /// members should use the same value.
     CHECK_QUORUM: bool = Key::group("check_quorum").default("true");
 
-    /// Whether the members use leases. With a lease, the leader answers queries of the level
-    /// `lease` from its own state, because voters have told it for how long they refuse other
-    /// candidates. Requires `check_quorum`, and clocks that keep the limit `clock_drift`. All
-    /// members should use the same value. Before a member is restarted with a shorter
-    /// `election_timeout`, or without `check_quorum`, leases must be turned off on all members.
-    /// zab and epaxos refuse it.
+    /// Whether the group uses leader leases. The voters promise not to elect another leader for a
+    /// certain time, so the leader can answer queries at the read level `lease` without contacting
+    /// them. Leases require `check_quorum`, and clocks whose rates differ by no more than
+    /// `clock_drift`. All members should use the same value. Turn leases off on all members before
+    /// you restart a member with a shorter `election_timeout` or without `check_quorum`. zab and
+    /// epaxos do not support leases.
     LEASE: bool = Key::group("lease").default("false");
 
     /// The maximum difference in rate between the clocks of two members, in percent, from 1 to 50.
-    /// Leases are shorter by this share. On Linux and macOS, a machine may be suspended. A virtual
-    /// machine whose clocks stop while its host pauses it exceeds any limit.
+    /// Leases are shortened by this percentage. On Linux and macOS, leases stay safe if a machine
+    /// is suspended. No value makes them safe on a virtual machine whose clocks stop while its host
+    /// pauses it.
     CLOCK_DRIFT: u64 = Key::group("clock_drift").default("10").check(clock_drift);
 
-    /// How much slower the time in the log advances while it is ahead of the clocks, in percent,
-    /// from 0 to 50. With 0, timers run at normal speed, and the time stays ahead. pbft ignores it.
+    /// How much a group's time slows down while it is ahead of the nodes' clocks, in percent, from
+    /// 0 to 50. The time that commands and timers see never goes back, so it is ahead after you
+    /// correct clocks that were fast. Slowing it down lets the clocks catch up. With 0, timers run
+    /// at normal speed, and the group's time stays ahead. pbft ignores this setting.
     CLOCK_SLEW: u64 = Key::group("clock_slew").default("50").check(clock_slew);
 
-    /// How far the time of a proposal may be from a backup's clock, with pbft. A faulty primary can
-    /// move the time that commands see by this much. A node whose clock is further off counts as
-    /// faulty.
+    /// With pbft, how far the timestamp that the primary (the leader) proposes may differ from a
+    /// replica's clock. A faulty primary can shift the time that commands see by this much. A node
+    /// whose clock is further off counts as faulty.
     CLOCK_ERROR_MAX: Duration = Key::group("clock_error_max").default("10s").check(above_zero);
 
-    /// The node's priority as a leader, from 0 to 255. Without a leader, a replica of priority 100
-    /// campaigns after one to two election timeouts. A higher priority narrows this range, which
-    /// ends at 1.25 election timeouts for priority 255. A lower priority delays the campaign by a
-    /// hundredth of an election timeout for each step. A replica of priority 0 campaigns after five
-    /// to six election timeouts, if no other replica has. Without `pre_vote`, all replicas campaign
-    /// after one to two. A leader also transfers leadership to a node of higher priority that has
-    /// caught up, and that has been in contact for ten election timeouts without a gap.
-    /// With zab, it delays no replica, and decides between equal logs.
+    /// How strongly this node is preferred as leader, from 0 to 255. A leader transfers leadership
+    /// to a node of higher priority once that node has caught up and has stayed in contact for ten
+    /// election timeouts. The priority also sets how soon a replica starts an election. At 100, it
+    /// waits for one to two election timeouts, and at 255 for at most 1.25. Each point below 100
+    /// adds a hundredth of an election timeout. At 0, it waits for five to six election timeouts.
+    /// Without `pre_vote`, the priority does not affect this wait. With zab, it does not affect the
+    /// wait either, but breaks ties between replicas with equal logs.
     PRIORITY: u64 = Key::group("priority").default("100").check(priority);
 
-    /// The highest version of its program to which the group is raised. Default: the latest version
-    /// that all members have. Until the group is raised, its members can go back to the previous
-    /// release.
+    /// The highest version of your replicated type that the group may switch to. By default, the
+    /// group switches to the latest version that all members support. You can roll back to the
+    /// previous release only until the group switches, so set this to the current version while you
+    /// try a new release.
     VERSION_MAX: u64 = Key::group("version_max").check(above_zero);
 
     /// The maximum time for a node's shutdown. In this time the node transfers its leaderships,
     /// answers calls in progress, and writes waiting records to disk.
     SHUTDOWN_GRACE: Duration = Key::node("shutdown_grace").default("5s");
 
-    /// The number of bytes of commands after which a message with log entries is full, up to 1MiB.
+    /// How many bytes of commands a leader batches into one message to a follower, up to 1MiB.
     APPEND_BYTES_MAX: Size = Key::group("append_bytes_max").default("1MiB").check(append_bytes);
 
-    /// The maximum number of messages with log entries that a follower has not answered.
+    /// How many unacknowledged messages with log entries a leader may have in flight to a follower.
     /// Connections with a longer round-trip time need a higher value.
     APPEND_WINDOW: u64 = Key::group("append_window").default("64").check(above_zero);
 
-    /// The maximum number of bytes of commands that a follower has not answered. It limits the
-    /// memory that a slow follower costs the leader.
+    /// How many unacknowledged bytes of commands a leader may have in flight to a follower. This
+    /// limits the memory that a slow follower costs the leader.
     APPEND_WINDOW_BYTES: Size =
         Key::group("append_window_bytes").default("16MiB").check(above_zero);
 
@@ -280,16 +302,17 @@ settings! {
         Key::group("proposals_bytes_max").default("64MiB").check(proposals_bytes);
 
     /// The maximum number of idempotency keys that a group keeps. At the limit, the leader refuses
-    /// new keys. A key takes about 40 bytes of memory beyond its own length and that of its reply,
-    /// and is part of each snapshot. Eventual groups and groups of sagas need several times as much,
-    /// so their default is 1048576. A group of sagas can have the same number of keys of
-    /// `start_once` in addition.
+    /// new keys. Each key takes its own length, the length of its reply and about 40 more bytes of
+    /// memory, and is part of each snapshot. Eventual groups and groups that store sagas need
+    /// several times as much, so their default is 1048576. For sagas, the keys of `start_once` are
+    /// counted separately, with the same limit.
     IDEMPOTENCY_KEYS_MAX: u64 =
         Key::group("idempotency_keys_max").default("10000000").check(above_zero);
 
-    /// How long a group keeps an idempotency key, from 1s to 365d. It must be longer than callers
-    /// repeat a call. A new value takes effect when a majority, and all members that are up, have
-    /// it. It also applies to the keys that are stored. Keys of `start_once` are kept for a day.
+    /// How long a group keeps an idempotency key, from 1s to 365d. Choose a time longer than your
+    /// callers keep retrying. A new value takes effect once all running members have it, provided
+    /// that they are a majority. It then also applies to keys that are already stored. The keys of
+    /// a saga's `start_once` are always kept for a day.
     IDEMPOTENCY_KEY_LIFETIME: Duration =
         Key::group("idempotency_key_lifetime").default("86400s").check(key_lifetime);
 
@@ -298,15 +321,15 @@ settings! {
     /// learner may never become a voter under load.
     CATCH_UP_SLACK: u64 = Key::group("catch_up_slack").default("1000");
 
-    /// The number of log entries after which a replica takes a snapshot and removes the log before
-    /// it. The snapshot is taken up to a quarter earlier, at a different entry on each node,
-    /// because it delays the replica. After a snapshot of more than 1MiB, the next one waits until
-    /// as many bytes of commands have been committed, but at most four times `snapshot.bytes`.
-    /// Commands that share an entry count as one.
+    /// The number of log entries after which a replica takes a snapshot and deletes older entries.
+    /// Commands that are batched into one entry count once. A snapshot delays the replica, so each
+    /// node takes it at a different point, up to 25% early. If a snapshot is larger than 1MiB, the
+    /// next one also waits until the new commands add up to that snapshot's size, or to four times
+    /// `snapshot.bytes` if that is less.
     SNAPSHOT_EVERY: u64 = Key::group("snapshot.every").default("100000").check(above_zero);
 
-    /// The number of bytes of commands after which a replica takes a snapshot, however few entries
-    /// they are. The snapshot is taken up to a quarter earlier, as with `snapshot.every`.
+    /// The number of bytes of commands after which a replica takes a snapshot, even if it has not
+    /// reached `snapshot.every`. Each node takes the snapshot up to 25% early.
     SNAPSHOT_BYTES: Size = Key::group("snapshot.bytes").default("64MiB").check(above_zero);
 
     /// The number of snapshots that are kept for each group. Snapshots that are being sent to peers
@@ -319,8 +342,9 @@ settings! {
     /// values.
     SNAPSHOT_STANDBY: bool = Key::group("snapshot.standby").default("false");
 
-    /// The interval at which replicas compare digests of their states, or 0s for never. Each
-    /// comparison copies and encodes the state. All members should use the same value.
+    /// The interval at which replicas compare digests (hashes) of their states to detect
+    /// divergence. 0s turns the comparison off. Each comparison copies and serializes the state.
+    /// All members should use the same value.
     DIGEST_EVERY: Duration = Key::group("digest_every").default("300s");
 
     /// The number of threads that run the groups, from 1 to 1024. Groups are assigned to them in
@@ -328,20 +352,21 @@ settings! {
     /// and the machine has idle cores.
     THREADS: u64 = Key::node("threads").default("1").check(threads);
 
-    /// The number of threads that serve HTTP, from 1 to 1024. Without it, there is one for each
-    /// core, and at most 16. `public_http` has as many again.
+    /// The number of threads that serve HTTP, from 1 to 1024. Default: one for each core, up to 16.
+    /// `public_http` has a separate pool of the same size.
     HTTP_WORKERS: u64 = Key::node("http_workers").check(threads);
 
     /// Whether the group's state has a thread of its own. A state that is large to copy or slow to
     /// apply then delays only its own callers.
     OWN_THREAD: bool = Key::group("own_thread").default("false");
 
-    /// Whether an idle group stops its heartbeats. Its followers then expect none while the
-    /// leader's node is alive.
+    /// Whether an idle group stops sending heartbeats. Its followers then start no election as long
+    /// as the leader's node is alive.
     REST: bool = Key::group("rest").default("true");
 
-    /// The size of each journal file. Disk space is freed in units of this size, and no record can
-    /// be longer. It must be a multiple of 512, from 5MiB to 1GiB.
+    /// The size of each file of the journal, the node's write-ahead log. Disk space is freed in
+    /// units of this size, and no record can be longer. It must be a multiple of 512, from 5MiB to
+    /// 1GiB.
     JOURNAL_SEGMENT: Size =
         Key::node("journal.segment_bytes").default("16MiB").check(segment);
 
@@ -349,11 +374,12 @@ settings! {
     /// such as info,consensus_actors=trace.
     LOG: String = Key::node("log").default("info,actix_server=warn").check(log_filter);
 
-    /// The HTTP address of the node that commands such as `status` and `call` use. Default: `http`
-    /// in the configuration, or that of the first node that has one there, then 127.0.0.1:4701.
+    /// The HTTP address of the node that subcommands such as `status` and `call` connect to. The
+    /// default is the setting `http`. Without that, it is the `http` address of the first node in
+    /// the configuration that has one, or else 127.0.0.1:4701.
     ADDR: Address = Key::tool("addr");
 
-    /// The file with the token that commands such as `status` send instead of a certificate.
+    /// The file with the token that subcommands such as `status` send instead of a certificate.
     TOKEN_FILE: PathBuf = Key::tool("token_file");
 }
 

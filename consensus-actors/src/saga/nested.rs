@@ -68,9 +68,9 @@ impl SagaCx {
         let id = format!("{:032x}", child.0);
         match Run::<()>::of(sagas, child).standing().await {
             Ok(Saga::Compensated { .. }) => Undo::Done,
-            Ok(Saga::Completed(_)) => {
-                Undo::Failed(format!("nested saga {id} has completed and stays so: {refusal}"))
-            }
+            Ok(Saga::Completed(_)) => Undo::Failed(format!(
+                "nested saga {id} has completed and cannot be undone: {refusal}"
+            )),
             Ok(Saga::Abandoned) => Undo::Failed(format!("nested saga {id} was abandoned")),
             Ok(Saga::Stuck { hint, .. }) => {
                 Undo::Failed(format!("nested saga {id} is stuck: {hint}"))

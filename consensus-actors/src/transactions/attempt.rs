@@ -265,8 +265,8 @@ impl Attempt {
             Verdict::Expired => End::Expired,
             Verdict::Unknown => {
                 let advice = match self.plan.key_home {
-                    Some(_) => "repeat it with the same idempotency key to learn its result",
-                    None => "read the state before you repeat it",
+                    Some(_) => "retry it with the same idempotency key to learn its result",
+                    None => "read the state before you retry it",
                 };
                 let message = format!(
                     "the deadline passed while {:?} committed the transaction {}; it may have been \

@@ -33,7 +33,7 @@ async fn number_of_groups_is_kept() {
     let node = start();
     let refused = node.family::<Account>("bank").groups(4).await.unwrap_err();
     assert_eq!(refused.code(), Code::Config);
-    assert!(refused.message().contains("founded with 3 groups"), "{refused}");
+    assert!(refused.message().contains("created with 3 groups"), "{refused}");
     node.stop();
     drop(node);
 
@@ -54,6 +54,6 @@ async fn nodes_agree_on_the_number_of_groups() {
     first.family::<Account>("bank").groups(3).await.unwrap();
     let refused = second.family::<Account>("bank").groups(5).await.unwrap_err();
     assert_eq!(refused.code(), Code::Config);
-    assert!(refused.message().contains("founded with 3 groups on n1"), "{refused}");
+    assert!(refused.message().contains("created with 3 groups on n1"), "{refused}");
     assert_eq!(third.family::<Account>("bank").await.unwrap().groups().len(), 3);
 }

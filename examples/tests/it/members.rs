@@ -138,10 +138,10 @@ fn a_directory_of_a_founder_or_of_a_joined_node_stays_one() {
     let second_peer = cluster.peer(second).to_string();
     let listen = |address: &str| ("--listen", address.to_owned());
     let join = || ("--join", second_peer.clone());
-    refused(1, vec![join(), listen(&first_peer)], &["founded a cluster", "--join", "--data"]);
+    refused(1, vec![join(), listen(&first_peer)], &["created a cluster", "--join", "--data"]);
     let peers = ("--peers", format!("1={first_peer},2={second_peer}"));
     refused(second, vec![peers.clone()], &["joined its cluster", "--peers", "--data"]);
-    refused(second, vec![peers, join()], &["node 2 cannot both found", "join one", "--peers"]);
+    refused(second, vec![peers, join()], &["node 2 cannot both create", "join one", "--peers"]);
     let elsewhere = cluster.dir().join("fresh").display().to_string();
     let flags = [vec![join()], cluster.restart_flags(second)].concat();
     let done = run(&mut serve(flags, &[("--data", &elsewhere)]));

@@ -17,7 +17,7 @@ pub(super) struct Availability {
     #[arg(long, value_name = "COUNT", default_value_t = 3)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=99))]
     nodes: u32,
-    /// The share of the time in which one node is up, from 0 to 1.
+    /// The fraction of the time that each node is up, from 0 to 1.
     #[arg(long, value_name = "SHARE", default_value_t = 0.99, value_parser = share)]
     node_up: f64,
     /// The output format.
@@ -52,7 +52,7 @@ pub(super) fn availability(&Availability { nodes, node_up, output }: &Availabili
         table.add_row([name, &needs, &available, &duration(down * SECONDS_A_YEAR)]);
     }
     say(table);
-    say("Nodes are taken to fail independently. Elections and cut links are not counted.");
+    say("This assumes independent node failures, and ignores elections and network partitions.");
     ExitCode::SUCCESS
 }
 

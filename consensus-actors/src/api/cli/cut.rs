@@ -20,13 +20,14 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub(super) enum DevVerb {
-    /// Cuts the links between sets of nodes: `cut 1 2,3`. It replaces an earlier cut.
+    /// Creates a network partition between sets of nodes, such as `cut 1 2,3`. It replaces any
+    /// earlier partition.
     Cut {
-        /// The ids of the nodes on each side, with commas.
+        /// The node ids on each side of the partition, separated by commas.
         #[arg(required = true, num_args = 2.., value_name = "NODES", value_parser = side)]
         sides: Vec<SortedSet<u16>>,
     },
-    /// Joins all links again.
+    /// Ends the network partition.
     Heal,
 }
 

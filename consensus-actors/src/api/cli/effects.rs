@@ -50,9 +50,9 @@ pub(super) enum TimersVerb {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum OutboxVerb {
-    /// Lists the oldest messages.
+    /// Lists the oldest undelivered messages.
     List(Group),
-    /// Gives a message up. An attempt that is under way may still arrive.
+    /// Deletes an undelivered message. A delivery that is already in progress may still succeed.
     Drop(Message),
 }
 
@@ -60,9 +60,9 @@ pub(super) enum OutboxVerb {
 pub(super) enum DeadLettersVerb {
     /// Lists the oldest refused messages, each with the reason.
     List(Group),
-    /// Applies a message again. It stays if it is refused again.
+    /// Retries a refused message. If the group refuses it again, it stays in the list.
     Retry(Message),
-    /// Gives a message up.
+    /// Permanently deletes a refused message.
     Drop(Message),
 }
 

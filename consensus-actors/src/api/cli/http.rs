@@ -231,8 +231,8 @@ fn with_headers<B>(request: ureq::RequestBuilder<B>, headers: &Headers) -> ureq:
 /// An operator's request may be repeated, because it takes effect only once.
 const REPEAT_ADVICE: &str = "repeat the command to see the result";
 
-const COMMAND_ADVICE: &str = "the command may have been applied: check the state before you repeat \
-                              it, or repeat it with the same --idempotency-key";
+const COMMAND_ADVICE: &str = "the command may have been applied: check the state before you retry \
+                              it, or retry it with the same --idempotency-key";
 
 fn lost_answer(addr: &Endpoint, error: &ureq::Error, advice: &str) -> Error {
     error_before_sending(addr, error).unwrap_or_else(|| {

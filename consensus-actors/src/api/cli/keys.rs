@@ -21,7 +21,8 @@ pub(super) enum KeysVerb {
         /// The directory for the keys.
         #[arg(value_name = "DIR")]
         directory: PathBuf,
-        /// Generates keys for the nodes from 1 to this number. Default: 4, without other options.
+        /// Generates keys for the nodes from 1 to this number. Default: 4, unless you give --node
+        /// or --client.
         #[arg(long, value_name = "COUNT", conflicts_with = "node",
             value_parser = clap::value_parser!(u64).range(NODES_MIN..))]
         nodes: Option<u64>,

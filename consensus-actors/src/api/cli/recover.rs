@@ -29,10 +29,11 @@ pub(super) struct Recover {
     /// The new data directory. Without it, the command only shows what the disks hold.
     #[arg(long, value_name = "DIR")]
     into: Option<PathBuf>,
-    /// The cluster's name, instead of the question for it.
+    /// Confirms the recovery without a prompt. The value must be the cluster's name.
     #[arg(long, value_name = "NAME", requires = "into")]
     confirm: Option<String>,
-    /// Continues even if no disk has a usable copy of some group or range of keys, which starts empty.
+    /// Continues even if no disk has a usable copy of some group or key range. That group or range
+    /// then starts empty.
     #[arg(long, visible_alias = "accept-loss")]
     drop_unusable: bool,
     /// With pbft: the directory with public.json and the keys of these nodes.
@@ -65,7 +66,7 @@ pub(super) fn recover(options: &Recover) -> Result<ExitCode> {
     }
     say(MAY_BE_LOST);
     let Some(into) = &options.into else {
-        say("\nTo found a new cluster from these copies, add --into DIR.");
+        say("\nTo create a new cluster from these copies, add --into DIR.");
         return Ok(ExitCode::SUCCESS);
     };
     if !recovery.losses().is_empty() && !options.drop_unusable {
@@ -83,7 +84,7 @@ pub(super) fn recover(options: &Recover) -> Result<ExitCode> {
 }
 
 fn ask_for_cluster_name() -> Option<String> {
-    warn("\nIf the other nodes are gone for good, type the cluster's name:");
+    warn("\nIf the other nodes are permanently lost, type the cluster's name:");
     io::stdin().lines().next()?.ok()
 }
 

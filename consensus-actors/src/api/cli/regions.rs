@@ -30,7 +30,7 @@ const ROWS_MAX: usize = 20;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum RegionsVerb {
-    /// Sums up the families and the nodes, and lists regions, first those that need attention.
+    /// Shows totals for each family and node, and lists regions. Regions with problems come first.
     List {
         /// The family. Default: all.
         family: Option<String>,
@@ -42,7 +42,7 @@ pub(super) enum RegionsVerb {
     },
     /// Shows a region.
     Show {
-        /// The region, or with --key its family.
+        /// The name of the region. With --key, the name of the family.
         region: String,
         /// Shows the region that has this key.
         #[arg(long, value_name = "KEY")]
@@ -52,7 +52,7 @@ pub(super) enum RegionsVerb {
     },
     /// Splits a region. The two parts stay apart until `regions merge`.
     Split {
-        /// The region, or with --at its family.
+        /// The name of the region. With --at, you can name the family instead.
         region: String,
         /// The first key of the new region. Default: the middle.
         #[arg(long, value_name = "KEY")]
@@ -60,7 +60,7 @@ pub(super) enum RegionsVerb {
         #[command(flatten)]
         waiting: Waiting,
     },
-    /// Merges a region into the one before it.
+    /// Merges a region into the region with the preceding key range.
     Merge {
         /// The region.
         region: String,
@@ -78,15 +78,16 @@ pub(super) enum RegionsVerb {
         #[command(flatten)]
         waiting: Waiting,
     },
-    /// Stops the placement driver, also its repairs and drains. Running moves end.
+    /// Pauses the automatic placement of regions, including repairs and drains. Moves that are in
+    /// progress still finish.
     Pause(Target),
-    /// Lets the placement driver go on.
+    /// Resumes the automatic placement of regions.
     Resume(Target),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct Waiting {
-    /// How long to wait for the end. After that, the change continues without this command.
+    /// How long to wait for the change to finish. After that, it continues in the background.
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = duration)]
     wait: Duration,
     #[command(flatten)]
@@ -97,7 +98,7 @@ pub(super) struct Waiting {
 pub(super) struct Drain {
     /// The id of the node.
     id: u64,
-    /// Lets the node take replicas again.
+    /// Cancels the drain, so that the node can receive replicas again.
     #[arg(long)]
     cancel: bool,
     #[command(flatten)]

@@ -52,9 +52,10 @@ enum Verb {
         #[arg(long)]
         step: String,
     },
-    /// Cancels a saga and undoes its steps, unless it has reached its pivot.
+    /// Cancels a saga and undoes its steps, unless it has reached its pivot (the point of no
+    /// return).
     Cancel(OperatorRequest),
-    /// Gives up a saga, even if some of its steps are only partly done.
+    /// Ends a saga at once, without undoing its steps.
     Abandon(OperatorRequest),
 }
 

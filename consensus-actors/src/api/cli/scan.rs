@@ -20,12 +20,13 @@ use crate::{
 pub(super) struct Scan {
     /// The family.
     family: String,
-    /// The query that each state answers.
+    /// The query to run on each state.
     query: Option<String>,
     /// The arguments of the query.
     #[arg(value_name = "NAME=VALUE", value_parser = argument)]
     arguments: Vec<(String, String)>,
-    /// Lists the keys in the order of this index. --prefix, --start and --end then apply to its values.
+    /// Lists the keys in the order of this index. --prefix, --start and --end then apply to the
+    /// indexed values.
     #[arg(long, value_name = "NAME")]
     index: Option<String>,
     /// Lists only keys that begin with this text.
@@ -40,7 +41,7 @@ pub(super) struct Scan {
     /// Ends before this key.
     #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
     end: Option<String>,
-    /// Lists one page of up to so many keys. Default: all pages.
+    /// Lists a single page of at most this many keys. Default: all pages.
     #[arg(long, value_name = "COUNT")]
     limit: Option<String>,
     /// With --index: lists only the keys that have this value.

@@ -105,7 +105,7 @@ fn print_eventual(group: &GroupState, node: &NodeStatus) {
         data.keys
     ));
     if !data.is_counted {
-        say("  this node does not count for quorums: it is no voter, or still copies the data");
+        say("  this node does not count for quorums: it is not a voter, or is still copying data");
     }
     for (peer, keys) in data.hints.iter().filter(|(_, keys)| **keys != 0) {
         let phi = node

@@ -26,7 +26,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 pub(super) struct Events {
     /// The group or family.
     group: String,
-    /// Begins after this cursor, or at the `oldest` retained event. Default: now.
+    /// Begins after this cursor. `oldest` begins at the oldest retained event. Default: only new
+    /// events.
     #[arg(long, value_name = "CURSOR")]
     after: Option<String>,
     #[command(flatten)]
@@ -51,7 +52,7 @@ struct Stream {
     /// The key of the state in a family.
     #[arg(long, value_name = "KEY")]
     key: Option<String>,
-    /// Ends after so many lines.
+    /// Exits after printing this many lines.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
     #[command(flatten)]

@@ -24,9 +24,10 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub(super) enum TlsVerb {
-    /// Makes an authority, a certificate for each node, and one for the operator `admin`.
+    /// Creates a certificate authority (CA), a certificate for each node, and a client certificate
+    /// for the operator `admin`.
     Init {
-        /// The directory for the authority. Keep it off the nodes.
+        /// The directory for the CA. Do not store it on the nodes.
         #[arg(default_value = "tls")]
         dir: PathBuf,
         /// The nodes, each with the names and addresses at which callers reach it by HTTPS.
@@ -35,9 +36,9 @@ pub(super) enum TlsVerb {
         #[command(flatten)]
         lifetime: Lifetime,
     },
-    /// Makes the certificate of another node, or of a node with other addresses.
+    /// Creates a certificate for a new node, or for a node whose addresses have changed.
     Node {
-        /// The directory of `tls init`.
+        /// The directory that `tls init` created.
         dir: PathBuf,
         /// The node, with the names and addresses at which callers reach it by HTTPS.
         #[arg(value_name = "ID=HOST,..", value_parser = node)]
@@ -45,37 +46,37 @@ pub(super) enum TlsVerb {
         #[command(flatten)]
         lifetime: Lifetime,
     },
-    /// Makes a client certificate in DIR/NAME, and gives it a role.
+    /// Creates a client certificate in DIR/NAME, and gives it a role.
     Client {
         #[command(flatten)]
         grant: Grant,
         #[command(flatten)]
         lifetime: Lifetime,
     },
-    /// Makes a token for HTTPS in DIR/NAME.token, and gives it a role.
+    /// Creates a token for HTTPS in DIR/NAME.token, and gives it a role.
     Token(Grant),
-    /// Takes the role from a client or token.
+    /// Revokes the access of a client certificate or token by removing its role.
     Revoke {
-        /// The directory of `tls init`.
+        /// The directory that `tls init` created.
         dir: PathBuf,
         /// The name of the client or token.
         name: String,
     },
-    /// Makes new keys and certificates for all nodes and clients.
+    /// Creates new keys and certificates for all nodes and clients.
     Renew {
-        /// The directory of `tls init`.
+        /// The directory that `tls init` created.
         dir: PathBuf,
         #[command(flatten)]
         lifetime: Lifetime,
     },
-    /// Makes a new authority, which is trusted in addition to the old one.
+    /// Creates a new CA, which is trusted in addition to the old one.
     NewCa {
-        /// The directory of `tls init`.
+        /// The directory that `tls init` created.
         dir: PathBuf,
     },
-    /// Stops trusting all authorities but the newest.
+    /// Stops trusting all CAs except the newest.
     DropOldCa {
-        /// The directory of `tls init`.
+        /// The directory that `tls init` created.
         dir: PathBuf,
     },
 }
@@ -89,7 +90,7 @@ pub(super) struct Lifetime {
 
 #[derive(Debug, Args)]
 pub(super) struct Grant {
-    /// The directory of `tls init`.
+    /// The directory that `tls init` created.
     dir: PathBuf,
     /// The caller's name, as logs show it.
     #[arg(value_parser = caller_name)]

@@ -28,13 +28,13 @@ pub(super) struct Options {
 enum Verb {
     /// Runs a transaction: either all of its calls take effect, or none.
     ///
-    /// The calls are separated by `+`. Each has the group, a slash and the key if the group is a
-    /// family, the command or query, and its arguments:
-    /// `tx run bank/alice withdraw cents=30 + bank/bob deposit cents=30`
+    /// Separate the calls with `+`. Write each call as the group (or FAMILY/KEY), then the command
+    /// or query, then its arguments: `tx run bank/alice withdraw cents=30 + bank/bob deposit
+    /// cents=30`
     Run(Run),
-    /// Lists the transactions that the groups of a node have not finished for more than a second.
+    /// Lists the transactions on a node that have been unfinished for more than a second.
     List {
-        /// Lists younger ones, too.
+        /// Also lists transactions that are less than a second old.
         #[arg(long)]
         all: bool,
         #[command(flatten)]
@@ -47,13 +47,14 @@ enum Verb {
         #[command(flatten)]
         target: Target,
     },
-    /// Decides for the groups that wait for a decision, because its group is lost for good.
+    /// Forces a transaction to commit or abort when its coordinator group is permanently lost.
     ///
-    /// If the decision was another one, the transaction has taken effect only in part.
+    /// The coordinator group stores the transaction's decision. If it had decided the opposite, the
+    /// transaction takes effect only in part.
     Resolve {
         /// The id of the transaction.
         id: String,
-        /// The decision.
+        /// The decision to force: commit or abort.
         #[arg(value_enum)]
         decision: Resolution,
         /// The reason, which is written to the log.
@@ -62,7 +63,7 @@ enum Verb {
         #[command(flatten)]
         target: Target,
     },
-    /// Deletes what is known of a decision that `resolve` has made.
+    /// Deletes the record of a forced decision, so that `tx list` no longer shows it.
     Forget {
         /// The id of the transaction.
         id: String,
@@ -76,7 +77,7 @@ struct Run {
     /// The calls.
     #[arg(required = true, value_name = "CALL")]
     calls: Vec<String>,
-    /// Commits the transaction only once, even if it is repeated with this key.
+    /// Commits the transaction only once, even if you retry it with this key.
     #[arg(long, value_name = "KEY")]
     idempotency_key: Option<String>,
     /// The time after which the transaction is aborted, such as 2s.
@@ -88,9 +89,9 @@ struct Run {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Resolution {
-    /// The branches take effect.
+    /// The waiting groups apply the transaction's changes.
     Commit,
-    /// The branches are dropped.
+    /// The waiting groups discard the transaction's changes.
     Abort,
 }
 
@@ -184,7 +185,7 @@ fn parse(words: &[String]) -> Result<Value> {
 fn print_list(list: Transactions) {
     if list.unlisted_regions > 0 {
         super::warn(format_args!(
-            "the list lacks regions without a leader: {}",
+            "regions without a leader are not included: {}",
             list.unlisted_regions
         ));
     }

@@ -221,7 +221,7 @@ impl<'a> Cluster<'a> {
         if all.0.len() > SHOWN_MAX {
             out.add(
                 format!("there are {} more findings about regions", all.0.len() - SHOWN_MAX),
-                "mend those above, and run `doctor` again",
+                "fix those above, and run `doctor` again",
             );
         }
     }
@@ -487,7 +487,7 @@ impl<'a> Cluster<'a> {
         } else if group.leader.is_none() {
             out.add(format!("node {id} does not know the leader of {name}"), "check its network");
         } else if let Some(obstacle) = obstacle {
-            out.add(obstacle, "mend the other findings");
+            out.add(obstacle, "fix the other findings");
         } else if probe.is_some_and(|probe| probe.answers == Some(false)) && group.stopped.is_none()
         {
             out.add(
@@ -521,7 +521,7 @@ impl<'a> Cluster<'a> {
         let down = voters.clone().filter(|member| !member.up).count() as u64;
         let tolerated = group.pbft.as_ref().map(|pbft| pbft.faulty_max as u64);
         if down <= tolerated.unwrap_or_else(|| (voters.count() as u64).saturating_sub(1) / 2) {
-            return "enough nodes are up: mend the other findings, and read their logs".to_owned();
+            return "enough nodes are up: fix the other findings, and read their logs".to_owned();
         }
         let keys = if tolerated.is_some() { " --keys DIR" } else { "" };
         format!("start the missing nodes; if a majority is lost, `recover DIR{keys}`")
@@ -539,7 +539,7 @@ impl<'a> Cluster<'a> {
                         format!("`regions move {name} {node} OTHER_NODE`")
                     }
                     Some("diverged") => self.replace(node),
-                    _ => "`serve` with a release that can read it".to_owned(),
+                    _ => "`serve` with a release that can read the group's data".to_owned(),
                 };
                 out.add(format!("{name} has stopped on node {node}: {reason}"), fix);
             }
@@ -561,7 +561,7 @@ impl<'a> Cluster<'a> {
         if group.transactions.oldest_ms > Some(IN_DOUBT_MS_MAX) {
             out.add(
                 format!("a transaction is in doubt in {name}"),
-                "`tx list`; if its home is lost, `tx resolve ID abort --reason WHY`",
+                "`tx list`; if its coordinator group is lost, `tx resolve ID abort --reason WHY`",
             );
         }
         if group.versions.values().flatten().any(|version| *version != group.program_version) {

@@ -6,7 +6,8 @@ use crate::answers::{FamilyStatus, RegionList, RegionNode};
 pub(super) fn check(list: &RegionList, out: &mut Findings) {
     if list.lacks_directory_leader && !list.families.is_empty() {
         out.add(
-            "the directory has no leader, so regions are not repaired, and members cannot change",
+            "the directory group has no leader, so regions are not repaired, and members cannot \
+             change",
             "start a majority of all nodes; if that is lost, `backup save` or `recover`",
         );
     }
@@ -25,7 +26,7 @@ fn check_family(family: &FamilyStatus, lacks_directory: bool, out: &mut Findings
     let FamilyStatus { name, regions, .. } = family;
     if !family.awaited_nodes.is_empty() {
         let otherwise = if lacks_directory {
-            "; a new cluster needs all nodes in --peers once"
+            "; in a new cluster, every node in --peers must start at least once"
         } else {
             ", or remove them"
         };
@@ -38,7 +39,7 @@ fn check_family(family: &FamilyStatus, lacks_directory: bool, out: &mut Findings
     if family.leaderless > 0 && should_have_leaders {
         out.add(
             format!("{} of {regions} regions of {name} have no leader", family.leaderless),
-            format!("start their nodes, from `regions list {name}`; if those are lost, `recover`"),
+            format!("start the nodes shown by `regions list {name}`; if those are lost, `recover`"),
         );
     } else if family.under_replicated > 0 && family.is_placed {
         out.add(
@@ -55,7 +56,7 @@ fn check_family(family: &FamilyStatus, lacks_directory: bool, out: &mut Findings
     if family.in_one_zone > 0 && family.is_placed {
         out.add(
             format!("the loss of one zone would stop {} regions of {name}", family.in_one_zone),
-            "run nodes with room in three zones",
+            "run nodes with free capacity in three zones",
         );
     }
 }
@@ -64,7 +65,7 @@ fn check_node(node: &RegionNode, out: &mut Findings) {
     let is_nearly_full = node.capacity > 0 && node.bytes > node.capacity / 10 * 9;
     if is_nearly_full {
         out.add(
-            format!("the regions of node {} take over 90 % of its capacity", node.id),
+            format!("the regions of node {} use more than 90 % of its capacity", node.id),
             "`add` a node, or raise `regions.capacity`",
         );
     }

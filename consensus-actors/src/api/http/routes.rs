@@ -53,23 +53,23 @@ const PLAIN: bool = false;
 routes! {
     /// Applies a command.
     command(): POST "/v1/groups/{group}/commands/{name}", Some(Write) => calls::command(PLAIN);
-    /// Answers a query.
+    /// Runs a query.
     query(): GET "/v1/groups/{group}/queries/{name}", Some(Read) => calls::query(PLAIN);
-    /// Applies a command to a state of a family.
+    /// Applies a command to one key of a family.
     command_for_key(): POST "/v1/groups/{group}/keys/{key}/commands/{name}", Some(Write)
         => calls::command(FOR_KEY);
-    /// Answers a query to a state of a family.
+    /// Runs a query on one key of a family.
     query_for_key():
         GET "/v1/groups/{group}/keys/{key}/queries/{name}", Some(Read) => calls::query(FOR_KEY);
-    /// Answers while the process runs.
+    /// Answers 200 while the process runs.
     livez(): GET "/livez", None => status::livez;
     /// Answers 200 while the node serves all its groups, or the given group or family.
     readyz("group"): GET "/readyz", None => status::readyz;
     /// Returns metrics for Prometheus.
     metrics(): GET "/metrics", Some(Read) => metrics::metrics;
-    /// Describes this interface.
+    /// Returns the OpenAPI description of this API.
     openapi(): GET "/openapi.json", Some(Read) => openapi::openapi;
-    /// Returns the state of the node and its groups, or the diagnoses of all nodes.
+    /// Returns the status of the node and its groups. With `diagnose`, reports on all nodes.
     status("diagnose"): GET "/v1/status", Some(Read) => status::status;
     /// Returns the caller's role, the actors, and each node's health, counters and replicas.
     overview("group", "peers"): GET "/v1/overview", Some(Read) => status::overview;
@@ -84,7 +84,7 @@ routes! {
     /// Adds a node.
     add_member("id", "address", "as", "group", "preview"):
         POST "/v1/members", Some(Operate) => changes::add;
-    /// Removes a member for good.
+    /// Permanently removes a member.
     remove_member("group", "preview"): DELETE "/v1/members/{id}", Some(Operate) => changes::remove;
     /// Makes a learner a voter.
     promote_member("group", "preview"):
@@ -99,11 +99,11 @@ routes! {
     drain_member("preview"): POST "/v1/members/{id}/drain", Some(Operate) => regions::drain;
     /// Lets a drained node take replicas again.
     end_drain(): DELETE "/v1/members/{id}/drain", Some(Operate) => regions::end_drain;
-    /// Lists the regions of all sharded families, with sums by family and by node.
+    /// Lists the regions of all sharded families, with totals by family and by node.
     list_regions(): GET "/v1/regions", Some(Read) => regions::list;
     /// Lists the regions of a family.
     list_regions_of_family(): GET "/v1/groups/{group}/regions", Some(Read) => regions::list;
-    /// Shows a region, or the region of a family that has a key.
+    /// Shows a region. With `key`, `name` is a family, and the region that owns the key is shown.
     show_region("key"): GET "/v1/regions/{name}", Some(Read) => regions::show;
     /// Moves a replica of a region to another node.
     move_replica("from", "to", "preview"):
@@ -114,9 +114,9 @@ routes! {
     /// Merges a region into the one before it. With `id`, waits for a merge that has begun.
     merge_region("id"):
         POST "/v1/regions/{name}/merge", Some(Operate) => regions::hand_over(false);
-    /// Stops the placement driver.
+    /// Pauses the automatic placement of regions, including repairs and drains.
     pause_placement(): POST "/v1/regions/pause", Some(Operate) => regions::pause;
-    /// Lets the placement driver go on.
+    /// Resumes the automatic placement of regions.
     resume_placement(): POST "/v1/regions/resume", Some(Operate) => regions::resume;
     /// Lists the groups.
     list_groups(): GET "/v1/groups", Some(Read) => status::groups;
@@ -129,13 +129,13 @@ routes! {
     /// Lists the keys of a family.
     list_keys("prefix", "start", "after", "end", "limit"): GET "/v1/groups/{group}/keys",
         Some(Read) => scan::scan;
-    /// Lists the keys of a family, each with its answer to a query.
+    /// Lists the keys of a family, and runs a query on each key's state.
     scan("prefix", "start", "after", "end", "limit"): GET "/v1/groups/{group}/scan/{name}",
         Some(Read) => scan::scan;
     /// Lists keys, with the parameters as a form in the body.
     list_keys_by_form("prefix", "start", "after", "end", "limit"): POST "/v1/groups/{group}/keys",
         Some(Read) => scan::scan;
-    /// Lists keys with their answers, with the parameters as a form in the body.
+    /// Lists keys and runs a query on each, with the parameters as a form in the body.
     scan_by_form("prefix", "start", "after", "end", "limit"): POST "/v1/groups/{group}/scan/{name}",
         Some(Read) => scan::scan;
     /// Lists keys by the values of an index.
@@ -144,10 +144,10 @@ routes! {
     /// Lists keys by an index, with the parameters as a form in the body.
     look_up_keys_by_form("equal", "prefix", "start", "end", "key_prefix", "order", "after", "limit"):
         POST "/v1/groups/{group}/indexes/{index}/keys", Some(Read) => lookup::page;
-    /// Lists keys by the values of an index, each with its answer to a query.
+    /// Lists keys by the values of an index, and runs a query on each key's state.
     look_up("equal", "prefix", "start", "end", "key_prefix", "order", "after", "limit"):
         GET "/v1/groups/{group}/indexes/{index}/scan/{name}", Some(Read) => lookup::page;
-    /// Lists keys with their answers by an index, with the parameters as a form in the body.
+    /// Lists keys by an index and runs a query on each, with the parameters as a form in the body.
     look_up_by_form("equal", "prefix", "start", "end", "key_prefix", "order", "after", "limit"):
         POST "/v1/groups/{group}/indexes/{index}/scan/{name}", Some(Read) => lookup::page;
     /// Counts keys by the values of an index.
@@ -159,16 +159,16 @@ routes! {
     /// Streams the events of a group or a family.
     events("after"): GET "/v1/groups/{group}/events",
         Some(Read) => streams::events(PLAIN);
-    /// Streams these events, with the cursor as a form in the body.
+    /// Streams the events of a group or a family, with the cursor as a form in the body.
     events_by_form("after"): POST "/v1/groups/{group}/events",
         Some(Read) => streams::events(PLAIN);
     /// Streams the events of a state of a family.
     events_for_key("after"): GET "/v1/groups/{group}/keys/{key}/events",
         Some(Read) => streams::events(FOR_KEY);
-    /// Streams the answers to a query.
+    /// Streams the result of a query whenever it changes.
     watch(): GET "/v1/groups/{group}/queries/{name}/watch",
         Some(Read) => streams::watch(PLAIN);
-    /// Streams the answers to a query to a state of a family.
+    /// Streams the result of a query on one key of a family whenever it changes.
     watch_for_key(): GET "/v1/groups/{group}/keys/{key}/queries/{name}/watch",
         Some(Read) => streams::watch(FOR_KEY);
     /// Lists the timers that are due next, or those of a key.
@@ -177,30 +177,30 @@ routes! {
     /// Cancels a timer.
     cancel_timer("key", "name"): DELETE "/v1/groups/{group}/timers",
         Some(Operate) => effects::cancel_timer;
-    /// Lists the oldest messages that have not arrived.
+    /// Lists the oldest undelivered messages.
     list_outbox(): GET "/v1/groups/{group}/outbox",
         Some(Operate) => effects::list(Outbox);
-    /// Drops a message, or `all`.
+    /// Drops an undelivered message. The id `all` drops every such message.
     drop_message(): DELETE "/v1/groups/{group}/outbox/{id}",
         Some(Operate) => effects::change(DROP_MESSAGE);
     /// Lists the oldest messages that the group has refused.
     list_dead_letters(): GET "/v1/groups/{group}/dead-letters",
         Some(Operate) => effects::list(DeadLetters);
-    /// Drops a refused message, or `all`.
+    /// Drops a refused message. The id `all` drops every such message.
     drop_dead_letter(): DELETE "/v1/groups/{group}/dead-letters/{id}",
         Some(Operate) => effects::change(DROP_LETTER);
-    /// Applies a refused message again, or `all`.
+    /// Retries a refused message. The id `all` retries every such message.
     retry_dead_letter(): POST "/v1/groups/{group}/dead-letters/{id}/retry",
         Some(Operate) => effects::change(RETRY_LETTER);
     /// Lets timers, sinks and singletons run after a restore.
     resume("group"): POST "/v1/resume", Some(Operate) => effects::resume;
-    /// Cuts a node of a `dev` cluster off from these peers, and from no others.
+    /// Partitions a node of a `dev` cluster from the given peers, and reconnects it to all others.
     cut_links("peers"): POST "/v1/dev/cut", Some(Operate) => dev::cut;
-    /// Ends a node of `dev` at once, without an answer.
+    /// Kills a node of a `dev` cluster at once. The request gets no response.
     kill_node(): POST "/v1/dev/kill", Some(Operate) => dev::kill;
     /// Transfers the leadership of a group, or of all groups of a family.
     transfer_leader("to"): POST "/v1/groups/{group}/transfer", Some(Operate) => admin::transfer;
-    /// Skips an entry that cannot be read.
+    /// Skips an unreadable log entry that has stopped the group.
     skip_entry("index"): POST "/v1/groups/{group}/pass-over", Some(Operate) => admin::pass_over;
     /// Lists the snapshots on this node.
     list_snapshots(): GET "/v1/groups/{group}/snapshots", Some(Read) => snapshots::list;
@@ -212,21 +212,21 @@ routes! {
     run_transaction(): POST "/v1/transactions", Some(Write) => transactions::run;
     /// Shows an unfinished transaction.
     show_transaction(): GET "/v1/transactions/{id}", Some(Read) => transactions::show;
-    /// Carries out an order: resolve or forget.
+    /// Forces a decision (`order` is `resolve`), or deletes the record of one (`forget`).
     order_transaction("decision", "reason"):
         POST "/v1/transactions/{id}/{order}", Some(Operate) => transactions::order;
     /// Returns the decided value.
     decided(): GET "/v1/decisions/{name}", Some(Read) => decisions::decided;
     /// Proposes a value, and returns the decided one.
     decide(): PUT "/v1/decisions/{name}", Some(Write) => decisions::decide;
-    /// Replaces the acceptors of decisions and Paxos Commit, although too few of them are left.
+    /// Lets decisions and Paxos Commit continue after too many nodes with their data have left.
     accept_loss("preview"): POST "/v1/acceptors/accept-loss", Some(Operate) => changes::accept_loss;
-    /// Lists the sagas that have not ended, the last 100 that have, or those with a start key.
+    /// Lists unfinished sagas. `ended` lists the last 100 finished ones; `key` finds by start key.
     list_sagas("stuck", "after", "ended", "key"):
         GET "/v1/sagas/{group}", Some(Read) => sagas::list;
     /// Shows a saga.
     show_saga(): GET "/v1/sagas/{group}/{id}", Some(Read) => sagas::show;
-    /// Carries out an order: cancel, retry, skip or abandon.
+    /// Intervenes in a saga. `order` is `cancel`, `retry`, `skip` or `abandon`.
     order_saga("reason", "step"):
         POST "/v1/sagas/{group}/{id}/{order}", Some(Operate) => sagas::order;
 }

@@ -5,148 +5,201 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub enum Code {
-    /// CX101: no leader accepted the call before its deadline.
+    /// CX101: No leader accepted the call before its deadline. Start the nodes that are down, or
+    /// run `doctor`. Then retry.
     NoLeader,
-    /// CX102: the deadline passed after the command was sent.
+    /// CX102: The deadline passed before the call was answered, so a command may have been applied.
+    /// Retry with the same idempotency key. If you used none, read the state first.
     Deadline,
-    /// CX103: the session expired while the command was retried.
+    /// CX103: The client's session, which deduplicates its automatic retries, expired during the
+    /// call. The command may have been applied, so read the state before you retry.
     SessionExpired,
-    /// CX110: too many calls are in flight.
+    /// CX110: A limit was reached, such as the number of calls in flight or of stored idempotency
+    /// keys. The message names the limit. Wait, then retry.
     Busy,
-    /// CX111: the leader's disk is full.
+    /// CX111: The leader's disk is full. Free space on that disk, then retry.
     StorageFull,
-    /// CX112: the command is larger than a log entry may be.
+    /// CX112: The request or its reply is too large. Send or request less data in one call.
     TooLarge,
-    /// CX113: the state could not be proven to be as fresh as the query requires.
+    /// CX113: The node could not confirm that its state is as fresh as the query requires. Allow
+    /// more lag, or call a node that can reach the leader.
     TooStale,
-    /// CX114: the node has not applied the entries that the query must see.
+    /// CX114: The node has not yet applied the log entries that the query must see. Allow more
+    /// time, or call another node.
     Behind,
-    /// CX115: the query requires a leader lease, but the group's members use no leases.
+    /// CX115: The query asks for the read level `lease`, but leases are off. Set `lease` on all
+    /// nodes, or use a linearizable read.
     NoLeases,
-    /// CX120: only a voting member of the group can lead it.
+    /// CX120: The node that you chose as leader is not a voter of the group. Choose a voter.
     NotAVoter,
-    /// CX121: the leader has received no recent message from a node that could take over.
+    /// CX121: Leadership cannot be transferred, because the leader has not recently heard from a
+    /// node that could take over. Start the nodes that are down, then retry.
     NoSuccessor,
-    /// CX122: a transfer of leadership is in progress.
+    /// CX122: A transfer of leadership is in progress. Retry when it has finished.
     TransferUnderWay,
-    /// CX123: the chosen node did not become leader in time.
+    /// CX123: The chosen node did not become leader in time. Check that it is running, has caught
+    /// up and can write to its disk. Then retry.
     TransferAborted,
-    /// CX130: another membership change is in progress.
+    /// CX130: Another membership change is in progress. Retry when it has finished.
     ChangeUnderWay,
-    /// CX131: the learner lacks too many log entries to become a voter.
+    /// CX131: The learner is too far behind to become a voter. Retry when it has caught up.
     CatchingUp,
-    /// CX132: the change would leave too few voters that are up, or too few acceptors are left.
+    /// CX132: The membership change would leave too few running voters. Start or replace the
+    /// missing nodes first. This code also appears when too many of the nodes that stored the
+    /// values of `decide` have left the cluster. In that case, see `accept-loss`.
     NoMajority,
-    /// CX133: the id belonged to a member that was removed.
+    /// CX133: The node id belonged to a member that was removed. Choose an id that has never been
+    /// used.
     IdUsed,
-    /// CX134: the node is not a member of the group.
+    /// CX134: The node is not a member of the group. Check the id with `members`.
     NotAMember,
-    /// CX135: the change is not possible with the current membership.
+    /// CX135: The change is not possible with the current members or regions. The message says why,
+    /// and what to do first.
     BadChange,
-    /// CX136: the node to be added cannot be reached, or cannot become a member.
+    /// CX136: The node to be added cannot be reached, or cannot become a member. Check that it runs
+    /// the same program, and was started with `--join` and an empty data directory.
     CannotJoin,
-    /// CX138: a snapshot could not be taken.
+    /// CX138: A snapshot could not be taken. Look for the cause in the message and in the node's
+    /// log output.
     SnapshotFailed,
-    /// CX140: the command panicked, or its encoded reply cannot be decoded to the same value. This
-    /// happened on every replica. For a lookup, the index method has failed.
+    /// CX140: Your command, query or index method panicked, or its reply does not deserialize to
+    /// the same value. Find the bug in the node's log output. A command fails alike on every
+    /// replica, and keeps the changes that it has made, unless it panicked and is `atomic`.
     Panicked,
-    /// CX141: the command was applied before, and its reply is no longer stored.
+    /// CX141: An earlier attempt of the command was applied, but its reply is no longer stored. Do
+    /// not retry. Read the state if you need the result.
     AlreadyAnswered,
-    /// CX150: an argument is missing, unknown, or of the wrong type.
+    /// CX150: An argument is missing, unknown, or of the wrong type. Correct the request.
     InvalidArgument,
-    /// CX151: the node hosts no such group.
+    /// CX151: The node hosts no group with this name. The message lists the groups that it hosts.
     UnknownGroup,
-    /// CX152: the group has no such command or query.
+    /// CX152: The group has no such command or query. The message lists the valid names.
     UnknownOperation,
-    /// CX153: the body is not JSON.
+    /// CX153: The request body cannot be parsed. Send the arguments as a JSON object.
     MalformedBody,
-    /// CX154: no such URL path.
+    /// CX154: No route has this URL path. Check the path and the port.
     UnknownPath,
-    /// CX155: the URL path requires another HTTP method.
+    /// CX155: The URL path requires another HTTP method. Use the method that the message names.
     WrongMethod,
-    /// CX156: the request comes from a web page of another machine.
+    /// CX156: The header `Host` or `Origin` names a host that the node does not accept. If you
+    /// trust that host, add it to `http_hosts`.
     ForeignOrigin,
-    /// CX157: no value has been decided under this name.
+    /// CX157: No value has been decided under this name. Propose a value, or ask again later.
     Undecided,
-    /// CX158: no such saga, or it ended so long ago that its record was removed.
+    /// CX158: The saga does not exist, or ended so long ago that its record was removed. Check the
+    /// id and the group.
     UnknownSaga,
-    /// CX159: the current state of the saga does not allow the requested operation.
+    /// CX159: The current state of the saga, transaction or group does not allow the operation.
+    /// Inspect it with `saga show`, `tx show` or `status`.
     OrderRefused,
-    /// CX160: the idempotency key was used with another body.
+    /// CX160: The idempotency key was already used for a different request. Use a new key for each
+    /// new request.
     KeyReused,
-    /// CX161: the idempotency key is invalid.
+    /// CX161: The idempotency key is invalid, for example empty or too long. Correct it as the
+    /// message says.
     InvalidKey,
-    /// CX162: the commit token or cursor belongs to another group, or is invalid.
+    /// CX162: The commit token or cursor belongs to another group, or is invalid. Pass one that the
+    /// same group has returned.
     ForeignToken,
-    /// CX163: another saga holds a key that this saga requires.
+    /// CX163: Another saga has locked a key that this saga needs. Retry when that saga has ended,
+    /// or wait for the lock with `LockKeys::waiting`.
     KeyHeld,
-    /// CX170: the node is stopping.
+    /// CX170: The node is stopping. Call another node.
     Stopping,
-    /// CX171: the node has just started and may host the group soon.
+    /// CX171: The node has just started and does not host the group or route yet. Retry shortly.
     Starting,
-    /// CX172: the node is not an active member of its cluster.
+    /// CX172: The node is not an active member of its cluster. Call another node, and run `doctor`
+    /// on this one.
     NoPart,
-    /// CX180: this program cannot decode the reply.
+    /// CX180: This program cannot decode the reply, although the command may have been applied. Use
+    /// a client built from the same version as the nodes.
     Undecodable,
-    /// CX190: no node answers at the address.
+    /// CX190: No node answers at the address. Check the address and the TLS options, and that the
+    /// node is running.
     Unreachable,
-    /// CX191: the nodes use another version of the wire protocol.
+    /// CX191: The nodes use another version of the wire protocol. Build the client with the same
+    /// release of the framework as the nodes.
     OtherVersion,
-    /// CX192: the group has another type than the client.
+    /// CX192: The group's type is not the type that the client expects. Check the group's name, and
+    /// build the client from the same version as the nodes.
     OtherType,
-    /// CX193: the node has reached its maximum number of clients.
+    /// CX193: The node has reached its maximum number of clients. Close unused clients, or connect
+    /// to another node.
     TooManyClients,
-    /// CX401: the data directory, or the called node, belongs to another cluster.
+    /// CX401: The data directory, or the called node, belongs to another cluster. Check `cluster`,
+    /// `data` and the address.
     OtherCluster,
-    /// CX402: the data directory belongs to another node.
+    /// CX402: The data directory belongs to another node. Correct `id` or `data`.
     OtherNode,
-    /// CX403: the data directory is in use by another process.
+    /// CX403: The data directory is in use by another process. Stop that process, or give this node
+    /// its own directory.
     DirectoryInUse,
-    /// CX404: an address cannot be listened on.
+    /// CX404: The node cannot listen on an address. Choose a free port on an address of this
+    /// machine.
     AddressInUse,
-    /// CX405: the configuration is invalid.
+    /// CX405: The configuration is invalid. Correct the setting or file that the message names.
+    /// `config check` validates settings without starting a node.
     Config,
-    /// CX406: the journal is damaged.
+    /// CX406: The journal (the node's write-ahead log) is damaged or missing. Check that its disk
+    /// is mounted. If the data is lost, replace the node, or under epaxos or pbft restore a backup.
     JournalCorrupt,
-    /// CX407: the address is not a loopback address, and there is no TLS.
+    /// CX407: An address is reachable from other machines, but does not require TLS. Run `tls init`
+    /// and set `tls.dir`, or use a loopback address.
     NotLoopback,
-    /// CX408: the node already hosts a group of this name.
+    /// CX408: The node already hosts a group of this name. Choose another name.
     GroupExists,
-    /// CX409: the disk failed.
+    /// CX409: A file could not be read or written. Check the disk and the permissions of the data
+    /// directory.
     Disk,
-    /// CX410: an error of the application.
+    /// CX410: Your application's own code returned this error. See its message.
     Application,
     // Codes that were added after the first release are last, because programs may use the numbers
     // of the other variants.
-    /// CX116: not all members run a release that knows the command, or this version of the index.
+    /// CX116: Some members run a release that lacks the command, or this version of the index.
+    /// Finish the rolling update, check `version_max`, and retry.
     NotYet,
-    /// CX117: no node can apply the group's commands.
+    /// CX117: The group has stopped, because no node can apply its commands. Run `doctor` for the
+    /// cause and the fix.
     GroupStopped,
-    /// CX118: until the deadline, a transaction had locked what the call uses.
+    /// CX118: A transaction held a lock that the call needs until the deadline passed. Retry, or
+    /// find the transaction with `tx list`.
     Locked,
-    /// CX201: a call has refused the transaction that it is part of.
+    /// CX201: The transaction was aborted, because one of its calls returned an error. The message
+    /// names the call. Handle it like any error of your application.
     Refused,
-    /// CX202: other transactions were in the way until the deadline.
+    /// CX202: The transaction conflicted with other transactions until its deadline passed. Retry,
+    /// or allow more time.
     Conflict,
-    /// CX203: the node knows no such unfinished transaction.
+    /// CX203: The node knows no unfinished transaction with this id. It may have finished. Check
+    /// with `tx list`.
     UnknownTransaction,
-    /// CX194: the caller has no valid token or certificate.
+    /// CX194: The caller has no valid token or certificate. Send `Authorization: Bearer TOKEN`, or
+    /// connect with a client certificate.
     Unauthenticated,
-    /// CX195: the caller's role, or the application, does not allow the request.
+    /// CX195: The caller's role, or the application, does not allow the request. Check the role in
+    /// `access.toml`, and whether the method is `program_only`.
     Forbidden,
-    /// CX139: a backup cannot be taken or read.
+    /// CX139: A backup could not be taken or read. Fix the cause that the message names, then
+    /// retry.
     Backup,
-    /// CX104: fewer replicas of an eventual group answered than the call's level needs.
+    /// CX104: Too few replicas of an eventual group answered for the requested read or write level.
+    /// Start the nodes that are down, or use a lower level. Check the outcome before you retry a
+    /// command.
     TooFewReplicas,
-    /// CX119: the group's protocol does not have this level or kind of call.
+    /// CX119: The group's protocol does not support this kind of call or this consistency level.
+    /// Use one that the protocol supports.
     WrongProtocol,
-    /// CX142: a command replaced a mergeable field by a value without its history.
+    /// CX142: A command of an eventual group overwrote a mergeable field, which would lose the
+    /// history needed for merging. Change the field through the methods that the message names.
     FieldReplaced,
-    /// CX164: events after the cursor are no longer retained.
+    /// CX164: The events after the cursor are no longer retained. Read the current state, and
+    /// continue from a new cursor.
     CursorTooOld,
-    /// CX165: the fencing token is not the latest one.
+    /// CX165: The fencing token is outdated, because a newer task of the singleton has started. End
+    /// the old task.
     Fenced,
-    /// CX166: a key has moved to a region that was not found in time.
+    /// CX166: A split or merge has moved the key to a region that the node could not reach in time.
+    /// Retry, and check `regions list` if the error persists.
     Moved,
 }
 

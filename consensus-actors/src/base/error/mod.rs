@@ -141,7 +141,7 @@ impl Error {
                 let leader = leader.map_or_else(|| "none known".to_owned(), |id| id.to_string());
                 let message = format!(
                     "the deadline passed before the command was answered (leader of {group:?}: \
-                     {leader}); it may have been applied: repeat it if it has an idempotency key, \
+                     {leader}); it may have been applied: retry it if it has an idempotency key, \
                      and otherwise read the state first"
                 );
                 (Code::Deadline, message)
@@ -156,7 +156,7 @@ impl Error {
             CallError::Locked => (
                 Code::Locked,
                 format!(
-                    "until the deadline, a transaction had locked what the call to {group:?} uses; \
+                    "the call to {group:?} timed out waiting for a transaction's lock; \
                      call again, or see `tx list`"
                 ),
             ),
@@ -171,7 +171,7 @@ impl Error {
             CallError::SessionExpired => (
                 Code::SessionExpired,
                 "the client's session expired while the command was retried; it may have been \
-                 applied: read the state before you repeat it"
+                 applied: read the state before you retry it"
                     .to_owned(),
             ),
             CallError::TooStale { max_lag, age } => {
@@ -263,7 +263,7 @@ impl Error {
                  longer stored; read the state",
             ),
             Rejection::Fenced => {
-                (Code::Fenced, "a later task of the singleton has begun; end this one")
+                (Code::Fenced, "a newer task of the singleton has started; end this task")
             }
             Rejection::KeyReused => (
                 Code::KeyReused,

@@ -51,7 +51,7 @@ impl Error {
 
     /// Does the same for the first request, which also looks for an earlier call with the same key.
     pub(crate) fn of_unbegun_transaction(self) -> Self {
-        let advice = "call again unchanged; if this was a repetition, the result of the earlier \
+        let advice = "call again unchanged; if this was a retry, the result of the earlier \
                       call is still unknown";
         self.without_effect("this call has not begun the transaction", advice)
     }

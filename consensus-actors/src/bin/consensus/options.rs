@@ -82,7 +82,7 @@ pub(super) struct Sim {
     /// The faults that occur.
     #[arg(long, default_value = "all", value_parser = PossibleValuesParser::new(profile_names()))]
     pub(super) profile: String,
-    /// The number of replicas that lie, with pbft. Default: up to as many as it tolerates.
+    /// With pbft, the number of Byzantine replicas. Default: up to as many as pbft tolerates.
     #[arg(long, value_name = "COUNT")]
     pub(super) faulty: Option<u64>,
     /// The number of operations in each run. Default: 2,000, or 400 with --mutants or --mutant.
@@ -108,7 +108,7 @@ pub(super) struct Sim {
     /// Prints the results as a JSON object in the last line.
     #[arg(long)]
     pub(super) json: bool,
-    /// Puts each known bug of a protocol back, one at a time, and runs seeds until it is caught.
+    /// Injects each known bug of a protocol, one at a time, and runs seeds until it is caught.
     /// Needs a build with --features mutants.
     #[arg(
         long,
@@ -119,7 +119,7 @@ pub(super) struct Sim {
     /// Tests only a part of the known bugs: 1/3, 2/3 and 3/3 together test all.
     #[arg(long, value_name = "PART", requires = "mutants", value_parser = part)]
     pub(super) part: Option<(usize, usize)>,
-    /// Puts one known bug back and runs seeds until it is caught. With --seed, runs exactly those
+    /// Injects one known bug and runs seeds until it is caught. With --seed, runs exactly those
     /// seeds. Needs a build with --features mutants.
     #[arg(long, value_name = "NAME")]
     pub(super) mutant: Option<String>,

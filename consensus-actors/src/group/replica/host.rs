@@ -613,7 +613,7 @@ impl ReplicaHost {
                 && self.replica().is_outbox_full() =>
             {
                 let message = format!(
-                    "the outbox of {name:?} is full; see `outbox list`, and mend the recipients"
+                    "the outbox of {name:?} is full; see `outbox list`, and fix the recipients"
                 );
                 Err(Error::new(Code::Busy, message))
             }

@@ -372,7 +372,7 @@ impl ReplicaHost {
         let ReplicaContext { node, name: group, .. } = &self.context;
         tracing::warn!(
             %node, %group,
-            "the memory has no room for a copy of the state, so this replica pauses while the \
+            "there is not enough memory for a copy of the state, so this replica pauses while the \
              state is written; raise the memory limit to avoid that"
         );
         self.input(Input::LongLoan);

@@ -18,7 +18,7 @@ pub enum Role {
     Read,
     /// Commands, transactions and decisions.
     Write,
-    /// Members, leaders, backups, and orders for sagas and transactions.
+    /// Membership changes, leader transfers, backups, and interventions in sagas and transactions.
     Operate,
 }
 

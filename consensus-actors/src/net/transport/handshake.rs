@@ -538,8 +538,9 @@ fn check_hello(hello: Hello, identity: &Identity) -> Result<(), PeerRejection> {
     if hello.cluster != identity.seed_id.qualify(&identity.cluster) {
         if unqualified(&hello.cluster) == &*identity.cluster {
             return reject(format!(
-                "{} and {node} are not of the same restore or recovery of {:?}; stop the nodes of \
-                 the old cluster, and start all founders on copies of one new directory",
+                "{} and {node} do not come from the same restore or recovery of {:?}; stop the \
+                 nodes of the old cluster, and start all initial nodes on copies of one new \
+                 directory",
                 hello.from, identity.cluster
             ));
         }

@@ -166,7 +166,7 @@ pub(in crate::node) fn authorize_request(
         // An alias, the number of a variant or a command of the framework could run any method.
         None if has_program_only => {
             let message =
-                "the request is no declared operation; build the client from the same version";
+                "the request is not a declared operation; build the client from the same version";
             Err(Error::new(Code::Forbidden, message))
         }
         None => principal.require(Role::Operate),

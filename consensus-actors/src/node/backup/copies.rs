@@ -290,7 +290,7 @@ pub(in crate::node) async fn serve_copies(
 ) -> Answer {
     match request {
         CopyRequest::Make(peer, wanted) => {
-            let states = copy_here(&node, &wanted).await.ok_or("a region has gone on")?;
+            let states = copy_here(&node, &wanted).await.ok_or("a region has changed")?;
             let copies = wanted.into_iter().map(|(name, _)| name).zip(states).collect();
             let pinned = Pinned { used_at: Instant::now(), copies };
             lock(&node.backup_peers.pins.0).insert(attempt, pinned);

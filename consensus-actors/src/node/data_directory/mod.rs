@@ -216,13 +216,15 @@ fn check_seed(seed: Option<&Seed>, found: Option<&IdentityFile>, settings: &Sett
     let expected = found.map(|file| if file.founders.is_empty() { None } else { file.seed });
     let reason = match seed {
         None if expected.flatten().is_some() => {
-            "its directory `seed` is missing; copy it again".to_owned()
+            "its directory `seed` is missing; copy the restored data again".to_owned()
         }
         Some(seed) if expected.is_some_and(|id| id != Some(seed.id)) => {
-            "a seed was copied into it after the node's first start; use a new directory".to_owned()
+            "restored data was copied into it after the node's first start; use a new directory"
+                .to_owned()
         }
         Some(_) if !settings.join.is_empty() => {
-            "it is for a founder; a node that joins needs an empty one".to_owned()
+            "it holds restored data for an initial node; a node that joins needs an empty one"
+                .to_owned()
         }
         Some(Seed { cluster, .. }) if *cluster != settings.cluster => {
             format!("it was restored for cluster {cluster:?}; set --cluster to that")
@@ -265,7 +267,7 @@ pub(super) fn check_settings(
     let founders = list(&mut identity_file.founders.keys());
     if !settings.join.is_empty() && !identity_file.founders.is_empty() {
         let message = format!(
-            "the data directory {path} belongs to a node that founded a cluster (of the nodes \
+            "the data directory {path} belongs to a node that created a cluster (of the nodes \
              {founders}), and --join is for a node that joins one; leave --join out, or give the \
              node another --data"
         );
@@ -280,7 +282,7 @@ pub(super) fn check_settings(
     let message = if identity_file.founders.is_empty() {
         format!(
             "the data directory {path} belongs to a node that joined its cluster, and --peers is \
-             for a node that founds one (of the nodes {configured}); leave --peers out, or give \
+             for a node that creates one (of the nodes {configured}); leave --peers out, or give \
              the node another --data"
         )
     } else {
@@ -288,7 +290,7 @@ pub(super) fn check_settings(
         // acknowledged.
         format!(
             "the data directory {path} belongs to a cluster of the nodes {founders}, but this node \
-             is configured for {configured}: --peers lists the nodes that founded the cluster, and \
+             is configured for {configured}: --peers lists the initial nodes of the cluster, and \
              `add`, `remove` and `replace` change its members; leave --peers out, or give the node \
              another --data"
         )

@@ -229,7 +229,9 @@ pub(in crate::node) async fn follow_acceptors(
     let first_open = state.acceptors().first_open();
     let stored =
         directory.store.change(|file| file.first_open_set = file.first_open_set.max(first_open));
-    stored.map_err(|error| Error::new(Code::Disk, format!("cannot store a seal: {error}")))?;
+    stored.map_err(|error| {
+        Error::new(Code::Disk, format!("cannot record the change of acceptors: {error}"))
+    })?;
     let state = Arc::clone(state);
     on_actor(node, move |actor| actor.update_acceptors(state)).await
 }

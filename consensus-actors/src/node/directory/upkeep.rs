@@ -295,7 +295,7 @@ impl LocalDirectory {
 
     /// Returns a state with all that was committed before the call.
     pub(in crate::node) async fn current_state(&self) -> Result<Directory> {
-        let message = "the cluster has no directory yet; start all nodes with this release";
+        let message = "the cluster has no directory group yet; start all nodes with this release";
         let log = self.log.get().ok_or_else(|| Error::new(Code::Starting, message))?;
         Client::<Directory>::of_inbox(Arc::clone(&log.inbox)).answer(&()).await?;
         log.replica().copy_state().await.map_err(|_| Error::stopping(Outcome::NotApplied))

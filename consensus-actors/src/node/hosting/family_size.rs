@@ -76,7 +76,7 @@ pub(crate) async fn found_family(
     }
     if founded != configured && !is_default {
         let message = format!(
-            "the family {name:?} was founded with {founded} groups {place}, but `groups` is \
+            "the family {name:?} was created with {founded} groups {place}, but `groups` is \
              {configured}; set it to {founded}, because the number cannot be changed: keys \
              would be looked for in other groups"
         );

@@ -281,8 +281,8 @@ impl NodeActor {
             && keys.keyring.epoch() <= old
         {
             return Err(format!(
-                "the signatures of the old cluster would count here; set \"epoch\" in public.json \
-                 above {old} on all nodes and clients"
+                "signatures of the old cluster would still be valid here; set \"epoch\" in \
+                 public.json above {old} on all nodes and clients"
             ));
         }
         if self.seed_of(new).is_some() {

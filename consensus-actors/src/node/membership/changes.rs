@@ -274,7 +274,7 @@ async fn check_change(
             state.filter(|state| !state.members().is_empty() && !node.catalog.is_starting());
         let message = "this node runs no group yet, so there are no members to change; call again";
         let unfounded = "the cluster begins when all nodes in --peers have run once; start them, \
-                         or found it anew with other --peers and empty data directories";
+                         or create a new cluster with other --peers and empty data directories";
         let is_unfounded = !node.catalog.is_starting()
             && !sharded_families(node).is_empty()
             && node.directory.as_ref().is_some_and(|directory| !directory.is_founded());

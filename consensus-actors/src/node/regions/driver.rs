@@ -89,7 +89,10 @@ fn carry_out(node: &Shared, state: &Directory, action: Action) -> Option<Command
             if let Command::Move(group, _, change) = &command {
                 tracing::info!(region = name(group), ?change, "a replica moves");
             } else if let Command::Cancel(group, _) = &command {
-                tracing::warn!(region = name(group), "a move does not end, and is cancelled");
+                tracing::warn!(
+                    region = name(group),
+                    "a region move took too long, and is cancelled"
+                );
             }
             Some(command)
         }

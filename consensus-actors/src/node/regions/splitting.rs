@@ -134,7 +134,7 @@ pub(crate) async fn split_region(
         (None, Layout::Range) => measured_middle(region, &reports),
     };
     let at = at.ok_or_else(|| {
-        refusal(format!("{name} has no known middle yet; name a key with `--at`"))
+        refusal(format!("{name} has no known split point yet; name a key with `--at`"))
     })?;
     // The boundary exists already, as when a request is repeated. That counts as success.
     if at == span.start {
@@ -170,7 +170,8 @@ pub(crate) async fn merge_region(node: &Shared, name: &str) -> Result<HandOverSt
     let (region, _) = free_region(map, name)?;
     let below = map.below(region).ok_or_else(|| {
         refusal(format!(
-            "{name} has founded the family, and stays; name a region that was split off"
+            "{name} is an initial region of its family, and cannot be merged away; name a region \
+             that was split off"
         ))
     })?;
     free_region(map, &below.name)?;

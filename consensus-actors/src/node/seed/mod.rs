@@ -269,7 +269,7 @@ impl Seed {
             }
         }
         if replica.applied().0 != self.first_index {
-            return Err(damaged("it belongs to another seed"));
+            return Err(damaged("it belongs to another restore"));
         }
         Ok(replica)
     }

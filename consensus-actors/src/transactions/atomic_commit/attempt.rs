@@ -279,7 +279,7 @@ impl Attempt<'_> {
             Err(_) => {
                 let message = format!(
                     "the deadline passed before the transaction {} was decided; it may be \
-                     committed: read the state before you repeat it",
+                     committed: read the state before you retry it",
                     self.id
                 );
                 Err(Error::new(Code::Deadline, message).with_outcome(Outcome::Unknown))

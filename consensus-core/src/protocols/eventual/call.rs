@@ -98,8 +98,8 @@ pub enum Failure {
     /// The command ran, but too few replicas confirmed it in time.
     #[error(
         "the command ran, but by the deadline {stored} of the {needed} replicas that its level \
-         needs had stored it; it may still appear: read the state before you repeat it, or repeat \
-         it with the same idempotency key"
+         needs had stored it; it may still appear: read the state before you retry it, or retry it \
+         with the same idempotency key"
     )]
     TooFewStored {
         /// How many replicas that count have it on disk.

@@ -35,7 +35,7 @@ pub enum ConfigError {
     #[error("pbft needs keys")]
     NoKeys,
     /// The members and the replicas of the keyring differ.
-    #[error("the public keys must list exactly the nodes that founded the cluster")]
+    #[error("the public keys must list exactly the initial nodes of the cluster")]
     OtherMembers,
     /// The replica's key is not the one in the keyring.
     #[error("the node's secret key does not belong to its public key")]

@@ -46,12 +46,12 @@ const TIME_LIMIT: Duration = Duration::from_secs(6 * 3_600);
 
 #[derive(Debug, Subcommand)]
 pub(super) enum BackupVerb {
-    /// Copies all groups of a running cluster, as they were at one moment.
+    /// Saves a consistent backup of all groups of a running cluster.
     Save {
         /// The file, or - for standard output. An earlier backup in a file is replaced once the new
         /// one is complete.
         file: PathBuf,
-        /// For how long the cluster may delay writes at a time. Default: 2s.
+        /// The longest time for which the backup may pause writes at once. Default: 2s.
         #[arg(long, value_name = "TIME")]
         pause_max: Option<String>,
         #[command(flatten)]
@@ -65,13 +65,14 @@ pub(super) enum BackupVerb {
         #[arg(long, value_name = "FORMAT", value_enum, default_value_t)]
         output: Output,
     },
-    /// Makes the data directory of a new cluster. Each founder starts on a copy of it.
+    /// Restores a backup into a data directory for a new cluster. Start each initial node on a copy
+    /// of that directory.
     Restore {
         /// The backup, or - for standard input.
         file: PathBuf,
         /// A new or empty directory.
         dir: PathBuf,
-        /// The name of the new cluster. Default: that of the old one.
+        /// The name of the new cluster. Default: the name of the old cluster.
         #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
         cluster: Option<String>,
     },
@@ -257,7 +258,7 @@ pub(super) fn print_next_steps(dir: &Path, cluster: &str) {
          1. Stop all nodes of the old cluster.\n\
          2. Before you start a node, copy the directory to each node in `peers`.\n\
          3. Start the nodes with `serve`, all with the same release.\n\
-         4. Run `doctor`. Sagas that were under way wait for your order.\n\
+         4. Run `doctor`. Retry, cancel or abandon the sagas that were in progress.\n\
          5. Unless this is a trial, run `resume`. Timers, sinks and singletons wait for it.",
         dir.display()
     ));

@@ -49,7 +49,7 @@ fn check_replaceable(path: &Path, found: &Metadata) -> io::Result<()> {
     if found.is_file() && (found.len() == 0 || is_backup()) {
         return Ok(());
     }
-    Err(io::Error::other("it exists and is no backup; name another file"))
+    Err(io::Error::other("it exists and is not a backup; name another file"))
 }
 
 pub(super) fn is_standard_output(path: &Path) -> bool {

@@ -17,13 +17,14 @@ pub(in crate::api::cli) struct Call {
     /// The key of the state, if the group is a family with a state for each key.
     #[arg(long, value_name = "KEY")]
     pub(in crate::api::cli) key: Option<String>,
-    /// Applies the command only once, even if it is repeated with this key.
+    /// Applies the command only once, even if you retry it with this key.
     #[arg(long, value_name = "KEY")]
     pub(in crate::api::cli) idempotency_key: Option<String>,
     /// The freshness that a query requires. It overrides the level that the query declares.
     #[arg(long, value_enum, value_name = "LEVEL")]
     pub(in crate::api::cli) read: Option<Read>,
-    /// How many replicas of an eventual group store a command: one, quorum or all. Default: one.
+    /// How many replicas of an eventual group must store the command before it returns: one, quorum
+    /// or all. Default: one.
     #[arg(long, value_name = "LEVEL")]
     pub(in crate::api::cli) write: Option<Level>,
     /// The maximum age of the state for --read stale, such as 250ms.
@@ -44,10 +45,12 @@ pub(in crate::api::cli) struct Delete {
     /// The key of the state, if the group is a family with a state for each key.
     #[arg(long, value_name = "KEY")]
     pub(in crate::api::cli) key: Option<String>,
-    /// How many replicas store the delete: one, quorum or all. Default: one.
+    /// How many replicas of an eventual group must store the deletion: one, quorum or all. Default:
+    /// one.
     #[arg(long, value_name = "LEVEL")]
     pub(in crate::api::cli) write: Option<Level>,
-    /// A session token. The delete then removes at least what the token's call made or saw.
+    /// The session token of an earlier call to an eventual group. The deletion then covers
+    /// everything that this earlier call wrote or read.
     #[arg(long, value_name = "TOKEN")]
     pub(in crate::api::cli) token: Option<SessionToken>,
     #[command(flatten)]

@@ -83,8 +83,9 @@ pub(in crate::api::cli) struct Changing {
     /// Makes the change without asking for confirmation.
     #[arg(long)]
     pub(in crate::api::cli) yes: bool,
-    /// How long to wait for the end of the change. After that, the change continues without this
-    /// command. A node with regions is only drained, until the command is run again.
+    /// How long to wait for the change to finish. After that, the change continues in the
+    /// background. If regions are still moving off the node, run this subcommand again to complete
+    /// the change.
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = duration)]
     pub(in crate::api::cli) wait: Duration,
     #[command(flatten)]

@@ -49,27 +49,28 @@ pub(super) enum OperatorVerb {
     Remove(Remove),
     /// Replaces a member with a new node in one step, even if the member is lost.
     Replace(Replace),
-    /// Lets decisions and Paxos Commit continue after too many of their acceptors have left.
+    /// Lets `decide` and Paxos Commit continue after too many of the nodes that stored their data
+    /// have left. Decided values may be lost.
     AcceptLoss(AcceptLoss),
     /// Calls a command or a query of a group.
     Call(Call),
     /// Deletes a state, if its type allows that.
     Delete(Delete),
-    /// Lists the keys of a family, or finds them by an index, each with its answer to a query.
+    /// Lists the keys of a family, optionally by an index, and runs a query on each key's state.
     Scan(Box<super::scan::Scan>),
     /// Prints the events of a group or a family as they happen.
     Events(super::streams::Events),
     /// Prints the answer to a query whenever it changes.
     Watch(super::streams::Watch),
-    /// Shows and moves the regions of sharded families.
+    /// Shows, splits, merges and moves the regions (shards) of sharded families.
     #[command(subcommand)]
     Regions(super::regions::RegionsVerb),
-    /// Moves all replicas of regions off a node. It stays a member, and takes calls.
+    /// Moves all region replicas off a node. The node stays a member, and still accepts calls.
     Drain(super::regions::Drain),
     /// Lists and cancels timers.
     #[command(subcommand)]
     Timers(super::effects::TimersVerb),
-    /// Lists and drops the messages that have not arrived.
+    /// Lists and drops the messages that a group has sent but not yet delivered.
     #[command(subcommand)]
     Outbox(super::effects::OutboxVerb),
     /// Lists, retries and drops the messages that a group has refused.
@@ -77,7 +78,7 @@ pub(super) enum OperatorVerb {
     DeadLetters(super::effects::DeadLettersVerb),
     /// Lets timers, sinks and singletons run after `backup restore` or `recover`.
     Resume(super::effects::Resume),
-    /// Decides on a value, once for the whole cluster, or shows the decided value.
+    /// Sets a cluster-wide value that can be written only once, or shows that value.
     Decide(Decide),
     /// Lists and shows sagas, and retries, skips, cancels or abandons them.
     Saga(super::saga::Options),
@@ -85,7 +86,7 @@ pub(super) enum OperatorVerb {
     Tx(super::tx::Options),
     /// Transfers the leadership of a group to another node.
     TransferLeader(TransferLeader),
-    /// Skips a log entry that no release can read, and at which a group has stopped.
+    /// Skips a log entry that has stopped a group because no release of your program can read it.
     ///
     /// This command can also be written `skip-entry`.
     #[command(visible_alias = "skip-entry")]
@@ -95,11 +96,11 @@ pub(super) enum OperatorVerb {
     /// Saves, checks and restores a backup of all groups.
     #[command(subcommand)]
     Backup(super::backup::BackupVerb),
-    /// Founds a new cluster from the disks that are left, after a majority is lost for good.
+    /// Creates a new cluster from the surviving disks, after a majority is permanently lost.
     Recover(super::recover::Recover),
-    /// Checks the configuration and the cluster, and says how to mend each finding.
+    /// Checks the configuration and the cluster, and says how to fix each problem.
     Doctor(Target),
-    /// Makes certificates and tokens.
+    /// Creates and manages certificates and access tokens.
     #[command(subcommand)]
     Tls(super::tls::TlsVerb),
     /// Generates the keys that pbft needs.
@@ -108,7 +109,7 @@ pub(super) enum OperatorVerb {
     /// Checks the evidence against a faulty replica under pbft.
     #[command(subcommand)]
     Evidence(super::keys::EvidenceVerb),
-    /// Computes how often each protocol can serve.
+    /// Computes the expected availability of each protocol from that of a single node.
     Availability(super::availability::Availability),
     /// Shows or checks the configuration.
     Config(Config),
@@ -125,8 +126,8 @@ pub(super) struct Dev {
         value_parser = clap::value_parser!(u16).range(1..=9)
     )]
     pub(super) nodes: Option<u16>,
-    /// The base for port numbers. Node i serves HTTP at this port plus i, the public at this port
-    /// plus 50 plus i, and peers at this port plus 100 plus i.
+    /// The base for port numbers. Node i uses base + i for HTTP, base + 50 + i for its public
+    /// routes, and base + 100 + i for its peers.
     #[arg(
         long,
         value_name = "PORT",

@@ -139,7 +139,7 @@ function itemButtons(actor, listName, item) {
     `${message} is applied again. It stays here if it is refused again.`,
     () => post([...path, item.id, "retry"]),
   );
-  const drop = verb("Drop message", `${message} is deleted for good.`, () =>
+  const drop = verb("Drop message", `${message} is permanently deleted.`, () =>
     request([...path, item.id], { method: "DELETE" }),
   );
   return row(listName === "dead-letters" && retry, drop);

@@ -237,7 +237,7 @@ function orderButtons(group, saga) {
     offer(
       "Retry saga",
       "retry",
-      "The step or compensation that has failed is requested again. Mend its cause first.",
+      "The step or compensation that has failed is retried. Fix the cause first.",
     );
   }
   if (isStuck && saga.step) {

@@ -61,7 +61,7 @@ function forgetButton(id) {
   return verb(
     "Forget",
     `The record of the forced decision about ${id} is deleted. ` +
-      "Correct the states first if the two differ.",
+      "If the coordinator group decided otherwise, correct the affected states first.",
     () => post(["v1", "transactions", id, "forget"]),
   );
 }
@@ -111,7 +111,7 @@ function transactionList(place, { transactions, unlisted_regions }) {
   const emptyText = transactions.length ? "No transaction matches." : "No transaction is waiting.";
   return [
     Boolean(unlisted_regions) &&
-      failure(`The list lacks regions without a leader: ${unlisted_regions}.`),
+      failure(`Regions without a leader are not included: ${unlisted_regions}.`),
     ...cards,
     ids.length === 0 && card(null, note(emptyText)),
     ids.length > SHOWN_MAX && note(`These are the oldest of ${count(ids.length)}.`),
@@ -130,7 +130,7 @@ export function transactionsView(place) {
   return [
     html("h1", {}, "Transactions"),
     note(
-      "Those that are unfinished after a second. " +
+      "This list shows transactions that have been unfinished for more than a second. " +
         "They end by themselves once their groups have leaders.",
     ),
     row(

@@ -134,7 +134,7 @@ impl NodeCalls {
             let message = match outcome {
                 Outcome::Unknown => {
                     "the node's answer is lost, and the transaction may have committed; read the \
-                     state, or repeat it with the same `.key(..)`"
+                     state, or retry it with the same `.key(..)`"
                 }
                 Outcome::NotApplied | Outcome::Applied => {
                     "no leader has answered in time; start the missing nodes, then call again"
