@@ -1,0 +1,16 @@
+//! The code that the manual shows and that no example or test has. It is compiled, and never run.
+//!
+//! `examples/tests/it/snippets.rs` checks that the pages quote it exactly.
+#![allow(dead_code, unused_variables)]
+
+mod decisions;
+mod effects;
+mod families;
+mod indexes;
+mod monitoring;
+mod protocols;
+mod releases;
+mod sagas;
+mod storage;
+mod tls;
+mod transactions;
