@@ -35,6 +35,49 @@
 //! Commands change the state, through the log and on every replica alike; queries read it,
 //! linearizably. Both are methods of the generated client and messages of the generated module
 //! `counter`: `hits.add(1).await?` and `addr.send(counter::Add { by: 1 }).await??` do the same.
+//!
+//! # Where to start
+//!
+//! * [`Node`] is a process of a cluster. [`#[main]`](macro@main) creates it from the command line,
+//!   and [`NodeBuilder`] creates it from your own code.
+//! * [`Node::host`] replicates one state. [`Node::family`] replicates a [`Family`], which has one
+//!   state for each key.
+//! * Each command or query of a client returns a [`Call`], on which you can set options such as a
+//!   deadline. If it fails, the [`Outcome`] of its [`Error`] says whether it may have taken effect.
+//! * [`MemoryCluster`] and [`#[simulate]`](macro@simulate) run your states in tests.
+//!
+//! The manual is in the repository's `docs` folder. Begin with `docs/guide.md`.
+//!
+//! # Modules by task
+//!
+//! | to | use |
+//! | --- | --- |
+//! | import what a replicated type needs | [`prelude`] |
+//! | list the keys of a family | [`scan`] |
+//! | find states by a value other than their key | [`index`](mod@index) |
+//! | use timers, events, watches, messages or singletons | [`effects`] |
+//! | change several states atomically | [`transaction`] |
+//! | run a workflow whose steps are undone if it fails | [`saga`](mod@saga) |
+//! | call or implement an HTTP service in such a workflow | [`saga::http`] |
+//! | accept writes on both sides of a network partition | [`eventual`] |
+//! | serve your own HTTP routes | [`http`](mod@crate::http) |
+//! | test a whole service under crashes and network faults | `simulation` |
+//! | replace the file system or the transport of a node | [`disk`], [`network`] |
+//! | name the types that appear in signatures | [`support`] |
+//!
+//! # Cargo features
+//!
+//! No feature is on by default. Raft, Multi-Paxos, PBFT, eventual consistency, TLS and metrics need
+//! no feature. `docs/features.md` lists what each [`Protocol`] supports.
+//!
+//! | feature | what it adds |
+//! | --- | --- |
+//! | `postgres` | the modules `transaction::postgres` and `saga::postgres`, for PostgreSQL |
+//! | `simulation` | the module `simulation`; enable it under `[dev-dependencies]` |
+//! | `opentelemetry` | traces that follow a call across nodes |
+//! | `zab` | the protocol Zab |
+//! | `epaxos` | the protocol EPaxos |
+//! | `mutants` | deliberate bugs that check the framework's own tests; not for your programs |
 #![forbid(unsafe_code)]
 #![allow(
     clippy::disallowed_methods,

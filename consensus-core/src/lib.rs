@@ -4,9 +4,11 @@
 //! `consensus-actors`, or the simulator) feeds [`Input`]s to a [`Process`] and carries out its
 //! [`Effect`]s.
 //!
-//! # What is meant for users
+//! # Who needs this crate
 //!
-//! Most programs need only `consensus-actors`, which re-exports what they use of this crate.
+//! Most programs need only `consensus-actors`, which re-exports what they use of this crate. Depend
+//! on this crate to run a protocol with your own I/O, to write a protocol, or to use the simulator
+//! directly.
 //!
 //! | to | use |
 //! | --- | --- |
@@ -16,6 +18,8 @@
 //! | write a protocol | [`Process`], [`LogProtocol`], [`role`], [`codec`] |
 //!
 //! All other modules are public because the hosts need them.
+//!
+//! The Cargo features `zab` and `epaxos` add the modules of these two protocols.
 #![forbid(unsafe_code)]
 #![cfg_attr(
     not(test),

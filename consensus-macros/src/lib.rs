@@ -1,12 +1,20 @@
 //! The macros of `consensus-actors`, which re-exports them; depend on that crate, not on this one.
 //!
+//! | to | use |
+//! | --- | --- |
+//! | declare a replicated state | [`#[derive(Replicated)]`](derive@Replicated) |
+//! | give the state commands and queries | [`#[replicated]`](macro@replicated) |
+//! | use your own type in a state | [`#[derive(Deterministic)]`](derive@Deterministic) |
+//! | nest a struct in an eventually consistent state | [`#[derive(Mergeable)]`](derive@Mergeable) |
+//! | make the methods of an impl block the steps of a saga | [`#[saga]`](macro@saga) |
+//! | give a program its node and its command line | [`#[main]`](macro@main) |
+//! | test a state or a service under simulated faults | [`#[simulate]`](macro@simulate) |
+//!
 //! Two macros on one type make it a replicated actor. `#[derive(Replicated)]` on the struct gives
 //! the state its name and options, and checks that its fields behave the same on every replica.
 //! `#[replicated]` on an impl block defines which methods are commands and queries. If one of the
 //! two is missing, the other causes a compile error. [`macro@replicated`] has an example with the
 //! generated code.
-//!
-//! `#[saga]` on an impl block makes its methods the steps of a saga.
 //!
 //! Errors point at the code that causes them and say how to fix it. All errors are reported at
 //! once. Generated code uses full paths, so the names in your code cannot change its meaning.
@@ -475,6 +483,11 @@ pub fn simulate(options: TokenStream, item: TokenStream) -> TokenStream {
 ///     }
 /// }
 /// ```
+///
+/// `.into()` and `StepOutcome::from` turn every error except the framework's own into `Rejected`,
+/// and a rejected step is not undone. So the example assumes that the errors of its services are
+/// refusals. If your client reports a timeout or a lost connection, return
+/// `StepOutcome::unknown(error)` instead.
 ///
 /// The type must be `Serialize`, `Deserialize`, `Clone`, `Send`, `Sync` and own its data. The
 /// outputs of steps must be `Serialize`, `Deserialize`, `Send` and `Sync`. The errors of steps must

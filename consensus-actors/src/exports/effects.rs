@@ -2,6 +2,40 @@
 //!
 //! A command that takes a [`Cx<Self>`](crate::Cx) causes these effects. They are stored together
 //! with its changes to the state. `docs/effects.md` explains them.
+//!
+//! ```no_run
+//! use std::time::Duration;
+//!
+//! use consensus_actors::prelude::*;
+//!
+//! #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+//! #[replica(events = u64)]
+//! struct Alarm {
+//!     rings: u64,
+//! }
+//!
+//! #[replicated]
+//! impl Alarm {
+//!     #[command]
+//!     fn set(&mut self, delay: Duration, cx: &mut Cx<Self>) {
+//!         cx.schedule("ring", cx.time() + delay, alarm::Ring {});
+//!     }
+//!
+//!     #[command(internal)]
+//!     fn ring(&mut self, cx: &mut Cx<Self>) {
+//!         self.rings += 1;
+//!         cx.emit(self.rings);
+//!     }
+//! }
+//!
+//! async fn wait_for_ring(alarm: &AlarmClient) -> consensus_actors::Result {
+//!     let mut rings = alarm.events().await?;
+//!     alarm.set(Duration::from_secs(60)).await?;
+//!     rings.try_next().await?;
+//!     Ok(())
+//! }
+//! # fn main() {}
+//! ```
 
 pub use consensus_core::effects::{Emits, KeyTarget, Recipient, Sink, Target};
 

@@ -1,4 +1,24 @@
-//! The items that a file with a replicated struct needs: `use consensus_actors::prelude::*;`.
+//! The items that a file with a replicated struct needs.
+//!
+//! ```no_run
+//! use consensus_actors::prelude::*;
+//!
+//! #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+//! struct Switch {
+//!     is_on: bool,
+//! }
+//!
+//! #[replicated]
+//! impl Switch {
+//!     #[command]
+//!     fn toggle(&mut self) {
+//!         self.is_on = !self.is_on;
+//!     }
+//! }
+//! # fn main() {}
+//! ```
+//!
+//! The prelude leaves out [`Result`](crate::Result), so that name still means the standard type.
 
 pub use consensus_core::Rng as _;
 pub use serde::{Deserialize, Serialize};

@@ -1,5 +1,15 @@
 //! Types and traits that appear in signatures, and that programs seldom need to name.
 //!
+//! You need them to write a function that accepts any call of one kind, such as any query:
+//!
+//! ```no_run
+//! use consensus_actors::{Call, support::Reads};
+//!
+//! fn for_dashboard<R>(query: Call<R, Reads>) -> Call<R, Reads> {
+//!     query.stale("5s").deadline("250ms")
+//! }
+//! ```
+//!
 //! # Operations to await
 //!
 //! These do nothing until they are awaited. Most have methods that set options before that.

@@ -47,14 +47,8 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 ///
 /// # struct Hotels;
 /// # impl Hotels {
-/// #     async fn book(&self, idempotency_key: String, nights: u32) -> Result<u64, String> {
-///         # let _ = (idempotency_key, nights);
-///         # Ok(17)
-/// #     }
-/// #     async fn cancel(&self, idempotency_key: String) -> Result<(), String> {
-///         # let _ = idempotency_key;
-///         # Ok(())
-/// #     }
+/// #     async fn book(&self, _: String, _: u32) -> std::io::Result<Option<u64>> { Ok(Some(17)) }
+/// #     async fn cancel(&self, _: String) -> std::io::Result<()> { Ok(()) }
 /// # }
 /// #[derive(Clone, Serialize, Deserialize)]
 /// struct Travel {
@@ -74,13 +68,24 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 ///     fn act<'a>(&'a self, _: StepId, cx: &'a SagaCx) -> BoxFuture<'a, StepOutcome<Bytes>> {
 ///         let key = cx.key().to_string();
 ///         Box::pin(async {
-///             StepOutcome::from(cx.get::<Hotels>().book(key, self.nights).await).encoded()
+///             let outcome = match cx.get::<Hotels>().book(key, self.nights).await {
+///                 Ok(Some(booking)) => StepOutcome::Done(booking),
+///                 Ok(None) => StepOutcome::Rejected("no room is free"),
+///                 // After a timeout, the room may have been booked.
+///                 Err(error) => StepOutcome::unknown(error),
+///             };
+///             outcome.encoded()
 ///         })
 ///     }
 ///
 ///     fn undo<'a>(&'a self, _: StepId, cx: &'a SagaCx, _: Option<Bytes>) -> BoxFuture<'a, Undo> {
 ///         let key = cx.action().to_string();
-///         Box::pin(async { StepOutcome::from(cx.get::<Hotels>().cancel(key).await).into() })
+///         Box::pin(async {
+///             match cx.get::<Hotels>().cancel(key).await {
+///                 Ok(()) => Undo::Done,
+///                 Err(error) => Undo::unknown(error),
+///             }
+///         })
 ///     }
 /// }
 /// # fn main() {}

@@ -6,34 +6,30 @@
 //! [`#[saga]`](macro@crate::saga) generates a [`SagaDefinition`] from an impl block. It can also be
 //! written by hand.
 //!
-//! `node.sagas("orders").register::<PlaceOrder>().await?` hosts a group that replicates the logs of
-//! all sagas, under either protocol. The leader of the group carries out the sagas. When it fails
-//! or another node becomes the leader, the next leader continues from the logs. [`Sagas::start`]
-//! works on any node, and the saga is durable when it returns.
-//!
 //! ```no_run
 //! use consensus_actors::{
 //!     prelude::*,
-//!     saga::{Saga, SagaCx, StepOutcome},
+//!     saga::{Saga, SagaCx, StepOutcome, Undo},
 //! };
 //!
-//! /// An external service.
-//! struct Hotels;
+//! # struct Hotels;
+//! # impl Hotels {
+//! #     async fn book(&self, _: String, _: u32) -> Result<u64, HotelError> { Ok(17) }
+//! #     async fn cancel(&self, _: String) -> Result<(), HotelError> { Ok(()) }
+//! #     async fn confirm(&self, booking: u64) -> Result<u64, HotelError> { Ok(booking) }
+//! # }
+//! /// The errors of `Hotels`, which is your client of an external service.
+//! enum HotelError {
+//!     Refused(String),
+//!     Network(std::io::Error),
+//! }
 //!
-//! impl Hotels {
-//!     async fn book(&self, idempotency_key: String, nights: u32) -> Result<u64, String> {
-//!         # let _ = (idempotency_key, nights);
-//!         # Ok(17)
-//!         // ..
-//!     }
-//!     async fn cancel(&self, idempotency_key: String) -> Result<(), String> {
-//!         # let _ = idempotency_key;
-//!         # Ok(())
-//!         // ..
-//!     }
-//!     async fn confirm(&self, booking: u64) -> Result<u64, String> {
-//!         # Ok(booking)
-//!         // ..
+//! fn outcome<T>(result: Result<T, HotelError>) -> StepOutcome<T> {
+//!     match result {
+//!         Ok(value) => StepOutcome::Done(value),
+//!         Err(HotelError::Refused(reason)) => StepOutcome::Rejected(reason),
+//!         // The service may have carried out the request, so the saga must retry it.
+//!         Err(HotelError::Network(error)) => StepOutcome::unknown(error),
 //!     }
 //! }
 //!
@@ -46,16 +42,16 @@
 //! impl Travel {
 //!     #[step(undo = cancel)]
 //!     async fn book(&self, cx: &SagaCx) -> StepOutcome<u64> {
-//!         cx.get::<Hotels>().book(cx.key().to_string(), self.nights).await.into()
+//!         outcome(cx.get::<Hotels>().book(cx.key().to_string(), self.nights).await)
 //!     }
 //!
-//!     async fn cancel(&self, cx: &SagaCx) -> StepOutcome<()> {
-//!         cx.get::<Hotels>().cancel(cx.action().to_string()).await.into()
+//!     async fn cancel(&self, cx: &SagaCx) -> Undo {
+//!         Undo::from(outcome(cx.get::<Hotels>().cancel(cx.action().to_string()).await))
 //!     }
 //!
 //!     #[step(pivot)]
 //!     async fn confirm(&self, cx: &SagaCx, book: &u64) -> StepOutcome<u64> {
-//!         cx.get::<Hotels>().confirm(*book).await.into()
+//!         outcome(cx.get::<Hotels>().confirm(*book).await)
 //!     }
 //! }
 //!
@@ -69,6 +65,15 @@
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! Return `Rejected` only if the service has refused the request, because a rejected step is not
+//! undone. Do not convert the `Result` of your own HTTP or database client with `.into()`, which
+//! would turn a timeout into `Rejected`.
+//!
+//! `node.sagas("orders").register::<PlaceOrder>().await?` hosts a group that replicates the logs of
+//! all sagas, under any protocol except `eventual`. The leader of the group carries out the sagas.
+//! When it fails or another node becomes the leader, the next leader continues from the logs.
+//! [`Sagas::start`] works on any node, and the saga is durable when it returns.
 //!
 //! A definition, with its participants, is tested by [`SagaDefinition::test`].
 //!

@@ -282,8 +282,9 @@ impl<T> Transaction<T> {
     }
 
     /// Commits the transaction once for a key that the caller chooses, such as `"order-17"`. A
-    /// transaction that repeats the key within a day, with the same calls, gets the first replies.
-    /// Other calls to the same families and groups are refused.
+    /// retry with the same key and the same calls gets the first replies, for as long as the
+    /// setting `idempotency_key_lifetime` keeps the key (a day by default). Other calls with that
+    /// key to the same families and groups are refused.
     pub fn key(mut self, key: impl AsRef<str>) -> Self {
         match idempotency_key(key.as_ref()) {
             Ok(key) => self.key = Some(key),
