@@ -229,6 +229,10 @@ pub struct StoredLog {
     pub is_witness: bool,
     /// Under Multi-Paxos: the latest vote for each index, with its ballot in a sortable form.
     pub(crate) votes: BTreeMap<u64, ([u64; 3], Option<Bytes>)>,
+    /// Under PBFT: the last view that the replica has entered.
+    pub(crate) view: u64,
+    /// Under PBFT: the entries after `entries` that are prepared in that view.
+    pub(crate) prepared: Vec<Option<Bytes>>,
     /// Under EPaxos: the replica, before it has executed the entries.
     #[cfg(feature = "epaxos")]
     pub(crate) replica: Option<Box<super::epaxos::EPaxos>>,
@@ -237,9 +241,15 @@ pub struct StoredLog {
 impl StoredLog {
     /// Fills the gaps in the logs of one group from each other, where the protocol allows that.
     /// Under Multi-Paxos the highest ballot counts, so a majority's disks have all that was chosen.
+    /// Under PBFT, the logs of the latest view also get what their replicas have only prepared.
     pub fn combine(logs: &mut [&mut Self]) {
         #[cfg(feature = "epaxos")]
         super::epaxos::EPaxos::combine(logs);
+        // What PBFT has prepared in an earlier view may have been replaced since.
+        let latest_view = logs.iter().map(|log| log.view).max();
+        for log in logs.iter_mut().filter(|log| Some(log.view) == latest_view) {
+            log.entries.append(&mut log.prepared);
+        }
         let mut votes = Vec::from_iter(logs.iter().flat_map(|log| log.votes.clone()));
         votes.sort_unstable_by_key(|(index, (ballot, _))| (*index, *ballot));
         if votes.is_empty() {

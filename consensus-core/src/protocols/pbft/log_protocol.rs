@@ -3,8 +3,16 @@
 use std::error::Error;
 
 use super::{
-    Control, Pbft, checkpoints::HostState, config::Config, describe, faulty_replica::Liar,
-    invariants::Observer, message::Message, record::Record, state::State, wire::FIRST_TAG,
+    Control, Pbft,
+    checkpoints::HostState,
+    config::Config,
+    describe,
+    faulty_replica::Liar,
+    invariants::Observer,
+    message::{Message, View},
+    record::Record,
+    state::State,
+    wire::FIRST_TAG,
 };
 use crate::{
     base::time::{Time, WallTime},
@@ -12,7 +20,7 @@ use crate::{
     contract::{
         error::RecoverError,
         membership::voters::NodeId,
-        process::{Effect, Effects, Input, Status, Ticket, Token},
+        process::{Input, Status, Ticket, Token},
         read::Read,
         role::{Seated, Step},
     },
@@ -127,15 +135,12 @@ impl LogProtocol for Pbft {
             snapshot_term: state.executed.0,
             ..StoredLog::default()
         };
-        let mut out = Effects::default();
         state.checkpoints.host_state = HostState::Present;
-        state.execute(&mut out);
-        for effect in out.drain() {
-            if let Effect::Apply(entries) = effect {
-                log.entries.extend(entries.into_iter().map(|entry| entry.command));
-            }
-        }
+        log.entries = state.execute_stored();
         log.unusable = state.decisions.range(state.executed.next()..).count();
+        log.view = state.new_view.as_ref().map_or(0, |begun| begun.body.view.0);
+        state.take_prepared_as_decided(View(log.view));
+        log.prepared = state.execute_stored();
         Ok(log)
     }
 

@@ -1,10 +1,12 @@
 //! Restores a replica from its records, and writes again what it needs of old ones.
 
+use bytes::Bytes;
+
 use super::{
     Pbft,
     checkpoints::HostState,
     config::Config,
-    message::{Commit, PrePrepare, Prepare, Sequence, Signed},
+    message::{Commit, CommitProof, PrePrepare, Prepare, Sequence, Signed, View},
     mutant::Mutant,
     record::Record,
     state::State,
@@ -13,7 +15,7 @@ use crate::{
     base::time::Time,
     contract::{
         error::RecoverError,
-        process::{Effects, Token},
+        process::{Effect, Effects, Token},
     },
 };
 
@@ -103,6 +105,33 @@ impl State {
             self.check_decided(sequence, out);
         }
         self.execute(out);
+    }
+
+    /// Executes the decided batches of a stopped replica, and returns their entries.
+    pub(super) fn execute_stored(&mut self) -> Vec<Option<Bytes>> {
+        let mut out = Effects::default();
+        self.execute(&mut out);
+        let mut commands = Vec::new();
+        for effect in out.drain() {
+            if let Effect::Apply(entries) = effect {
+                commands.extend(entries.into_iter().map(|entry| entry.command));
+            }
+        }
+        commands
+    }
+
+    /// Counts what a stopped replica has prepared in `view` as decided. A caller gets its answer
+    /// before the decision is durable, so the disks may have an acknowledged batch only as prepared.
+    ///
+    /// These proofs have a single vote, so the state must not take part in the protocol afterwards.
+    pub(super) fn take_prepared_as_decided(&mut self, view: View) {
+        let proofs = self.slots.values().filter_map(|slot| slot.prepared.as_ref());
+        for proposal in proofs.map(|proof| proof.pre_prepare.body) {
+            if proposal.view == view {
+                let commits = vec![self.config.sign(Commit(proposal))];
+                self.decisions.entry(proposal.sequence).or_insert(CommitProof { commits });
+            }
+        }
     }
 
     /// Writes again what is needed from old records, so that the host can remove them.
