@@ -24,6 +24,8 @@ pub(super) struct Broadcast {
     pub(super) replication: raft::Leader,
     /// The followers that have acknowledged the epoch.
     connected: SortedSet<NodeId>,
+    /// For each follower that has joined after discovery: where its history then ended.
+    joined_with: SortedMap<NodeId, Zxid>,
 }
 
 impl Broadcast {
@@ -44,7 +46,8 @@ impl Broadcast {
             .map(|(node, last)| (*node, common_prefix(state, *node, *last)))
             .collect();
         let replication = raft::Leader::begin(&mut state.log, now, &starts, &mut state.effects);
-        let mut broadcast = Self { replication, connected: histories.keys().copied().collect() };
+        let connected = histories.keys().copied().collect();
+        let mut broadcast = Self { replication, connected, joined_with: SortedMap::new() };
         broadcast.flush(state, now, out);
         broadcast
     }
@@ -89,10 +92,13 @@ impl Broadcast {
         state.log.wake(now);
         // Replication resumes after the last entry that both histories may share.
         let index = common_prefix(state, from, last);
-        // On a slow link, heartbeats wait behind the parts of a snapshot. The follower then looks
-        // for a leader again and again, and must not get the first part each time.
+        // On a slow link, heartbeats wait behind entries or the parts of a snapshot. The follower
+        // then looks for a leader again and again, and must not get the same data each time. If
+        // that data was lost, the answer to a heartbeat shows it.
+        let is_repeat = self.joined_with.insert(from, last) == Some(last);
         let is_receiving_snapshot = self.replication.sends_snapshot_beyond(from, index);
-        if !is_receiving_snapshot || state.node_bugs.has(NodeMutant::SnapshotRestarted) {
+        let is_data_under_way = is_repeat || is_receiving_snapshot;
+        if !is_data_under_way || state.node_bugs.has(NodeMutant::SnapshotRestarted) {
             self.replication.resume_after(&state.log, from, index, &mut state.effects);
         }
         self.flush(state, now, out);
