@@ -10,6 +10,7 @@ use crate::{
         error::{Code, Error, Result},
         suggest::{did_you_mean, listed},
     },
+    config::sharding::family_of,
     group::{calls::encoding::encode, eventual::request::EventualOptions},
 };
 
@@ -36,9 +37,13 @@ pub(super) fn find_operation(
         return Ok(operation);
     }
     let message = if others.iter().any(|operation| operation.name == name) {
+        let state = match family_of(group) {
+            Some(family) => format!("/v1/groups/{family}/keys/KEY"),
+            None => format!("/v1/groups/{group}"),
+        };
         let (other, way) = match kind {
-            "command" => ("query", format!("GET /v1/groups/{group}/queries/{name}")),
-            _ => ("command", format!("POST /v1/groups/{group}/commands/{name}")),
+            "command" => ("query", format!("GET {state}/queries/{name}")),
+            _ => ("command", format!("POST {state}/commands/{name}")),
         };
         format!("{name:?} is a {other} of {group:?}, not a {kind}; use {way}")
     } else {

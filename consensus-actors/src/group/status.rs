@@ -62,6 +62,8 @@ pub(crate) struct GroupStatus {
     first_members: OnceLock<Membership>,
     /// Whether the group may be new to a cluster that is already running.
     is_added_later: AtomicBool,
+    /// Whether the roles have not started, because the first members were not known.
+    awaits_roles: AtomicBool,
 }
 
 /// The state of a group whose replicas do not trust each other.
@@ -130,6 +132,7 @@ impl GroupStatus {
             comparison: Mutex::default(),
             first_members: OnceLock::new(),
             is_added_later: AtomicBool::new(false),
+            awaits_roles: AtomicBool::new(false),
         }
     }
 
@@ -140,6 +143,14 @@ impl GroupStatus {
     /// Returns `None` while the group waits for its first members, and so has no roles.
     pub(crate) fn first_members(&self) -> Option<&Membership> {
         self.first_members.get()
+    }
+
+    pub(crate) fn set_awaits_roles(&self, awaits: bool) {
+        self.awaits_roles.store(awaits, Ordering::Release);
+    }
+
+    pub(crate) fn awaits_roles(&self) -> bool {
+        self.awaits_roles.load(Ordering::Acquire)
     }
 
     pub(crate) fn set_added_later(&self) {

@@ -1,7 +1,7 @@
 //! The code that the manual shows and that no example or test has. It is compiled, and never run.
 //!
 //! `examples/tests/it/snippets.rs` checks that the pages quote it exactly.
-#![allow(dead_code, unused_variables)]
+#![allow(dead_code, unused_variables, clippy::print_stdout)]
 
 mod decisions;
 mod effects;

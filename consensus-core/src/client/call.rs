@@ -241,7 +241,8 @@ impl<W> Call<W> {
         leader: Option<NodeId>,
         denied: bool,
     ) -> CallError {
-        if self.is_locked && self.open.is_empty() {
+        // An attempt that still waits for the lock may yet take effect, unless it only reads.
+        if self.is_locked && (self.open.is_empty() || self.is_query()) {
             return CallError::Locked;
         }
         match self.ask {

@@ -73,8 +73,10 @@ impl Error {
         Self::new(Code::Config, format!("{}: {reason}", path.display()))
     }
 
-    /// Returns the error with another outcome.
-    pub(crate) fn with_outcome(mut self, outcome: Outcome) -> Self {
+    /// Sets whether the failed request has taken effect. A handler uses this if it fails after an
+    /// earlier call has succeeded, so that its caller does not take a retry for harmless.
+    #[must_use]
+    pub fn with_outcome(mut self, outcome: Outcome) -> Self {
         self.outcome = outcome;
         self
     }

@@ -4,13 +4,13 @@ use std::{io, mem, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
-    Decided, Index, NodeId, Outcome, Time,
+    Decided, Index, NodeId, Outcome, SubmitError, Ticket, Time,
     client::{Answered, Attempted, CallError, CallId, Failure},
     codec::Encode,
     divergence::Verdict,
     releases::Release,
     replica::{AnyReplica, BatchReplies, Rejection, Reply, Versions},
-    server::{self, Effect, Event, Input, Now, ProtocolInput, Refusal},
+    server::{self, Effect, Event, Input, Now, ProtocolInput, ProtocolOutput, Refusal},
     sorted::SortedMap,
 };
 use tokio::{sync::oneshot, time::sleep};
@@ -667,7 +667,24 @@ impl ReplicaHost {
         });
     }
 
+    /// Refuses reads that no role can confirm yet, so that their callers send them again. A caller on
+    /// this node never repeats a read that has got no answer.
+    fn refuse_reads(&self, tickets: impl Iterator<Item = Ticket>) {
+        let error = SubmitError::NotLeader { leader: None };
+        let refusals =
+            tickets.map(|ticket| ProtocolOutput::Answer { ticket, error: error.clone() }).collect();
+        self.me().run(|host| host.input(Input::Protocol(refusals)));
+    }
+
     fn send_to_protocol(&mut self, now: Time, input: ProtocolInput) {
+        if self.context.group_status.awaits_roles() {
+            if let ProtocolInput::Read(reads) = &input {
+                return self.refuse_reads(reads.iter().map(|read| read.ticket));
+            }
+            if let ProtocolInput::ReadKeys(reads) = &input {
+                return self.refuse_reads(reads.iter().map(|(read, _)| read.ticket));
+            }
+        }
         let ReplicaContext { node, name: group, metrics, protocol, .. } = &mut self.context;
         if let ProtocolInput::Submit(entries) = &input {
             if let Some((metrics, first)) = metrics.as_mut().zip(entries.first()) {

@@ -446,6 +446,7 @@ impl NodeActor {
             }
         };
         self.peer_table.update_membership(group, &Membership::default());
+        status.set_awaits_roles(true);
         let first = directory.wait(name, &self.settings);
         let directory = Arc::downgrade(directory);
         let groups = Arc::clone(&self.groups);
@@ -457,6 +458,7 @@ impl NodeActor {
             if groups.name(group).is_some() {
                 status.set_first_members(first.clone());
                 start(Some(first));
+                status.set_awaits_roles(false);
                 groups.connect(group, receiver);
             }
         });

@@ -251,8 +251,8 @@ fn check_length(encoded: &str) -> Result {
         return Ok(());
     }
     let message = format!(
-        "a value in a lookup must be shorter than {VALUE_BYTES_MAX} bytes; look for a prefix of it, \
-         or index its hash"
+        "a value in a lookup must be shorter than {VALUE_BYTES_MAX} bytes when it is encoded; look \
+         for a prefix of it, or index its hash"
     );
     Err(Error::new(Code::TooLarge, message))
 }

@@ -273,7 +273,7 @@ impl<E> Reader<'_, E> {
         Ok(LookupAnswer::Page(page))
     }
 
-    /// Lists or counts the first of `entries`. Keys, bytes and examined entries are limited, so that
+    /// Lists or counts the first of `entries`. Listed keys, bytes and examined keys are limited, so
     /// the group's other callers need not wait long.
     fn page(
         &self,
@@ -289,13 +289,19 @@ impl<E> Reader<'_, E> {
         // keys. So a page never ends at such a key, however many of them it must pass.
         let entries =
             entries.filter(|entry| key_of_entry(entry).starts_with(&self.lookup.key_prefix));
-        for (examined, entry) in entries.enumerate() {
+        let mut examined = 0;
+        for entry in entries {
             let previous = current.replace(entry);
             if keys_max == Some(page.entries.len()) || examined >= EXAMINED_MAX {
                 page.resume_after = previous.map(str::to_owned);
                 break;
             }
             let key = key_of_entry(entry);
+            // Further entries of a key are not counted. Passing them costs less than reading all of
+            // its values again for another page.
+            if !first_values.contains_key(key) {
+                examined += 1;
+            }
             if !(self.is_covered)(key) {
                 continue;
             }

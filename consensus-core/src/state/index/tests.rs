@@ -215,7 +215,9 @@ fn long_values_are_cut() {
 #[test]
 fn pages_end_within_the_key_prefix() {
     let mut group = Group::new();
-    group.set("other", (0..20_000).map(|number| number.to_string()).collect());
+    for number in 0..20_000 {
+        group.set(&number.to_string(), vec!["first".into()]);
+    }
     group.set("own", vec!["last".into()]);
     assert!(group.page(&lookup_of_all()).resume_after.is_some());
     let own = group.page(&Lookup { key_prefix: "own".into(), ..lookup_of_all() });

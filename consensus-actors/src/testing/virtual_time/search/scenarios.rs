@@ -11,6 +11,7 @@ use super::{
     operator::Operator,
     plan::Plan,
     program::EPAXOS_GROUP,
+    program::Ledger,
     rest::{self, eventually},
     runner::run_script,
     service::{Service, node_id, zone_of},
@@ -177,6 +178,17 @@ fn only_node_is_replaced_by_one_that_still_starts() {
         service.give_up(1);
         stage.add_voter().await;
         stage.add_voter().await;
+    });
+}
+
+// Goal: a query is answered although its group had no members yet when it was sent.
+#[test]
+fn first_query_of_a_new_group_is_answered() {
+    play(Plan { sharding: Sharding::Hash, ..Plan::calm(3) }, async |stage| {
+        let host = stage.service.hosts().swap_remove(0);
+        let node = host.handles.node.clone();
+        let query = async move { node.host::<Ledger>("later").await?.latest().await };
+        assert_eq!(host.process.run(query).await.unwrap().unwrap(), 0);
     });
 }
 
