@@ -3,17 +3,17 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use consensus_core::{
-    Effect, Process, RecoverError, Time, WallTime,
+    Effect, LogProtocol, Process, RecoverError, StoredLog, Time, Token, WallTime,
     pbft::{
-        Batch, CommitProof, Decision, Evidence, Message, Pbft, PrePrepare, Record, Request,
-        Sequence, Signed, View,
+        Batch, CommitProof, Decision, Evidence, Message, NewView, Pbft, PrePrepare, Record,
+        Request, Sequence, Signed, View,
     },
 };
 
 use crate::{
     group::{
-        NOW, batch, command, commit, config_in, decision, id, prepare, proposal, propose, request,
-        signer, verifier, watermark,
+        NOW, batch, command, commit, config, config_in, decision, id, prepare, proposal, propose,
+        request, signer, verifier, watermark,
     },
     replica::Replica,
 };
@@ -280,4 +280,24 @@ fn records_keep_their_epoch() {
         Pbft::recover(later, Time::ZERO, replica.records).err(),
         Some(RecoverError::OtherKeys)
     );
+}
+
+// Goal: `recover` keeps a batch that a disk has only prepared, since its caller may have an answer.
+// It drops the batch if another disk shows a later view, which may have replaced it.
+#[test]
+fn recovery_keeps_what_the_latest_view_has_prepared() {
+    let mut replica = Replica::new(3);
+    let proposal = replica.propose(&batch("a"));
+    replica.prepare(4, proposal);
+    assert!(replica.has_committed());
+    let mut prepared = Pbft::stored_log(config(3), replica.records).unwrap();
+
+    let new_view = NewView { view: View(1), view_changes: Vec::new(), pre_prepares: Vec::new() };
+    let records = vec![(Token(1), Record::NewView(signer(2).sign(id(2), new_view)))];
+    let mut later = Pbft::stored_log(config(4), records).unwrap();
+    StoredLog::combine(&mut [&mut prepared, &mut later]);
+    assert_eq!(prepared.entries.len(), 0);
+
+    StoredLog::combine(&mut [&mut prepared]);
+    assert_eq!(prepared.entries.len(), 1);
 }
