@@ -40,10 +40,10 @@ settings! {
     CLUSTER: String = Key::node("cluster").required().check(not_empty);
 
     /// The initial nodes of the cluster, including this node, with the addresses of their peer
-    /// ports. You may omit this setting after the first start. To change the members later, use
-    /// `add`, `remove` and `replace`. A node with neither `peers` nor `join` creates a single-node
-    /// cluster. Lists from several sources are not merged: the source with the highest precedence
-    /// wins.
+    /// ports, on which the nodes talk to each other. You may omit this setting after the first
+    /// start. To change the members later, use `add`, `remove` and `replace`. A node with neither
+    /// `peers` nor `join` creates a single-node cluster. Lists from several sources are not merged:
+    /// the source with the highest precedence wins.
     PEERS: Peers = Key::node("peers");
 
     /// The peer addresses of an existing cluster that this node should join. The node becomes a
@@ -63,10 +63,10 @@ settings! {
     HTTP: Address = Key::node("http");
 
     /// Additional host names that the `http` address accepts, separated by commas. Over plain HTTP,
-    /// a node refuses requests that name another machine, because any web page can make a browser
-    /// send them. If a reverse proxy forwards requests for `counter.example`, list that name here,
-    /// and make sure that the proxy authenticates its callers. Over TLS, this setting lists the
-    /// other hosts whose web pages may call the node.
+    /// a node refuses requests whose `Host` or `Origin` header names another machine, because any
+    /// web page can make a browser send them. If a reverse proxy forwards requests for
+    /// `counter.example`, list that name here, and make sure that the proxy authenticates its
+    /// callers. Over TLS, this setting lists the other hosts whose web pages may call the node.
     HTTP_HOSTS: String = Key::node("http_hosts").check(not_empty);
 
     /// The address on which the node serves only the program's own routes and the health checks. No
@@ -89,8 +89,10 @@ settings! {
     /// authorities `ca.crt`. Changed files are used within seconds.
     TLS_DIR: PathBuf = Key::node("tls.dir").check(not_empty);
 
-    /// Whether the peer port uses TLS: off, optional or required. The default is `required` if
-    /// `tls.dir` is set, and `off` otherwise. A peer address other than loopback needs `required`.
+    /// Whether the peer port uses TLS: off, optional or required. Use `optional`, which accepts
+    /// connections with and without TLS, while you switch a running cluster to TLS. The default is
+    /// `required` if `tls.dir` is set, and `off` otherwise. A peer address other than loopback
+    /// needs `required`.
     TLS_MODE: TlsMode = Key::node("tls.mode").check(choice::<TlsMode>);
 
     /// The DNS name that identifies a node in its certificate. `{id}` stands for the node's id. The
@@ -194,19 +196,20 @@ settings! {
 
     /// With multi_paxos, the number of acceptors (voters) needed to elect a leader. Default: a
     /// majority. The sum of `phase1` and `phase2` must be greater than the number of acceptors. All
-    /// members should use the same value.
+    /// members must use the same `phase1` and `phase2`, and these values must not change once the
+    /// group has data. Otherwise, a new leader may miss committed commands.
     PHASE1: u64 = Key::group("phase1").check(above_zero);
 
     /// With multi_paxos, the number of acceptors (voters) needed to commit a command. Default: a
     /// majority. With a lower number, commands wait for fewer disks, but more acceptors must be
-    /// available to elect a leader.
+    /// available to elect a leader. All members must use the same `phase1` and `phase2`, and these
+    /// values must not change once the group has data.
     PHASE2: u64 = Key::group("phase2").check(above_zero);
 
-    /// With multi_paxos, how the three Paxos roles are assigned to actors and threads on this node.
-    /// With `together`, one actor is proposer, acceptor and learner. With `apart`, three actors
-    /// share the node's thread. With `acceptor` or `learner`, the named role gets its own thread.
-    /// With `threads`, the acceptor and the learner each get a thread. Nodes may use different
-    /// values.
+    /// With multi_paxos, where a replica runs its three Paxos roles: proposer, acceptor and
+    /// learner. With `together`, one task runs all three. With `apart`, three tasks share the
+    /// node's thread. With `acceptor` or `learner`, the named role gets its own thread. With
+    /// `threads`, the acceptor and the learner each get a thread. Nodes may use different values.
     PLACEMENT: Placement = Key::group("placement").default("together").check(choice::<Placement>);
 
     /// With epaxos, which commands of a family conflict and must be ordered. With `key`, only
@@ -263,11 +266,11 @@ settings! {
 
     /// How strongly this node is preferred as leader, from 0 to 255. A leader transfers leadership
     /// to a node of higher priority once that node has caught up and has stayed in contact for ten
-    /// election timeouts. The priority also sets how soon a replica starts an election. At 100, it
-    /// waits for one to two election timeouts, and at 255 for at most 1.25. Each point below 100
-    /// adds a hundredth of an election timeout. At 0, it waits for five to six election timeouts.
-    /// Without `pre_vote`, the priority does not affect this wait. With zab, it does not affect the
-    /// wait either, but breaks ties between replicas with equal logs.
+    /// election timeouts, except with multi_paxos. The priority also sets how soon a replica starts
+    /// an election. At 100, it waits for one to two election timeouts, and at 255 for at most 1.25.
+    /// Each point below 100 adds a hundredth of an election timeout. At 0, it waits for five to six
+    /// election timeouts. Without `pre_vote`, the priority does not affect this wait. With zab, it
+    /// does not affect the wait either, but breaks ties between replicas with equal logs.
     PRIORITY: u64 = Key::group("priority").default("100").check(priority);
 
     /// The highest version of your replicated type that the group may switch to. By default, the
@@ -310,9 +313,9 @@ settings! {
         Key::group("idempotency_keys_max").default("10000000").check(above_zero);
 
     /// How long a group keeps an idempotency key, from 1s to 365d. Choose a time longer than your
-    /// callers keep retrying. A new value takes effect once all running members have it, provided
-    /// that they are a majority. It then also applies to keys that are already stored. The keys of
-    /// a saga's `start_once` are always kept for a day.
+    /// callers keep retrying. A new value takes effect once a majority of the members is running,
+    /// and every running member has that value. It then also applies to keys that are already
+    /// stored. The keys of a saga's `start_once` are always kept for a day.
     IDEMPOTENCY_KEY_LIFETIME: Duration =
         Key::group("idempotency_key_lifetime").default("86400s").check(key_lifetime);
 
@@ -323,9 +326,9 @@ settings! {
 
     /// The number of log entries after which a replica takes a snapshot and deletes older entries.
     /// Commands that are batched into one entry count once. A snapshot delays the replica, so each
-    /// node takes it at a different point, up to 25% early. If a snapshot is larger than 1MiB, the
-    /// next one also waits until the new commands add up to that snapshot's size, or to four times
-    /// `snapshot.bytes` if that is less.
+    /// node takes it at a different point, up to 25% early. Large states are saved less often.
+    /// After a snapshot of more than 1MiB, the replica also waits until the new commands are as
+    /// large as that snapshot, or reach four times `snapshot.bytes`.
     SNAPSHOT_EVERY: u64 = Key::group("snapshot.every").default("100000").check(above_zero);
 
     /// The number of bytes of commands after which a replica takes a snapshot, even if it has not
@@ -361,7 +364,7 @@ settings! {
     OWN_THREAD: bool = Key::group("own_thread").default("false");
 
     /// Whether an idle group stops sending heartbeats. Its followers then start no election as long
-    /// as the leader's node is alive.
+    /// as the leader's node is alive. An idle multi_paxos group keeps sending heartbeats.
     REST: bool = Key::group("rest").default("true");
 
     /// The size of each file of the journal, the node's write-ahead log. Disk space is freed in
@@ -370,8 +373,8 @@ settings! {
     JOURNAL_SEGMENT: Size =
         Key::node("journal.segment_bytes").default("16MiB").check(segment);
 
-    /// The events that are logged to standard error: a level, or levels for parts of the program,
-    /// such as info,consensus_actors=trace.
+    /// What the node logs to standard error: a level, or levels for parts of the program, such as
+    /// info,consensus_actors=trace.
     LOG: String = Key::node("log").default("info,actix_server=warn").check(log_filter);
 
     /// The HTTP address of the node that subcommands such as `status` and `call` connect to. The

@@ -23,7 +23,7 @@ pub(super) enum DevVerb {
     /// Creates a network partition between sets of nodes, such as `cut 1 2,3`. It replaces any
     /// earlier partition.
     Cut {
-        /// The node ids on each side of the partition, separated by commas.
+        /// One argument for each side of the partition, with its node ids separated by commas.
         #[arg(required = true, num_args = 2.., value_name = "NODES", value_parser = side)]
         sides: Vec<SortedSet<u16>>,
     },

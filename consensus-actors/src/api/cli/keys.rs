@@ -39,7 +39,7 @@ pub(super) enum KeysVerb {
 pub(super) enum EvidenceVerb {
     /// Checks that a replica has signed two contradicting messages. Exits with 1 if not.
     Verify {
-        /// A file from `evidence` in a node's data directory.
+        /// A file from the folder `evidence` in a node's data directory.
         file: PathBuf,
         /// The directory with public.json. No secret key is needed.
         #[arg(long, value_name = "DIR", env = "CONSENSUS_KEYS")]

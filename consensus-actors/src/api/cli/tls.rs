@@ -30,7 +30,8 @@ pub(super) enum TlsVerb {
         /// The directory for the CA. Do not store it on the nodes.
         #[arg(default_value = "tls")]
         dir: PathBuf,
-        /// The nodes, each with the names and addresses at which callers reach it by HTTPS.
+        /// The nodes, each with the names and addresses at which callers reach it by HTTPS, such as
+        /// `1=n1 2=n2 3=n3`.
         #[arg(value_name = "ID=HOST,..", value_parser = node, default_values = ["1", "2", "3"])]
         nodes: Vec<NodeHosts>,
         #[command(flatten)]
@@ -40,7 +41,8 @@ pub(super) enum TlsVerb {
     Node {
         /// The directory that `tls init` created.
         dir: PathBuf,
-        /// The node, with the names and addresses at which callers reach it by HTTPS.
+        /// The node, with the names and addresses at which callers reach it by HTTPS, such as
+        /// `4=n4,10.0.0.4`.
         #[arg(value_name = "ID=HOST,..", value_parser = node)]
         node: NodeHosts,
         #[command(flatten)]
@@ -95,7 +97,7 @@ pub(super) struct Grant {
     /// The caller's name, as logs show it.
     #[arg(value_parser = caller_name)]
     name: String,
-    /// What the caller may do.
+    /// The caller's role: read, write or operate.
     #[arg(long, value_enum)]
     role: Role,
 }

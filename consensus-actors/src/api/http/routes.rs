@@ -81,7 +81,7 @@ routes! {
     backup("pause_max"): POST "/v1/backup", Some(Operate) => backup::backup;
     /// Lists the members.
     list_members(): GET "/v1/members", Some(Read) => status::members;
-    /// Adds a node.
+    /// Adds a node. `as` is `voter` (the default), `learner` or `witness`.
     add_member("id", "address", "as", "group", "preview"):
         POST "/v1/members", Some(Operate) => changes::add;
     /// Permanently removes a member.
@@ -92,7 +92,7 @@ routes! {
     /// Makes a voter a learner.
     demote_member("group", "preview"):
         POST "/v1/members/{id}/demote", Some(Operate) => changes::demote;
-    /// Replaces a member with a new node.
+    /// Replaces the member in the path with the new node that the parameter `id` names.
     replace_member("id", "address", "group", "preview"):
         POST "/v1/members/{id}/replace", Some(Operate) => changes::replace;
     /// Moves all replicas of regions off a node.

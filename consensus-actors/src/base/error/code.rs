@@ -27,8 +27,8 @@ pub enum Code {
     /// CX114: The node has not yet applied the log entries that the query must see. Allow more
     /// time, or call another node.
     Behind,
-    /// CX115: The query asks for the read level `lease`, but leases are off. Set `lease` on all
-    /// nodes, or use a linearizable read.
+    /// CX115: The query asks for the read level `lease`, but leases are off. Set `lease = true` on
+    /// all nodes, or use a linearizable read.
     NoLeases,
     /// CX120: The node that you chose as leader is not a voter of the group. Choose a voter.
     NotAVoter,
@@ -63,8 +63,8 @@ pub enum Code {
     /// log output.
     SnapshotFailed,
     /// CX140: Your command, query or index method panicked, or its reply does not deserialize to
-    /// the same value. Find the bug in the node's log output. A command fails alike on every
-    /// replica, and keeps the changes that it has made, unless it panicked and is `atomic`.
+    /// the same value. Find the bug in the node's log output. The command's changes remain on every
+    /// replica. Only an `atomic` command that panics is rolled back.
     Panicked,
     /// CX141: An earlier attempt of the command was applied, but its reply is no longer stored. Do
     /// not retry. Read the state if you need the result.
@@ -155,8 +155,9 @@ pub enum Code {
     Application,
     // Codes that were added after the first release are last, because programs may use the numbers
     // of the other variants.
-    /// CX116: Some members run a release that lacks the command, or this version of the index.
-    /// Finish the rolling update, check `version_max`, and retry.
+    /// CX116: Some members run a release of your program that lacks the command, or lacks the
+    /// version of the index that you query. Finish the rolling update, check `version_max`, and
+    /// retry.
     NotYet,
     /// CX117: The group has stopped, because no node can apply its commands. Run `doctor` for the
     /// cause and the fix.

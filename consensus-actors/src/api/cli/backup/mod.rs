@@ -51,7 +51,7 @@ pub(super) enum BackupVerb {
         /// The file, or - for standard output. An earlier backup in a file is replaced once the new
         /// one is complete.
         file: PathBuf,
-        /// The longest time for which the backup may pause writes at once. Default: 2s.
+        /// The longest single pause of writes that the backup may cause. Default: 2s.
         #[arg(long, value_name = "TIME")]
         pause_max: Option<String>,
         #[command(flatten)]

@@ -20,7 +20,8 @@ pub(in crate::api::cli) struct Call {
     /// Applies the command only once, even if you retry it with this key.
     #[arg(long, value_name = "KEY")]
     pub(in crate::api::cli) idempotency_key: Option<String>,
-    /// The freshness that a query requires. It overrides the level that the query declares.
+    /// The freshness that a query requires: linearizable, lease, stale or after, or in an eventual
+    /// group one, quorum or all. It overrides the level that the query declares.
     #[arg(long, value_enum, value_name = "LEVEL")]
     pub(in crate::api::cli) read: Option<Read>,
     /// How many replicas of an eventual group must store the command before it returns: one, quorum
