@@ -70,10 +70,11 @@ fn describe(verb: &Command, parent: &str, sections: &mut Vec<String>) {
                 || argument.get_id().as_str().to_uppercase(),
                 |long| format!("--{long}"),
             );
-            let default = argument
-                .get_default_values()
-                .first()
-                .map(|default| format!(" (default `{}`)", default.display()));
+            let defaults = Vec::from_iter(
+                argument.get_default_values().iter().map(|value| value.to_string_lossy()),
+            );
+            let default =
+                (!defaults.is_empty()).then(|| format!(" (default `{}`)", defaults.join(" ")));
             format!(
                 "* `{name}`: {}{}\n",
                 argument.get_help().expect("an option has help"),
