@@ -97,7 +97,10 @@ impl Broadcast {
         // that data was lost, the answer to a heartbeat shows it.
         let is_repeat = self.joined_with.insert(from, last) == Some(last);
         let is_receiving_snapshot = self.replication.sends_snapshot_beyond(from, index);
-        let is_data_under_way = is_repeat || is_receiving_snapshot;
+        // NEWLEADER alone is as short as a heartbeat, and its repeat brings the commit index sooner.
+        let new_leader = self.replication.noop();
+        let lacks_commands = index.next() < new_leader || state.last().counter > new_leader;
+        let is_data_under_way = (is_repeat && lacks_commands) || is_receiving_snapshot;
         if !is_data_under_way || state.node_bugs.has(NodeMutant::SnapshotRestarted) {
             self.replication.resume_after(&state.log, from, index, &mut state.effects);
         }
