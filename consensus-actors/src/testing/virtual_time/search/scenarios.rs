@@ -185,10 +185,12 @@ fn only_node_is_replaced_by_one_that_still_starts() {
 #[test]
 fn first_query_of_a_new_group_is_answered() {
     play(Plan { sharding: Sharding::Hash, ..Plan::calm(3) }, async |stage| {
-        let host = stage.service.hosts().swap_remove(0);
-        let node = host.handles.node.clone();
-        let query = async move { node.host::<Ledger>("later").await?.latest().await };
-        assert_eq!(host.process.run(query).await.unwrap().unwrap(), 0);
+        let queries = stage.service.hosts().into_iter().map(async |host| {
+            let node = host.handles.node.clone();
+            let query = async move { node.host::<Ledger>("later").await?.latest().await };
+            assert_eq!(host.process.run(query).await.unwrap().unwrap(), 0);
+        });
+        crate::base::runtime::join_all(queries).await;
     });
 }
 
