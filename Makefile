@@ -1,7 +1,7 @@
 # CONTRIBUTING.md says when to run which target. Only `make fix` changes source files.
 
 .PHONY: check verify fix build-tests test test-docs test-ops soak sample-tests format deny \
-	verify-tests verify-ops verify-ops-half verify-simulations verify-lints lint doc packages bench bench-http bench-regions bench-peers
+	verify-build verify-packages verify-ops verify-ops-half verify-simulations verify-lints lint doc packages bench bench-http bench-regions bench-peers
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
@@ -13,15 +13,19 @@ EVERYTHING := --workspace --features examples/postgres,examples/simulation
 check:
 	cargo nextest run --cargo-profile dev -p consensus-core --lib --test it -E 'kind(lib) | test(scripts::)'
 
-# What CI runs. Many tests wait more than they compute, so the lints and simulations run beside them
-# with a low priority.
+# What CI runs. The tests in `ops` mostly wait, so the work that only computes runs beside them.
 verify:
 	$(MAKE) format deny
-	$(MAKE) --jobs=8 verify-tests verify-lints
+	$(MAKE) --jobs=4 verify-build verify-packages
+	$(MAKE) test test-docs
+	$(MAKE) --jobs=4 verify-ops verify-ops-half verify-simulations verify-lints
 
-verify-tests:
-	$(MAKE) --jobs=1 build-tests test test-docs
-	$(MAKE) verify-ops verify-ops-half verify-simulations
+verify-build:
+	$(MAKE) --jobs=1 build-tests
+
+# These checks use only one core. With a directory of their own, they can run beside the build.
+verify-packages:
+	CARGO_TARGET_DIR=$(TARGET)/lints $(MAKE) --jobs=1 doc packages
 
 # Two halves of about equal time run beside each other, each in a network of its own.
 OPS_TESTS := $(basename $(notdir $(wildcard ops/tests/test_*.py)))
@@ -37,9 +41,8 @@ verify-simulations:
 	nice $(MAKE) --jobs=1 sample-tests
 	nice .ci/soak $(TARGET)/debug/consensus $(SAMPLE)
 
-# With a directory of their own, the lints do not wait for the build of the tests.
 verify-lints:
-	CARGO_TARGET_DIR=$(TARGET)/lints nice -n 19 $(MAKE) --jobs=1 lint doc packages
+	CARGO_TARGET_DIR=$(TARGET)/lints nice $(MAKE) --jobs=1 lint
 
 fix:
 	cargo clippy $(EVERYTHING) --all-targets --fix --allow-dirty --allow-staged
@@ -71,7 +74,7 @@ soak: build-tests
 	DIRECTORY_SEEDS=10000 cargo nextest run $(EVERYTHING) directory::
 	REGION_SEEDS=0..10000 cargo test $(EVERYTHING) --test regions
 	cargo test $(EVERYTHING) --test scripted long_search
-	NODE_SEEDS=0..5000 cargo test --release -p consensus-actors --lib whole_nodes
+	NODE_SEEDS=0..5000 cargo test --release -p consensus-actors --lib -- whole_nodes scenarios::
 	CONSENSUS_SEEDS=1000 cargo test --release -p examples --features simulation --example auction money_is_constant
 	SEEDS=0..200 ops/tests/run test_operators
 
