@@ -58,12 +58,12 @@ impl Arguments<'_> {
         Ok(match self {
             Self::Json(all) => all
                 .iter()
-                .map(|(name, json)| named(name.as_str(), RawValue::Json(json.get())))
+                .map(|(name, json)| named(name.as_str(), RawArgument::Json(json.get())))
                 .collect(),
             Self::Text(all) => {
                 check_names(all.iter().map(|(name, _)| name.as_str()).collect())?;
                 all.iter()
-                    .map(|(name, text)| named(name.as_str(), RawValue::Text(Text(text))))
+                    .map(|(name, text)| named(name.as_str(), RawArgument::Text(text)))
                     .collect()
             }
         })
@@ -80,12 +80,8 @@ pub(crate) enum RawArgument<'a> {
 /// Reads a single value by the rules for arguments. An error includes `name`.
 pub(crate) fn read_argument<T: DeserializeOwned>(
     name: &str,
-    raw: RawArgument<'_>,
+    value: RawArgument<'_>,
 ) -> Result<T, String> {
-    let value = match raw {
-        RawArgument::Json(json) => RawValue::Json(json),
-        RawArgument::Text(text) => RawValue::Text(Text(text)),
-    };
     T::deserialize(Argument { name, value }).map_err(|error| error.to_string())
 }
 
@@ -222,12 +218,7 @@ impl<'de> VariantAccess<'de> for Fields<'de> {
 /// An argument and its name. Error messages about the argument include the name.
 struct Argument<'a> {
     name: &'a str,
-    value: RawValue<'a>,
-}
-
-enum RawValue<'a> {
-    Json(&'a str),
-    Text(Text<'a>),
+    value: RawArgument<'a>,
 }
 
 impl<'de> IntoDeserializer<'de, Reason> for Argument<'de> {
@@ -238,12 +229,12 @@ impl<'de> IntoDeserializer<'de, Reason> for Argument<'de> {
     }
 }
 
-impl RawValue<'_> {
+impl RawArgument<'_> {
     /// Reads a duration that is written as in settings; `None` for any other form.
     fn duration(&self) -> Option<Result<std::time::Duration>> {
         let text: String = match self {
             Self::Json(json) => serde_json::from_str(json).ok()?,
-            Self::Text(Text(text)) => (*text).to_owned(),
+            Self::Text(text) => (*text).to_owned(),
         };
         (!text.trim_start().starts_with(['{', '['])).then(|| text.as_str().into_duration())
     }
@@ -270,11 +261,11 @@ macro_rules! named {
             visitor: V,
         ) -> Result<V::Value, Reason> {
             let read = match self.value {
-                RawValue::Json(value) => {
+                RawArgument::Json(value) => {
                     JsonParser::from_str(value).$method($($arg,)* visitor).map_err(json_reason)
                 }
-                RawValue::Text(text) => {
-                    text.$method($($arg,)* visitor).map_err(|error| error.to_string())
+                RawArgument::Text(text) => {
+                    Text(text).$method($($arg,)* visitor).map_err(|error| error.to_string())
                 }
             };
             read.map_err(|reason| argument_error(self.name, &reason))
@@ -304,8 +295,8 @@ impl<'de> Deserializer<'de> for Argument<'de> {
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reason> {
         match &self.value {
-            RawValue::Json("null") | RawValue::Text(Text("null")) => visitor.visit_none(),
-            RawValue::Json(_) | RawValue::Text(_) => visitor.visit_some(self),
+            RawArgument::Json("null") | RawArgument::Text("null") => visitor.visit_none(),
+            RawArgument::Json(_) | RawArgument::Text(_) => visitor.visit_some(self),
         }
     }
 
@@ -325,12 +316,12 @@ impl<'de> Deserializer<'de> for Argument<'de> {
                     parts.deserialize_any(visitor).map_err(|error| error.to_string())
                 })
             }
-            (None, RawValue::Json(value)) => JsonParser::from_str(value)
+            (None, RawArgument::Json(value)) => JsonParser::from_str(value)
                 .deserialize_struct(name, fields, visitor)
                 .map_err(json_reason),
-            (None, RawValue::Text(text)) => {
-                text.deserialize_struct(name, fields, visitor).map_err(|error| error.to_string())
-            }
+            (None, RawArgument::Text(text)) => Text(text)
+                .deserialize_struct(name, fields, visitor)
+                .map_err(|error| error.to_string()),
         };
         read.map_err(|reason| argument_error(self.name, &reason))
     }

@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use consensus_core::{
     effects::EffectQuery,
-    scan::{KeyPage, KeyRange, PAGE_KEYS_MAX},
+    scan::{KeyPage, KeyRange, PAGE_KEYS_MAX, count_within, successor},
     spans::{Layout, Span},
 };
 use serde::de::DeserializeOwned;
@@ -136,11 +136,6 @@ pub(super) fn check_limit(keys: usize) -> Result {
 /// twice the average is nearly always enough.
 pub(super) fn usual_share(limit: usize, groups: usize) -> usize {
     limit.min(2 * limit / groups + 8)
-}
-
-/// Returns the first text after `key`.
-fn successor(key: &str) -> String {
-    format!("{key}\0")
 }
 
 /// A scan of any family.
@@ -274,14 +269,9 @@ async fn read_parts<'a>(parts: &'a [Part], range: &KeyRange) -> Result<KeyPage, 
 /// Bounds the memory of a merged page by dropping the entries that begin after `PAGE_BYTES`. The
 /// scan goes on at the first of them. The page's first entry always stays, however large it is.
 fn cut_to_size(page: &mut KeyPage) {
-    let mut bytes = 0;
-    let first_surplus = page.entries.iter().position(|(key, answer)| {
-        let is_full = bytes >= PAGE_BYTES;
-        bytes += key.len() + answer.len();
-        is_full
-    });
-    if let Some(first_surplus) = first_surplus {
-        page.next = page.entries.drain(first_surplus..).next().map(|(key, _)| key);
+    let length = count_within(&page.entries, PAGE_BYTES);
+    if let Some((first_dropped, _)) = page.entries.drain(length..).next() {
+        page.next = Some(first_dropped);
     }
 }
 

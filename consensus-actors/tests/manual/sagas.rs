@@ -133,7 +133,8 @@ async fn test() {
 }
 
 async fn serve(node: Node) -> consensus_actors::Result {
-    let (book, cancel) = (HttpResponse::Ok, HttpResponse::Ok);
+    let book = HttpResponse::Ok;
+    let cancel = HttpResponse::Ok;
     let once = Once::host(&node, "hotel-requests").await?;
     let app = App::new().service(
         web::scope("/rooms")

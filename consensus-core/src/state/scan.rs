@@ -10,6 +10,24 @@ use super::effects::{EXAMINED_MAX, PAGE_LIMIT};
 /// The maximum number of keys in a page.
 pub const PAGE_KEYS_MAX: usize = PAGE_LIMIT.items;
 
+/// Returns the first text that sorts after `text`.
+pub fn successor(text: &str) -> String {
+    format!("{text}\0")
+}
+
+/// Returns how many of `entries` begin within the first `bytes_max` bytes of a page. So the first
+/// entry always counts, however large it is.
+pub fn count_within(entries: &[(String, Bytes)], bytes_max: usize) -> usize {
+    let mut bytes = 0;
+    for (count, (key, answer)) in entries.iter().enumerate() {
+        if bytes >= bytes_max {
+            return count;
+        }
+        bytes += key.len() + answer.len();
+    }
+    entries.len()
+}
+
 /// Which keys a scan lists.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyRange {

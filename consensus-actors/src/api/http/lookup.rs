@@ -9,7 +9,7 @@ use super::{
     Request,
     admin::roots,
     ok,
-    scan::{answer_with_page, encode_query},
+    scan::{answer_with_page, authorized_query},
 };
 use crate::{
     answers::Count,
@@ -17,8 +17,7 @@ use crate::{
         error::{Code, Error, Result},
         suggest::listed,
     },
-    net::access::{Intent, Reach},
-    node::access::authorization::authorize,
+    net::access::Reach,
     replicated::lookup::plan::LookupPlan,
     schema::IndexType,
 };
@@ -58,11 +57,7 @@ fn plan(request: &Request) -> Result<LookupPlan> {
         }
     }
     let reach = Reach::of_lookup(&plan.request);
-    authorize(node, request.caller(), &groups[0], &Intent::query("scan", reach.clone()))?;
-    if !query.is_empty() {
-        authorize(node, request.caller(), &groups[0], &Intent::query(query, reach))?;
-        plan.request.query = Some(encode_query(&groups[0], query, arguments)?);
-    }
+    plan.request.query = authorized_query(request, &groups[0], reach, query, arguments)?;
     Ok(plan)
 }
 

@@ -35,25 +35,29 @@ pub(super) async fn scan(request: Request) -> Result<HttpResponse> {
     let mut plan = ScanPlan::new(groups.iter().map(|group| group.sink()).collect());
     let arguments = apply_parameters(&request, has_query, &mut plan)?;
     let reach = Reach::of_scan(&plan.range);
-    authorize(node, request.caller(), &groups[0], &Intent::query("scan", reach.clone()))?;
-    if has_query {
-        authorize(node, request.caller(), &groups[0], &Intent::query(query, reach))?;
-        plan.range.query = Some(encode_query(&groups[0], query, arguments)?);
-    }
+    plan.range.query = authorized_query(&request, &groups[0], reach, query, arguments)?;
     answer_with_page(plan.run().await?, has_query)
 }
 
-/// Encodes the query that each listed state answers.
-pub(super) fn encode_query(
+/// Checks that the caller may list the keys in `reach`, and may call the query `name` on them.
+/// Returns the encoded query, or `None` if `name` is empty.
+pub(super) fn authorized_query(
+    request: &Request,
     group: &Group,
+    reach: Reach<'_>,
     name: &str,
     arguments: Vec<(String, String)>,
-) -> Result<Bytes> {
+) -> Result<Option<Bytes>> {
+    authorize(&request.node, request.caller(), group, &Intent::query("scan", reach.clone()))?;
+    if name.is_empty() {
+        return Ok(None);
+    }
+    authorize(&request.node, request.caller(), group, &Intent::query(name, reach))?;
     // The query is encoded as a call to the empty key, and then that key is cut off.
     let arguments = Arguments::Text(arguments);
     let call = NamedCall { state: Some(""), name, arguments, eventual: Default::default() };
     let (_, ask) = group.query_call(call)?.into_parts();
-    Ok(Bytes::copy_from_slice(&operation(&ask?)[EMPTY_KEY_BYTES..]))
+    Ok(Some(Bytes::copy_from_slice(&operation(&ask?)[EMPTY_KEY_BYTES..])))
 }
 
 pub(super) fn answer_with_page(page: EncodedPage, has_query: bool) -> Result<HttpResponse> {

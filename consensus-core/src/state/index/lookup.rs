@@ -12,6 +12,7 @@ use super::{
 };
 use crate::state::{
     effects::{EXAMINED_MAX, PAGE_LIMIT},
+    scan::{count_within, successor},
     transaction::TransactionId,
 };
 
@@ -183,11 +184,6 @@ impl Interval {
     }
 }
 
-/// Returns the first text above `entry`.
-fn successor(entry: &str) -> String {
-    format!("{entry}\0")
-}
-
 /// Returns the key that an entry ends with.
 pub fn key_of_entry(entry: &str) -> &str {
     entry.split_once(VALUE_END).map_or("", |(_, key)| key)
@@ -219,21 +215,15 @@ impl EntryPage {
     }
 
     /// Keeps up to `limit` entries, and none that begins after `bytes_max`. Returns whether the page
-    /// has reached one of these limits.
+    /// is full.
     pub fn truncate(&mut self, limit: usize, bytes_max: usize) -> bool {
-        let mut bytes = 0;
-        let mut length = 0;
-        for (entry, answer) in self.entries.iter().take(limit) {
-            if bytes >= bytes_max {
-                break;
-            }
-            bytes += entry.len() + answer.len();
-            length += 1;
-        }
+        let length = count_within(&self.entries, bytes_max).min(limit);
         if length < self.entries.len() {
             self.entries.truncate(length);
             self.resume_after = self.entries.last().map(|(entry, _)| entry.clone());
         }
+        let bytes: usize =
+            self.entries.iter().map(|(entry, answer)| entry.len() + answer.len()).sum();
         length == limit || bytes >= bytes_max
     }
 }
