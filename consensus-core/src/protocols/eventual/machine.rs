@@ -1,6 +1,9 @@
 //! Runs the commands and queries of a user's struct on a record.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::{
+    cell::LazyCell,
+    panic::{AssertUnwindSafe, catch_unwind},
+};
 
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
@@ -21,6 +24,9 @@ use crate::{
 
 type Reply = Result<Bytes, Failure>;
 
+/// A decoded state. It takes the name of an index, and adds its values in that index.
+type IndexSource = Box<dyn Fn(&str, &mut Values)>;
+
 /// A state machine whose fields can be merged, without its type.
 #[derive(Clone, Copy, Debug)]
 pub struct Machine {
@@ -29,7 +35,7 @@ pub struct Machine {
     pub(crate) state: fn(&Record) -> Reply,
     pub(super) version: u32,
     pub(super) indexes: &'static [Definition],
-    add_index_values: fn(&Record, &str, &mut Values),
+    load_for_indexes: fn(&Record) -> Option<IndexSource>,
 }
 
 impl Machine {
@@ -41,9 +47,9 @@ impl Machine {
             state: |record| encode(&load::<S>(record)?),
             version: S::VERSION,
             indexes: S::INDEX_DEFINITIONS,
-            add_index_values: |record, index, values| match load::<S>(record) {
-                Ok(state) => state.add_index_values(index, values),
-                Err(_) => values.fail("its state cannot be read".to_owned()),
+            load_for_indexes: |record| {
+                let state = load::<S>(record).ok()?;
+                Some(Box::new(move |index, values| state.add_index_values(index, values)))
             },
         }
     }
@@ -54,10 +60,18 @@ impl Machine {
         catch_unwind(apply).unwrap_or(Err(Failure::Panicked))
     }
 
-    /// Adds the values that a record's state has in an index. A deleted state has none.
-    pub(super) fn add_index_values(&self, record: &Record, index: &str, values: &mut Values) {
-        if record.items.values().any(Item::is_live) {
-            (self.add_index_values)(record, index, values);
+    /// Returns a function that adds the values of a record's state in an index. A deleted state has
+    /// none. The state is decoded in the first call, where the indexes catch a panic.
+    pub(super) fn index_source(self, record: &Record) -> impl Fn(&str, &mut Values) {
+        let state = LazyCell::new(move || (self.load_for_indexes)(record));
+        move |index, values| {
+            if !record.items.values().any(Item::is_live) {
+                return;
+            }
+            match &*state {
+                Some(add_values) => add_values(index, values),
+                None => values.fail("its state cannot be read".to_owned()),
+            }
         }
     }
 
