@@ -475,14 +475,16 @@ impl Operator {
             }
         }
         if self.is_sharded() {
-            // A family becomes sharded only when all members agree, so a member that was lost
-            // before that must be replaced first.
-            if !self.service.hosts().iter().any(|host| has_placed_family(&host.shared())) {
-                eventually("a change of members", async || self.continue_change().await).await;
-            }
             let text = |error: Error| error.to_string();
-            eventually("regions resume", async || self.pause_driver(false).await.map_err(text))
-                .await;
+            eventually("regions resume", async || {
+                // A family becomes sharded only when all members agree, so a member that was lost
+                // before that must be replaced first.
+                if !self.service.hosts().iter().any(|host| has_placed_family(&host.shared())) {
+                    self.continue_change().await?;
+                }
+                self.pause_driver(false).await.map_err(text)
+            })
+            .await;
             let changing = self.changing_nodes();
             for node in self.service.nodes().into_iter().filter(|node| !changing.contains(node)) {
                 eventually("the end of a drain", async || self.end_drain(node).await.map_err(text))

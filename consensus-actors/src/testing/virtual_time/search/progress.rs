@@ -184,6 +184,25 @@ impl Frozen {
             && !may_be_locked()
     }
 
+    /// Returns whether a group waits for a transaction that may expire hours later, because a clock
+    /// was ahead. Such a transaction is given up sooner only if no node runs the previous release.
+    async fn has_lasting_lock(&self, name: &str) -> bool {
+        let service = &self.service;
+        let is_outdated = |node| service.setup(node).release.is_outdated;
+        if !service.plan.has_wrong_clocks() || !service.nodes().into_iter().any(is_outdated) {
+            return false;
+        }
+        for host in service.hosts() {
+            let Some(group) = host.shared().groups.find(name) else { continue };
+            let has_locks =
+                async move { group.log.replica().ask(|host| host.replica().has_locks()).await };
+            if host.process.run(has_locks).await.flatten() == Some(true) {
+                return true;
+            }
+        }
+        false
+    }
+
     /// Returns whether a node is a running member that is fast enough to serve at all.
     fn is_member(&self, host: &Host) -> bool {
         !host.process.run_state.has_ended()
@@ -224,6 +243,9 @@ impl Frozen {
                 async move { write(&service, key, Effect::None, |id| account.touch(id)).await };
             if let Some(Err(error)) = host.process.run(probe).await {
                 let owner = self.owner(key);
+                if self.has_lasting_lock(&owner).await {
+                    return Ok(());
+                }
                 return Err(format!(
                     "{owner} has a quorum among {:?}, but: {error}",
                     self.quorum(&owner)
