@@ -51,6 +51,16 @@ pub(crate) enum KnownBug {
     ResumeMissesSplit,
     /// A node that has just joined removes a member without moving its replicas of regions.
     RemovalSkipsDrain,
+    /// `recover` drops the acknowledged commands that PBFT replicas have stored only as prepared.
+    PreparedBatchesLost,
+    /// `recover` takes the empty log of a joining node for a copy of its group.
+    EmptyLogRecovered,
+    /// A connection through a relay that has lost its power is never replaced.
+    DeadRelayKept,
+    /// An external client can call a `program_only` command.
+    ProgramOnlyIgnored,
+    /// A caller that is kept to a prefix can scan and look up other keys.
+    AnyRangeAuthorized,
     /// A bug in `consensus-core`.
     #[cfg(test)]
     OfCore(NodeMutant),

@@ -49,6 +49,12 @@ crate::base::bug_switch::mutants! {
     /// A lookup also lists the copies of keys that a region has during a hand-over.
     LookupIgnoresSpan = "node-lookup-ignores-span", "whole_nodes_show_known_bugs",
         "a lookup finds a key once during a hand-over";
+    /// A replica answers a lookup that was made for another version of the index.
+    LookupIgnoresVersion = "node-lookup-ignores-version", "whole_nodes_show_known_bugs",
+        "a lookup is answered only from the definition that its caller knows";
+    /// A lookup leaves out the states for which the index method panics.
+    LookupIgnoresFailure = "node-lookup-ignores-failure", "whole_nodes_show_known_bugs",
+        "a lookup is refused while the index lacks one of its states";
     /// An EPaxos node takes calls, and is the only one to fire timers, while it is far behind.
     LaggingNodeServes = "node-lagging-node-serves", "whole_nodes_show_known_bugs",
         "a node that catches up leaves the timers to the others";

@@ -8,7 +8,10 @@ use clap::ValueEnum;
 use consensus_core::{index::Lookup, scan::KeyRange};
 use serde::Deserialize;
 
-use crate::base::error::{Code, Error, Result};
+use crate::base::{
+    error::{Code, Error, Result},
+    known_bugs::KnownBug,
+};
 
 /// What a caller may do. Each role includes the ones before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize, ValueEnum)]
@@ -60,7 +63,9 @@ impl Access<'_> {
     pub fn is_within(&self, prefix: &str) -> bool {
         match (self.key, self.range) {
             (Some(key), _) => key.starts_with(prefix),
-            (None, Some(range)) => range.is_within(prefix),
+            (None, Some(range)) => {
+                range.is_within(prefix) || KnownBug::AnyRangeAuthorized.is_back()
+            }
             (None, None) => prefix.is_empty(),
         }
     }

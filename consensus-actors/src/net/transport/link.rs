@@ -24,7 +24,7 @@ use super::{
     queue::Queue,
     tls_stream,
 };
-use crate::base::{abort::AbortOnPanic, runtime};
+use crate::base::{abort::AbortOnPanic, known_bugs::KnownBug, runtime};
 
 /// Items wait for the peer.
 pub(crate) struct ItemsWaiting;
@@ -173,7 +173,9 @@ impl Link {
     fn look_for_route(&mut self, ctx: &mut Context<Self>) {
         // A relay that has lost its power does not close the connection, so nothing else ends it.
         let detector = &self.identity.failure_detector;
-        if detector.relay_to(self.peer).is_some_and(|relay| !detector.is_direct(relay)) {
+        let is_relay_lost =
+            detector.relay_to(self.peer).is_some_and(|relay| !detector.is_direct(relay));
+        if is_relay_lost && !KnownBug::DeadRelayKept.is_back() {
             self.on_lost(&io::Error::other("the relay is out of reach"), ctx);
         }
         let search = self.route_search.begin_if_due(&self.network, &self.identity, self.peer);

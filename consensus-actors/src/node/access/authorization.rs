@@ -11,6 +11,7 @@ use super::request_roles;
 use crate::{
     base::{
         error::{Code, Error, Result},
+        known_bugs::KnownBug,
         sync::lock,
     },
     config::sharding::family_of,
@@ -73,7 +74,7 @@ pub(crate) fn authorize(
         true => Role::Write,
         false => Role::Read,
     })?;
-    if group.kind.is_for_program_only(operation) {
+    if group.kind.is_for_program_only(operation) && !KnownBug::ProgramOnlyIgnored.is_back() {
         let message = format!(
             "{operation:?} of {:?} is `program_only`, so only the program itself may call it; use \
              one of the program's own routes",

@@ -190,7 +190,10 @@ impl Survivor {
         let has_joined_later = !first.is_member(*node);
         let copy = self.read_replica(group, 0, first)?;
         // The empty log of a new member does not show that its group is empty.
-        if has_joined_later && copy.log.last() == Index::ZERO {
+        if has_joined_later
+            && copy.log.last() == Index::ZERO
+            && !KnownBug::EmptyLogRecovered.is_back()
+        {
             return Err(io::ErrorKind::NotFound.into());
         }
         Ok(copy)
@@ -484,6 +487,9 @@ impl GroupCopy {
 
 /// Fills the gaps in the copies of each group from each other.
 fn fill_gaps(survivors: &mut [Survivor]) {
+    if KnownBug::PreparedBatchesLost.is_back() {
+        return;
+    }
     for group in Vec::from_iter(choose(survivors).into_keys()) {
         let logs = survivors
             .iter_mut()

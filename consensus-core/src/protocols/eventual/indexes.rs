@@ -9,7 +9,7 @@ use super::{
     store::{STATE, key_of},
 };
 use crate::{
-    base::codec::to_compact,
+    base::{bug_switch::Bugs, codec::to_compact},
     state::index::{Lookup, Reader},
 };
 
@@ -36,6 +36,7 @@ impl Replica {
             is_covered: &|key| key.starts_with(&lookup.key_prefix),
             add_values: &|key, index, values| machine.index_source(&record(key))(index, values),
             answer: &|key, query| machine.answer(&record(key), query),
+            bugs: Bugs::default(),
         };
         Ok(to_compact(&reader.read(&self.indexes)?))
     }

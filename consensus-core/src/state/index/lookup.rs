@@ -10,10 +10,13 @@ use super::{
     tables::{Table, read_values},
     values::VALUE_END,
 };
-use crate::state::{
-    effects::{EXAMINED_MAX, PAGE_LIMIT},
-    scan::{count_within, successor},
-    transaction::TransactionId,
+use crate::{
+    base::{bug_switch::Bugs, node_mutant::Mutant as NodeMutant},
+    state::{
+        effects::{EXAMINED_MAX, PAGE_LIMIT},
+        scan::{count_within, successor},
+        transaction::TransactionId,
+    },
 };
 
 /// A value followed by this character sorts just after all entries with that value.
@@ -237,19 +240,23 @@ pub(crate) struct Reader<'a, E> {
     pub(crate) add_values: &'a dyn Fn(&str, &str, &mut Values),
     /// Takes a key and a query, and returns the answer of that state.
     pub(crate) answer: &'a dyn Fn(&str, &Bytes) -> Result<Bytes, E>,
+    pub(crate) bugs: Bugs<NodeMutant>,
 }
 
 impl<E> Reader<'_, E> {
     /// Returns the page that the lookup asks for, unless the index is missing or may be wrong.
     pub(crate) fn read(&self, indexes: &Indexes) -> Result<LookupAnswer, E> {
         let is_requested = |table: &&Table| {
-            table.definition.name == self.lookup.index
-                && table.definition.version == self.lookup.version
+            let is_same_version = table.definition.version == self.lookup.version
+                || self.bugs.has(NodeMutant::LookupIgnoresVersion);
+            table.definition.name == self.lookup.index && is_same_version
         };
         let Some(table) = indexes.tables.iter().find(is_requested) else {
             return Ok(LookupAnswer::Refused(Refusal::OtherRelease));
         };
-        if let Some(refusal) = table.refusal(self.is_covered) {
+        if let Some(refusal) = table.refusal(self.is_covered)
+            && !self.bugs.has(NodeMutant::LookupIgnoresFailure)
+        {
             return Ok(LookupAnswer::Refused(refusal));
         }
         let Lookup { wanted, unread, order, .. } = self.lookup;

@@ -92,6 +92,7 @@ impl Group {
 
     fn answer(&self, lookup: &Lookup) -> LookupAnswer {
         let reader = Reader::<()> {
+            bugs: Default::default(),
             lookup,
             is_covered: &|key| key.starts_with(&lookup.key_prefix),
             add_values: &|key, _, values| add_words(self.states.get(key), values),

@@ -183,16 +183,12 @@ impl Caller {
 
     async fn call_from_outside(mut self) {
         let service = Rc::clone(&self.service);
-        let machine = client_machine(service.generation);
-        service.machines.add(machine);
+        service.machines.add(client_machine(service.generation));
         let mut family = None;
         while !self.must_stop.get() {
             sleep(Duration::from_millis(self.random.between(1, 200))).await;
             let Some(connected) = &family else {
-                let addresses = service.nodes().into_iter().map(|node| address(node).to_string());
-                let connecting = AccountClient::connect(addresses, FAMILIES[0]);
-                family =
-                    connecting.within(service.machines.surroundings(machine)).family().await.ok();
+                family = connect(&service).await.ok();
                 continue;
             };
             let key = Key { family: 0, ..self.random.pick(&service.keys()) };
@@ -210,6 +206,13 @@ impl Caller {
             }
         }
     }
+}
+
+/// Connects to the first family from the machine of the external client.
+pub(super) async fn connect(service: &Service) -> Result<Family<Account>> {
+    let addresses = service.nodes().into_iter().map(|node| address(node).to_string());
+    let surroundings = service.machines.surroundings(client_machine(service.generation));
+    AccountClient::connect(addresses, FAMILIES[0]).within(surroundings).family().await
 }
 
 pub(super) fn account(service: &Service, families: &[Family<Account>], key: Key) -> AccountClient {

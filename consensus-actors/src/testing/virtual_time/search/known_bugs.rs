@@ -35,6 +35,11 @@ pub(super) fn all() -> impl Iterator<Item = KnownBug> {
         KnownBug::LocksOutlastWrongClock,
         KnownBug::LogTimeUnknown,
         KnownBug::RemovalSkipsDrain,
+        KnownBug::PreparedBatchesLost,
+        KnownBug::EmptyLogRecovered,
+        KnownBug::DeadRelayKept,
+        KnownBug::ProgramOnlyIgnored,
+        KnownBug::AnyRangeAuthorized,
     ];
     of_this_crate.into_iter().chain(NodeMutant::ALL.iter().copied().map(KnownBug::OfCore))
 }
@@ -53,10 +58,7 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
     let is_sharded = plan.sharding != Sharding::Fixed;
     let has_long_bounds =
         plan.sharding == Sharding::Range && plan.has_long_keys && plan.has_many_regions;
-    let freezes = |fault| plan.finale == Finale::Frozen && plan.faults.contains(&fault);
     let misses = |missed| plan.finale == Finale::Absence(missed);
-    let fills_key_table =
-        is_sharded && plan.idempotency_keys_max < 100 && plan.work.contains(&Work::NoteOnce);
     match bug {
         KnownBug::LostGroupBeginsAtZero => {
             is_sharded && plan.nodes >= 5 && plan.ending == Ending::Recover
@@ -70,8 +72,8 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::RepeatsQueued => misses(Missed::Growth),
         KnownBug::HandOverNeedsDirectory => misses(Missed::Split),
         KnownBug::NoReserve => misses(Missed::Room),
-        KnownBug::NoDetours => freezes(Fault::OneLink) && !plan.begins_outdated,
-        KnownBug::StreamTrustsReplica => freezes(Fault::FullDisk),
+        KnownBug::NoDetours => freezes(plan, Fault::OneLink) && !plan.begins_outdated,
+        KnownBug::StreamTrustsReplica => freezes(plan, Fault::FullDisk),
         KnownBug::NewMemberRefused => plan.protocol == Protocol::Raft && misses(Missed::NewVoters),
         KnownBug::LocksOutlastWrongClock => {
             plan.has_wrong_clocks() && plan.work.contains(&Work::Transfer)
@@ -85,42 +87,78 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::AnyNodeAbortsBranch | KnownBug::AbortedBranchVotesYes => {
             plan.work.contains(&Work::Booking)
         }
-        KnownBug::CutOffPeersCount => plan.protocol == Protocol::Pbft && freezes(Fault::OneLink),
+        KnownBug::CutOffPeersCount => {
+            plan.protocol == Protocol::Pbft && freezes(plan, Fault::OneLink)
+        }
         KnownBug::RemovalSkipsDrain => is_sharded && plan.actions.contains(&Action::Replace),
         KnownBug::ResumeMissesSplit => is_sharded && plan.ending != Ending::None,
-        KnownBug::OfCore(mutant) => match mutant {
-            NodeMutant::FailedCommandChangesState | NodeMutant::FailedCommandHasEffects => true,
-            NodeMutant::FormerBoundForgotten => is_sharded,
-            NodeMutant::LookupIgnoresLocks => {
-                plan.work.contains(&Work::Scan) && plan.work.contains(&Work::Transfer)
-            }
-            NodeMutant::LookupIgnoresSpan => is_sharded && plan.work.contains(&Work::Scan),
-            NodeMutant::FullNodeKept => plan.has_small_node && plan.large_states > 0,
-            NodeMutant::FullKeyTableKept | NodeMutant::MovedKeysKept => fills_key_table,
-            NodeMutant::LearnerKeepsLeader => {
-                plan.protocol == Protocol::MultiPaxos && misses(Missed::Learner)
-            }
-            NodeMutant::SlowTimeNotLogged => {
-                plan.finale == Finale::RollingRestarts && plan.has_wrong_clocks()
-            }
-            NodeMutant::SnapshotRestarted => {
-                plan.protocol == Protocol::Zab && misses(Missed::Growth)
-            }
-            NodeMutant::LearnerImpatient => {
-                plan.protocol == Protocol::MultiPaxos && misses(Missed::Growth)
-            }
-            NodeMutant::FullLeaderStays => {
-                plan.protocol == Protocol::MultiPaxos && freezes(Fault::FullDisk)
-            }
-            NodeMutant::LeftAlone => {
-                plan.protocol == Protocol::Pbft && plan.faults.contains(&Fault::OneWay)
-            }
-            NodeMutant::EmptyReplicaIsCurrent => {
-                plan.protocol == Protocol::Raft && !is_sharded && plan.large_states > 0
-            }
-            NodeMutant::LaggingNodeServes => {
-                plan.protocol == Protocol::EPaxos && misses(Missed::Growth)
-            }
-        },
+        KnownBug::PreparedBatchesLost => {
+            plan.protocol == Protocol::Pbft && plan.ending == Ending::Recover
+        }
+        KnownBug::EmptyLogRecovered => {
+            let adds_nodes =
+                [Action::Add, Action::Replace].iter().any(|action| plan.actions.contains(action));
+            adds_nodes
+                && is_sharded
+                && plan.finale == Finale::Frozen
+                && plan.ending == Ending::Recover
+        }
+        KnownBug::DeadRelayKept => {
+            freezes(plan, Fault::OneLink)
+                && freezes(plan, Fault::PowerLoss)
+                && plan.nodes > 3
+                && plan.protocol != Protocol::Pbft
+        }
+        KnownBug::ProgramOnlyIgnored | KnownBug::AnyRangeAuthorized => {
+            plan.work.contains(&Work::Connect)
+        }
+        KnownBug::OfCore(mutant) => can_show_mutant(mutant, plan),
     }
+}
+
+fn can_show_mutant(mutant: NodeMutant, plan: &Plan) -> bool {
+    let is_sharded = plan.sharding != Sharding::Fixed;
+    let misses = |missed| plan.finale == Finale::Absence(missed);
+    let fills_key_table =
+        is_sharded && plan.idempotency_keys_max < 100 && plan.work.contains(&Work::NoteOnce);
+    match mutant {
+        NodeMutant::LookupIgnoresVersion | NodeMutant::LookupIgnoresFailure => {
+            plan.work.contains(&Work::Scan)
+        }
+        NodeMutant::FailedCommandChangesState | NodeMutant::FailedCommandHasEffects => true,
+        NodeMutant::FormerBoundForgotten => is_sharded,
+        NodeMutant::LookupIgnoresLocks => {
+            plan.work.contains(&Work::Scan) && plan.work.contains(&Work::Transfer)
+        }
+        NodeMutant::LookupIgnoresSpan => is_sharded && plan.work.contains(&Work::Scan),
+        NodeMutant::FullNodeKept => plan.has_small_node && plan.large_states > 0,
+        NodeMutant::FullKeyTableKept | NodeMutant::MovedKeysKept => fills_key_table,
+        NodeMutant::LearnerKeepsLeader => {
+            plan.protocol == Protocol::MultiPaxos && misses(Missed::Learner)
+        }
+        NodeMutant::SlowTimeNotLogged => {
+            plan.finale == Finale::RollingRestarts && plan.has_wrong_clocks()
+        }
+        NodeMutant::SnapshotRestarted => plan.protocol == Protocol::Zab && misses(Missed::Growth),
+        NodeMutant::LearnerImpatient => {
+            plan.protocol == Protocol::MultiPaxos && misses(Missed::Growth)
+        }
+        NodeMutant::FullLeaderStays => {
+            plan.protocol == Protocol::MultiPaxos && freezes(plan, Fault::FullDisk)
+        }
+        NodeMutant::LeftAlone => {
+            plan.protocol == Protocol::Pbft && plan.faults.contains(&Fault::OneWay)
+        }
+        NodeMutant::EmptyReplicaIsCurrent => {
+            plan.protocol == Protocol::Raft && !is_sharded && plan.large_states > 0
+        }
+        NodeMutant::LaggingNodeServes => {
+            plan.protocol == Protocol::EPaxos && misses(Missed::Growth)
+        }
+    }
+}
+
+/// Returns whether a fault may be among those that are left in force.
+fn freezes(plan: &Plan, fault: Fault) -> bool {
+    plan.finale == Finale::Frozen && plan.faults.contains(&fault)
 }

@@ -11,6 +11,7 @@
 //! 3. Some runs found a new cluster from a backup or from some disks (`new_cluster.rs`), and repeat
 //!    the first two phases there.
 //! 4. The faults end. All work must be finished, and must have taken effect once (`rest.rs`).
+//! 5. Callers make requests that the cluster must refuse (`refusals.rs`).
 //!
 //! `docs/internals/simulating-nodes.md` says how to run seeds, and how to read a failure.
 
@@ -27,6 +28,7 @@ mod operator;
 mod plan;
 mod program;
 mod progress;
+mod refusals;
 mod rest;
 mod runner;
 mod scenarios;
@@ -82,6 +84,7 @@ async fn run(mut service: Rc<Service>, mut random: Random) {
     end_all_faults(&service).await;
     operator.finish().await;
     rest::check(&service, &mut random).await;
+    refusals::check(&service, &mut random).await;
 }
 
 /// Lets faults come and go, freezes them, and checks the progress under those that remain.

@@ -40,6 +40,9 @@ pub(super) const EPAXOS_GROUP: &str = "added";
 /// How many of an account's notes the index `last_notes` has.
 pub(super) const INDEXED_NOTES: usize = 3;
 
+/// The padding with which the index `fragile` panics.
+pub(super) const POISON: &str = "!";
+
 const MAIL: Sink<u64> = Sink::named("mail");
 
 /// An account notes the id of an operation with one of these bits when its message arrives, or its
@@ -137,6 +140,11 @@ impl Account {
         self.append(id)
     }
 
+    #[command(tx, program_only)]
+    fn grant(&mut self, id: u64) -> Receipt {
+        self.append(id)
+    }
+
     #[command]
     fn forward(&mut self, id: u64, family: u8, key: String, cx: &mut Cx<Self>) -> Receipt {
         let target = Target::<Self>::named(FAMILIES[usize::from(family)]);
@@ -172,6 +180,16 @@ impl Account {
     #[index]
     fn last_notes(&self) -> Vec<u64> {
         self.notes.iter().rev().take(INDEXED_NOTES).copied().collect()
+    }
+
+    /// Panics while the padding ends with `POISON`.
+    #[index]
+    fn fragile(&self) -> bool {
+        if self.padding.ends_with(POISON) {
+            // Unlike `panic!`, this skips the hook that turns a panic into the failure of a run.
+            std::panic::resume_unwind(Box::new(()));
+        }
+        true
     }
 
     #[query]
