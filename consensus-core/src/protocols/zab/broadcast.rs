@@ -54,6 +54,7 @@ impl Broadcast {
 
     pub(super) fn fingerprint(&self, out: &mut impl Hasher) {
         self.connected.hash(out);
+        self.joined_with.hash(out);
         self.replication.fingerprint(&|node| node, out);
     }
 
