@@ -68,8 +68,12 @@ impl<'de> Visitor<'de> for Checked {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Self, A::Error> {
-        let mut names = Vec::<String>::new();
-        while let Some((name, Self)) = entries.next_entry()? {
+        /// Borrows from the text, unless the name has an escape.
+        #[derive(serde::Deserialize)]
+        struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
+
+        let mut names = Vec::new();
+        while let Some((Name(name), Self)) = entries.next_entry()? {
             names.push(name);
         }
         names.sort_unstable();

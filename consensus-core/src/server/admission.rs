@@ -151,7 +151,7 @@ impl<C, R> Server<C, R> {
         };
         // The time in the log may only advance to what the voters' clocks have reached.
         if commands.is_none()
-            && let Some(GroupCommand::Advance { to }) = GroupCommand::in_entry(entry)
+            && let Some(GroupCommand::Advance { to }) = GroupCommand::rare_in_entry(entry)
             && !self.stamps.may_advance(now, to)
         {
             return Err(Failure::Rejected(Rejection::Malformed));

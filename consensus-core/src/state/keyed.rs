@@ -140,7 +140,8 @@ impl<S: StateMachine> StateMachine for Keyed<S> {
     }
 
     fn apply(&mut self, cx: &mut Cx, ForKey(key, command): Self::Command) -> S::Reply {
-        let last = self.last.insert(key.clone());
+        let last = self.last.get_or_insert_default();
+        last.clone_from(&key);
         if !S::EFFECTS.commands.is_empty() {
             cx.collected.key.clone_from(&key);
         }
@@ -207,11 +208,11 @@ impl<S: StateMachine> StateMachine for Keyed<S> {
     }
 
     fn command_key(ForKey(key, _): &Self::Command) -> Option<Key> {
-        Some(Key::new(key))
+        Some(Key::of_text(key))
     }
 
     fn query_key(ForKey(key, _): &Self::Query) -> Option<Key> {
-        Some(Key::new(key))
+        Some(Key::of_text(key))
     }
 
     fn is_transactional(command: &str) -> bool {
@@ -224,9 +225,13 @@ impl<S: StateMachine> StateMachine for Keyed<S> {
 
     fn copy_parts(&self, parts: &Parts) -> Self {
         let Parts::Keys(keys) = parts else { return self.clone() };
-        let state = |key: &Key| Some((key.as_str().to_owned(), self.states.get(key.as_str())?));
-        let states = keys.iter().filter_map(state).map(|(key, state)| (key, state.clone()));
-        Self::of_states(states.collect())
+        let mut copy = Self::default();
+        for key in keys {
+            if let Some((key, state)) = self.states.get_key_value(key.as_str()) {
+                copy.states.insert(key.clone(), state.clone());
+            }
+        }
+        copy
     }
 }
 

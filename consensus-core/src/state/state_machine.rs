@@ -319,6 +319,11 @@ impl Key {
         Self(name.to_string())
     }
 
+    /// Does what [`Self::new`] does, without the cost of formatting.
+    pub(crate) fn of_text(name: &str) -> Self {
+        Self(name.to_owned())
+    }
+
     /// Returns the name.
     pub fn as_str(&self) -> &str {
         &self.0

@@ -1,6 +1,6 @@
 //! `/v1/transactions`: runs transactions, and shows those that are not finished.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{borrow::Cow, collections::BTreeMap, sync::Arc, time::Duration};
 
 use actix_web::HttpResponse;
 use consensus_core::{
@@ -15,9 +15,10 @@ use super::{Request, deadline, header, ok, read_parameters};
 use crate::{
     answers::{Done, OpenTransaction, Replies, Transactions},
     base::{
-        arguments::{self, Arguments},
+        arguments::{self, Arguments, JsonArguments},
         duration::IntoDuration,
         error::{Code, Error, Result},
+        json,
     },
     group::{calls::encoding::idempotency_key, named_call::NamedCall},
     net::access::{Intent, Reach},
@@ -34,21 +35,24 @@ const CALLS_MAX: usize = 256;
 /// A transaction in a request.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Transaction {
-    calls: Vec<CallInTransaction>,
+struct Transaction<'a> {
+    #[serde(borrow)]
+    calls: Vec<CallInTransaction<'a>>,
     timeout: Option<String>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct CallInTransaction {
-    group: String,
+struct CallInTransaction<'a> {
+    #[serde(borrow)]
+    group: Cow<'a, str>,
     /// The key of the state, if the group is a family.
     key: Option<String>,
     /// The command or query.
-    call: String,
-    #[serde(default)]
-    arguments: BTreeMap<String, Box<serde_json::value::RawValue>>,
+    #[serde(borrow)]
+    call: Cow<'a, str>,
+    #[serde(default, borrow)]
+    arguments: JsonArguments<'a>,
     /// The arguments as texts, each of which is read as the type that the operation expects.
     #[serde(default)]
     texts: BTreeMap<String, String>,
@@ -62,7 +66,9 @@ pub(super) async fn run(request: Request) -> Result<HttpResponse> {
     let caller = request.caller().clone();
     let Request { node, http, body, .. } = request;
     node.check_membership()?;
-    let Transaction { calls, timeout } = crate::base::json::read(&body).map_err(|error| {
+    let body = json::without_mark(&body);
+    let transaction = json::check(&body).and_then(|()| serde_json::from_slice(&body));
+    let Transaction { calls, timeout } = transaction.map_err(|error| {
         let message = format!("the body is not a transaction: {error}; write {FORM}");
         Error::new(Code::MalformedBody, message)
     })?;
@@ -78,9 +84,7 @@ pub(super) async fn run(request: Request) -> Result<HttpResponse> {
             Error::new(Code::InvalidArgument, format!("call {}: {reason}", position + 1))
         })?;
         let arguments = if requested.texts.is_empty() {
-            Arguments::Json(
-                requested.arguments.iter().map(|(name, json)| (name.clone(), &**json)).collect(),
-            )
+            Arguments::Json(requested.arguments)
         } else {
             Arguments::Text(requested.texts.into_iter().collect())
         };

@@ -8,8 +8,9 @@ use rmp_serde::decode::Error;
 use serde::{
     Deserializer,
     de::{
-        DeserializeOwned, DeserializeSeed, EnumAccess, MapAccess, VariantAccess, Visitor,
-        value::BorrowedStrDeserializer,
+        DeserializeOwned, DeserializeSeed, EnumAccess, MapAccess, SeqAccess, VariantAccess,
+        Visitor,
+        value::{BorrowedStrDeserializer, SeqAccessDeserializer},
     },
     forward_to_deserialize_any,
 };
@@ -20,10 +21,43 @@ use crate::base::interface::Operation;
 /// Returns the command, or `None` if the general reader must be used.
 #[inline]
 pub(crate) fn read_flat<T: DeserializeOwned>(encoded: &[u8], known: &[Operation]) -> Option<T> {
-    let (operation, left, rest) = known_operation(encoded, known)?;
-    let mut reader = Reader { operation, is_name_read: false, left, rest, value: &[] };
+    let mut reader = Reader::new(encoded, known)?;
     let command = T::deserialize(&mut reader).ok()?;
-    (reader.is_name_read && reader.left == 0 && reader.rest.is_empty()).then_some(command)
+    reader.has_read_all().then_some(command)
+}
+
+/// Does what [`read_flat`] does for a pair of a key and a command, which the caller has split.
+#[inline]
+pub(crate) fn read_flat_with_key<T: DeserializeOwned>(
+    key: &[u8],
+    encoded: &[u8],
+    known: &[Operation],
+) -> Option<T> {
+    let mut reader = Reader::new(encoded, known)?;
+    let pair = Pair { key: Some(str::from_utf8(key).ok()?), reader: &mut reader };
+    let command = T::deserialize(SeqAccessDeserializer::new(pair)).ok()?;
+    reader.has_read_all().then_some(command)
+}
+
+/// Returns a key, and then a command.
+struct Pair<'a, 'de> {
+    key: Option<&'de str>,
+    reader: &'a mut Reader<'de>,
+}
+
+impl<'de> SeqAccess<'de> for Pair<'_, 'de> {
+    type Error = Error;
+
+    #[inline]
+    fn next_element_seed<T: DeserializeSeed<'de>>(
+        &mut self,
+        seed: T,
+    ) -> Result<Option<T::Value>, Error> {
+        match self.key.take() {
+            Some(key) => seed.deserialize(BorrowedStrDeserializer::new(key)).map(Some),
+            None => seed.deserialize(&mut *self.reader).map(Some),
+        }
+    }
 }
 
 /// No caller sees this error.
@@ -37,6 +71,19 @@ struct Reader<'de> {
     rest: &'de [u8],
     /// The value of the argument whose name was read last.
     value: &'de [u8],
+}
+
+impl<'de> Reader<'de> {
+    #[inline]
+    fn new(encoded: &'de [u8], known: &'de [Operation]) -> Option<Self> {
+        let (operation, left, rest) = known_operation(encoded, known)?;
+        Some(Self { operation, is_name_read: false, left, rest, value: &[] })
+    }
+
+    #[inline]
+    fn has_read_all(&self) -> bool {
+        self.is_name_read && self.left == 0 && self.rest.is_empty()
+    }
 }
 
 impl<'de> Deserializer<'de> for &mut Reader<'de> {

@@ -111,7 +111,7 @@ impl Releases {
         membership: impl FnOnce() -> Membership,
         entry: &Bytes,
     ) -> Result<Option<Box<dyn Commands>>, NotAdmitted> {
-        let group_command = GroupCommand::in_entry(entry);
+        let group_command = GroupCommand::rare_in_entry(entry);
         let passes_over = matches!(group_command, Some(GroupCommand::PassOver { .. }));
         if self.own().is_stopped() && !passes_over {
             return Err(NotAdmitted::Stopped);

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use super::{
     Program, Rejection, Replica, Reply, Versions,
     commands::{Commands, Typed},
+    program::read_quickly,
     reply::{append_reply, encode_reply},
 };
 use crate::{
@@ -82,7 +83,7 @@ impl StateType {
                 default_fields: S::default_fields,
                 field_since: S::field_since,
                 key_of: |call| match call {
-                    Call::Command(bytes) => S::command_key(&read_value(bytes).ok()?),
+                    Call::Command(bytes) => S::command_key(&decode_command::<S>(bytes)?),
                     Call::Query(bytes) => S::query_key(&read_value(bytes).ok()?),
                 },
                 locate: locate::<S>,
@@ -111,6 +112,10 @@ impl StateType {
         replica.set_versions(Versions::known(self.program.version()));
         entries.iter().all(|entry| replica.check_entry(entry).is_ok())
     }
+}
+
+fn decode_command<S: StateMachine>(command: &[u8]) -> Option<S::Command> {
+    read_quickly::<S>(command).or_else(|| read_value(command).ok())
 }
 
 fn can_read<S: StateMachine>(entries: &[Bytes]) -> bool {
@@ -226,7 +231,7 @@ impl<S: StateMachine> AnyState for S {
         is_checked: bool,
     ) -> Result<(Bytes, bool), Rejection> {
         catch_panic(|| {
-            let reply = self.apply(cx, read_value(command).map_err(|_| Rejection::Malformed)?);
+            let reply = self.apply(cx, decode_command::<S>(command).ok_or(Rejection::Malformed)?);
             Ok((encode_reply(&mut Vec::new(), &reply, is_checked)?, S::refuses(&reply)))
         })
     }

@@ -28,6 +28,9 @@ use crate::{
 /// The first byte of an encoded [`GroupCommand`].
 pub(crate) const MARK: u8 = 0xc1;
 
+/// The second byte of an encoded [`GroupCommand::Transaction`].
+const TRANSACTION_TAG: u8 = 4;
+
 /// The maximum number of fields in [`GroupCommand::Raise`]; no struct has so many.
 const FIELDS_MAX: usize = 1 << 16;
 
@@ -84,6 +87,16 @@ impl GroupCommand {
         Self::decode_copy(command)
     }
 
+    /// Does what [`Self::in_entry`] does, but skips the entries of transactions without decoding
+    /// them. They are frequent, so checks for the other commands use this.
+    #[inline]
+    pub(crate) fn rare_in_entry(entry: &[u8]) -> Option<Self> {
+        let command = EnvelopeRef::read(entry).ok()?.body.command()?;
+        let is_rare =
+            Self::is_encoded_in(command) && !command.starts_with(&[MARK, TRANSACTION_TAG]);
+        if is_rare { Self::in_entry(entry) } else { None }
+    }
+
     #[cold]
     fn decode_copy(command: &[u8]) -> Option<Self> {
         Self::decode_all(Bytes::copy_from_slice(command)).ok()
@@ -92,6 +105,18 @@ impl GroupCommand {
     /// Returns whether an encoded command is one of the framework itself, or a [`Batch`].
     pub fn is_encoded_in(command: &[u8]) -> bool {
         command.first() == Some(&MARK)
+    }
+}
+
+impl TransactionCommand {
+    /// Returns the entry as a client sends it: as an encoded [`GroupCommand::Transaction`].
+    pub fn to_request(&self) -> Bytes {
+        /// Has room for a few short calls.
+        const USUAL_BYTES: usize = 192;
+        let mut bytes = Vec::with_capacity(USUAL_BYTES);
+        bytes.extend([MARK, TRANSACTION_TAG]);
+        self.encode(&mut bytes);
+        bytes.into()
     }
 }
 
@@ -126,7 +151,7 @@ impl Encode for GroupCommand {
                 out.extend_from_slice(&to_compact(step));
             }
             Self::Transaction(command) => {
-                out.push(4);
+                out.push(TRANSACTION_TAG);
                 command.encode(out);
             }
             Self::DemandDecision { id, expires } => {
@@ -150,7 +175,7 @@ impl Decode for GroupCommand {
             }
             2 => Ok(Self::PassOver { index: Index(take_u64(input)?) }),
             3 => Ok(Self::Advance { to: WallTime(take_u64(input)?) }),
-            4 => TransactionCommand::decode(input).map(Self::Transaction),
+            TRANSACTION_TAG => TransactionCommand::decode(input).map(Self::Transaction),
             // The tags 5 and 6 are those of batches.
             7 => Ok(Self::KeyLifetime(Duration::from_millis(take_u64(input)?))),
             EffectCommand::TAG => from_compact(&std::mem::take(input), "command").map(Self::Effect),

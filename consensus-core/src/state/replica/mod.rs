@@ -451,7 +451,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// The host must pass each entry to this function as soon as it is committed, before it applies
     /// the earlier ones, and also while the replica is stopped.
     pub fn look_ahead(&mut self, decided: &Decided) -> bool {
-        let command = decided.command.as_deref().and_then(GroupCommand::in_entry);
+        let command = decided.command.as_deref().and_then(GroupCommand::rare_in_entry);
         let Some(GroupCommand::PassOver { index }) = command else {
             return false;
         };

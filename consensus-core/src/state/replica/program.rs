@@ -3,10 +3,11 @@
 use super::StateType;
 use crate::{
     base::msgpack::{
-        Deserializer, STATE_DEPTH_MAX, is_deeper, is_wholly_known, locate, read_flat, read_value,
+        Deserializer, STATE_DEPTH_MAX, is_deeper, is_wholly_known, locate, read_flat,
+        read_flat_with_key, read_value,
     },
     state::{
-        keyed::without_key,
+        keyed::{split_key, without_key},
         state_machine::{StateMachine, operation_name},
     },
 };
@@ -155,7 +156,7 @@ impl Program {
     #[inline]
     pub fn read<S: StateMachine>(self, command: &[u8]) -> Result<S::Command, String> {
         if self.lacks.is_empty()
-            && let Some(read) = read_flat(command, S::INTERFACE.commands)
+            && let Some(read) = read_quickly::<S>(command)
         {
             return Ok(read);
         }
@@ -187,6 +188,17 @@ impl Program {
             (Ok(_), Some(path)) => Err(format!("unknown field `{path}`")),
             (Err(error), _) => Err(locate::<S::Command>(&mut &*command, error).to_string()),
         }
+    }
+}
+
+/// Reads a command whose arguments are single values; `None` if it needs the general reader.
+#[inline]
+pub(super) fn read_quickly<S: StateMachine>(command: &[u8]) -> Option<S::Command> {
+    if const { S::IS_FAMILY } {
+        let (key, operation) = split_key(command)?;
+        read_flat_with_key(key, operation, S::INTERFACE.commands)
+    } else {
+        read_flat(command, S::INTERFACE.commands)
     }
 }
 

@@ -156,7 +156,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     #[inline]
     pub(super) fn read<'a>(
         &self,
-        entry: &'a [u8],
+        entry: &'a Bytes,
         decoded: Option<Box<dyn Commands>>,
     ) -> Result<(EnvelopeRef<'a>, Read), StopReason> {
         let envelope = EnvelopeRef::read(entry).map_err(StopReason::UnreadableEntry)?;
@@ -164,13 +164,15 @@ impl<S: AnyState + ?Sized> Replica<S> {
             return Ok((envelope, Read::User(commands)));
         }
         let Some(command) = envelope.body.command() else { return Ok((envelope, Read::Session)) };
-        let read = self.read_command(command)?;
-        if let Read::Group(command) = &read
-            && let GroupCommand::Effect(effect) = &**command
-        {
+        if !GroupCommand::is_encoded_in(command) || Batch::in_command(command).is_some() {
+            return Ok((envelope, self.read_command(command)?));
+        }
+        let command = GroupCommand::decode_all(entry.slice_ref(command))
+            .map_err(StopReason::UnreadableEntry)?;
+        if let GroupCommand::Effect(effect) = &command {
             self.read_effect_command(effect, envelope.at)?;
         }
-        Ok((envelope, read))
+        Ok((envelope, self.read_group_command(command)?))
     }
 
     #[inline]

@@ -23,14 +23,23 @@ pub enum Parts {
 impl Parts {
     /// Returns the part with this key, or the whole state.
     pub fn of_key(key: Option<Key>) -> Self {
-        key.map_or(Self::All, |key| Self::Keys(BTreeSet::from([key])))
+        let Some(key) = key else { return Self::All };
+        let mut keys = BTreeSet::new();
+        keys.insert(key);
+        Self::Keys(keys)
     }
 
     /// Returns the parts that these calls use. A call that cannot be read, or that panics while it
     /// is read, uses the whole state.
     pub(crate) fn of_calls(state: &StateType, calls: &[Call]) -> Self {
-        let keys =
-            catch_unwind(|| calls.iter().map(state.key_of).collect::<Option<BTreeSet<Key>>>());
+        let keys = catch_unwind(|| {
+            // `collect` would first sort the keys in a vector, and there is usually only one.
+            let mut keys = BTreeSet::new();
+            for call in calls {
+                keys.insert((state.key_of)(call)?);
+            }
+            Some(keys)
+        });
         keys.unwrap_or_default().map_or(Self::All, Self::Keys)
     }
 }
