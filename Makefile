@@ -1,7 +1,7 @@
 # CONTRIBUTING.md says when to run which target. Only `make fix` changes source files.
 
 .PHONY: check verify fix build-tests test test-docs test-ops soak sample-tests format deny \
-	verify-build verify-packages verify-ops verify-ops-half verify-simulations verify-lints lint doc packages bench bench-http bench-regions bench-peers
+	verify-build verify-packages verify-ops verify-ops-half verify-simulations verify-lints lint doc packages bench bench-http bench-postgres bench-regions bench-peers
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
@@ -117,15 +117,20 @@ bench-http:
 	comparison/http $(TARGET)/release/examples --data $(TARGET)
 	comparison/http $(TARGET)/release/examples --data $(TARGET) --watch
 
+# Compares transactions over HTTP with PostgreSQL's. Needs wrk and PostgreSQL.
+bench-postgres:
+	cargo build --release -p examples --example bank
+	comparison/postgres $(TARGET)/release/examples --data $(TARGET)
+
 # Measures sharded families. Needs wrk.
 bench-regions:
 	cargo run --release -p consensus-core --example placement
 	cargo build --release -p examples --example pages
 	comparison/regions $(TARGET)/release/examples --data $(TARGET)
 
-# Compares this framework with other libraries. It takes about 25 minutes on an idle machine.
+# Compares this framework with other libraries. It takes about half an hour on an idle machine.
 # For a shorter run: `make bench-peers ARGS="--modes mem --clients 64 --rounds 3"`.
-bench-peers: bench-http
+bench-peers: bench-http bench-postgres
 	cargo build --release -p examples --example bench
 	cargo run --release --manifest-path comparison/Cargo.toml -- run \
 		--ours $(TARGET)/release/examples/bench --data $(TARGET) $(ARGS)
