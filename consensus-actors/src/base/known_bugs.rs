@@ -61,6 +61,8 @@ pub(crate) enum KnownBug {
     ProgramOnlyIgnored,
     /// A caller that is kept to a prefix can scan and look up other keys.
     AnyRangeAuthorized,
+    /// The vote of a group counts although the claim of the idempotency key has failed.
+    VoteBeforeClaim,
     /// A bug in `consensus-core`.
     #[cfg(test)]
     OfCore(NodeMutant),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use consensus_core::{
     replica::FRAMEWORK_VERSION, server::COMMAND_BYTES_MAX, snapshot::CHUNK_BYTES_MAX,
-    spans::PAGE_BYTES,
+    spans::PAGE_BYTES, transaction::BusyKeys,
 };
 
 /// The maximum size of a frame between two nodes.
@@ -26,6 +26,8 @@ pub(crate) struct Limits {
     pub(crate) tail_bytes: usize,
     /// The longest time between two ticks.
     pub(crate) tick_max: Duration,
+    /// How much busier than the others a group must be to become the home of a transaction.
+    pub(crate) busy_factor: u32,
     /// The latest version of the framework that the node admits to know.
     pub(crate) framework_version: u32,
 }
@@ -39,6 +41,7 @@ impl Limits {
         page_bytes: PAGE_BYTES,
         tail_bytes: 16 << 20,
         tick_max: Duration::from_millis(20),
+        busy_factor: BusyKeys::FACTOR,
         framework_version: FRAMEWORK_VERSION,
     };
 

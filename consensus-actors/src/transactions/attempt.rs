@@ -1,27 +1,35 @@
 //! One attempt at a transaction: carries out what the core's coordinator requests, and tells it the
 //! answers.
+//!
+//! An attempt with an idempotency key claims it, so that no earlier attempt can commit any more. To
+//! save a round, its first requests to groups go out together with the claim. Their answers count
+//! only after the claim has succeeded: a group may refuse merely because an earlier attempt has
+//! committed, and the caller must then get the replies of that attempt.
 
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, rc::Rc, sync::Arc, time::Duration};
 
-use actix::Addr;
 use bytes::Bytes;
 use consensus_core::{
     Index, Outcome, WallTime,
-    transaction::{self, DEMAND_GRACE, Effect, Event, KeyHome, Role, TransactionId, Verdict},
+    transaction::{
+        self, Answer, DEMAND_GRACE, Effect, Event, KeyHome, Role, TransactionCommand,
+        TransactionId, Verdict,
+    },
 };
-use tokio::{
-    sync::{mpsc, oneshot},
-    time::{Instant, sleep_until},
-};
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use tokio::time::{Instant, sleep_until};
 
 use super::{
     branch::{HomeGroup, Plan},
-    coordinator::{Coordinator, Finished},
+    coordinator::Coordination,
     replies::Replies,
+    requests::{describe, of_begin},
+    services::send,
 };
 use crate::base::{
     error::{Code, Error, Result},
     known_bugs::KnownBug,
+    runtime::{self, LocalFuture},
 };
 
 /// How an attempt ended for its caller.
@@ -34,9 +42,12 @@ pub(super) enum End {
     Expired,
     /// Keys have moved from this region, or to one that this node lacks. It can be planned again.
     Moved(Option<String>, Error),
+    /// The claim has another answer than the attempt was planned for. It can be planned again.
+    OtherKeyHome(KeyHome),
 }
 
-/// How many times a transaction is tried before the groups that it only reads are locked, too.
+/// How many times a transaction is tried before the groups that it only reads are locked, too,
+/// and before it keeps to the order of locks although a key is busy.
 const OPTIMISTIC_ATTEMPTS: u32 = 3;
 
 /// No group's time is assumed to be further ahead of what this node knows: a hundred years.
@@ -49,9 +60,15 @@ pub(super) struct Setbacks {
     attempts: u32,
     /// By how much the time of some group may be ahead of what this node knows.
     time_ahead: Duration,
+    /// The answer to the last claim, if it was unexpected.
+    key_home: Option<KeyHome>,
 }
 
 impl Setbacks {
+    pub(super) fn expect_key_home(&mut self, key_home: KeyHome) {
+        self.key_home = Some(key_home);
+    }
+
     pub(super) fn on_conflict(&mut self) {
         self.attempts += 1;
     }
@@ -90,82 +107,154 @@ pub(super) struct Attempt {
     pub(super) id: TransactionId,
     pub(super) expires: WallTime,
     deadline: Instant,
-    coordinator: transaction::Coordinator,
+    /// The answer to the claim for which `home` was chosen.
+    expected_key_home: KeyHome,
+    pub(super) coordinator: transaction::Coordinator,
     effects: Vec<Effect>,
     pub(super) replies: Replies,
     /// The index at which each reader has answered.
     pub(super) read_at: Vec<Index>,
     /// Why the transaction fails.
     error: Option<Error>,
-    ended: Option<oneshot::Sender<End>>,
-    actor: Addr<Coordinator>,
-    events: (mpsc::UnboundedSender<Received>, mpsc::UnboundedReceiver<Received>),
-    /// The number of requests without an answer.
-    waiting: usize,
+    /// The result for the caller. The first one counts.
+    end: Option<End>,
+    coordination: Rc<Coordination>,
+    /// The requests without an answer.
+    requests: FuturesUnordered<LocalFuture<Received>>,
 }
 
 impl Attempt {
-    /// Prepares an attempt. `claimed` is the answer to the claim of its key.
+    /// Chooses the home and the roles. Nothing is sent yet.
     pub(super) fn new(
+        coordination: &Rc<Coordination>,
         plan: Arc<Plan>,
         id: TransactionId,
-        claimed: Option<KeyHome>,
         setbacks: Setbacks,
         deadline: Instant,
-        (ended, actor): (oneshot::Sender<End>, Addr<Coordinator>),
-    ) -> Self {
+    ) -> Box<Self> {
         let is_ordered = setbacks.attempts > 0;
-        let locks_reads = setbacks.attempts >= OPTIMISTIC_ATTEMPTS;
-        let key_home = if claimed == Some(KeyHome::Former) { None } else { plan.key_home.as_ref() };
-        let home = key_home.unwrap_or(&plan.home).clone();
-        let begins = matches!(claimed, Some(KeyHome::Former | KeyHome::OwnAfterFormer));
-        let roles = plan.roles(home.info.id, locks_reads);
+        let is_optimistic = setbacks.attempts < OPTIMISTIC_ATTEMPTS;
+        // With readers, the home is locked as long as any other group, so moving it gains nothing.
+        let may_move_home = is_optimistic && !plan.has_readers();
+        let busy_group = if may_move_home { coordination.busy_group(&plan) } else { None };
+        let expected_key_home = setbacks.key_home.unwrap_or(KeyHome::Own);
+        let other_home = match &plan.key_home {
+            Some(_) if expected_key_home == KeyHome::Former => None,
+            Some(key_home) => Some(key_home.clone()),
+            None => busy_group.and_then(|group| plan.home_at(group)),
+        };
+        let home = other_home.unwrap_or_else(|| plan.home.clone());
+        let roles = plan.roles(home.info.id, busy_group == Some(home.info.id), !is_optimistic);
+        let begins_at_former_home = expected_key_home != KeyHome::Own;
         let mut effects = Vec::new();
-        let coordinator =
-            transaction::Coordinator::start(roles.clone(), is_ordered, begins, &mut effects);
+        let coordinator = transaction::Coordinator::start(
+            roles.clone(),
+            is_ordered,
+            begins_at_former_home,
+            &mut effects,
+        );
         let left = deadline.saturating_duration_since(Instant::now());
-        Self {
+        Box::new(Self {
             id,
             expires: plan.time(&home.info) + setbacks.time_ahead + left,
             home,
             deadline,
+            expected_key_home,
             coordinator,
             effects,
             replies: Replies::new(plan.calls),
             read_at: vec![Index::ZERO; roles.len()],
             error: None,
-            ended: Some(ended),
-            actor,
-            events: mpsc::unbounded_channel(),
-            waiting: 0,
+            end: None,
+            coordination: Rc::clone(coordination),
+            requests: FuturesUnordered::new(),
             roles,
             plan,
+        })
+    }
+
+    /// Runs until the result is known. The participants then get the decision in another task.
+    pub(super) async fn run(mut self: Box<Self>) -> End {
+        let end = match self.claim().await {
+            Ok(()) => self.decide().await,
+            // Nothing but the claim was sent.
+            Err(end) if self.requests.is_empty() => return end,
+            Err(end) => {
+                // This makes the coordinator abort the branches.
+                self.on_received((Event::Deadline, None, Answered::Nothing));
+                end
+            }
+        };
+        if !self.requests.is_empty() {
+            runtime::spawn(async move {
+                while let Some(received) = self.requests.next().await {
+                    self.on_received(received);
+                }
+            });
+        }
+        end
+    }
+
+    /// Claims the idempotency key, if there is one. Fails if the attempt must not go on.
+    async fn claim(&mut self) -> Result<(), End> {
+        let Some(HomeGroup { info, sink, key: Some(key) }) = &self.plan.key_home else {
+            return Ok(());
+        };
+        let region = Arc::clone(&info.name);
+        let command = TransactionCommand::Begin { id: self.id, key: key.clone() };
+        let answer = send(Arc::clone(sink), &command, Some(self.time_left()));
+        // A service runs the user's code, which must not happen for a repeat.
+        let starts_with_groups = !self.roles.contains(&Role::Service)
+            && matches!(self.effects.first(), Some(Effect::Read(_) | Effect::Prepare { .. }));
+        if starts_with_groups {
+            self.carry_out_effects();
+            if KnownBug::VoteBeforeClaim.is_back() {
+                answer.await.ok();
+                return Ok(());
+            }
+        }
+        Err(match answer.await {
+            Ok(Answer::Repeated { replies, others }) => {
+                End::Answered(self.replies.repeated(replies, &others))
+            }
+            Ok(answer) => match KeyHome::of(&answer) {
+                Some(key_home) if key_home == self.expected_key_home => return Ok(()),
+                Some(key_home) => End::OtherKeyHome(key_home),
+                None => End::Answered(Err(describe(&answer, &[]))),
+            },
+            Err(error) if error.code() == Code::Moved => {
+                End::Moved(Some(region.to_string()), error)
+            }
+            Err(error) => End::Answered(Err(of_begin(error))),
+        })
+    }
+
+    /// Passes the participants' answers to the coordinator, until there is a result.
+    async fn decide(&mut self) -> End {
+        self.carry_out_effects();
+        let mut deadline = pin!(sleep_until(self.deadline));
+        loop {
+            if let Some(end) = self.end.take() {
+                return end;
+            }
+            let received = tokio::select! {
+                biased;
+                Some(received) = self.requests.next() => received,
+                () = &mut deadline => (Event::Deadline, None, Answered::Nothing),
+            };
+            self.on_received(received);
         }
     }
 
-    /// Runs until all participants know the decision, or have not answered in time.
-    pub(super) async fn run(mut self) {
-        loop {
-            for effect in std::mem::take(&mut self.effects) {
-                self.carry_out(effect);
-            }
-            if self.waiting == 0 {
-                return;
-            }
-            let is_answered = self.ended.is_none();
-            let received = tokio::select! {
-                biased;
-                received = self.events.1.recv() => {
-                    self.waiting -= 1;
-                    received
-                }
-                () = sleep_until(self.deadline), if !is_answered => {
-                    Some((Event::Deadline, None, Answered::Nothing))
-                }
-            };
-            let Some((event, participant, answered)) = received else { return };
-            self.note(participant, answered);
-            self.coordinator.on_event(event, &mut self.effects);
+    fn on_received(&mut self, (event, participant, answered): Received) {
+        self.note(participant, answered);
+        self.coordinator.on_event(event, &mut self.effects);
+        self.carry_out_effects();
+    }
+
+    fn carry_out_effects(&mut self) {
+        for effect in std::mem::take(&mut self.effects) {
+            self.carry_out(effect);
         }
     }
 
@@ -207,18 +296,12 @@ impl Attempt {
     }
 
     fn answer(&mut self, end: End) {
-        if let Some(ended) = self.ended.take() {
-            ended.send(end).ok();
-        }
+        self.end.get_or_insert(end);
     }
 
-    /// Sends a request, and passes its answer to the coordinator.
+    /// Adds a request, whose answer is passed to the coordinator.
     pub(super) fn request(&mut self, request: impl Future<Output = Received> + 'static) {
-        self.waiting += 1;
-        let events = self.events.0.clone();
-        crate::base::runtime::spawn(async move {
-            events.send(request.await).ok();
-        });
+        self.requests.push(Box::pin(request));
     }
 
     pub(super) fn time_left(&self) -> Duration {
@@ -234,9 +317,7 @@ impl Attempt {
             Effect::Commit => self.commit(),
             Effect::Resolve => self.resolve(),
             Effect::Finish(participant, decision) => self.finish(participant, decision),
-            Effect::Forget => {
-                self.actor.do_send(Finished { home: self.home.info.id, id: self.id });
-            }
+            Effect::Forget => self.coordination.on_finished(self.home.info.id, self.id),
             Effect::Answer(verdict) => self.end(verdict),
         }
     }

@@ -177,10 +177,10 @@ impl Plan {
 
     /// Returns what each branch does if `home` stores the decision. If `locks_reads`, groups that
     /// are only read are locked, too.
-    pub(super) fn roles(&self, home: GroupId, locks_reads: bool) -> Vec<Role> {
+    pub(super) fn roles(&self, home: GroupId, is_home_busy: bool, locks_reads: bool) -> Vec<Role> {
         let locks_reads = locks_reads && self.may_lock_reads;
-        // A home that comes before another locked group is locked in its place.
-        let is_last = home == self.home.info.id && !locks_reads;
+        // A home that comes before another locked group is locked in its place, unless it is busy.
+        let is_last = (home == self.home.info.id || is_home_busy) && !locks_reads;
         let role = |branch: &Branch| match branch.group() {
             None => Role::Service,
             Some(_) if branch.only_reads() && !locks_reads => Role::Reader,
@@ -188,6 +188,20 @@ impl Plan {
             Some(_) => Role::Group,
         };
         self.branches.iter().map(role).collect()
+    }
+
+    /// Returns whether some group is only read.
+    pub(super) fn has_readers(&self) -> bool {
+        self.branches.iter().any(Branch::only_reads)
+    }
+
+    /// Returns a group with calls as the home of a transaction without an idempotency key.
+    pub(super) fn home_at(&self, group: GroupId) -> Option<HomeGroup> {
+        let Target::Group { info, sink } = &self.branches.get(self.branch_of(group)?)?.target
+        else {
+            return None;
+        };
+        Some(HomeGroup { info: info.clone(), sink: Arc::clone(sink), key: None })
     }
 
     /// Returns the number of a group's branch, if it has calls.

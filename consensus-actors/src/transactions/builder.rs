@@ -355,7 +355,7 @@ pub(crate) async fn run(
         return remote_call(home, calls, key, timeout.unwrap_or(DEFAULT_TIMEOUT).min(TIMEOUT_MAX))?
             .await;
     }
-    let plan = Plan::new(calls, key, home)?;
+    let plan = Arc::new(Plan::new(calls, key, home)?);
     let services = plan.home.info.services();
     let stopping = || Error::stopping(consensus_core::Outcome::NotApplied);
     let coordinator = services.coordinator().ok_or_else(stopping)?;

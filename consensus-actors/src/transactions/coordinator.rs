@@ -1,35 +1,34 @@
 //! The actor that runs the transactions of a node. It makes no decisions:
 //! [`consensus_core::transaction::Coordinator`] does.
 
-use std::{ops::ControlFlow, sync::Arc, time::Duration};
+use std::{cell::RefCell, rc::Rc, sync::Arc, time::Duration};
 
-use actix::{Actor, AsyncContext, Context, Handler, Message, WrapFuture};
+use actix::{Actor, Context, Handler, Message};
 use bytes::Bytes;
 use consensus_core::{
-    GroupId, Outcome,
+    GroupId,
     sorted::SortedMap,
-    transaction::{FORGET_MAX, TransactionCommand, TransactionId},
+    transaction::{BusyKeys, FORGET_MAX, TransactionCommand, TransactionId},
 };
 use tokio::{
     sync::oneshot,
-    time::{Instant, timeout_at},
+    time::{Instant, sleep, timeout_at},
 };
 
 use super::{
     atomic_commit::{self, CommitProtocol},
     attempt::{Attempt, End, Setbacks},
     branch::{Plan, PlannedCall},
-    requests::claim,
     services::TransactionServices,
 };
 use crate::{
     base::{
-        abort::AbortOnPanic,
         error::{Code, Error, Result},
-        runtime::{self, guarded},
+        runtime,
     },
     config::sharding::root_id,
     group::write_pause::WritePause,
+    surroundings::Limits,
 };
 
 /// How long the coordinator collects finished transactions before it tells their homes.
@@ -39,16 +38,22 @@ const FORGET_AFTER: Duration = Duration::from_millis(100);
 const HOSTING_PAUSE: Duration = Duration::from_millis(20);
 
 /// Runs the transactions that begin on a node.
-pub(crate) struct Coordinator {
+///
+/// Each gets a task of its own. An actor's context polls all of its futures whenever one is woken.
+pub(crate) struct Coordinator(Rc<Coordination>);
+
+/// What the transactions of a node share.
+pub(super) struct Coordination {
     services: Arc<TransactionServices>,
     write_pause: Arc<WritePause>,
+    busy_keys: RefCell<BusyKeys>,
     /// Transactions whose homes can forget the decision.
-    finished: SortedMap<GroupId, Vec<TransactionId>>,
+    finished: RefCell<SortedMap<GroupId, Vec<TransactionId>>>,
 }
 
 /// Runs a transaction.
 pub(crate) struct Run {
-    pub(crate) plan: Plan,
+    pub(crate) plan: Arc<Plan>,
     pub(crate) timeout: Duration,
     /// Gets the replies, in the order of the calls.
     pub(crate) answer: oneshot::Sender<Result<Vec<Bytes>>>,
@@ -63,15 +68,6 @@ pub(crate) struct RunWithoutGroup {
     pub(crate) answer: oneshot::Sender<Result<Vec<Bytes>>>,
 }
 
-/// All participants have carried out a transaction, so its home can forget the decision.
-pub(super) struct Finished {
-    pub(super) home: GroupId,
-    pub(super) id: TransactionId,
-}
-
-/// Tells the homes which decisions they can forget.
-struct Forget;
-
 impl Message for Run {
     type Result = ();
 }
@@ -80,20 +76,20 @@ impl Message for RunWithoutGroup {
     type Result = ();
 }
 
-impl Message for Finished {
-    type Result = ();
-}
-
-impl Message for Forget {
-    type Result = ();
-}
-
 impl Coordinator {
     /// Starts the coordinator of a node on this thread.
-    pub(crate) fn launch(services: &Arc<TransactionServices>, write_pause: Arc<WritePause>) {
-        let coordinator =
-            Self { services: Arc::clone(services), write_pause, finished: SortedMap::new() };
-        services.set_coordinator(runtime::start_actor(coordinator));
+    pub(crate) fn launch(
+        services: &Arc<TransactionServices>,
+        write_pause: Arc<WritePause>,
+        limits: &Limits,
+    ) {
+        let coordination = Coordination {
+            services: Arc::clone(services),
+            write_pause,
+            busy_keys: RefCell::new(BusyKeys::new(limits.busy_factor)),
+            finished: RefCell::default(),
+        };
+        services.set_coordinator(runtime::start_actor(Self(Rc::new(coordination))));
     }
 }
 
@@ -104,139 +100,103 @@ impl Actor for Coordinator {
 impl Handler<Run> for Coordinator {
     type Result = ();
 
-    fn handle(&mut self, run: Run, ctx: &mut Self::Context) {
-        let _guard = AbortOnPanic("coordinator");
-        let coordinator = ctx.address();
-        let pause = Arc::clone(&self.write_pause);
-        let services = Arc::clone(&self.services);
-        let task = async move {
-            let Run { plan, timeout, answer } = run;
-            answer.send(repeat(&services, plan, timeout, coordinator, &pause).await).ok();
-        };
-        ctx.spawn(guarded(task).into_actor(self));
+    fn handle(&mut self, Run { plan, timeout, answer }: Run, _: &mut Self::Context) {
+        // actix also handles the waiting messages of an actor that it drops.
+        if !runtime::is_running() {
+            return;
+        }
+        let coordination = Rc::clone(&self.0);
+        runtime::spawn(async move {
+            answer.send(coordination.repeat(&plan, timeout).await).ok();
+        });
     }
 }
 
 impl Handler<RunWithoutGroup> for Coordinator {
     type Result = ();
 
-    fn handle(&mut self, run: RunWithoutGroup, ctx: &mut Self::Context) {
+    fn handle(&mut self, run: RunWithoutGroup, _: &mut Self::Context) {
+        if !runtime::is_running() {
+            return;
+        }
         let RunWithoutGroup { protocol, calls, timeout, answer } = run;
-        let services = Arc::clone(&self.services);
-        let task = async move {
+        let services = Arc::clone(&self.0.services);
+        runtime::spawn(async move {
             answer.send(atomic_commit::commit(services, protocol, calls, timeout).await).ok();
-        };
-        ctx.spawn(guarded(task).into_actor(self));
+        });
     }
 }
 
-impl Handler<Finished> for Coordinator {
-    type Result = ();
-
-    fn handle(&mut self, Finished { home, id }: Finished, ctx: &mut Self::Context) {
-        if self.finished.is_empty() {
-            ctx.notify_later(Forget, FORGET_AFTER);
-        }
-        let finished = self.finished.entry(home).or_default();
-        finished.push(id);
-        if finished.len() >= FORGET_MAX {
-            self.forget(ctx);
-        }
-    }
-}
-
-impl Handler<Forget> for Coordinator {
-    type Result = ();
-
-    fn handle(&mut self, _: Forget, ctx: &mut Self::Context) {
-        self.forget(ctx);
-    }
-}
-
-impl Coordinator {
-    fn forget(&mut self, ctx: &mut Context<Self>) {
-        for (home, ids) in std::mem::take(&mut self.finished) {
-            let services = Arc::clone(&self.services);
-            let task = async move {
-                // If this fails, the leader of the home forgets them later.
-                services.send_to_group(home, &TransactionCommand::Forget { ids }, None).await.ok();
-            };
-            ctx.spawn(guarded(task).into_actor(self));
-        }
-    }
-}
-
-/// Runs a transaction, and repeats it if another one was in the way, until the time is over.
-async fn repeat(
-    services: &TransactionServices,
-    plan: Plan,
-    timeout: Duration,
-    coordinator: actix::Addr<Coordinator>,
-    pause: &WritePause,
-) -> Result<Vec<Bytes>> {
-    let plan = Arc::new(plan);
-    let deadline = Instant::now() + timeout;
-    let mut setbacks = Setbacks::default();
-    let mut moves = 0;
-    loop {
-        if pause.is_on() && timeout_at(deadline, pause.wait_for_end()).await.is_err() {
-            return Err(Error::new(Code::Busy, "a backup has paused transactions; call again"));
-        }
-        let began = Instant::now();
-        let end = match plan.routed() {
-            Err(error) if error.code() == Code::Moved => End::Moved(None, error),
-            routed => run_once(services, routed?, setbacks, deadline, &coordinator).await?,
-        };
-        match end {
-            End::Answered(result) => return result,
-            End::Moved(region, _) if Instant::now() < deadline => {
-                match region
-                    .as_deref()
-                    .and_then(|region| plan.home.info.services().router(root_id(region)))
-                {
-                    Some(router) => router.refresh(region.as_deref(), moves).await,
-                    None => tokio::time::sleep(HOSTING_PAUSE).await,
+impl Coordination {
+    /// Runs a transaction, and repeats it if another one was in the way, until the time is over.
+    async fn repeat(self: &Rc<Self>, plan: &Arc<Plan>, timeout: Duration) -> Result<Vec<Bytes>> {
+        let deadline = Instant::now() + timeout;
+        let pause = &self.write_pause;
+        let mut setbacks = Setbacks::default();
+        let mut moves = 0;
+        loop {
+            if pause.is_on() && timeout_at(deadline, pause.wait_for_end()).await.is_err() {
+                return Err(Error::new(Code::Busy, "a backup has paused transactions; call again"));
+            }
+            let began = Instant::now();
+            let end = match plan.routed() {
+                Err(error) if error.code() == Code::Moved => End::Moved(None, error),
+                routed => {
+                    let id = self.services.draw_id()?;
+                    Attempt::new(self, routed?, id, setbacks, deadline).run().await
                 }
-                moves += 1;
+            };
+            match end {
+                End::Answered(result) => return result,
+                End::Moved(region, _) if Instant::now() < deadline => {
+                    let region = region.as_deref();
+                    match region.and_then(|region| self.services.router(root_id(region))) {
+                        Some(router) => router.refresh(region, moves).await,
+                        None => sleep(HOSTING_PAUSE).await,
+                    }
+                    moves += 1;
+                }
+                End::Moved(_, error) => return Err(error),
+                End::OtherKeyHome(key_home) => setbacks.expect_key_home(key_home),
+                End::Conflict if Instant::now() < deadline => setbacks.on_conflict(),
+                End::Expired if Instant::now() < deadline => setbacks.on_expiry(began.elapsed()),
+                End::Expired => {
+                    let message = "the transaction took longer than its timeout; allow more time";
+                    return Err(Error::new(Code::Deadline, message));
+                }
+                End::Conflict => break,
             }
-            End::Moved(_, error) => return Err(error),
-            End::Conflict if Instant::now() < deadline => setbacks.on_conflict(),
-            End::Expired if Instant::now() < deadline => setbacks.on_expiry(began.elapsed()),
-            End::Expired => {
-                let message = "the transaction took longer than its timeout; allow more time";
-                return Err(Error::new(Code::Deadline, message));
-            }
-            End::Conflict => break,
+        }
+        let message = "until the deadline, other transactions had locked or changed what this one \
+                       uses; call again";
+        Err(Error::new(Code::Conflict, message))
+    }
+
+    /// Counts the keys of an attempt. Returns the group whose keys are much busier than the others.
+    pub(super) fn busy_group(&self, plan: &Plan) -> Option<GroupId> {
+        let branches = plan.branches.iter();
+        let calls = branches.filter_map(|branch| Some((branch.group()?.id, &branch.calls[..])));
+        self.busy_keys.borrow_mut().count(calls)
+    }
+
+    /// Notes that all participants have carried out a transaction. Its home is told later, together
+    /// with other such transactions.
+    pub(super) fn on_finished(self: &Rc<Self>, home: GroupId, id: TransactionId) {
+        let mut finished = self.finished.borrow_mut();
+        let ids = finished.entry(home).or_default();
+        ids.push(id);
+        if ids.len() == 1 {
+            runtime::spawn(Rc::clone(self).forget_later(home));
         }
     }
-    let message = "until the deadline, other transactions had locked or changed what this one uses; \
-                   call again";
-    Err(Error::new(Code::Conflict, message))
-}
 
-/// Runs one attempt.
-async fn run_once(
-    services: &TransactionServices,
-    plan: Arc<Plan>,
-    setbacks: Setbacks,
-    deadline: Instant,
-    coordinator: &actix::Addr<Coordinator>,
-) -> Result<End> {
-    let id = services.draw_id()?;
-    let left = deadline.saturating_duration_since(Instant::now());
-    let claimed = match claim(&plan, id, left).await {
-        ControlFlow::Continue(claimed) => claimed,
-        ControlFlow::Break(Err(error)) if error.code() == Code::Moved => {
-            return Ok(End::Moved(
-                plan.key_home.as_ref().map(|home| home.info.name.to_string()),
-                error,
-            ));
+    async fn forget_later(self: Rc<Self>, home: GroupId) {
+        sleep(FORGET_AFTER).await;
+        let ids = self.finished.borrow_mut().remove(&home).unwrap_or_default();
+        for ids in ids.chunks(FORGET_MAX) {
+            let forget = TransactionCommand::Forget { ids: ids.to_vec() };
+            // If this fails, the leader of the home forgets them later.
+            self.services.send_to_group(home, &forget, None).await.ok();
         }
-        ControlFlow::Break(result) => return Ok(End::Answered(result)),
-    };
-    let (ended, end) = oneshot::channel();
-    let attempt = Attempt::new(plan, id, claimed, setbacks, deadline, (ended, coordinator.clone()));
-    // It continues after the caller has its answer, until the participants have theirs.
-    runtime::spawn(attempt.run());
-    end.await.map_err(|_| Error::stopping(Outcome::Unknown))
+    }
 }

@@ -1,23 +1,24 @@
 //! The requests of a transaction to its participants, and what their answers mean.
 
-use std::{ops::ControlFlow, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
     Index, Outcome, ReadLevel,
     client::Ask,
     transaction::{
-        Answer, Call, Decision, Event, KeyHome, Participant as ParticipantId, Role,
-        TransactionCommand, TransactionId, TransactionQuery, Vote,
+        Answer, Call, Decision, Event, Participant as ParticipantId, Role, TransactionCommand,
+        TransactionQuery, Vote,
     },
 };
+use futures_util::{FutureExt, TryFutureExt};
 use tokio::time::sleep;
 
 use super::{
     attempt::{Answered, Attempt, Received},
     branch::{Branch, HomeGroup, Plan, Target},
     participant::{self, BranchInfo},
-    replies::{self, Replies},
+    replies,
     services::{ask, send},
 };
 use crate::{
@@ -27,28 +28,6 @@ use crate::{
 
 /// The pause before a request is repeated.
 const PAUSE: Duration = Duration::from_millis(200);
-
-/// Claims the idempotency key for the attempt `id`. Breaks with the caller's answer if the attempt
-/// must not run.
-pub(super) async fn claim(
-    plan: &Plan,
-    id: TransactionId,
-    left: Duration,
-) -> ControlFlow<Result<Vec<Bytes>>, Option<KeyHome>> {
-    let Some(HomeGroup { sink, key: Some(key), .. }) = plan.key_home.clone() else {
-        return ControlFlow::Continue(None);
-    };
-    ControlFlow::Break(match send(sink, &TransactionCommand::Begin { id, key }, Some(left)).await {
-        Ok(Answer::Repeated { replies, others }) => {
-            Replies::new(plan.calls).repeated(replies, &others)
-        }
-        Ok(answer) => match KeyHome::of(&answer) {
-            Some(home) => return ControlFlow::Continue(Some(home)),
-            None => Err(describe(&answer, &[])),
-        },
-        Err(error) => Err(of_begin(error)),
-    })
-}
 
 impl Attempt {
     /// Tells the former home that a transaction with an idempotency key begins.
@@ -72,15 +51,16 @@ impl Attempt {
     /// Asks a group its queries.
     pub(super) fn read(&mut self, at: usize) {
         let Some((branch, sink)) = self.group_branch(at) else { return };
-        let answer = self.query(sink, &TransactionQuery::Read(queries(&branch)));
-        self.request(async move { vote(at, answer.await, &branch.positions) });
+        let answer = self.query(sink, &TransactionQuery::Read(queries(branch)));
+        let plan = Arc::clone(&self.plan);
+        self.request(answer.map(move |answer| vote(&plan, at, answer)));
     }
 
     /// Asks a group whether its answers are unchanged.
     pub(super) fn check(&mut self, at: usize) {
         let Some((branch, sink)) = self.group_branch(at) else { return };
         let since = self.read_at.get(at).copied().unwrap_or_default();
-        let query = TransactionQuery::IsUnchanged { since, queries: queries(&branch) };
+        let query = TransactionQuery::IsUnchanged { since, queries: queries(branch) };
         let answer = self.query(sink, &query);
         self.request(async move {
             let is_unchanged = matches!(answer.await, Ok((Answer::IsUnchanged(true), _)));
@@ -93,14 +73,14 @@ impl Attempt {
         &self,
         sink: Arc<dyn CallSink>,
         query: &TransactionQuery,
-    ) -> impl Future<Output = Result<(Answer, Index)>> + 'static {
+    ) -> impl Future<Output = Result<(Answer, Index)>> + use<> {
         let ask_for = Ask::Query { query: query.to_request(), level: ReadLevel::Linearizable };
         ask(sink, ask_for, Some(self.time_left()))
     }
 
     /// Asks a participant to prepare its branch.
     pub(super) fn prepare(&mut self, at: usize, waits: bool) {
-        let Some(branch) = self.plan.branches.get(at).cloned() else { return };
+        let Some(branch) = self.plan.branches.get(at) else { return };
         let info = BranchInfo { id: self.id, home: self.home.info.id, expires: self.expires };
         let left = self.time_left();
         match branch.target {
@@ -122,10 +102,10 @@ impl Attempt {
                     waits,
                     calls: branch.calls.clone(),
                 };
-                self.request(async move {
-                    let answer = send(sink, &command, Some(left)).await;
-                    vote(at, answer.map(|answer| (answer, Index::ZERO)), &branch.positions)
-                });
+                let answer =
+                    send(sink, &command, Some(left)).map_ok(|answer| (answer, Index::ZERO));
+                let plan = Arc::clone(&self.plan);
+                self.request(answer.map(move |answer| vote(&plan, at, answer)));
             }
         }
     }
@@ -150,17 +130,15 @@ impl Attempt {
         let command = TransactionCommand::Commit {
             id: self.id,
             expires: self.expires,
-            waits: true,
+            waits: self.coordinator.may_commit_wait(),
             key: self.home.key.clone(),
             calls: calls.unwrap_or_default(),
             participants,
             replies: replies.unwrap_or_default(),
         };
-        let sink = Arc::clone(&self.home.sink);
-        let left = self.time_left();
+        let answer = send(Arc::clone(&self.home.sink), &command, Some(self.time_left()));
         self.request(async move {
-            let answer = send(sink, &command, Some(left)).await;
-            match answer {
+            match answer.await {
                 Ok(Answer::Accepted { replies }) => {
                     // A branch that was prepared before has its replies already.
                     let replies = Answered::Replies(replies, Index::ZERO);
@@ -214,40 +192,46 @@ impl Attempt {
     pub(super) fn finish(&mut self, at: usize, decision: Decision) {
         let Some(branch) = self.plan.branches.get(at) else { return };
         let id = self.id;
-        let target = branch.target.clone();
-        self.request(async move {
-            let is_finished = match target {
-                Target::Group { sink, .. } => {
-                    let command = TransactionCommand::Finish { id, decision };
-                    match send(sink, &command, None).await {
-                        Ok(Answer::Finished { overridden: Some(_) }) => {
-                            tracing::error!(
-                                transaction = %id,
-                                "an operator has decided otherwise for one participant: see \
-                                 `tx list`"
-                            );
-                            true
-                        }
-                        answer => answer.is_ok(),
-                    }
-                }
-                Target::Service { service, .. } => match decision {
-                    Decision::Commit => service.commit(id).await.is_ok(),
-                    Decision::Abort => service.abort(id).await.is_ok(),
-                },
-            };
-            let event = if is_finished {
-                Event::Finished(at)
-            } else {
-                // Anything that the coordinator ignores now.
-                Event::Begun
-            };
+        let received = move |is_finished: bool| {
+            // The coordinator ignores `Begun` by now.
+            let event = if is_finished { Event::Finished(at) } else { Event::Begun };
             (event, Some(at), Answered::Nothing)
-        });
+        };
+        match &branch.target {
+            // The entry with the decision has also finished the branch that the home had prepared.
+            Target::Group { info, .. }
+                if info.id == self.home.info.id && decision == Decision::Commit =>
+            {
+                self.request(std::future::ready(received(true)));
+            }
+            Target::Group { sink, .. } => {
+                let answer =
+                    send(Arc::clone(sink), &TransactionCommand::Finish { id, decision }, None);
+                self.request(answer.map(move |answer| {
+                    if let Ok(Answer::Finished { overridden: Some(_) }) = answer {
+                        tracing::error!(
+                            transaction = %id,
+                            "an operator has decided otherwise for one participant: see `tx list`"
+                        );
+                    }
+                    received(answer.is_ok())
+                }));
+            }
+            Target::Service { service, .. } => {
+                let service = Arc::clone(service);
+                self.request(async move {
+                    let result = match decision {
+                        Decision::Commit => service.commit(id).await,
+                        Decision::Abort => service.abort(id).await,
+                    };
+                    received(result.is_ok())
+                });
+            }
+        }
     }
 
-    fn group_branch(&self, at: usize) -> Option<(Branch, Arc<dyn CallSink>)> {
-        let branch = self.plan.branches.get(at)?.clone();
+    fn group_branch(&self, at: usize) -> Option<(&Branch, Arc<dyn CallSink>)> {
+        let branch = self.plan.branches.get(at)?;
         let Target::Group { sink, .. } = &branch.target else { return None };
         let sink = Arc::clone(sink);
         Some((branch, sink))
@@ -263,7 +247,8 @@ fn queries(branch: &Branch) -> Vec<Bytes> {
 }
 
 /// Converts the answer of a group into its vote.
-fn vote(at: usize, answer: Result<(Answer, Index)>, positions: &[usize]) -> Received {
+fn vote(plan: &Plan, at: usize, answer: Result<(Answer, Index)>) -> Received {
+    let positions = plan.branches.get(at).map_or(&[][..], |branch| &branch.positions);
     let (vote, answered) = match answer {
         Ok((Answer::Accepted { replies }, index)) => (Vote::Yes, Answered::Replies(replies, index)),
         Ok((Answer::Locked { .. }, _)) => (Vote::Conflict, Answered::Nothing),
@@ -294,7 +279,7 @@ pub(super) fn vote_of_service(
 }
 
 /// Returns the error of a transaction whose attempt could not begin.
-fn of_begin(error: Error) -> Error {
+pub(super) fn of_begin(error: Error) -> Error {
     match error.outcome() {
         // Only the replies of a committed transaction are long enough to be dropped.
         Outcome::Applied => replies::missing(),
@@ -303,7 +288,7 @@ fn of_begin(error: Error) -> Error {
 }
 
 /// Returns the error for a vote of no.
-fn describe(answer: &Answer, positions: &[usize]) -> Error {
+pub(super) fn describe(answer: &Answer, positions: &[usize]) -> Error {
     let call = |at: u32| positions.get(at as usize).copied().unwrap_or_default();
     match answer {
         Answer::Refused { call: at, reply } => Error::refused(call(*at), reply.clone()),

@@ -19,6 +19,7 @@ use consensus_core::{
     sorted::SortedMap,
     transaction::{Answer, DEMANDS_FROM, TransactionCommand, TransactionId},
 };
+use futures_util::TryFutureExt;
 use tokio::sync::oneshot;
 
 use super::{
@@ -258,28 +259,29 @@ impl TransactionServices {
     }
 }
 
-/// Sends an entry of a transaction, and returns the group's answer.
-pub(crate) async fn send(
+/// Sends an entry of a transaction at once. The future returns the group's answer.
+pub(crate) fn send(
     sink: Arc<dyn CallSink>,
     command: &TransactionCommand,
     deadline: Option<Duration>,
-) -> Result<Answer> {
-    let command = GroupCommand::Transaction(command.clone()).encoded();
-    ask(sink, Ask::Command(command.into()), deadline).await.map(|(answer, _)| answer)
+) -> impl Future<Output = Result<Answer>> + use<> {
+    ask(sink, Ask::Command(command.to_request()), deadline).map_ok(|(answer, _)| answer)
 }
 
-/// Sends a request of a transaction. Returns the answer, and the index of the state that it comes
-/// from.
-pub(crate) async fn ask(
+/// Sends a request of a transaction at once. The future returns the answer, and the index of the
+/// state that it comes from.
+pub(crate) fn ask(
     sink: Arc<dyn CallSink>,
     ask: Ask,
     deadline: Option<Duration>,
-) -> Result<(Answer, consensus_core::Index)> {
+) -> impl Future<Output = Result<(Answer, consensus_core::Index)>> {
     let (answer, answered) = oneshot::channel();
     sink.accept(PendingCall { deadline, ..PendingCall::new(ask, answer, Parent::current()) });
-    let answer = await_answer(answered).await?;
-    let index = answer.token.map(|token| token.index()).unwrap_or_default();
-    decode_answer(answer.reply).map(|answer| (answer, index))
+    async {
+        let answer = await_answer(answered).await?;
+        let index = answer.token.map(|token| token.index()).unwrap_or_default();
+        decode_answer(answer.reply).map(|answer| (answer, index))
+    }
 }
 
 fn decode_answer(reply: Bytes) -> Result<Answer> {

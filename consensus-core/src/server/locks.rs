@@ -8,9 +8,12 @@ use crate::{
     contract::process::{Submission, Ticket},
     state::{
         replica::{AnyReplica, Commands, Rejection},
-        transaction::{Action, Admission, LockQueue, Recovery, WaitsFor},
+        transaction::{Action, Admission, LockQueue, Recovery},
     },
 };
+
+/// A busy group has thousands of unfinished transactions, so they are not reviewed at every tick.
+const REVIEW_PERIOD: Duration = Duration::from_millis(100);
 
 pub(super) struct Locks {
     /// The entries that wait at the leader.
@@ -20,6 +23,8 @@ pub(super) struct Locks {
     /// How long a request waits. Then its client sends it again, or gives up.
     wait_max: Duration,
     recovery: Recovery,
+    /// When the leader next looks for transactions whose coordinator has failed.
+    next_review: Time,
     /// The status that the host knows of.
     reported: TransactionStatus,
 }
@@ -31,10 +36,11 @@ impl Locks {
             None => Recovery::default(),
         };
         Self {
-            queue: LockQueue::default(),
+            queue: LockQueue::with_brief_wait(config.heartbeat / 4),
             reads: VecDeque::new(),
             wait_max: config.timeouts.retry_after / 2,
             recovery,
+            next_review: Time::ZERO,
             reported: TransactionStatus::default(),
         }
     }
@@ -109,19 +115,18 @@ impl Locks {
 
     /// Returns what the leader must do for transactions whose coordinator has failed.
     pub(super) fn due_actions(&mut self, now: Time, replica: &AnyReplica) -> Vec<Action> {
+        if now < self.next_review {
+            return Vec::new();
+        }
+        self.next_review = now + REVIEW_PERIOD;
         self.recovery.due_actions(now, replica.unfinished())
     }
 
     /// Returns the status, if it has changed.
     pub(super) fn new_status(&mut self, replica: &AnyReplica) -> Option<TransactionStatus> {
-        let in_doubt = || {
-            replica
-                .unfinished()
-                .filter(|transaction| matches!(transaction.waits_for, WaitsFor::Decision { .. }))
-        };
         let status = TransactionStatus {
-            in_doubt: in_doubt().count(),
-            oldest: in_doubt().map(|transaction| transaction.since).min(),
+            in_doubt: replica.prepared_at().count(),
+            oldest: replica.prepared_at().min(),
             waiting: self.waiting(),
         };
         (std::mem::replace(&mut self.reported, status) != status).then_some(status)
@@ -179,6 +184,10 @@ impl<C, R> Server<C, R> {
         }
         if let Some(status) = self.locks.new_status(&self.replica) {
             out.push(Effect::Note(Event::Transactions(status)));
+        }
+        // The log refuses these if their keys are still locked, which ends any deadlock.
+        for entry in self.locks.queue.end_brief_waits(now.time) {
+            self.propose(now, entry, out);
         }
         for ticket in self.locks.take_expired(now.time) {
             self.reply(now, ticket, Err(Rejection::Locked), out);

@@ -307,12 +307,14 @@ impl<C, R> Server<C, R> {
         }
         let stamp = self.stamp(now, out);
         let deadline = now.time + limit;
-        let batches = may_batch && self.allows_batches();
+        let batches = |command: &[u8]| may_batch && self.allows_in_batch(command);
         let started = match ask {
-            Ask::Command(command) if batches => {
+            Ask::Command(command) if batches(&command) => {
                 self.client.call_in_batch(command, Some(caller), stamp, deadline)
             }
-            Ask::Keyed { key, command } if batches && self.rules().knows_keys_in_batches() => {
+            Ask::Keyed { key, command }
+                if batches(&command) && self.rules().knows_keys_in_batches() =>
+            {
                 self.client.call_in_batch_once(key, command, Some(caller), stamp, deadline)
             }
             ask => match self.client.call(ask, Some(caller), stamp, deadline) {
@@ -325,14 +327,14 @@ impl<C, R> Server<C, R> {
         }
     }
 
-    /// Returns whether the commands of several callers may share an entry now.
+    /// Returns whether a command may share an entry with those of other callers now.
     #[inline]
-    fn allows_batches(&self) -> bool {
-        // Replicas would end a batch at a locked command, so any lock rules batches out.
+    fn allows_in_batch(&self, command: &[u8]) -> bool {
+        // Replicas would end a batch at a locked command, and those after it would be sent again.
         !self.config.interferes_by_key
             && self.rules().knows_batches()
             && self.trusts_peers()
-            && !self.replica.has_locks()
+            && !self.replica.may_be_locked(command)
     }
 
     /// Starts a call of the server itself. With too many calls in flight, it is repeated later.

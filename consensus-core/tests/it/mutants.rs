@@ -169,6 +169,7 @@ fn test(bug: Bug) -> fn() {
                 each_participant_votes_once,
                 decision_is_forgotten_after_all_answers,
                 locks_are_taken_in_order_after_a_conflict,
+                commit_waits_only_at_the_last_group,
                 late_vote_changes_nothing,
                 transaction_without_a_record_may_be_committed,
                 home_is_locked_before_reads_are_checked,

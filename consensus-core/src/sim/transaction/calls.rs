@@ -167,15 +167,17 @@ fn draw_transaction(random: &mut Random, amount: u64, key: Option<u64>) -> Trans
         }
     }
     balance(&mut parts, amount);
-    let last = parts.iter_mut().rfind(|part| part.role == Role::Group);
-    let home = last.map(|home| {
+    // A busy key can make any group the home, unless the transaction has readers.
+    let has_readers = parts.iter().any(|part| part.role == Role::Reader);
+    let has_early_home = !has_readers && amount.is_multiple_of(3);
+    let mut groups = parts.iter_mut().filter(|part| part.role == Role::Group);
+    let chosen = if has_early_home { groups.next() } else { groups.next_back() };
+    let home = chosen.map(|home| {
         home.role = Role::Home;
         home.group
     });
     let home = home.unwrap_or_else(|| random.place(GROUPS));
-    sorted::sort_by_key(&mut parts, |part| {
-        (part.role == Role::Home, part.role != Role::Service, part.group)
-    });
+    sorted::sort_by_key(&mut parts, |part| (part.role != Role::Service, part.group));
     Transaction { parts, home, key }
 }
 

@@ -144,10 +144,11 @@ impl<const LAZY: bool> World<LAZY> {
     }
 
     /// Checks that a request that begins to wait for a lock completes no cycle of transactions that
-    /// wait for each other.
+    /// wait for each other without a limit.
     pub(super) fn check_waiting(&mut self, group: usize, entry: &Bytes) -> Result<(), Failure> {
         let Some(GroupCommand::Transaction(
-            TransactionCommand::Prepare { id, .. } | TransactionCommand::Commit { id, .. },
+            TransactionCommand::Prepare { id, .. }
+            | TransactionCommand::Commit { id, waits: true, .. },
         )) = GroupCommand::in_entry(entry)
         else {
             return Ok(());

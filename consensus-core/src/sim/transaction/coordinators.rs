@@ -395,7 +395,7 @@ impl Attempt {
         TransactionCommand::Commit {
             id,
             expires: self.expires,
-            waits: true,
+            waits: self.coordinator.may_commit_wait(),
             key: self.key(),
             calls: calls.unwrap_or_default(),
             participants: others.map(|part| participant(part.group)).collect(),

@@ -16,6 +16,7 @@ use crate::{
     },
     state::{
         effects::EffectQuery,
+        keyed::split_key,
         state_machine::operation_name,
         transaction::{
             Answer, Blocked, Call, DEMANDS_FROM, KeyHome, KeyState, Mutant, Parts, Position, Site,
@@ -54,6 +55,22 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns the transactions that the group has not finished.
     pub fn unfinished(&self) -> impl Iterator<Item = Unfinished> + '_ {
         self.transactions.unfinished()
+    }
+
+    /// Returns the time at which each branch in doubt was prepared.
+    pub(crate) fn prepared_at(&self) -> impl Iterator<Item = WallTime> + '_ {
+        self.transactions.prepared_at()
+    }
+
+    /// Returns whether an encoded command may need a locked part. Only in a family is that known
+    /// without decoding the command.
+    pub(crate) fn may_be_locked(&self, command: &[u8]) -> bool {
+        if !self.has_locks() {
+            return false;
+        }
+        let key = split_key(command).filter(|_| self.state_type.is_family);
+        let key = key.and_then(|(key, _)| str::from_utf8(key).ok());
+        key.is_none_or(|key| self.transactions.first_locked(key) == Some(key))
     }
 
     /// Returns whether the group has finished all transactions.

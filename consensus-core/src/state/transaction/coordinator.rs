@@ -8,11 +8,14 @@
 //! # Locks
 //!
 //! The host lists the participants in an order that is the same for all transactions: services,
-//! then groups by id. The home is the last group that changes, so it differs from transaction to
-//! transaction. A request waits for a lock only if all locks that the transaction holds come
+//! then groups by id. A request waits for a lock only if all locks that the transaction holds come
 //! earlier in this order, so transactions never wait for each other in a cycle. If more than one
 //! participant besides the home must lock something, they are first asked at the same time, without
 //! waiting. If that fails, the transaction is repeated in order.
+//!
+//! The home is asked last, and is usually the last group that changes. A transaction without
+//! readers may have an earlier home ([`BusyKeys`](super::BusyKeys)). Its commit then must not wait
+//! for a lock, apart from a moment in the leader's [`LockQueue`](super::LockQueue).
 
 use super::{command::Decision, mutant::Mutant};
 use crate::base::bug_switch::Bugs;
@@ -207,6 +210,12 @@ impl Coordinator {
     /// Returns whether the caller has its answer.
     pub fn is_answered(&self) -> bool {
         self.is_answered
+    }
+
+    /// Returns whether the request to commit may wait for the locks of the home.
+    pub fn may_commit_wait(&self) -> bool {
+        let mut from_home = self.roles.iter().skip_while(|role| **role != Role::Home);
+        !from_home.any(|role| *role == Role::Group) || self.bugs.has(Mutant::EarlyHomeWaits)
     }
 
     /// Handles an event.

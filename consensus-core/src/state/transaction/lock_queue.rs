@@ -48,19 +48,31 @@ struct Lock {
     parts: Parts,
     /// The transaction, if the entry keeps the lock until a later entry.
     holder: Option<TransactionId>,
-    /// Whether the entry waits for the lock. Otherwise it is refused.
-    waits: bool,
+    wait: Wait,
+}
+
+/// How long an entry waits for a lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Wait {
+    /// It is refused at once.
+    Never,
+    /// It is a commit that could be part of a deadlock, so it soon enters the log in any case. Only
+    /// the log can refuse a commit: an earlier copy of the request may be in it.
+    Briefly,
+    UntilFree,
 }
 
 impl Lock {
     /// Returns what an entry of the framework uses; `None` if it must go into the log in any case.
     fn of_entry(state: &StateType, command: &TransactionCommand) -> Option<Self> {
-        let (calls, holder, waits) = match command {
-            TransactionCommand::Prepare { id, waits, calls, .. } => (calls, Some(*id), *waits),
-            // Only the log can refuse a commit: an earlier copy of the request may be in it.
-            TransactionCommand::Commit { calls, waits: true, .. } => (calls, None, true),
-            TransactionCommand::Commit { .. }
-            | TransactionCommand::Finish { .. }
+        let (calls, holder, wait) = match command {
+            TransactionCommand::Prepare { id, waits, calls, .. } => {
+                (calls, Some(*id), if *waits { Wait::UntilFree } else { Wait::Never })
+            }
+            TransactionCommand::Commit { waits, calls, .. } => {
+                (calls, None, if *waits { Wait::UntilFree } else { Wait::Briefly })
+            }
+            TransactionCommand::Finish { .. }
             | TransactionCommand::Forget { .. }
             | TransactionCommand::Resolve { .. }
             | TransactionCommand::Begin { .. }
@@ -68,7 +80,7 @@ impl Lock {
             | TransactionCommand::ForgetOverride { .. } => return None,
         };
         let parts = || Parts::of_calls(state, calls);
-        (!calls.is_empty()).then(|| Self { parts: parts(), holder, waits })
+        (!calls.is_empty()).then(|| Self { parts: parts(), holder, wait })
     }
 }
 
@@ -93,9 +105,16 @@ pub struct LockQueue {
     locks: LockTable,
     /// The entries on their way that end a transaction for which requests wait.
     finishing: SortedMap<Ticket, TransactionId>,
+    brief_wait: Duration,
 }
 
 impl LockQueue {
+    /// Creates a queue that holds back a commit with `waits: false` for up to `brief_wait`. Most
+    /// locks end within that time, and its transaction then need not be repeated.
+    pub fn with_brief_wait(brief_wait: Duration) -> Self {
+        Self { brief_wait, ..Self::default() }
+    }
+
     /// Returns whether nothing waits, and no entry that locks something is on its way.
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.proposed.is_empty()
@@ -128,7 +147,7 @@ impl LockQueue {
         now: Time,
     ) -> Admission {
         let lock = match parts {
-            Some(parts) => Some(Lock { parts, holder: None, waits: true }),
+            Some(parts) => Some(Lock { parts, holder: None, wait: Wait::UntilFree }),
             None => match GroupCommand::in_entry(&submission.command) {
                 Some(GroupCommand::Transaction(TransactionCommand::Finish { id, .. })) => {
                     if self.waiting.iter().any(|waiter| waiter.behind == id) {
@@ -141,21 +160,26 @@ impl LockQueue {
                 }
                 Some(GroupCommand::Effect(command)) => replica
                     .parts_awaited_by(&command)
-                    .map(|parts| Lock { parts, holder: None, waits: true }),
+                    .map(|parts| Lock { parts, holder: None, wait: Wait::UntilFree }),
                 Some(_) | None => None,
             },
         };
         let Some(lock) = lock else { return Admission::Propose(submission) };
         match self.other_holder(replica, &lock) {
             None => Admission::Propose(self.propose(submission, lock)),
-            Some(by) if !lock.waits => {
+            Some(_) if lock.wait == Wait::Briefly && self.brief_wait.is_zero() => {
+                Admission::Propose(submission)
+            }
+            Some(by) if lock.wait == Wait::Never => {
                 Admission::Answered(submission.ticket, Answer::Locked { by })
             }
             Some(_) if self.waiting.len() >= WAITING_MAX => Admission::Refused(submission.ticket),
             Some(behind) => {
-                let created_at = EnvelopeRef::read(&submission.command)
-                    .map(|envelope| envelope.at)
-                    .unwrap_or_default();
+                // A request that waits briefly goes first. It takes no lock, so it delays no other.
+                let created_at = match EnvelopeRef::read(&submission.command) {
+                    Ok(envelope) if lock.wait == Wait::UntilFree => envelope.at,
+                    _ => WallTime::default(),
+                };
                 let place =
                     self.waiting.partition_point(|waiting| waiting.created_at <= created_at);
                 self.waiting
@@ -231,6 +255,17 @@ impl LockQueue {
             }
         }
         ready
+    }
+
+    /// Removes the commits whose brief wait is over. They must be put into the log.
+    pub fn end_brief_waits(&mut self, now: Time) -> Vec<Submission> {
+        let is_over = |waiter: &Waiter| {
+            waiter.lock.wait == Wait::Briefly && now >= waiter.since + self.brief_wait
+        };
+        let over = self.waiting.iter().filter(|waiter| is_over(waiter));
+        let commits = over.map(|waiter| waiter.submission.clone()).collect();
+        self.waiting.retain(|waiter| !is_over(waiter));
+        commits
     }
 
     /// Removes the requests that have waited for `limit`. Their clients send them again.

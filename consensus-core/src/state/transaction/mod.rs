@@ -5,6 +5,7 @@
 //! * [`TransactionCommand`]: the entries that a transaction adds to the logs of groups. A replica
 //!   keeps the prepared branches and the decisions in its snapshots, next to the state.
 //! * [`LockQueue`]: the requests that wait, at a group's leader, for a transaction to end.
+//! * [`BusyKeys`]: finds the group that should store the decision, because its keys are busy.
 //! * [`Recovery`]: finishes transactions whose coordinator has failed.
 //!
 //! # How it works
@@ -30,12 +31,14 @@
 //!   doubt can bring that time forward (`cutoffs.rs`).
 //! * Transactions are strictly serializable: what they use is locked from their first step to the
 //!   decision. What they only read is checked when everything else is locked.
-//! * Transactions never wait for each other in a cycle.
+//! * Transactions wait for each other in a cycle only for a moment. Then one is repeated.
 //! * Of all attempts with the same idempotency key, one is committed at the most. Each attempt is
-//!   announced to the home first, and from then on no earlier one can commit.
+//!   announced to the home before it commits or fails, and from then on no earlier one can
+//!   commit.
 
 mod answer;
 mod branch;
+mod busy_keys;
 mod calls;
 mod command;
 mod coordinator;
@@ -50,6 +53,7 @@ mod table;
 
 pub use answer::Answer;
 pub(crate) use branch::{Position, Site};
+pub use busy_keys::BusyKeys;
 pub(crate) use calls::carry_out;
 pub use command::{
     CALLS_MAX, Call, Decision, FORGET_MAX, PARTICIPANTS_MAX, Participant, REGIONS_MAX,

@@ -107,4 +107,7 @@ crate::base::bug_switch::mutants! {
     TrialEffectsKept = "trial-effects-kept",
         "transaction_has_effects_only_at_its_commit",
         "an aborted transaction has no effects";
+    /// A commit waits for a lock of the home, although it holds locks that come later in the order.
+    EarlyHomeWaits = "transaction-early-home-waits", "commit_waits_only_at_the_last_group",
+        "a home that is out of the order of locks does not wait for them";
 }

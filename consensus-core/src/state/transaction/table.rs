@@ -195,6 +195,11 @@ impl TransactionTable {
         branches.chain(committed).chain(overrides)
     }
 
+    /// Returns the time at which each branch was prepared.
+    pub(crate) fn prepared_at(&self) -> impl Iterator<Item = WallTime> + '_ {
+        self.branches.values().map(|branch| branch.position.now)
+    }
+
     pub(crate) fn locks_of(&self, id: TransactionId) -> Option<&Parts> {
         self.branches.get(&id).map(|branch| &branch.parts)
     }

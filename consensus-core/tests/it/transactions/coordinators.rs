@@ -167,6 +167,13 @@ pub(crate) fn locks_are_taken_in_order_after_a_conflict() {
     script.on(yes(2), &[Effect::Commit]);
 }
 
+// Goal: a transaction does not wait at its home while it holds the lock of a later group.
+#[test]
+pub(crate) fn commit_waits_only_at_the_last_group() {
+    assert!(Script::start(&[Role::Group, Role::Home], &[prepare(0, true)]).0.may_commit_wait());
+    assert!(!Script::start(&[Role::Home, Role::Group], &[prepare(1, true)]).0.may_commit_wait());
+}
+
 // Goal: each attempt with an idempotency key is announced to the home, also if there is no other
 // participant. Without changes there is no home and nothing to announce.
 #[test]

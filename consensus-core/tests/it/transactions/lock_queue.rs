@@ -118,6 +118,25 @@ fn commit_is_refused_by_the_log_only() {
     assert_eq!(admit(&mut queue, &group, &impatient), Admission::Propose(impatient));
 }
 
+// Goal: a commit that must not wait for long goes ahead of older requests when the lock ends. If the
+// lock lasts, it enters the log all the same.
+#[test]
+fn impatient_commit_waits_briefly() {
+    let moment = Duration::from_millis(25);
+    let mut queue = LockQueue::with_brief_wait(moment);
+    let mut group = Group::new(1);
+    group.prepare(OTHER, vec![deposit("a", 1)]);
+    let older = prepare(1, TransactionId(9), true);
+    let impatient = submission(2, commit(ID, vec![deposit("a", 1)], vec![]));
+    for waiter in [&older, &impatient] {
+        assert_eq!(admit(&mut queue, &group, waiter), Admission::Waits);
+    }
+    assert_eq!(queue.end_brief_waits(Time::ZERO + moment / 2), []);
+    assert_eq!(queue.clone().end_brief_waits(Time::ZERO + moment), vec![impatient.clone()]);
+    group.finish(OTHER, Decision::Commit);
+    assert_eq!(queue.take_ready(&group.replica), [impatient, older]);
+}
+
 // Goal: a call that nobody can read locks everything, and does no harm.
 #[test]
 fn unreadable_call_uses_the_whole_state() {

@@ -15,9 +15,9 @@ mod scenarios;
 #[cfg(feature = "mutants")]
 pub(crate) use self::{
     coordinators::{
-        decision_is_forgotten_after_all_answers, each_participant_votes_once,
-        home_is_locked_before_reads_are_checked, late_vote_changes_nothing,
-        locks_are_taken_in_order_after_a_conflict,
+        commit_waits_only_at_the_last_group, decision_is_forgotten_after_all_answers,
+        each_participant_votes_once, home_is_locked_before_reads_are_checked,
+        late_vote_changes_nothing, locks_are_taken_in_order_after_a_conflict,
         participants_commit_after_the_decision_is_stored, reads_are_checked_before_the_decision,
         transaction_without_a_record_may_be_committed,
     },

@@ -3,7 +3,9 @@
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 
-use consensus_actors::{Call, Family, Result, eventual::Level, transaction::CommitProtocol};
+use consensus_actors::{
+    Call, Code, Error, Family, Result, eventual::Level, transaction::CommitProtocol,
+};
 use consensus_core::Outcome;
 use tokio::{
     task::JoinHandle,
@@ -396,14 +398,20 @@ pub(super) async fn transfer(
     let lengths_before = [from, to].map(|key| service.model.borrow().length(key));
     let id = service.model.borrow_mut().begin(from, Effect::Transfer(to));
     let cents = random.between(1, 100) as i64;
-    let mut transaction = families[0]
-        .transaction()
-        .call(account(service, families, from).change(id, -cents))
-        .call(account(service, families, to).change(id, cents));
-    if service.plan.idempotency_keys_max > 1_000 && random.chance(300) {
-        transaction = transaction.key(id.to_string());
-    }
-    let result = transaction.commit().await;
+    let transaction = || {
+        families[0]
+            .transaction()
+            .call(account(service, families, from).change(id, -cents))
+            .call(account(service, families, to).change(id, cents))
+    };
+    let has_key = service.plan.idempotency_keys_max > 1_000 && random.chance(300);
+    let with_key = || transaction().key(id.to_string());
+    let result = if has_key { with_key() } else { transaction() }.commit().await;
+    let is_refused = |error: &Error| error.code() == Code::Refused;
+    assert!(
+        !result.as_ref().is_err_and(is_refused),
+        "transaction {id} is run again after its commit"
+    );
     tracing::debug!(target: "caller", "transaction {id} from {from:?} to {to:?}: {result:?}");
     let (paid, received) =
         result.inspect_err(|error| record_failure(service, id, error.outcome()))?;
@@ -411,6 +419,19 @@ pub(super) async fn transfer(
     service.model.borrow_mut().on_receipt(to, id, lengths_before[1], received);
     if service.plan.work.contains(&Work::Scan) && random.chance(300) {
         find_transaction(service, &families[from.family], from, id, paid.position).await?;
+    }
+    if has_key && random.chance(500) {
+        let repeated = with_key().commit().await;
+        assert!(
+            !repeated.as_ref().is_err_and(is_refused),
+            "a repeat of transaction {id} is refused"
+        );
+        let (paid_again, received_again) = repeated?;
+        assert_eq!(
+            [paid_again.position, received_again.position],
+            [paid.position, received.position]
+        );
+        service.machines.count("transaction repeated by its key");
     }
     Ok(())
 }

@@ -77,6 +77,7 @@ const ENOUGH: &[(&str, u64)] = &[
     ("timer fired under frozen faults", 400),
     ("timer fired while nodes restart", 20),
     ("transaction", 4_000),
+    ("transaction repeated by its key", 400),
     ("transaction that reads", 3_000),
     ("transaction with services", 1_000),
     ("voter added", 40),

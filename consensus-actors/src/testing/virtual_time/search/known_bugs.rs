@@ -38,6 +38,7 @@ pub(super) fn all() -> impl Iterator<Item = KnownBug> {
         KnownBug::PreparedBatchesLost,
         KnownBug::EmptyLogRecovered,
         KnownBug::DeadRelayKept,
+        KnownBug::VoteBeforeClaim,
         KnownBug::ProgramOnlyIgnored,
         KnownBug::AnyRangeAuthorized,
     ];
@@ -78,6 +79,7 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::LocksOutlastWrongClock => {
             plan.has_wrong_clocks() && plan.work.contains(&Work::Transfer)
         }
+        KnownBug::VoteBeforeClaim => plan.work.contains(&Work::Transfer),
         KnownBug::LogTimeUnknown => plan.has_wrong_clocks() && is_sharded && plan.nodes > 3,
         KnownBug::DecisionsListedEarly => {
             misses(Missed::Learner)

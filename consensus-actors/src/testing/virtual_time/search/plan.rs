@@ -128,6 +128,7 @@ impl Plan {
             },
             chunk_bytes: COMMAND_BYTES,
             page_bytes: COMMAND_BYTES / 20,
+            busy_factor: if is_outdated { u32::MAX } else { 1 },
             tail_bytes: 4 * COMMAND_BYTES,
             framework_version: Limits::REAL.framework_version - u32::from(is_outdated),
             ..Limits::REAL

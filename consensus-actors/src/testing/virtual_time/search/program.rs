@@ -134,10 +134,14 @@ impl Account {
         self.append(id)
     }
 
+    /// Refuses a second time, as a withdrawal of the whole balance would.
     #[command(tx)]
-    fn change(&mut self, id: u64, cents: i64) -> Receipt {
+    fn change(&mut self, id: u64, cents: i64) -> Result<Receipt, ()> {
+        if self.notes.contains(&id) {
+            return Err(());
+        }
         self.cents += cents;
-        self.append(id)
+        Ok(self.append(id))
     }
 
     #[command(tx, program_only)]
