@@ -253,9 +253,11 @@ impl Attempt {
     }
 
     fn carry_out_effects(&mut self) {
-        for effect in std::mem::take(&mut self.effects) {
+        let mut effects = std::mem::take(&mut self.effects);
+        for effect in effects.drain(..) {
             self.carry_out(effect);
         }
+        self.effects = effects;
     }
 
     /// Stores the answer of a participant.

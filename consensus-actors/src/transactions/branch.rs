@@ -298,7 +298,9 @@ pub(super) fn foreign_call() -> Error {
 /// The hash in a claim names families, and has the requests to services. That at the former home
 /// names groups, and lacks these requests.
 fn digest(calls: &[PlannedCall], is_claim: bool) -> u128 {
-    let mut bytes = Vec::new();
+    /// Has room for a short call, with the name of its group.
+    const USUAL_CALL_BYTES: usize = 128;
+    let mut bytes = Vec::with_capacity(calls.len() * USUAL_CALL_BYTES);
     for call in calls {
         let (name, call) = match call {
             PlannedCall::Group { sink, ask } => {

@@ -110,7 +110,7 @@ pub(super) async fn run(request: Request) -> Result<HttpResponse> {
     let replies = transactions::run(home, planned, key, timeout).await?;
     let replies: Vec<Value> =
         replies.iter().map(|reply| arguments::to_json(reply)).collect::<Result<_>>()?;
-    ok(&Replies { replies })
+    Ok(HttpResponse::Ok().json(Replies { replies }))
 }
 
 /// A transaction is usually finished within this time, and not listed before that.

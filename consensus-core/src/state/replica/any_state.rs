@@ -13,7 +13,7 @@ use std::{
 use bytes::Bytes;
 
 use super::{
-    Program, Rejection, Replica, Reply, Versions,
+    Program, Rejection, Replica, Reply, SHORT_REPLY_BYTES, Versions,
     commands::{Commands, Typed},
     program::read_quickly,
     reply::{append_reply, encode_reply},
@@ -232,7 +232,8 @@ impl<S: StateMachine> AnyState for S {
     ) -> Result<(Bytes, bool), Rejection> {
         catch_panic(|| {
             let reply = self.apply(cx, decode_command::<S>(command).ok_or(Rejection::Malformed)?);
-            Ok((encode_reply(&mut Vec::new(), &reply, is_checked)?, S::refuses(&reply)))
+            let scratch = &mut Vec::with_capacity(SHORT_REPLY_BYTES);
+            Ok((encode_reply(scratch, &reply, is_checked)?, S::refuses(&reply)))
         })
     }
 

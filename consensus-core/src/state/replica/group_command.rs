@@ -97,6 +97,11 @@ impl GroupCommand {
         if is_rare { Self::in_entry(entry) } else { None }
     }
 
+    /// Does what [`Self::in_entry`] does without a copy. The result keeps the entry in memory.
+    pub(crate) fn in_shared_entry(entry: &Bytes) -> Option<Self> {
+        Self::decode_all(EnvelopeRef::command(entry)?).ok()
+    }
+
     #[cold]
     fn decode_copy(command: &[u8]) -> Option<Self> {
         Self::decode_all(Bytes::copy_from_slice(command)).ok()

@@ -6,6 +6,7 @@ use super::{
     AnyState, Read, Rejection, Replica, Reply,
     group_command::{GroupCommand, MARK},
     keys::{SCOPED_KEYS_FROM, unquoted},
+    reply::collect_reply,
 };
 use crate::{
     base::{
@@ -121,7 +122,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             _ => None,
         };
         let others = match &command {
-            TransactionCommand::Commit { replies, .. } => Bytes::copy_from_slice(replies),
+            TransactionCommand::Commit { replies, .. } => replies.clone(),
             _ => Bytes::new(),
         };
         let position = Position {
@@ -142,7 +143,15 @@ impl<S: AnyState + ?Sized> Replica<S> {
             let committed = KeyState::Committed { replies: replies.clone(), others };
             self.set_key_state(&key, &committed);
         }
-        Ok(answer.encoded().into())
+        self.encode(&answer)
+    }
+
+    /// Encodes a value with at most one allocation.
+    fn encode(&mut self, value: &dyn Encode) -> Reply {
+        collect_reply(&mut self.scratch, |out| {
+            value.encode(out);
+            Ok(())
+        })
     }
 
     /// Notes, before the group is raised to `framework`, that it has had transactions whose calls
@@ -160,16 +169,18 @@ impl<S: AnyState + ?Sized> Replica<S> {
     fn begin_transaction(&mut self, id: TransactionId, key: &TransactionKey) -> Reply {
         self.expire_keys();
         let is_scoped = self.versions.framework >= SCOPED_KEYS_FROM;
-        if is_scoped && self.is_undecided_here(key) {
+        let mut state = self.key_state(key)?;
+        if state.is_some() && is_scoped && self.is_undecided_here(key) {
             self.keys.forget(&unquoted(&key.key));
+            state = None;
         }
-        let answer = match self.key_state(key)? {
+        let answer = match state {
             Some(Ok(KeyState::Committed { replies, others })) => {
                 Answer::Repeated { replies, others }
             }
             Some(Err(answer)) => answer,
             None if is_scoped && key.claimed().is_some() => {
-                self.set_key_state(key, &KeyState::Claimed(id));
+                self.add_key_state(key, &KeyState::Claimed(id));
                 let has_former = self.keys.contains(FORMER_HOMES);
                 if has_former { KeyHome::OwnAfterFormer } else { KeyHome::Own }.answer()
             }
@@ -178,7 +189,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 KeyHome::Former.answer()
             }
         };
-        Ok(answer.encoded().into())
+        self.encode(&answer)
     }
 
     /// Returns whether this group stores the decision for a key, and no attempt is committed. The
@@ -231,10 +242,14 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 
     fn set_key_state(&mut self, key: &TransactionKey, state: &KeyState) {
-        let digest = key.digest;
-        let key = unquoted(&key.key);
-        self.keys.forget(&key);
-        self.keys.remember(&key, digest, Ok(state.encoded().into()), self.now);
+        self.keys.forget(&unquoted(&key.key));
+        self.add_key_state(key, state);
+    }
+
+    /// Stores the state of a key that the table does not have.
+    fn add_key_state(&mut self, key: &TransactionKey, state: &KeyState) {
+        let state = self.encode(state);
+        self.keys.remember(&unquoted(&key.key), key.digest, state, self.now);
     }
 
     /// Answers a query of a transaction.
@@ -291,7 +306,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         command: TransactionCommand,
     ) -> Result<Read, super::StopReason> {
         // Another release may have prepared the branch, and saved it in a snapshot.
-        for call in command.calls().iter().chain(self.transactions.calls_committed_by(&command)) {
+        for call in
+            command.calls().iter().chain(self.transactions.restored_calls_committed_by(&command))
+        {
             if let Call::Command(command) = call {
                 self.read_users_command(command)?;
             }

@@ -56,6 +56,8 @@ pub(crate) struct Branch {
     pub(crate) calls: Vec<Call>,
     /// The replies to the calls. They are returned again if the vote is requested again.
     pub(crate) replies: Vec<Bytes>,
+    /// Whether it was read from a snapshot, which another release may have written.
+    pub(crate) is_restored: bool,
 }
 
 impl Branch {
@@ -86,7 +88,15 @@ impl Branch {
         let calls: Vec<Call> = calls.into_iter().map(copied).collect();
         let replies =
             take_blobs(input)?.iter().map(|reply| Bytes::copy_from_slice(reply)).collect();
-        Ok(Self { home, expires, position, parts: parts(&calls), calls, replies })
+        Ok(Self {
+            home,
+            expires,
+            position,
+            parts: parts(&calls),
+            calls,
+            replies,
+            is_restored: true,
+        })
     }
 }
 

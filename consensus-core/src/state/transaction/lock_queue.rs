@@ -148,7 +148,7 @@ impl LockQueue {
     ) -> Admission {
         let lock = match parts {
             Some(parts) => Some(Lock { parts, holder: None, wait: Wait::UntilFree }),
-            None => match GroupCommand::in_entry(&submission.command) {
+            None => match GroupCommand::in_shared_entry(&submission.command) {
                 Some(GroupCommand::Transaction(TransactionCommand::Finish { id, .. })) => {
                     if self.waiting.iter().any(|waiter| waiter.behind == id) {
                         self.finishing.insert(submission.ticket, id);

@@ -206,16 +206,25 @@ impl TransactionTable {
 
     /// Returns the calls of the prepared branch that an entry commits, if it does.
     pub(crate) fn calls_committed_by(&self, command: &TransactionCommand) -> &[Call] {
+        self.branch_committed_by(command).map_or(&[], |branch| &branch.calls)
+    }
+
+    /// Returns these calls only if they come from a snapshot. This program has read all others.
+    pub(crate) fn restored_calls_committed_by(&self, command: &TransactionCommand) -> &[Call] {
+        let is_unread = |branch: &&Branch| {
+            branch.is_restored && !self.bugs.has(Mutant::UnreadableBranchSkipped)
+        };
+        self.branch_committed_by(command).filter(is_unread).map_or(&[], |branch| &branch.calls)
+    }
+
+    fn branch_committed_by(&self, command: &TransactionCommand) -> Option<&Branch> {
         let (TransactionCommand::Commit { id, .. }
         | TransactionCommand::Finish { id, decision: Decision::Commit }
         | TransactionCommand::Override { id, decision: Decision::Commit }) = command
         else {
-            return &[];
+            return None;
         };
-        if self.bugs.has(Mutant::UnreadableBranchSkipped) {
-            return &[];
-        }
-        self.branches.get(id).map_or(&[], |branch| &branch.calls)
+        self.branches.get(id)
     }
 
     /// Returns whether the group has finished all transactions.
@@ -298,7 +307,15 @@ impl TransactionTable {
         self.locks.lock(id, &parts);
         let calls = calls.into_iter().map(copied).collect();
         let position = site.position;
-        let branch = Branch { home, expires, position, parts, calls, replies: replies.clone() };
+        let branch = Branch {
+            home,
+            expires,
+            position,
+            parts,
+            calls,
+            replies: replies.clone(),
+            is_restored: false,
+        };
         self.branches.insert(id, branch);
         Ok(Answer::Accepted { replies })
     }
