@@ -34,6 +34,9 @@ pub(crate) trait Executor: Send + Sync {
     /// Lets the thread end. Its tasks and actors are dropped.
     fn stop(&self);
 
+    /// Lets other threads that are ready run first. The caller must be on this thread.
+    fn give_way(&self) {}
+
     /// Waits until the thread has ended, if the node has started it.
     fn join(&self) {}
 
@@ -56,6 +59,11 @@ impl Thread {
             let _ = sender.send(job());
         }));
         result.try_recv().ok()
+    }
+
+    /// Lets other threads that are ready run first. The caller must be on this thread.
+    pub(crate) fn give_way(&self) {
+        self.0.give_way();
     }
 
     /// Starts a task on the thread. The task is dropped if the thread has ended.
@@ -138,6 +146,10 @@ impl SystemThread {
 impl Executor for SystemThread {
     fn run(&self, job: Job) {
         self.arbiter.spawn_fn(job);
+    }
+
+    fn give_way(&self) {
+        std::thread::yield_now();
     }
 
     fn stop(&self) {

@@ -138,6 +138,8 @@ pub(crate) type OnFatalError = Box<dyn FnMut(&JournalError) + Send>;
 /// groups with one write and one sync.
 pub(crate) struct JournalActor {
     shared: Arc<SharedJournal>,
+    /// The thread that the actor was launched on.
+    thread: Option<Thread>,
     groups: SortedMap<GroupId, Arc<dyn Durability>>,
     deleted: SortedSet<GroupId>,
     /// The newest waiting record of each group.
@@ -156,6 +158,7 @@ impl JournalActor {
     pub(crate) fn new(journal: Journal<NodeDisk>, on_fatal_error: OnFatalError) -> Self {
         Self {
             shared: Arc::new(SharedJournal::new(journal, on_fatal_error)),
+            thread: None,
             groups: SortedMap::new(),
             deleted: SortedSet::new(),
             waiting: SortedMap::new(),
@@ -173,7 +176,8 @@ impl JournalActor {
     }
 
     /// Starts the actor on a thread. Returns the handle that sends records to it.
-    pub(crate) fn launch(self, thread: &Thread) -> Records {
+    pub(crate) fn launch(mut self, thread: &Thread) -> Records {
+        self.thread = Some(thread.clone());
         let shared = Arc::clone(&self.shared);
         let journal = thread.start_actor(self);
         Records::Durable { journal, shared }
@@ -190,7 +194,7 @@ impl JournalActor {
         let committed = self.shared.writer().commit();
         match committed {
             Ok(()) => {
-                self.shared.subtract_unsettled(std::mem::take(&mut self.waiting_messages));
+                self.shared.on_batch(std::mem::take(&mut self.waiting_messages));
                 self.make_room();
                 self.report_full(false);
                 for (group, upto) in std::mem::take(&mut self.waiting) {
@@ -296,6 +300,13 @@ impl Handler<Append> for JournalActor {
         if !self.is_commit_scheduled {
             self.is_commit_scheduled = true;
             ctx.notify(Commit);
+            // If all cores are in use, this thread has probably displaced one that is about to send
+            // more records. Those can share the sync. With a free core, this returns at once.
+            if let Some(thread) = &self.thread
+                && self.shared.is_busy()
+            {
+                thread.give_way();
+            }
         }
     }
 }

@@ -20,6 +20,13 @@ use crate::base::sync::lock;
 /// A role's thread writes to the journal itself only if the last sync took less than this.
 const FAST_SYNC_MAX: Duration = Duration::from_millis(1);
 
+/// A batch with the records of so many messages shows that the journal is busy. A single caller does
+/// not cause that many at once.
+const BUSY_MESSAGES_MIN: usize = 3;
+
+/// The journal then counts as busy for so many batches.
+const BUSY_BATCHES: usize = 4;
+
 /// The journal, shared by its actor and the threads of roles.
 pub(crate) struct SharedJournal {
     writer: Mutex<Writer>,
@@ -29,6 +36,8 @@ pub(crate) struct SharedJournal {
     /// The number of durable batches since the creation of the journal.
     durable: Arc<AtomicU64>,
     is_full: AtomicBool,
+    /// For how many more batches of the actor the journal counts as busy.
+    busy_batches: AtomicUsize,
     /// How many complete segments the regions may keep.
     pub(super) segments_allowed: AtomicUsize,
 }
@@ -60,6 +69,7 @@ impl SharedJournal {
             unsettled: AtomicUsize::new(0),
             durable,
             is_full: AtomicBool::new(false),
+            busy_batches: AtomicUsize::new(0),
             segments_allowed: AtomicUsize::new(0),
         }
     }
@@ -84,10 +94,15 @@ impl SharedJournal {
         lock(&self.writer)
     }
 
-    /// Returns the writer if no other thread writes, no records wait, and the last sync was fast:
+    /// Returns whether recent syncs were shared, so that further records are likely to follow.
+    pub(super) fn is_busy(&self) -> bool {
+        self.busy_batches.load(Ordering::Relaxed) > 0
+    }
+
+    /// Returns the writer if the journal is not busy, no records wait, and the last sync was fast:
     /// no slower than waking another thread and being woken by it.
     pub(super) fn try_lock_idle(&self) -> Option<MutexGuard<'_, Writer>> {
-        if self.unsettled.load(Ordering::Acquire) > 0 {
+        if self.unsettled.load(Ordering::Acquire) > 0 || self.is_busy() {
             return None;
         }
         let writer = self.writer.try_lock().ok()?;
@@ -100,8 +115,14 @@ impl SharedJournal {
         self.unsettled.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Subtracts messages whose records have become durable.
-    pub(super) fn subtract_unsettled(&self, messages: usize) {
+    /// Notes that the actor has made the records of so many messages durable, in one batch.
+    pub(super) fn on_batch(&self, messages: usize) {
+        let busy_batches = if messages >= BUSY_MESSAGES_MIN {
+            BUSY_BATCHES
+        } else {
+            self.busy_batches.load(Ordering::Relaxed).saturating_sub(1)
+        };
+        self.busy_batches.store(busy_batches, Ordering::Relaxed);
         self.unsettled.fetch_sub(messages, Ordering::AcqRel);
     }
 }
