@@ -74,6 +74,7 @@ soak: build-tests
 	DIRECTORY_SEEDS=10000 cargo nextest run $(EVERYTHING) directory::
 	REGION_SEEDS=0..10000 cargo test $(EVERYTHING) --test regions
 	cargo test $(EVERYTHING) --test scripted long_search
+	LONG_SEARCHES=1 cargo test --release -p consensus-core --test exhaustive --test exhaustive_paxos --test atomic_commit
 	NODE_SEEDS=0..5000 cargo test --release -p consensus-actors --lib -- whole_nodes scenarios::
 	CONSENSUS_SEEDS=1000 cargo test --release -p examples --features simulation --example auction money_is_constant
 	SEEDS=0..200 ops/tests/run test_operators

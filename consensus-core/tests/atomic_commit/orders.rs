@@ -2,8 +2,8 @@
 //!
 //! Each protocol has two kinds of searches. In the first, coordinators get the answers that they
 //! need to decide. In the second they get none after they have proposed a decision, and the search
-//! counts these answers itself. This leaves time for more coordinators and restarts. Release builds
-//! search more than debug builds, in about a minute.
+//! counts these answers itself. This leaves time for more coordinators and restarts. With
+//! `LONG_SEARCHES=1`, the tests search more, in about a minute of a release build.
 
 use consensus_core::{
     RoleId,
@@ -18,8 +18,8 @@ use crate::{
     search::{Found, Limits, RoleLimits, explore},
 };
 
-/// A search that release builds do, and debug builds do not.
-const IS_LONG_SEARCH_DONE: bool = !cfg!(debug_assertions);
+/// Whether the tests were built with `LONG_SEARCHES=1` in the environment.
+const IS_LONG_SEARCH_DONE: bool = option_env!("LONG_SEARCHES").is_some();
 
 fn role(node: u64, seat: RoleId) -> RoleLimits {
     RoleLimits { node, seat, timeouts: 0, restarts: 0 }

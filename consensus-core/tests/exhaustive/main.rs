@@ -59,9 +59,9 @@ struct Bounds {
     crashes: u8,
 }
 
-/// The limits in release builds, which take minutes.
+/// The limits with `LONG_SEARCHES=1`, which take minutes in a release build.
 const FULL: Bounds = Bounds { terms: 2, commands: 2, heartbeats: 0, crashes: 1 };
-/// The limits in debug builds, which take seconds: two terms without a crash, and one term with a
+/// The usual limits, which take seconds: two terms without a crash, and one term with a
 /// crash.
 const QUICK: [Bounds; 2] = [
     Bounds { terms: 2, commands: 1, heartbeats: 0, crashes: 0 },
@@ -77,7 +77,7 @@ const THREADS: usize = 2;
 // Method: explore all orders breadth first, so that a violation is reported with few steps.
 #[test]
 fn no_order_of_events_breaks_a_property() {
-    if cfg!(debug_assertions) {
+    if option_env!("LONG_SEARCHES").is_none() {
         QUICK.into_iter().for_each(explore);
     } else {
         explore(FULL);

@@ -111,11 +111,11 @@ fn explore(takes_over: bool, bug: Bug) -> Found {
 }
 
 // Goal: in whatever order the messages of two fast and two classic rounds arrive (one of each in
-// debug builds), only one value is chosen, and no message reports another one as chosen. Each of
+// a short search), only one value is chosen, and no message reports another one as chosen. Each of
 // the two values is chosen in some order.
 #[test]
 fn no_order_of_fast_paxos_chooses_two_values() {
-    let takes_over = !cfg!(debug_assertions);
+    let takes_over = option_env!("LONG_SEARCHES").is_some();
     let found = explore(takes_over, Bug::default());
     eprintln!("Fast Paxos, taken over: {takes_over}: {} states", found.states);
     assert_eq!(found.broken, None);
@@ -146,7 +146,7 @@ fn orders_find_fast_paxos_bugs() {
         Mutant::RecoveryQuorumOffByOne,
     ];
     // The other bugs are found only after a million states or more.
-    let count = if cfg!(debug_assertions) { 2 } else { all.len() };
+    let count = if option_env!("LONG_SEARCHES").is_none() { 2 } else { all.len() };
     for mutant in all.into_iter().take(count) {
         let search = || explore(true, Bug { put_back: Some(mutant) });
         let found = catch_unwind(AssertUnwindSafe(search));

@@ -8,8 +8,8 @@
 //!
 //! Limits: clients submit their values at the beginning, and the number of times that each proposer
 //! may give up is fixed. Nodes do not crash, because the simulator tests crashes at every sync.
-//! Release builds search everything, in about a minute. Debug builds search less, as each test
-//! says.
+//! With `LONG_SEARCHES=1`, a release build searches everything in about a minute. Otherwise the
+//! tests search less, as each of them says.
 //!
 //! Some parts are left out because they do not influence the acceptors. There are no learners:
 //! votes stay in the network, so the chosen value is computed from the messages. There are no
