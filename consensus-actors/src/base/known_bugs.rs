@@ -63,6 +63,8 @@ pub(crate) enum KnownBug {
     AnyRangeAuthorized,
     /// The vote of a group counts although the claim of the idempotency key has failed.
     VoteBeforeClaim,
+    /// A caller gets a refusal that the commit of a later call with the same key has caused.
+    RefusalUnconfirmed,
     /// A bug in `consensus-core`.
     #[cfg(test)]
     OfCore(NodeMutant),

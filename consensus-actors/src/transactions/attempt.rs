@@ -10,14 +10,14 @@ use std::{pin::pin, rc::Rc, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
-    Index, Outcome, WallTime,
+    GroupId, Index, Outcome, WallTime,
     transaction::{
         self, Answer, DEMAND_GRACE, Effect, Event, KeyHome, Role, TransactionCommand,
         TransactionId, Verdict,
     },
 };
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{
     branch::{HomeGroup, Plan},
@@ -42,13 +42,18 @@ pub(super) enum End {
     Expired,
     /// Keys have moved from this region, or to one that this node lacks. It can be planned again.
     Moved(Option<String>, Error),
-    /// The claim has another answer than the attempt was planned for. It can be planned again.
-    OtherKeyHome(KeyHome),
+    /// The claim was slow, or its answer calls for another home. The next attempt is planned for
+    /// this answer, and sends nothing beside its claim.
+    ClaimFirst(KeyHome),
 }
 
 /// How many times a transaction is tried before the groups that it only reads are locked, too,
 /// and before it keeps to the order of locks although a key is busy.
 const OPTIMISTIC_ATTEMPTS: u32 = 3;
+
+/// How long an attempt keeps its locks while its claim has no answer. The key's group may lack a
+/// quorum, or its hand-over may be waiting for transactions that need these locks.
+const QUICK_CLAIM_MAX: Duration = Duration::from_millis(250);
 
 /// No group's time is assumed to be further ahead of what this node knows: a hundred years.
 const TIME_AHEAD_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
@@ -60,12 +65,12 @@ pub(super) struct Setbacks {
     attempts: u32,
     /// By how much the time of some group may be ahead of what this node knows.
     time_ahead: Duration,
-    /// The answer to the last claim, if it was unexpected.
+    /// The answer to the last claim, if it was slow or unexpected.
     key_home: Option<KeyHome>,
 }
 
 impl Setbacks {
-    pub(super) fn expect_key_home(&mut self, key_home: KeyHome) {
+    pub(super) fn claim_first(&mut self, key_home: KeyHome) {
         self.key_home = Some(key_home);
     }
 
@@ -107,8 +112,8 @@ pub(super) struct Attempt {
     pub(super) id: TransactionId,
     pub(super) expires: WallTime,
     deadline: Instant,
-    /// The answer to the claim for which `home` was chosen.
-    expected_key_home: KeyHome,
+    /// The answer to an earlier claim, for which `home` was chosen.
+    known_key_home: Option<KeyHome>,
     pub(super) coordinator: transaction::Coordinator,
     effects: Vec<Effect>,
     pub(super) replies: Replies,
@@ -159,7 +164,7 @@ impl Attempt {
             expires: plan.time(&home.info) + setbacks.time_ahead + left,
             home,
             deadline,
-            expected_key_home,
+            known_key_home: setbacks.key_home,
             coordinator,
             effects,
             replies: Replies::new(plan.calls),
@@ -175,15 +180,10 @@ impl Attempt {
 
     /// Runs until the result is known. The participants then get the decision in another task.
     pub(super) async fn run(mut self: Box<Self>) -> End {
-        let end = match self.claim().await {
-            Ok(()) => self.decide().await,
-            // Nothing but the claim was sent.
-            Err(end) if self.requests.is_empty() => return end,
-            Err(end) => {
-                // This makes the coordinator abort the branches.
-                self.on_received((Event::Deadline, None, Answered::Nothing));
-                end
-            }
+        let plan = Arc::clone(&self.plan);
+        let end = match &plan.key_home {
+            Some(key_home) => self.decide_with_key(key_home).await,
+            None => self.decide().await,
         };
         if !self.requests.is_empty() {
             runtime::spawn(async move {
@@ -195,38 +195,94 @@ impl Attempt {
         end
     }
 
-    /// Claims the idempotency key, if there is one. Fails if the attempt must not go on.
-    async fn claim(&mut self) -> Result<(), End> {
-        let Some(HomeGroup { info, sink, key: Some(key) }) = &self.plan.key_home else {
-            return Ok(());
-        };
-        let region = Arc::clone(&info.name);
-        let command = TransactionCommand::Begin { id: self.id, key: key.clone() };
-        let answer = send(Arc::clone(sink), &command, Some(self.time_left()));
-        // A service runs the user's code, which must not happen for a repeat.
-        let starts_with_groups = !self.roles.contains(&Role::Service)
-            && matches!(self.effects.first(), Some(Effect::Read(_) | Effect::Prepare { .. }));
-        if starts_with_groups {
+    /// Claims the idempotency key, and then decides.
+    async fn decide_with_key(&mut self, key_home: &HomeGroup) -> End {
+        if let Err(end) = self.claim(key_home).await {
+            self.abort_branches();
+            return end;
+        }
+        let end = self.decide().await;
+        let is_refused = matches!(&end, End::Answered(Err(error)) if error.code() == Code::Refused);
+        if !is_refused || KnownBug::RefusalUnconfirmed.is_back() {
+            return end;
+        }
+        // A later call with the same key may have overtaken this one, and caused the refusal by its
+        // commit. A second claim finds that out.
+        let answer = self.abort_and_await(pin!(self.send_claim(key_home))).await;
+        self.read_claim(key_home, answer).err().unwrap_or(end)
+    }
+
+    /// Claims the idempotency key. Fails if the attempt must not go on.
+    async fn claim(&mut self, key_home: &HomeGroup) -> Result<(), End> {
+        let mut answer = pin!(self.send_claim(key_home));
+        if self.may_run_beside_claim(key_home.info.id) {
             self.carry_out_effects();
-            if KnownBug::VoteBeforeClaim.is_back() {
-                answer.await.ok();
-                return Ok(());
+        }
+        let quick_answer = timeout(QUICK_CLAIM_MAX, &mut answer).await;
+        let is_smooth =
+            matches!(&quick_answer, Ok(Ok(answer)) if KeyHome::of(answer) == Some(KeyHome::Own));
+        self.coordination.note_claim(key_home.info.id, is_smooth);
+        let answer = match quick_answer {
+            Ok(answer) => answer,
+            Err(_) => self.abort_and_await(answer).await,
+        };
+        let found = self.read_claim(key_home, answer)?;
+        let expected = self.known_key_home.unwrap_or(KeyHome::Own);
+        let is_aborted = self.coordinator.is_answered();
+        if found != expected || is_aborted { Err(End::ClaimFirst(found)) } else { Ok(()) }
+    }
+
+    fn send_claim(&self, key_home: &HomeGroup) -> impl Future<Output = Result<Answer>> + use<> {
+        let key = key_home.key.clone().expect("the home of a key has that key");
+        let command = TransactionCommand::Begin { id: self.id, key };
+        send(Arc::clone(&key_home.sink), &command, Some(self.time_left()))
+    }
+
+    /// Returns where the decision is stored if a claim has succeeded, and else the attempt's end.
+    fn read_claim(&self, key_home: &HomeGroup, answer: Result<Answer>) -> Result<KeyHome, End> {
+        match answer {
+            Ok(Answer::Repeated { .. }) if KnownBug::VoteBeforeClaim.is_back() => Ok(KeyHome::Own),
+            Ok(Answer::Repeated { replies, others }) => {
+                Err(End::Answered(self.replies.repeated(replies, &others)))
+            }
+            Ok(answer) => {
+                KeyHome::of(&answer).ok_or_else(|| End::Answered(Err(describe(&answer, &[]))))
+            }
+            Err(error) if error.code() == Code::Moved => {
+                Err(End::Moved(Some(key_home.info.name.to_string()), error))
+            }
+            Err(error) => Err(End::Answered(Err(of_begin(error)))),
+        }
+    }
+
+    /// Returns whether the first requests may be sent before the claim is answered.
+    fn may_run_beside_claim(&self, key_home: GroupId) -> bool {
+        // A service runs the user's code, which must not happen for a repeat.
+        !self.roles.contains(&Role::Service)
+            && matches!(self.effects.first(), Some(Effect::Read(_) | Effect::Prepare { .. }))
+            && self.known_key_home.is_none()
+            && self.coordination.expects_smooth_claim(key_home)
+    }
+
+    /// Releases any locks while it waits for a claim. The next attempt cannot begin sooner, since
+    /// this claim could arrive after its own, and would then keep it from committing.
+    async fn abort_and_await<T>(&mut self, mut claim: impl Future<Output = T> + Unpin) -> T {
+        self.abort_branches();
+        loop {
+            tokio::select! {
+                biased;
+                answer = &mut claim => return answer,
+                Some(received) = self.requests.next() => self.on_received(received),
             }
         }
-        Err(match answer.await {
-            Ok(Answer::Repeated { replies, others }) => {
-                End::Answered(self.replies.repeated(replies, &others))
-            }
-            Ok(answer) => match KeyHome::of(&answer) {
-                Some(key_home) if key_home == self.expected_key_home => return Ok(()),
-                Some(key_home) => End::OtherKeyHome(key_home),
-                None => End::Answered(Err(describe(&answer, &[]))),
-            },
-            Err(error) if error.code() == Code::Moved => {
-                End::Moved(Some(region.to_string()), error)
-            }
-            Err(error) => End::Answered(Err(of_begin(error))),
-        })
+    }
+
+    /// Aborts what was requested beside the claim, if anything was.
+    fn abort_branches(&mut self) {
+        if !self.requests.is_empty() {
+            // For the coordinator, this event means that the caller waits no longer.
+            self.on_received((Event::Deadline, None, Answered::Nothing));
+        }
     }
 
     /// Passes the participants' answers to the coordinator, until there is a result.

@@ -7,8 +7,8 @@ use actix::{Actor, Context, Handler, Message};
 use bytes::Bytes;
 use consensus_core::{
     GroupId,
-    sorted::SortedMap,
-    transaction::{BusyKeys, FORGET_MAX, TransactionCommand, TransactionId},
+    sorted::{SortedMap, SortedSet},
+    transaction::{BUSY_HOMES_FROM, BusyKeys, FORGET_MAX, TransactionCommand, TransactionId},
 };
 use tokio::{
     sync::oneshot,
@@ -39,7 +39,7 @@ const HOSTING_PAUSE: Duration = Duration::from_millis(20);
 
 /// Runs the transactions that begin on a node.
 ///
-/// Each gets a task of its own. An actor's context polls all of its futures whenever one is woken.
+/// Each gets its own task, because an actor's context would poll all of them whenever one wakes.
 pub(crate) struct Coordinator(Rc<Coordination>);
 
 /// What the transactions of a node share.
@@ -47,6 +47,7 @@ pub(super) struct Coordination {
     services: Arc<TransactionServices>,
     write_pause: Arc<WritePause>,
     busy_keys: RefCell<BusyKeys>,
+    doubtful_key_homes: RefCell<SortedSet<GroupId>>,
     /// Transactions whose homes can forget the decision.
     finished: RefCell<SortedMap<GroupId, Vec<TransactionId>>>,
 }
@@ -87,6 +88,7 @@ impl Coordinator {
             services: Arc::clone(services),
             write_pause,
             busy_keys: RefCell::new(BusyKeys::new(limits.busy_factor)),
+            doubtful_key_homes: RefCell::default(),
             finished: RefCell::default(),
         };
         services.set_coordinator(runtime::start_actor(Self(Rc::new(coordination))));
@@ -157,7 +159,7 @@ impl Coordination {
                     moves += 1;
                 }
                 End::Moved(_, error) => return Err(error),
-                End::OtherKeyHome(key_home) => setbacks.expect_key_home(key_home),
+                End::ClaimFirst(key_home) => setbacks.claim_first(key_home),
                 End::Conflict if Instant::now() < deadline => setbacks.on_conflict(),
                 End::Expired if Instant::now() < deadline => setbacks.on_expiry(began.elapsed()),
                 End::Expired => {
@@ -176,7 +178,24 @@ impl Coordination {
     pub(super) fn busy_group(&self, plan: &Plan) -> Option<GroupId> {
         let branches = plan.branches.iter();
         let calls = branches.filter_map(|branch| Some((branch.group()?.id, &branch.calls[..])));
-        self.busy_keys.borrow_mut().count(calls)
+        let busy = self.busy_keys.borrow_mut().count(calls)?;
+        let info = plan.branches.get(plan.branch_of(busy)?)?.group()?;
+        (info.status.versions().framework >= BUSY_HOMES_FROM).then_some(busy)
+    }
+
+    /// Returns whether the last claim at a group has succeeded quickly. If not, the group may be
+    /// down, or callers may be repeating many calls. Attempts then lock nothing before their claims.
+    pub(super) fn expects_smooth_claim(&self, key_home: GroupId) -> bool {
+        !self.doubtful_key_homes.borrow().contains(&key_home)
+    }
+
+    pub(super) fn note_claim(&self, key_home: GroupId, is_smooth: bool) {
+        let mut doubtful_key_homes = self.doubtful_key_homes.borrow_mut();
+        if is_smooth {
+            doubtful_key_homes.remove(&key_home);
+        } else {
+            doubtful_key_homes.insert(key_home);
+        }
     }
 
     /// Notes that all participants have carried out a transaction. Its home is told later, together

@@ -30,7 +30,8 @@ use crate::{
 const PAUSE: Duration = Duration::from_millis(200);
 
 impl Attempt {
-    /// Tells the former home that a transaction with an idempotency key begins.
+    /// Announces the attempt to the former home: the group in which earlier releases would have
+    /// stored its idempotency key.
     pub(super) fn begin(&mut self) {
         let HomeGroup { sink, key: Some(key), .. } = self.plan.home.clone() else { return };
         let command = TransactionCommand::Begin { id: self.id, key };

@@ -2,13 +2,15 @@
 
 use std::{collections::VecDeque, time::Duration};
 
+use bytes::Bytes;
+
 use super::{Config, Effect, Effects, Event, Now, Server, TransactionStatus};
 use crate::{
-    base::time::Time,
+    base::{codec::Encode, time::Time},
     contract::process::{Submission, Ticket},
     state::{
         replica::{AnyReplica, Commands, Rejection},
-        transaction::{Action, Admission, LockQueue, Recovery},
+        transaction::{Action, Admission, Answer, LockQueue, Recovery},
     },
 };
 
@@ -146,7 +148,8 @@ impl<C, R> Server<C, R> {
         (!self.locks.is_empty()).then(|| self.locks.waiting())
     }
 
-    /// Proposes the entries whose locks are free once the entry with `ticket` is applied.
+    /// Proposes the entries whose locks are free once the entry with `ticket` is applied, and
+    /// answers the requests that it cancels.
     #[inline]
     pub(super) fn propose_waiting_behind(
         &mut self,
@@ -156,6 +159,9 @@ impl<C, R> Server<C, R> {
     ) {
         if self.locks.is_empty() {
             return;
+        }
+        for cancelled in self.locks.queue.take_cancelled() {
+            self.answer(now, cancelled, Ok(Bytes::from(Answer::Expired.encoded()).into()), out);
         }
         for entry in self.locks.take_behind(&self.replica, ticket) {
             self.propose(now, entry, out);

@@ -343,6 +343,27 @@ fn an_emptied_group_keeps_its_decisions() {
 }
 
 #[test]
+fn only_a_commit_in_order_waits_for_frozen_keys() {
+    // Goal: any other commit fails at once, so that its transaction releases its locks elsewhere.
+    pins(Mutant::EarlyHomeAwaitsHandOver, |bug| {
+        let mut pair = Pair::new(bug);
+        pair.run_to(|action| *action == Action::Freeze);
+        for (waits, rejection) in [(true, Rejection::Locked), (false, Rejection::Moved)] {
+            let commit = TransactionCommand::Commit {
+                id: TransactionId(1),
+                expires: WallTime(9),
+                waits,
+                key: None,
+                calls: vec![Call::Command(command("c", Add(1)))],
+                participants: Vec::new(),
+                replies: Bytes::new(),
+            };
+            assert_eq!(pair.apply(0, commit.to_request()), Err(rejection));
+        }
+    });
+}
+
+#[test]
 fn versions_stay_equal() {
     // Goal: a raise has no effect during a hand-over, and groups of different versions do not merge.
     pins(Mutant::RaisedDuringCopy, |bug| {

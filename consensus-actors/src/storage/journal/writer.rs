@@ -20,11 +20,11 @@ use crate::base::sync::lock;
 /// A role's thread writes to the journal itself only if the last sync took less than this.
 const FAST_SYNC_MAX: Duration = Duration::from_millis(1);
 
-/// A batch with the records of so many messages shows that the journal is busy. A single caller does
-/// not cause that many at once.
+/// A batch with the records of this many messages shows that the journal is busy. A single command
+/// does not cause as many at once.
 const BUSY_MESSAGES_MIN: usize = 3;
 
-/// The journal then counts as busy for so many batches.
+/// The journal then counts as busy for this many batches.
 const BUSY_BATCHES: usize = 4;
 
 /// The journal, shared by its actor and the threads of roles.
@@ -115,7 +115,7 @@ impl SharedJournal {
         self.unsettled.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Notes that the actor has made the records of so many messages durable, in one batch.
+    /// Notes that the actor has made the records of several `messages` durable, in one batch.
     pub(super) fn on_batch(&self, messages: usize) {
         let busy_batches = if messages >= BUSY_MESSAGES_MIN {
             BUSY_BATCHES

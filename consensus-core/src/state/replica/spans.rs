@@ -24,7 +24,7 @@ use crate::{
             Action, Counters, Layout, Mutant, Ownership, Phase, Progress, Rules, Settlement, Span,
             Step,
         },
-        transaction::{Call, Parts, TransactionCommand},
+        transaction::{BUSY_HOMES_FROM, Call, Parts, TransactionCommand},
     },
 };
 
@@ -211,8 +211,16 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// that the entry must wait for a hand-over, and `Moved` that the caller must find the owner
     /// again.
     fn check_transaction_keys(&self, command: &TransactionCommand) -> Result<(), Rejection> {
+        // A commit out of the order of locks must not wait for a hand-over. The hand-over waits for
+        // other transactions, which may be waiting for this one in another group.
+        let must_not_wait = matches!(command, TransactionCommand::Commit { waits: false, .. })
+            && self.versions.framework >= BUSY_HOMES_FROM
+            && !self.hand_over_bugs.has(Mutant::EarlyHomeAwaitsHandOver);
         for Call::Command(operation) | Call::Query(operation) in command.calls() {
-            self.check_operation(operation, true)?;
+            match self.check_operation(operation, true) {
+                Err(Rejection::Locked) if must_not_wait => return Err(Rejection::Moved),
+                checked => checked?,
+            }
         }
         match command {
             TransactionCommand::Begin { key, .. } => {

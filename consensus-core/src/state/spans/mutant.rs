@@ -86,4 +86,8 @@ crate::base::bug_switch::mutants! {
     TimesNotCompared = "range-times-not-compared",
         "regions_with_different_times_stay_apart",
         "a merge fires no timer early, and expires no idempotency key";
+    /// A commit that is out of the order of locks waits for frozen keys.
+    EarlyHomeAwaitsHandOver = "range-early-home-awaits-hand-over",
+        "only_a_commit_in_order_waits_for_frozen_keys",
+        "a hand-over and transactions never wait for each other in a cycle";
 }

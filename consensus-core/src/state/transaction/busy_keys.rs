@@ -11,8 +11,12 @@ use twox_hash::XxHash3_64;
 use super::command::Call;
 use crate::{contract::process::GroupId, state::keyed::split_key};
 
-/// The number of counters. Keys with the same hash share one. All counters are halved after as many
-/// uses, so that of a rarely used key stays near one.
+/// The first version of the framework in which a home may be out of the order of locks. Before it,
+/// a commit could wait for a hand-over that was waiting for the commit.
+pub const BUSY_HOMES_FROM: u32 = 6;
+
+/// The number of counters. Keys with the same hash share one. All counters are halved every
+/// `COUNTERS` uses, so the counter of a rare key stays near one.
 const COUNTERS: usize = 4_096;
 
 /// How often the recent transactions of a node have used each key.

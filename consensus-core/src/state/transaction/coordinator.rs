@@ -161,7 +161,7 @@ pub struct Coordinator {
 
 impl Coordinator {
     /// Starts a transaction. `is_ordered` is set if it is repeated after a conflict, and `is_keyed`
-    /// if it has an idempotency key.
+    /// if it must first announce its idempotency key with [`Effect::Begin`].
     pub fn start(
         roles: Vec<Role>,
         is_ordered: bool,

@@ -56,8 +56,8 @@ struct Lock {
 enum Wait {
     /// It is refused at once.
     Never,
-    /// It is a commit that could be part of a deadlock, so it soon enters the log in any case. Only
-    /// the log can refuse a commit: an earlier copy of the request may be in it.
+    /// It is a commit out of the order of locks. It is proposed after `brief_wait`, even if its keys
+    /// are still locked. The leader cannot refuse it, because an earlier copy may be in the log.
     Briefly,
     UntilFree,
 }
@@ -105,6 +105,8 @@ pub struct LockQueue {
     locks: LockTable,
     /// The entries on their way that end a transaction for which requests wait.
     finishing: SortedMap<Ticket, TransactionId>,
+    /// The requests to prepare that were still waiting when their transaction ended.
+    cancelled: Vec<Ticket>,
     brief_wait: Duration,
 }
 
@@ -117,7 +119,7 @@ impl LockQueue {
 
     /// Returns whether nothing waits, and no entry that locks something is on its way.
     pub fn is_empty(&self) -> bool {
-        self.waiting.is_empty() && self.proposed.is_empty()
+        self.waiting.is_empty() && self.proposed.is_empty() && self.cancelled.is_empty()
     }
 
     /// Returns the number of requests that wait for locks.
@@ -150,6 +152,7 @@ impl LockQueue {
             Some(parts) => Some(Lock { parts, holder: None, wait: Wait::UntilFree }),
             None => match GroupCommand::in_shared_entry(&submission.command) {
                 Some(GroupCommand::Transaction(TransactionCommand::Finish { id, .. })) => {
+                    self.cancel_prepares(id);
                     if self.waiting.iter().any(|waiter| waiter.behind == id) {
                         self.finishing.insert(submission.ticket, id);
                     }
@@ -187,6 +190,24 @@ impl LockQueue {
                 Admission::Waits
             }
         }
+    }
+
+    /// Removes the waiting requests to prepare a transaction that has ended. Each would otherwise
+    /// take its turn at the lock, although no caller waits for it any more.
+    fn cancel_prepares(&mut self, id: TransactionId) {
+        self.waiting.retain(|waiter| {
+            let has_ended = waiter.lock.holder == Some(id);
+            if has_ended {
+                self.cancelled.push(waiter.submission.ticket);
+            }
+            !has_ended
+        });
+    }
+
+    /// Removes the requests that an admitted entry has made pointless. Their vote is
+    /// [`Answer::Expired`].
+    pub fn take_cancelled(&mut self) -> Vec<Ticket> {
+        std::mem::take(&mut self.cancelled)
     }
 
     /// Returns another transaction that has locked what an entry uses. The entry's own transaction
@@ -271,13 +292,15 @@ impl LockQueue {
     /// Removes the requests that have waited for `limit`. Their clients send them again.
     pub fn take_expired(&mut self, now: Time, limit: Duration) -> Vec<Ticket> {
         let is_expired = |waiter: &Waiter| now >= waiter.since + limit;
-        let expired = self
+        let mut expired: Vec<Ticket> = self
             .waiting
             .iter()
             .filter(|waiting| is_expired(waiting))
             .map(|waiting| waiting.submission.ticket)
             .collect();
         self.waiting.retain(|waiting| !is_expired(waiting));
+        // A host need not call `take_cancelled`.
+        expired.append(&mut self.cancelled);
         expired
     }
 
@@ -289,6 +312,7 @@ impl LockQueue {
         std::mem::take(&mut self.waiting)
             .into_iter()
             .map(|waiting| waiting.submission.ticket)
+            .chain(self.take_cancelled())
             .collect()
     }
 }

@@ -53,7 +53,7 @@ mod table;
 
 pub use answer::Answer;
 pub(crate) use branch::{Position, Site};
-pub use busy_keys::BusyKeys;
+pub use busy_keys::{BUSY_HOMES_FROM, BusyKeys};
 pub(crate) use calls::carry_out;
 pub use command::{
     CALLS_MAX, Call, Decision, FORGET_MAX, PARTICIPANTS_MAX, Participant, REGIONS_MAX,

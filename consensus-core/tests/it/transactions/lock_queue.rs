@@ -137,6 +137,23 @@ fn impatient_commit_waits_briefly() {
     assert_eq!(queue.take_ready(&group.replica), [impatient, older]);
 }
 
+// Goal: an aborted transaction leaves the queue, and does not take the lock that it waited for.
+#[test]
+fn abort_cancels_the_waiting_request() {
+    let mut queue = LockQueue::default();
+    let mut group = Group::new(1);
+    group.prepare(ID, vec![deposit("a", 1)]);
+    let next = prepare(2, TransactionId(9), true);
+    for waiter in [&prepare(1, OTHER, true), &next] {
+        assert_eq!(admit(&mut queue, &group, waiter), Admission::Waits);
+    }
+    let abort = submission(3, TransactionCommand::Finish { id: OTHER, decision: Decision::Abort });
+    assert_eq!(admit(&mut queue, &group, &abort), Admission::Propose(abort));
+    assert_eq!(queue.take_cancelled(), [Ticket(1)]);
+    group.finish(ID, Decision::Commit);
+    assert_eq!(queue.take_ready(&group.replica), [next]);
+}
+
 // Goal: a call that nobody can read locks everything, and does no harm.
 #[test]
 fn unreadable_call_uses_the_whole_state() {

@@ -3,9 +3,7 @@
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 
-use consensus_actors::{
-    Call, Code, Error, Family, Result, eventual::Level, transaction::CommitProtocol,
-};
+use consensus_actors::{Call, Code, Family, Result, eventual::Level, transaction::CommitProtocol};
 use consensus_core::Outcome;
 use tokio::{
     task::JoinHandle,
@@ -398,20 +396,23 @@ pub(super) async fn transfer(
     let lengths_before = [from, to].map(|key| service.model.borrow().length(key));
     let id = service.model.borrow_mut().begin(from, Effect::Transfer(to));
     let cents = random.between(1, 100) as i64;
-    let transaction = || {
-        families[0]
+    let has_key = service.plan.idempotency_keys_max > 1_000 && random.chance(300);
+    let commit = async || {
+        let transaction = families[0]
             .transaction()
             .call(account(service, families, from).change(id, -cents))
-            .call(account(service, families, to).change(id, cents))
+            .call(account(service, families, to).change(id, cents));
+        let transaction = if has_key { transaction.key(id.to_string()) } else { transaction };
+        let result = transaction.commit().await;
+        let is_refused = result.as_ref().is_err_and(|error| error.code() == Code::Refused);
+        assert!(!is_refused, "transaction {id} is refused because of its own commit");
+        result
     };
-    let has_key = service.plan.idempotency_keys_max > 1_000 && random.chance(300);
-    let with_key = || transaction().key(id.to_string());
-    let result = if has_key { with_key() } else { transaction() }.commit().await;
-    let is_refused = |error: &Error| error.code() == Code::Refused;
-    assert!(
-        !result.as_ref().is_err_and(is_refused),
-        "transaction {id} is run again after its commit"
-    );
+    let result = if has_key && random.chance(500) {
+        commit_twice(&commit, Duration::from_millis(random.between(0, 20))).await
+    } else {
+        commit().await
+    };
     tracing::debug!(target: "caller", "transaction {id} from {from:?} to {to:?}: {result:?}");
     let (paid, received) =
         result.inspect_err(|error| record_failure(service, id, error.outcome()))?;
@@ -421,12 +422,7 @@ pub(super) async fn transfer(
         find_transaction(service, &families[from.family], from, id, paid.position).await?;
     }
     if has_key && random.chance(500) {
-        let repeated = with_key().commit().await;
-        assert!(
-            !repeated.as_ref().is_err_and(is_refused),
-            "a repeat of transaction {id} is refused"
-        );
-        let (paid_again, received_again) = repeated?;
+        let (paid_again, received_again) = commit().await?;
         assert_eq!(
             [paid_again.position, received_again.position],
             [paid.position, received.position]
@@ -434,6 +430,18 @@ pub(super) async fn transfer(
         service.machines.count("transaction repeated by its key");
     }
     Ok(())
+}
+
+/// Repeats a call after `delay`, without waiting for its result. Returns the more telling result.
+async fn commit_twice<T>(commit: &impl AsyncFn() -> Result<T>, delay: Duration) -> Result<T> {
+    let repeat = async {
+        sleep(delay).await;
+        commit().await
+    };
+    match tokio::join!(commit(), repeat) {
+        (Err(first), second) if second.is_ok() || first.outcome() == Outcome::NotApplied => second,
+        (first, _) => first,
+    }
 }
 
 /// Scans a family in pages. Each key that had a state before must be listed once.

@@ -39,6 +39,7 @@ pub(super) fn all() -> impl Iterator<Item = KnownBug> {
         KnownBug::EmptyLogRecovered,
         KnownBug::DeadRelayKept,
         KnownBug::VoteBeforeClaim,
+        KnownBug::RefusalUnconfirmed,
         KnownBug::ProgramOnlyIgnored,
         KnownBug::AnyRangeAuthorized,
     ];
@@ -79,7 +80,9 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::LocksOutlastWrongClock => {
             plan.has_wrong_clocks() && plan.work.contains(&Work::Transfer)
         }
-        KnownBug::VoteBeforeClaim => plan.work.contains(&Work::Transfer),
+        KnownBug::VoteBeforeClaim | KnownBug::RefusalUnconfirmed => {
+            plan.work.contains(&Work::Transfer)
+        }
         KnownBug::LogTimeUnknown => plan.has_wrong_clocks() && is_sharded && plan.nodes > 3,
         KnownBug::DecisionsListedEarly => {
             misses(Missed::Learner)

@@ -74,7 +74,7 @@ impl Refusals<'_> {
             .await;
     }
 
-    /// Keeps external callers to a prefix that only one key has.
+    /// Restricts external callers to a prefix that matches only `key`.
     async fn check_tenant(&self, accounts: &Family<Account>) {
         for host in self.service.hosts() {
             let prefix = self.key.clone();

@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
+use consensus_core::Outcome;
 use tokio::time::sleep;
 use tracing::Level;
 
@@ -18,7 +19,10 @@ use super::{
 };
 use crate::{
     answers::RegionList,
-    config::{protocols::Protocol, sharding::Sharding},
+    config::{
+        protocols::Protocol,
+        sharding::{Sharding, group_of},
+    },
     node::{
         membership::{
             changes,
@@ -233,6 +237,36 @@ fn new_group_waits_for_members_that_suit_it() {
             status.leader.map(drop).ok_or_else(|| format!("{status:?}"))
         })
         .await;
+    });
+}
+
+// Goal: while the group of its idempotency key has no quorum, a transaction locks the accounts of
+// other groups only for a moment. Later transactions do not lock them at all.
+#[test]
+fn slow_claim_leaves_accounts_free() {
+    play(Plan { groups: 2, work: vec![Work::Decision], ..Plan::calm(3) }, async |stage| {
+        let service = &stage.service;
+        let hosts = service.hosts();
+        for host in &hosts[1..] {
+            host.shared().groups.stop("left.2-of-2");
+        }
+        let key_in = |group| ('a'..='z').map(String::from).find(|key| group_of(key, 2) == group);
+        let accounts = &hosts[0].handles.families[0];
+        let account = accounts.at(key_in(0).unwrap());
+        for free_after_ms in [600, 100] {
+            let transaction = accounts.transaction().call(account.change(0, 0));
+            let commit = transaction.key(key_in(1).unwrap()).timeout("3s").commit();
+            let query = async {
+                sleep(Duration::from_millis(free_after_ms)).await;
+                account.end().deadline("100ms").await
+            };
+            let (committed, answered) = tokio::join!(commit, query);
+            assert_eq!(committed.unwrap_err().outcome(), Outcome::NotApplied);
+            assert_eq!(answered.unwrap(), (0, 0));
+        }
+        for node in [2, 3] {
+            service.reconfigure(node, |_| {}).await;
+        }
     });
 }
 
