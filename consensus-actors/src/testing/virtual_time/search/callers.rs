@@ -397,7 +397,7 @@ pub(super) async fn transfer(
     let id = service.model.borrow_mut().begin(from, Effect::Transfer(to));
     let cents = random.between(1, 100) as i64;
     let has_key = service.plan.idempotency_keys_max > 1_000 && random.chance(300);
-    let commit = async || {
+    let commit = async |families: &[Family<Account>]| {
         let transaction = families[0]
             .transaction()
             .call(account(service, families, from).change(id, -cents))
@@ -408,10 +408,13 @@ pub(super) async fn transfer(
         assert!(!is_refused, "transaction {id} is refused because of its own commit");
         result
     };
-    let result = if has_key && random.chance(500) {
-        commit_twice(&commit, Duration::from_millis(random.between(0, 20))).await
-    } else {
-        commit().await
+    let other_host =
+        service.any_host(random).filter(|host| host.handles.families.len() >= families.len());
+    let result = match other_host {
+        Some(other) if has_key && random.chance(500) => {
+            race(commit(families), commit(&other.handles.families)).await
+        }
+        Some(_) | None => commit(families).await,
     };
     tracing::debug!(target: "caller", "transaction {id} from {from:?} to {to:?}: {result:?}");
     let (paid, received) =
@@ -422,7 +425,7 @@ pub(super) async fn transfer(
         find_transaction(service, &families[from.family], from, id, paid.position).await?;
     }
     if has_key && random.chance(500) {
-        let (paid_again, received_again) = commit().await?;
+        let (paid_again, received_again) = commit(families).await?;
         assert_eq!(
             [paid_again.position, received_again.position],
             [paid.position, received.position]
@@ -432,13 +435,9 @@ pub(super) async fn transfer(
     Ok(())
 }
 
-/// Repeats a call after `delay`, without waiting for its result. Returns the more telling result.
-async fn commit_twice<T>(commit: &impl AsyncFn() -> Result<T>, delay: Duration) -> Result<T> {
-    let repeat = async {
-        sleep(delay).await;
-        commit().await
-    };
-    match tokio::join!(commit(), repeat) {
+/// Makes the same call through two nodes at once. Returns the more telling result.
+async fn race<T, F: Future<Output = Result<T>>>(first: F, second: F) -> Result<T> {
+    match tokio::join!(first, second) {
         (Err(first), second) if second.is_ok() || first.outcome() == Outcome::NotApplied => second,
         (first, _) => first,
     }
