@@ -71,6 +71,7 @@ soak: build-tests
 	cargo nextest run $(EVERYTHING) --profile soak
 	EFFECT_SEEDS=10000 cargo nextest run $(EVERYTHING) effects::random
 	KILL_SECONDS=600 ops/tests/run test_effects
+	ROW_SEEDS=100 cargo nextest run $(EVERYTHING) rows::
 	DIRECTORY_SEEDS=10000 cargo nextest run $(EVERYTHING) directory::
 	REGION_SEEDS=0..10000 cargo test $(EVERYTHING) --test regions
 	cargo test $(EVERYTHING) --test scripted long_search

@@ -4,4 +4,7 @@ pub(crate) mod durable_file;
 pub(crate) mod group_files;
 pub(crate) mod journal;
 pub(crate) mod operator_files;
+// No replica uses this yet, so programs do not compile it.
+#[cfg(test)]
+mod rows;
 pub(crate) mod snapshots;

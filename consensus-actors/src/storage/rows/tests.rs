@@ -1,0 +1,282 @@
+//! The real engine on a file that fails, compared with a map in memory.
+
+use std::{io, sync::Mutex};
+
+use consensus_core::sim::Random;
+
+use super::*;
+use crate::{base::sync::lock, surroundings::disk::Lock};
+
+type Model = BTreeMap<Vec<u8>, Vec<u8>>;
+
+const SECTOR: usize = 512;
+
+#[derive(Default)]
+struct FaultyFile(Mutex<Content>);
+
+#[derive(Default)]
+struct Content {
+    written: Vec<u8>,
+    synced: Vec<u8>,
+    /// How many more writes and syncs succeed.
+    operations_left: Option<u64>,
+    /// How many more sectors of zeros can be written. They stand for the holes of a sparse file.
+    room: Option<usize>,
+    bytes_read: usize,
+}
+
+impl FaultyFile {
+    fn with(bytes: Vec<u8>) -> Arc<Self> {
+        Arc::new(Self(Mutex::new(Content {
+            written: bytes.clone(),
+            synced: bytes,
+            ..Content::default()
+        })))
+    }
+
+    /// Returns the file after a loss of power: any sector, and the length, may be old or new.
+    fn after_crash(&self, random: &mut Random) -> Arc<Self> {
+        let Content { written, synced, .. } = &*lock(&self.0);
+        let mut kept = synced.clone();
+        if random.below(2) == 0 {
+            kept.resize(written.len(), 0);
+        }
+        for (old, new) in kept.chunks_mut(SECTOR).zip(written.chunks(SECTOR)) {
+            if old != new && random.below(2) == 0 {
+                old.copy_from_slice(new);
+            }
+        }
+        Self::with(kept)
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Content) -> io::Result<()>) -> io::Result<()> {
+        let content = &mut *lock(&self.0);
+        if let Some(left) = &mut content.operations_left {
+            *left = left.checked_sub(1).ok_or(io::ErrorKind::Other)?;
+        }
+        change(content)
+    }
+}
+
+impl File for FaultyFile {
+    fn length(&self) -> io::Result<u64> {
+        Ok(lock(&self.0).written.len() as u64)
+    }
+
+    fn set_length(&self, length: u64) -> io::Result<()> {
+        self.change(|Content { written, .. }| {
+            written.append(&mut vec![0; (length as usize).saturating_sub(written.len())]);
+            written.truncate(length as usize);
+            Ok(())
+        })
+    }
+
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        let content = &mut *lock(&self.0);
+        content.bytes_read += buffer.len();
+        let bytes = content.written.get(offset as usize..offset as usize + buffer.len());
+        buffer.copy_from_slice(bytes.ok_or(io::ErrorKind::UnexpectedEof)?);
+        Ok(())
+    }
+
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.change(|Content { written, room, .. }| {
+            for (old, new) in
+                written[offset as usize..].chunks_mut(SECTOR).zip(bytes.chunks(SECTOR))
+            {
+                if let Some(room) = room
+                    && *old == [0; SECTOR]
+                {
+                    *room = room.checked_sub(1).ok_or(io::ErrorKind::StorageFull)?;
+                }
+                old[..new.len()].copy_from_slice(new);
+            }
+            Ok(())
+        })
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.change(|content| {
+            content.synced.clone_from(&content.written);
+            Ok(())
+        })
+    }
+
+    fn try_lock(&self, _: Lock) -> io::Result<bool> {
+        Ok(true)
+    }
+}
+
+/// `ROW_SEEDS` chooses more seeds.
+fn seeds() -> impl Iterator<Item = Random> {
+    let count = std::env::var("ROW_SEEDS").map_or(1, |count| count.parse().unwrap());
+    (0..count).map(|seed| Random::new(seed, 0))
+}
+
+fn random_changes(random: &mut Random) -> Changes {
+    let change = |_| {
+        let key = random.below(100).to_string().into_bytes();
+        let length_max = if random.below(20) == 0 { 20_000 } else { 400 };
+        let value = vec![1 + random.below(255) as u8; random.below(length_max) as usize];
+        (key, (random.below(5) > 0).then_some(value))
+    };
+    (0..25).map(change).collect()
+}
+
+fn with_changes(model: &Model, changes: &Changes) -> Model {
+    let mut changed = model.clone();
+    for (key, value) in changes.clone() {
+        match value {
+            Some(value) => changed.insert(key, value),
+            None => changed.remove(&key),
+        };
+    }
+    changed
+}
+
+fn read_all(view: &RowView) -> Result<Model, RowError> {
+    let mut all = Model::new();
+    view.visit((Bound::Unbounded, Bound::Unbounded), Order::Ascending, &mut |key, value| {
+        all.insert(key.to_vec(), value.to_vec());
+        ControlFlow::Continue(())
+    })?;
+    Ok(all)
+}
+
+/// Returns a file after a few commits, which is still open, and its rows.
+fn filled(random: &mut Random) -> (Arc<FaultyFile>, RowFile, Model) {
+    let file = FaultyFile::with(Vec::new());
+    let mut rows = RowFile::create(file.clone()).unwrap();
+    let mut model = Model::new();
+    for _ in 0..4 {
+        let changes = random_changes(random);
+        rows.commit(&changes).unwrap();
+        model = with_changes(&model, &changes);
+    }
+    (file, rows, model)
+}
+
+// Goal: a view finds single rows and ranges as they were, while commits replace them.
+#[test]
+fn view_keeps_its_rows() {
+    let random = &mut Random::new(0, 0);
+    let (_, mut rows, model) = filled(random);
+    let view = rows.view().unwrap();
+    for _ in 0..10 {
+        rows.commit(&random_changes(random)).unwrap();
+    }
+    for key in (0..100).map(|number| number.to_string().into_bytes()) {
+        assert_eq!(view.get(&key).unwrap().as_ref(), model.get(&key));
+    }
+    let bounds = (Bound::Included(&b"2"[..]), Bound::Excluded(&b"7"[..]));
+    let mut keys = Vec::new();
+    let mut take_five = |key: &[u8], _: &[u8]| {
+        keys.push(key.to_vec());
+        if keys.len() == 5 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    };
+    view.visit(bounds, Order::Descending, &mut take_five).unwrap();
+    assert!(model.range::<[u8], _>(bounds).rev().take(5).map(|(key, _)| key).eq(&keys));
+}
+
+// Goal: after a loss of power, the file has a whole commit or none of it, and each finished one.
+// Method: the power fails at each write and sync of opening, committing and closing in turn.
+#[test]
+fn commit_is_atomic_and_durable() {
+    for random in &mut Vec::from_iter(seeds()) {
+        let (first_file, _rows, before) = filled(random);
+        let mut changes = random_changes(random);
+        changes.insert(b"grows the file".to_vec(), Some(vec![7; 70_000]));
+        let after = with_changes(&before, &changes);
+        for operations in 0.. {
+            let file = first_file.after_crash(random);
+            lock(&file.0).operations_left = Some(operations);
+            let committed = RowFile::open(file.clone()).and_then(|mut rows| rows.commit(&changes));
+            assert!(matches!(committed, Ok(()) | Err(RowError::Unwritable(_))), "{committed:?}");
+            let mut rows = RowFile::open(file.after_crash(random)).unwrap();
+            let found = read_all(&rows.view().unwrap()).unwrap();
+            assert!(found == after || found == before && committed.is_err(), "at {operations}");
+            if lock(&file.0).operations_left > Some(0) {
+                break;
+            }
+        }
+    }
+}
+
+// Goal: on a full disk all rows stay readable, and the commit succeeds when there is enough room.
+#[test]
+fn full_disk_loses_nothing() {
+    for random in &mut Vec::from_iter(seeds()) {
+        let (file, mut rows, before) = filled(random);
+        let mut changes = random_changes(random);
+        changes.insert(b"needs room".to_vec(), Some(vec![7; 300_000]));
+        for attempt in 0.. {
+            let earlier_view = rows.view().unwrap();
+            lock(&file.0).room = Some(attempt * 20);
+            let Err(error) = rows.commit(&changes) else {
+                assert!(attempt > 2);
+                break;
+            };
+            assert_eq!(error, RowError::Full);
+            assert!(read_all(&rows.view().unwrap()).unwrap() == before);
+            assert_eq!(earlier_view.get(b"1"), Err(RowError::Full));
+        }
+        let mut restarted = RowFile::open(file.after_crash(random)).unwrap();
+        assert!(read_all(&restarted.view().unwrap()).unwrap() == with_changes(&before, &changes));
+    }
+}
+
+// Goal: damage never gives wrong, missing or older rows.
+// Method: flip a bit in each page, zero it, or replace it by its neighbour. Flip each bit of the
+// header's flags, one of which chooses the latest commit. Cut the file off.
+#[test]
+fn damage_is_noticed() {
+    const PAGE: usize = 4 << 10;
+    const HEADER_FLAGS: usize = PAGE + 9;
+    for random in &mut Vec::from_iter(seeds()) {
+        let (file, _rows, model) = filled(random);
+        let intact = lock(&file.0).synced.clone();
+        let mut noticed = 0;
+        let mut check = |damage: &mut dyn FnMut(&mut Vec<u8>)| {
+            let mut bytes = intact.clone();
+            damage(&mut bytes);
+            match RowFile::open(FaultyFile::with(bytes))
+                .and_then(|mut rows| read_all(&rows.view()?))
+            {
+                Ok(found) => assert!(found == model),
+                Err(RowError::Damaged(_)) => noticed += 1,
+                Err(error) => panic!("{error}"),
+            }
+        };
+        let is_used = |start: &usize| intact[*start..][..PAGE] != [0; PAGE];
+        for start in (0..intact.len() - PAGE).step_by(PAGE).filter(is_used) {
+            check(&mut |bytes| bytes[start + random.below(PAGE as u64) as usize] ^= 1);
+            check(&mut |bytes| bytes[start..][..PAGE].fill(0));
+            check(&mut |bytes| bytes.copy_within(start + PAGE..start + 2 * PAGE, start));
+            check(&mut |bytes| bytes.truncate(start));
+        }
+        for bit in 0..8 {
+            check(&mut |bytes| bytes[HEADER_FLAGS] ^= 1 << bit);
+        }
+        assert!(noticed > 30, "{noticed}");
+    }
+}
+
+// Goal: a start after a crash reads only a small part of a file, here one with several extents.
+#[test]
+fn opening_reads_little() {
+    let random = &mut Random::new(0, 0);
+    let (file, mut rows, model) = filled(random);
+    let large = Changes::from_iter((0..80).map(|key| (vec![key], Some(vec![key; 60_000]))));
+    rows.commit(&large).unwrap();
+    let file = file.after_crash(random);
+    let mut rows = RowFile::open(file.clone()).unwrap();
+    assert!(lock(&file.0).bytes_read < 200_000, "the rows have 4.8 MB");
+    assert!(read_all(&rows.view().unwrap()).unwrap() == with_changes(&model, &large));
+}
+
+// Goal: the same commits give the same bytes, so that a simulation can run the real engine.
+#[test]
+fn same_commits_same_file() {
+    let bytes = || lock(&filled(&mut Random::new(0, 0)).0.0).written.clone();
+    assert!(bytes() == bytes());
+}
