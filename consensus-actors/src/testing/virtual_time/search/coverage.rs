@@ -55,6 +55,7 @@ const ENOUGH: &[(&str, u64)] = &[
     ("pause", 200),
     ("Paxos Commit", 1_000),
     ("power loss", 200),
+    ("power loss of a relay", 5),
     ("power lost after a sync", 150),
     ("power lost before a sync", 100),
     ("query", 4_000),

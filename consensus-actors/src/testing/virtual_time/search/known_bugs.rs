@@ -109,10 +109,7 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
                 && plan.ending == Ending::Recover
         }
         KnownBug::DeadRelayKept => {
-            freezes(plan, Fault::OneLink)
-                && freezes(plan, Fault::PowerLoss)
-                && plan.nodes > 3
-                && plan.protocol != Protocol::Pbft
+            freezes(plan, Fault::OneLink) && plan.nodes > 3 && plan.protocol != Protocol::Pbft
         }
         KnownBug::ProgramOnlyIgnored | KnownBug::AnyRangeAuthorized => {
             plan.work.contains(&Work::Connect)

@@ -18,7 +18,7 @@ use super::{
     plan::Finale,
     program::{FIRED, LEDGER, Receipt},
     rest::{await_service, leftover_replicas, within},
-    service::{Host, Service},
+    service::{Host, Service, node_id},
     subscribers::Subscribers,
 };
 use crate::{
@@ -55,6 +55,13 @@ pub(super) async fn check(
     }
     tracing::info!(target: "phase", "the faults are frozen");
     sleep(SETTLE).await;
+    if let Some(relay) = any_relay(service).filter(|_| random.chance(500)) {
+        // A random fault seldom hits the one node that a detour depends on.
+        tracing::info!(target: "fault", "the relay {relay} loses its power");
+        service.machines.count("power loss of a relay");
+        service.machines.crash(relay, true);
+        sleep(SETTLE).await;
+    }
     let frozen = Frozen { service: Rc::clone(service), changing: operator.changing_nodes() };
     frozen.use_up_room().await;
     let catching_up = spawn(frozen.clone().check_slow_links());
@@ -68,6 +75,16 @@ pub(super) async fn check(
     frozen.check_hand_overs().await;
     catching_up.await.expect("the check comes to an end");
     frozen.check_drain_of_full_disk(operator).await;
+}
+
+/// Returns a running node through which two others talk.
+fn any_relay(service: &Service) -> Option<u64> {
+    service.hosts().into_iter().find_map(|host| {
+        let detector = host.shared().identity.failure_detector.clone();
+        let relays =
+            service.nodes().into_iter().filter_map(|peer| detector.relay_to(node_id(peer)));
+        relays.map(|relay| relay.number()).find(|relay| service.host(*relay).is_some())
+    })
 }
 
 /// A cluster whose faults do not change any more.
