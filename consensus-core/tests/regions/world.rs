@@ -580,7 +580,7 @@ impl<P: LogProtocol> World<P> {
             self.node(node).map = self.maps.len() - 1;
         }
         let map = Rc::clone(&self.maps[self.nodes[&node].map]);
-        self.node(node).file.follow(node, &map);
+        self.follow_map(node, &map);
         self.node(node).hosted.retain(|group, _| !map.deleted.contains(group));
         for group in map.regions.keys() {
             self.update_replica(node, *group);
@@ -624,6 +624,23 @@ impl<P: LogProtocol> World<P> {
                     );
                 }
             }
+        }
+    }
+
+    /// Lets a node follow a map, which may be outdated, and checks that the node keeps every
+    /// replica that the newest map lists. After a restart, these replicas are not running yet.
+    fn follow_map(&mut self, node: NodeId, map: &RegionMap) {
+        let newest = self.map();
+        let file = &mut self.node(node).file;
+        let before = file.clone();
+        file.follow(node, map);
+        for (group, region) in &newest.regions {
+            let Some(listed) = region.replica_on(node) else { continue };
+            let has_replica = |file: &LocalReplicas| {
+                let stored = file.running(*group, false);
+                stored.is_some_and(|stored| stored.generation == listed.generation)
+            };
+            assert!(has_replica(file) || !has_replica(&before), "a listed replica is deleted");
         }
     }
 
