@@ -5,11 +5,16 @@ use std::{collections::BTreeMap, rc::Rc};
 use super::{
     model::Lengths,
     operator::Backup,
+    plan::Plan,
+    program::FAMILIES,
     service::{Service, node_id},
 };
 use crate::{
     base::sync::lock,
-    config::{protocols::Protocol, sharding::Sharding},
+    config::{
+        protocols::Protocol,
+        sharding::{Sharding, family_of},
+    },
     node::{
         backup::{
             recover::{Recovery, Survivor},
@@ -37,7 +42,7 @@ pub(super) fn restore(old: &Rc<Service>, backup: Backup) -> Rc<Service> {
     restore::restore(parts, None, &workstation, &workstation.path(DATA))
         .expect("a saved backup can be restored");
     old.model.borrow_mut().begin_new_cluster(&backup.lengths, backup.decisions, true);
-    start_successor(old, &workstation)
+    start_successor(old, Plan::clone(&old.plan), &workstation)
 }
 
 /// Recovers from a random set of disks, and accepts the loss that the tool reports.
@@ -92,9 +97,17 @@ pub(super) fn recover(old: &Rc<Service>, random: &mut Random) -> Rc<Service> {
         model.begin_new_cluster(&lengths_after_loss(old, &recovery, &used), BTreeMap::new(), false);
     }
     drop(model);
+    // The disk of a joining node may have neither the data of a family nor its sharding. The new
+    // nodes then refuse `range`, and the operator leaves the setting out, as they advise.
+    let mut plan = Plan::clone(&old.plan);
+    let is_lost = |family: &&str| losses.iter().any(|group| family_of(group) == Some(family));
+    let is_sharding_lost = recovery.spans.sharded.is_empty() && FAMILIES.iter().all(is_lost);
+    if plan.sharding == Sharding::Range && is_sharding_lost {
+        plan.sharding = Sharding::Fixed;
+    }
     let workstation = new_workstation(old);
     recovery.write_seed(&workstation, &workstation.path(DATA)).expect("the seed is written");
-    start_successor(old, &workstation)
+    start_successor(old, plan, &workstation)
 }
 
 /// Returns whether all disks but any one have every acknowledged command.
@@ -125,16 +138,16 @@ fn new_workstation(service: &Service) -> Surroundings {
 }
 
 /// Copies the workstation's data directory to each founder of a new cluster, and starts them.
-fn start_successor(old: &Service, workstation: &Surroundings) -> Rc<Service> {
+fn start_successor(old: &Service, plan: Plan, workstation: &Surroundings) -> Rc<Service> {
     lock(&old.outside).begin_new_cluster();
     let seed = Seed::open(&workstation.path(DATA)).expect("the seed can be read");
     let is_converted = seed.is_some_and(|seed| !seed.sharded.is_empty());
-    let sharding = match old.plan.sharding {
+    let sharding = match plan.sharding {
         Sharding::Fixed if is_converted => Sharding::Hash,
         sharding => sharding,
     };
     // What the tools have written must survive a loss of power.
     let source = old.machines.disk(client_machine(WORKSTATION));
     source.apply_crash(true);
-    old.found_successor(sharding, |founder| old.machines.disk(founder).copy_from(&source))
+    old.found_successor(plan, sharding, |founder| old.machines.disk(founder).copy_from(&source))
 }

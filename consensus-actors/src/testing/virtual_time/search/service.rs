@@ -111,7 +111,12 @@ impl Service {
     }
 
     /// Starts a new cluster with the current release. `prepare` fills the disk of each founder.
-    pub(super) fn found_successor(&self, sharding: Sharding, prepare: impl Fn(u64)) -> Rc<Self> {
+    pub(super) fn found_successor(
+        &self,
+        plan: Plan,
+        sharding: Sharding,
+        prepare: impl Fn(u64),
+    ) -> Rc<Self> {
         let release = Release {
             protocol: self.plan.protocol,
             is_outdated: false,
@@ -122,7 +127,7 @@ impl Service {
         let successor = Self {
             founders: (0..self.plan.nodes.min(4)).map(|_| self.new_id()).collect(),
             next_id: self.next_id.clone(),
-            plan: Rc::clone(&self.plan),
+            plan: Rc::new(plan),
             machines: Rc::clone(&self.machines),
             model: Rc::clone(&self.model),
             outside: Arc::clone(&self.outside),
