@@ -55,6 +55,8 @@ pub(crate) enum KnownBug {
     PreparedBatchesLost,
     /// `recover` takes the empty log of a joining node for a copy of its group.
     EmptyLogRecovered,
+    /// `recover` ignores the votes of a Multi-Paxos replica that has missed the first slot.
+    VotesAfterGapLost,
     /// A connection through a relay that has lost its power is never replaced.
     DeadRelayKept,
     /// An external client can call a `program_only` command.

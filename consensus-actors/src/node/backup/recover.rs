@@ -61,6 +61,9 @@ pub(crate) struct Survivor {
     pub(crate) path: DiskPath,
     pub(crate) identity: IdentityFile,
     pub(crate) groups: SortedMap<GroupId, io::Result<GroupCopy>>,
+    /// The Multi-Paxos log of each group, whether or not it makes a usable copy. A log that begins
+    /// with a gap, or after a damaged snapshot, may still have the only vote for a command.
+    votes: SortedMap<GroupId, StoredLog>,
     journal: Recovered,
     regions: RegionFile,
     seed: Option<Seed>,
@@ -132,6 +135,7 @@ impl Survivor {
             path: path.clone(),
             identity,
             groups: SortedMap::new(),
+            votes: SortedMap::new(),
             journal,
             regions,
             seed,
@@ -160,7 +164,7 @@ impl Survivor {
     }
 
     /// Reads the node's replica of a region. The error is `NotFound` if it has none with data.
-    fn read_region(&self, group: GroupId) -> io::Result<GroupCopy> {
+    fn read_region(&mut self, group: GroupId) -> io::Result<GroupCopy> {
         let missing = || io::Error::from(io::ErrorKind::NotFound);
         let has_unsharded_replica = !self.records(group).is_empty();
         let stored =
@@ -177,7 +181,7 @@ impl Survivor {
     /// Reads a group that is not sharded, or the replica from before its family was sharded. The
     /// protocol must replay the log with the members that the node started it with: those stored in
     /// the identity file, or else the cluster's founders.
-    fn read_group(&self, group: GroupId) -> io::Result<GroupCopy> {
+    fn read_group(&mut self, group: GroupId) -> io::Result<GroupCopy> {
         let IdentityFile { node, founders, first_members, .. } = &self.identity;
         let stored =
             first_members.iter().find(|(id, first)| *id == group && first.is_member(*node));
@@ -205,7 +209,7 @@ impl Survivor {
     /// `members` are the replica's first members. `generation` tells apart the replicas of one
     /// region that a node has had over time, and is 0 for any other group.
     fn read_replica(
-        &self,
+        &mut self,
         group: GroupId,
         generation: u32,
         members: consensus_core::Membership,
@@ -226,6 +230,9 @@ impl Survivor {
         let log = with_protocol!(protocol, P => self.read_log::<P>(config, storage, seed))?;
         if log.is_witness {
             return Err(io::Error::other("the node is a witness"));
+        }
+        if *protocol == Protocol::MultiPaxos && !KnownBug::VotesAfterGapLost.is_back() {
+            self.votes.insert(group, log.clone());
         }
         let base = match seed {
             Some(seed) if log.after.0 == seed.first_index => Base::Seed(
@@ -312,7 +319,7 @@ impl Recovery {
         fill_gaps(&mut survivors);
         // The old directory has the decisions of earlier acceptors, and a map that shows moves of
         // keys which the surviving copies may have missed.
-        let directory = newest_directory(&survivors)?;
+        let directory = newest_directory(&mut survivors)?;
         let spans = if KnownBug::RecoverIgnoresDirectory.is_back() {
             settle_spans(&survivors, &RegionMap::default())?
         } else {
@@ -381,8 +388,9 @@ fn settle_spans(survivors: &[Survivor], map: &RegionMap) -> io::Result<Spans> {
 }
 
 /// Returns the state of the newest copy of the directory, or an empty one.
-fn newest_directory(survivors: &[Survivor]) -> io::Result<Directory> {
-    let copies = survivors.iter().filter_map(|survivor| survivor.read_group(directory_id()).ok());
+fn newest_directory(survivors: &mut [Survivor]) -> io::Result<Directory> {
+    let copies =
+        survivors.iter_mut().filter_map(|survivor| survivor.read_group(directory_id()).ok());
     let newest = copies.max_by_key(|copy| (copy.log.term, copy.log.last()));
     match newest {
         Some(copy) => copy.directory(),
@@ -491,9 +499,11 @@ fn fill_gaps(survivors: &mut [Survivor]) {
         return;
     }
     for group in Vec::from_iter(choose(survivors).into_keys()) {
-        let logs = survivors
-            .iter_mut()
-            .filter_map(|survivor| Some(&mut survivor.groups.get_mut(&group)?.as_mut().ok()?.log));
+        let logs =
+            survivors.iter_mut().filter_map(|survivor| match survivor.groups.get_mut(&group)? {
+                Ok(copy) => Some(&mut copy.log),
+                Err(_) => survivor.votes.get_mut(&group),
+            });
         StoredLog::combine(&mut Vec::from_iter(logs));
     }
 }

@@ -37,6 +37,7 @@ pub(super) fn all() -> impl Iterator<Item = KnownBug> {
         KnownBug::RemovalSkipsDrain,
         KnownBug::PreparedBatchesLost,
         KnownBug::EmptyLogRecovered,
+        KnownBug::VotesAfterGapLost,
         KnownBug::DeadRelayKept,
         KnownBug::VoteBeforeClaim,
         KnownBug::RefusalUnconfirmed,
@@ -107,6 +108,9 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
                 && is_sharded
                 && plan.finale == Finale::Frozen
                 && plan.ending == Ending::Recover
+        }
+        KnownBug::VotesAfterGapLost => {
+            plan.protocol == Protocol::MultiPaxos && is_sharded && plan.ending == Ending::Recover
         }
         KnownBug::DeadRelayKept => {
             freezes(plan, Fault::OneLink) && plan.nodes > 3 && plan.protocol != Protocol::Pbft
