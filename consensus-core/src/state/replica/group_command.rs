@@ -80,21 +80,25 @@ impl GroupCommand {
     /// Returns the framework's command in an entry of the log, if the entry has one.
     #[inline]
     pub fn in_entry(entry: &[u8]) -> Option<Self> {
-        let command = EnvelopeRef::read(entry).ok()?.body.command()?;
-        if !Self::is_encoded_in(command) || Batch::in_command(command).is_some() {
-            return None;
-        }
-        Self::decode_copy(command)
+        Self::decode_copy(Self::encoded_in_entry(entry)?)
     }
 
     /// Does what [`Self::in_entry`] does, but skips the entries of transactions without decoding
     /// them. They are frequent, so checks for the other commands use this.
     #[inline]
     pub(crate) fn rare_in_entry(entry: &[u8]) -> Option<Self> {
+        let command = Self::encoded_in_entry(entry)?;
+        if command.starts_with(&[MARK, TRANSACTION_TAG]) {
+            None
+        } else {
+            Self::decode_copy(command)
+        }
+    }
+
+    #[inline]
+    fn encoded_in_entry(entry: &[u8]) -> Option<&[u8]> {
         let command = EnvelopeRef::read(entry).ok()?.body.command()?;
-        let is_rare =
-            Self::is_encoded_in(command) && !command.starts_with(&[MARK, TRANSACTION_TAG]);
-        if is_rare { Self::in_entry(entry) } else { None }
+        (Self::is_encoded_in(command) && Batch::in_command(command).is_none()).then_some(command)
     }
 
     /// Does what [`Self::in_entry`] does without a copy. The result keeps the entry in memory.
