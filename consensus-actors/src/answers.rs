@@ -293,6 +293,26 @@ pub(crate) struct Affected {
     pub(crate) unchanged: u64,
 }
 
+/// What one replica on disk uses, or all of a family's replicas on one node together.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct StorageReport {
+    pub(crate) replicas: u64,
+    pub(crate) keys: u64,
+    pub(crate) file_bytes: u64,
+    /// The cache, and the changes that are not in the file yet.
+    pub(crate) memory_bytes: u64,
+    /// The reads since the replica was loaded that needed no file, and those that did.
+    pub(crate) cache_hits: u64,
+    pub(crate) cache_misses: u64,
+    /// The indexes that refuse lookups until they are built.
+    pub(crate) building_indexes: Vec<String>,
+    /// Whether some states may still have the encoding of another version of the program.
+    pub(crate) converting: bool,
+    /// Why the file cannot be written at present.
+    pub(crate) problem: Option<String>,
+}
+
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct KeyReport {

@@ -68,4 +68,4 @@ pub use crate::{
 };
 
 #[doc(hidden)]
-pub use crate::state::index;
+pub use crate::state::{index, rows};

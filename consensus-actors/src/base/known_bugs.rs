@@ -67,6 +67,26 @@ pub(crate) enum KnownBug {
     VoteBeforeClaim,
     /// A caller gets a refusal that the commit of a later call with the same key has caused.
     RefusalUnconfirmed,
+    /// A checkpoint is reported to the protocol before it is committed.
+    CheckpointReportedEarly,
+    /// A row that changes during a commit counts as written.
+    ChangeDuringCommitLost,
+    /// A range includes a row that is deleted in a newer layer.
+    DeletedRowListed,
+    /// A change of a row does not reach the cache.
+    CacheKeepsOldRow,
+    /// The changes that an earlier process has spilled become part of the next checkpoint.
+    #[cfg(feature = "disk")]
+    SpillSurvivesRestart,
+    /// An export includes spilled changes, which lie after its point of the log.
+    #[cfg(feature = "disk")]
+    ExportIncludesSpill,
+    /// A snapshot is removed although the file of rows has not reached it.
+    SnapshotRemovedEarly,
+    /// The result of a job is used although the replica was lost or replaced meanwhile.
+    LateJobCounts,
+    /// A damaged file of rows is opened again.
+    DamagedFileKept,
     /// A bug in `consensus-core`.
     #[cfg(test)]
     OfCore(NodeMutant),

@@ -70,3 +70,13 @@ pub(crate) enum Interference {
     Key,
     All,
 }
+
+/// Where a node keeps the states of a family. See the setting `storage`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Storage {
+    /// All states are in memory. The journal and snapshots make them durable.
+    Memory,
+    /// The states are in files, behind a cache. This needs the Cargo feature `disk`.
+    Disk,
+}

@@ -6,7 +6,7 @@ use super::sharding::Sharding;
 use crate::{
     base::duration::IntoDuration,
     config::{
-        choices::{DecisionProtocol, Interference, TlsMode},
+        choices::{DecisionProtocol, Interference, Storage, TlsMode},
         heuristic::HeuristicDecision,
         placement::Placement,
         protocols::Protocol,
@@ -275,6 +275,18 @@ impl Choice for Interference {
         match self {
             Self::Key => "key",
             Self::All => "all",
+        }
+    }
+}
+
+impl Choice for Storage {
+    const NOUN: &'static str = "storage";
+    const ALL: &'static [Self] = &[Self::Memory, Self::Disk];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Memory => "memory",
+            Self::Disk => "disk",
         }
     }
 }

@@ -177,6 +177,12 @@ impl Settings {
         Some(find(&self.layers, setting, self.selector(None))?.value)
     }
 
+    /// Returns whether no source sets a setting.
+    pub(crate) fn is_default<T: Typed>(&self, setting: &'static Setting<T>) -> bool {
+        let found = find(&self.layers, setting, self.selector(None));
+        found.is_none_or(|found| found.origin == Origin::Default)
+    }
+
     /// Returns the effective settings, as [`Layers::json`] does.
     pub(crate) fn shown(&self) -> super::effective::ShownSettings {
         self.layers.shown()

@@ -12,7 +12,7 @@ use super::{
 use crate::{
     base::suggest::{did_you_mean, listed},
     config::{
-        choices::{DecisionProtocol, Interference, TlsMode},
+        choices::{DecisionProtocol, Interference, Storage, TlsMode},
         constants::{COMMAND_BYTES_MAX, FRAME_BYTES_MAX},
         heuristic::HeuristicDecision,
         node_names::{NODE_NAME_DEFAULT, NodeNames},
@@ -151,7 +151,7 @@ settings! {
 
     /// How much region data this node may hold, measured by its serialized size. No replica moves
     /// to the node beyond this limit. Default: half of the memory that the process can use when it
-    /// starts.
+    /// starts, or a third of the disk if all sharded families are on disk.
     REGIONS_CAPACITY: Size = Key::node("regions.capacity").check(above_zero);
 
     /// How many region replicas a node may send or receive at the same time.
@@ -160,7 +160,8 @@ settings! {
     /// How many bytes per second a node may send or receive, on average, to copy region replicas.
     REGIONS_COPY_RATE: Size = Key::node("regions.copy_rate").default("32MiB").check(above_zero);
 
-    /// The serialized size above which a region is split.
+    /// The serialized size above which a region is split. If all sharded families are on disk, the
+    /// default is 256MiB.
     REGIONS_SPLIT_BYTES: Size = Key::node("regions.split_bytes").default("32MiB").check(above_zero);
 
     /// The number of calls per second above which a region is split. The load must last for 30
@@ -345,9 +346,18 @@ settings! {
     /// values.
     SNAPSHOT_STANDBY: bool = Key::group("snapshot.standby").default("false");
 
+    /// Where this node keeps the states of a family: memory or disk. On disk, a family can be much
+    /// larger than the memory. This needs the Cargo feature `disk`, and raft, multi_paxos or zab.
+    /// Nodes may use different values, and a node converts its data when the value changes.
+    STORAGE: Storage = Key::group("storage").default("memory").check(choice::<Storage>);
+
+    /// The memory that all families on disk share on this node. Half of it is their cache, and the
+    /// rest holds changes and log entries until the next checkpoint.
+    STORAGE_MEMORY: Size = Key::node("storage_memory").default("1GiB").check(above_zero);
+
     /// The interval at which replicas compare digests (hashes) of their states to detect
     /// divergence. 0s turns the comparison off. Each comparison copies and serializes the state.
-    /// All members should use the same value.
+    /// All members should use the same value. For a family on disk, the default is a day.
     DIGEST_EVERY: Duration = Key::group("digest_every").default("300s");
 
     /// The number of threads that run the groups, from 1 to 1024. Groups are assigned to them in

@@ -36,7 +36,7 @@ pub use crate::{
     api::builder::NodeBuilder,
     base::error::{Code, Error, Result},
     config::{
-        choices::{DecisionProtocol, TlsMode},
+        choices::{DecisionProtocol, Storage, TlsMode},
         constants::COMMAND_BYTES_MAX,
         placement::Placement,
         protocols::Protocol,

@@ -43,6 +43,8 @@ pub(crate) struct ShardedFamily {
     pub(crate) report: HostedFamily,
     pub(crate) layout: consensus_core::spans::Layout,
     pub(crate) is_placed: AtomicBool,
+    /// Whether this node keeps its replicas on disk.
+    pub(crate) is_on_disk: bool,
 }
 
 impl ShardedFamily {

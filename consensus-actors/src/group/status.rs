@@ -29,6 +29,8 @@ pub(crate) struct GroupStatus {
     now: Mutex<(Status, Index)>,
     /// The snapshots of the group that are on this node, oldest first.
     snapshots: Mutex<Vec<Manifest>>,
+    /// Set while this node has a replica on disk.
+    pub(crate) storage: Mutex<Option<crate::answers::StorageReport>>,
     release: Mutex<ReleaseStatus>,
     /// Whether the replica has calls in progress, for which it needs ticks.
     has_calls: AtomicBool,
@@ -112,6 +114,7 @@ impl GroupStatus {
             clock,
             now,
             snapshots,
+            storage: Mutex::default(),
             release,
             has_calls,
             caught_up,

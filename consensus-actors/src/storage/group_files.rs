@@ -14,6 +14,10 @@ pub(crate) fn snapshot_directory(data: &DiskPath, group: GroupId) -> DiskPath {
     data.join("snapshots").join(format!("{:016x}", group.0))
 }
 
+pub(crate) fn rows_directory(data: &DiskPath, group: GroupId) -> DiskPath {
+    data.join("rows").join(format!("{:016x}", group.0))
+}
+
 /// Returns the file that keeps a diverged replica stopped after a restart.
 pub(crate) fn divergence_marker(data: &DiskPath, group: GroupId) -> DiskPath {
     data.join(divergence_marker_name(group))
@@ -51,9 +55,10 @@ pub(crate) fn add_name(data: &DiskPath, name: &str) -> io::Result<()> {
     file.write_at(file.length()?, format!("{end_of_torn_line}{name}\n").as_bytes())
 }
 
-/// Returns the ids that have a directory for snapshots.
+/// Returns the ids that have a directory for snapshots or rows. An id may be listed twice.
 pub(crate) fn with_snapshots(data: &DiskPath) -> io::Result<Vec<GroupId>> {
-    let names = data.join("snapshots").list()?;
+    let mut names = data.join("snapshots").list()?;
+    names.extend(data.join("rows").list().unwrap_or_default());
     Ok(names.iter().filter_map(|name| u64::from_str_radix(name, 16).ok()).map(GroupId).collect())
 }
 

@@ -1,10 +1,8 @@
-//! The node's files: journal and snapshots.
+//! The node's files: journal, snapshots, and the rows of families on disk.
 
 pub(crate) mod durable_file;
 pub(crate) mod group_files;
 pub(crate) mod journal;
 pub(crate) mod operator_files;
-// No replica uses this yet, so programs do not compile it.
-#[cfg(test)]
-mod rows;
+pub(crate) mod rows;
 pub(crate) mod snapshots;

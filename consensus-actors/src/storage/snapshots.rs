@@ -13,7 +13,7 @@ use std::{
 
 use actix::{Actor, Context, Handler, Message};
 use consensus_core::{
-    GroupId, NodeId,
+    GroupId, Index, NodeId,
     journal::{Disk, DiskError},
     replica::{AnyReplica, RestoreError, StateType},
     snapshot::{Cut, Manifest, Order, Reader, Report, Saved, SnapshotError, SnapshotId, Store},
@@ -50,6 +50,16 @@ pub(crate) type OnRestored = Box<dyn FnOnce(Result<Box<AnyReplica>, String>) + S
 pub(crate) type SaveState =
     Box<dyn FnOnce(&mut dyn Disk) -> Result<Manifest, SnapshotError> + Send>;
 
+/// What a replica on disk must know. It loads its state itself, and has snapshots only for peers.
+pub(crate) enum ArchiveEvent {
+    /// The snapshots are listed. The log begins after this index.
+    Opened(Index),
+    /// A peer has asked for a part of a snapshot, which may be a checkpoint that has no parts.
+    Fetched,
+}
+
+pub(crate) type OnArchiveEvent = Arc<dyn Fn(ArchiveEvent) + Send + Sync>;
+
 /// The snapshots of one group.
 struct SnapshotDir {
     state: &'static StateType,
@@ -58,6 +68,7 @@ struct SnapshotDir {
     keep: usize,
     reports: Arc<dyn Reports>,
     listener: Arc<dyn SnapshotListener>,
+    on_disk: Option<OnArchiveEvent>,
 }
 
 /// The actor that manages the snapshots of all groups of a node.
@@ -81,9 +92,17 @@ impl Archive {
             Order::Fetch { to, .. } if !dir.listener.is_readable_on(to) => {}
             Order::Fetch { to, snapshot, part } => {
                 let bytes = dir.store.part(snapshot, part);
-                if let Err(error) = &bytes {
+                let is_checkpoint =
+                    dir.on_disk.is_some() && matches!(bytes, Err(SnapshotError::Unknown { .. }));
+                if let Err(error) = &bytes
+                    && !is_checkpoint
+                {
                     tracing::error!(group = %dir.name, %error, "a snapshot cannot be sent");
                     dir.store.forget(snapshot);
+                    dir.publish_list();
+                }
+                if let Some(on_event) = &dir.on_disk {
+                    on_event(ArchiveEvent::Fetched);
                 }
                 let bytes = bytes.ok();
                 dir.reports.report(Report::Fetched { to, snapshot, part, bytes });
@@ -178,6 +197,8 @@ pub(crate) struct Open {
     /// The snapshot position that the log begins after.
     pub(crate) cut: Option<Cut>,
     pub(crate) on_restored: OnRestored,
+    /// Set if the replica is on disk. No snapshot is restored then.
+    pub(crate) on_disk: Option<OnArchiveEvent>,
 }
 
 /// Forgets a group. Its snapshots stay on the disk.
@@ -186,12 +207,11 @@ pub(crate) struct Close(pub(crate) GroupId);
 /// Carries out a snapshot order of a group's protocol.
 pub(crate) struct SnapshotJob(pub(crate) GroupId, pub(crate) Order);
 
-/// Reports that a requested snapshot of a group is not taken now.
-pub(crate) struct Skip(pub(crate) GroupId);
+/// Passes a report to a group's protocol, in order with this actor's own reports.
+pub(crate) struct Relay(pub(crate) GroupId, pub(crate) Report);
 
-/// Reports that a group's state on this node differs from the state on other nodes. A snapshot of
-/// another node must replace it.
-pub(crate) struct Discard(pub(crate) GroupId);
+/// Removes a group's snapshots up to an index.
+pub(crate) struct RemoveUpTo(pub(crate) GroupId, pub(crate) Index);
 
 /// Writes a snapshot of a replica.
 pub(crate) struct Save {
@@ -232,7 +252,7 @@ impl Message for SnapshotJob {
     type Result = ();
 }
 
-impl Message for Discard {
+impl Message for Relay {
     type Result = ();
 }
 
@@ -240,7 +260,7 @@ impl Message for Close {
     type Result = ();
 }
 
-impl Message for Skip {
+impl Message for RemoveUpTo {
     type Result = ();
 }
 
@@ -269,7 +289,7 @@ impl Handler<Open> for Archive {
 
     fn handle(&mut self, open: Open, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("archive");
-        let Open { group, state, name, keep, reports, listener, cut, on_restored } = open;
+        let Open { group, state, name, keep, reports, listener, cut, on_restored, on_disk } = open;
         let opened = (self.disks)(group).map_err(|error| error.to_string());
         let opened = opened.and_then(|disk| {
             Store::open(disk, GroupId::named(&name)).map_err(|error| error.to_string())
@@ -278,7 +298,7 @@ impl Handler<Open> for Archive {
             Ok(opened) => opened,
             Err(error) => {
                 tracing::error!(group = %name, %error, "the snapshots cannot be read");
-                if cut.is_some() {
+                if cut.is_some() || on_disk.is_some() {
                     reports.report(Report::Lost);
                     on_restored(Err(format!("the snapshots cannot be read: {error}")));
                 }
@@ -291,9 +311,20 @@ impl Handler<Open> for Archive {
         let covered = cut.as_ref().map(|cut| cut.index).unwrap_or_default();
         let manifests: Vec<_> =
             store.manifests().filter(|manifest| manifest.cut.index >= covered).cloned().collect();
-        let dir = SnapshotDir { state, name: Arc::clone(&name), store, keep, reports, listener };
+        let dir = SnapshotDir {
+            state,
+            name: Arc::clone(&name),
+            store,
+            keep,
+            reports,
+            listener,
+            on_disk: on_disk.clone(),
+        };
         dir.publish_list();
         self.groups.insert(group, dir);
+        if let Some(on_event) = on_disk {
+            return on_event(ArchiveEvent::Opened(covered));
+        }
         let disks = Arc::clone(&self.disks);
         let archive = actix::AsyncContext::address(ctx);
         (self.workers)(Box::new(move || {
@@ -383,25 +414,29 @@ impl Handler<SnapshotJob> for Archive {
     }
 }
 
-impl Handler<Discard> for Archive {
+impl Handler<Relay> for Archive {
     type Result = ();
 
-    fn handle(&mut self, Discard(group): Discard, _: &mut Self::Context) {
+    fn handle(&mut self, Relay(group, report): Relay, _: &mut Self::Context) {
         let _guard = AbortOnPanic("archive");
         if let Some(dir) = self.groups.get(&group) {
-            dir.reports.report(Report::Lost);
+            dir.reports.report(report);
         }
     }
 }
 
-impl Handler<Skip> for Archive {
+impl Handler<RemoveUpTo> for Archive {
     type Result = ();
 
-    fn handle(&mut self, Skip(group): Skip, _: &mut Self::Context) {
+    fn handle(&mut self, RemoveUpTo(group, index): RemoveUpTo, _: &mut Self::Context) {
         let _guard = AbortOnPanic("archive");
-        if let Some(dir) = self.groups.get(&group) {
-            dir.reports.report(Report::Failed);
+        let Some(dir) = self.groups.get_mut(&group) else { return };
+        let later =
+            Vec::from_iter(dir.store.manifests().map(Manifest::id).filter(|id| id.index > index));
+        if let Err(error) = dir.store.prune(0, &later) {
+            dir.log_failure(&error.into());
         }
+        dir.publish_list();
     }
 }
 

@@ -47,6 +47,18 @@ impl DiskPath {
         Some((used_blocks * space.f_frsize, space.f_bavail * space.f_frsize))
     }
 
+    /// Returns the space that this file takes, or 0 if that is unknown.
+    pub(crate) fn used_bytes(&self) -> u64 {
+        /// The unit of `st_blocks`.
+        const BLOCK_BYTES: u64 = 512;
+        if self.is_local() {
+            // The file may be sparse, and so much longer.
+            return rustix::fs::stat(self.path())
+                .map_or(0, |file| file.st_blocks as u64 * BLOCK_BYTES);
+        }
+        self.open(Open::Read).and_then(|file| file.length()).unwrap_or(0)
+    }
+
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }

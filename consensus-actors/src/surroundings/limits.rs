@@ -24,6 +24,9 @@ pub(crate) struct Limits {
     pub(crate) page_bytes: usize,
     /// How much of a log stays in memory after a snapshot, for followers that lag.
     pub(crate) tail_bytes: usize,
+    /// The number of rows in a step of background work on disk, and the least pause after it.
+    pub(crate) upkeep_rows: usize,
+    pub(crate) upkeep_pause: Duration,
     /// The longest time between two ticks.
     pub(crate) tick_max: Duration,
     /// How much busier than the others a group must be to become the home of a transaction.
@@ -40,6 +43,8 @@ impl Limits {
         chunk_bytes: CHUNK_BYTES_MAX,
         page_bytes: PAGE_BYTES,
         tail_bytes: 16 << 20,
+        upkeep_rows: 512,
+        upkeep_pause: Duration::from_millis(1),
         tick_max: Duration::from_millis(20),
         busy_factor: BusyKeys::FACTOR,
         framework_version: FRAMEWORK_VERSION,

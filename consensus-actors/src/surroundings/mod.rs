@@ -29,7 +29,7 @@ pub(crate) use self::{
     memory::Memory,
     platform::{Job, Platform, SystemPlatform},
     tcp::keep_alive,
-    thread::Thread,
+    thread::{ON_DISK_THREAD, Thread},
     workers::Workers,
 };
 pub use self::{system_disk::SystemDisk, tcp::Tcp};

@@ -2,8 +2,6 @@
 
 use std::{io, io::Write, sync::Arc};
 
-use consensus_core::journal::JournalError;
-
 use super::{Memory, Thread, Workers, thread::SystemThread, workers};
 use crate::base::runtime::{self, LocalFuture};
 
@@ -34,7 +32,7 @@ pub(crate) trait Platform: Send + Sync {
     fn memory(&self) -> Memory;
 
     /// Ends the process, because after a failed write or sync the content of the disk is unknown.
-    fn end_process(&self, error: &JournalError);
+    fn end_process(&self, file: &str, error: &dyn std::error::Error);
 }
 
 impl dyn Platform {
@@ -102,14 +100,16 @@ impl Platform for SystemPlatform {
         Memory::read()
     }
 
-    fn end_process(&self, error: &JournalError) {
-        const MESSAGE: &str = "a write to the journal failed, so this process ends; check the \
-                               disk, then start the node again: no answered command is lost";
+    fn end_process(&self, file: &str, error: &dyn std::error::Error) {
+        let message = format!(
+            "a write to {file} failed, so this process ends; check the disk, then start the node \
+             again: no answered command is lost"
+        );
         if tracing::event_enabled!(tracing::Level::ERROR) {
-            tracing::error!(%error, "{MESSAGE}");
+            tracing::error!(%error, "{message}");
         } else {
             // A program without a log must not end without a reason.
-            writeln!(io::stderr(), "{MESSAGE} ({error})").ok();
+            writeln!(io::stderr(), "{message} ({error})").ok();
         }
         std::process::exit(IO_ERROR)
     }

@@ -7,10 +7,14 @@ use std::{
 };
 
 use actix::{Actor, Addr, ArbiterHandle, Context, dev::channel};
+use consensus_core::msgpack::STATE_STACK_BYTES;
 use tokio::sync::oneshot;
 
 use super::Job;
 use crate::base::{runtime, sync::lock};
+
+/// The name of the thread of a replica on disk. It decodes states, so it gets a large stack.
+pub(crate) const ON_DISK_THREAD: &str = "consensus-rows";
 
 /// The capacity that actix gives to the mailbox of a new actor.
 const MAILBOX_CAPACITY: usize = 16;
@@ -125,7 +129,11 @@ impl SystemThread {
     pub(super) fn start(name: &str) -> io::Result<Thread> {
         let (started, start) = mpsc::sync_channel(1);
         let (stop, stopped) = oneshot::channel();
-        let handle = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+        let mut builder = std::thread::Builder::new().name(name.to_owned());
+        if name == ON_DISK_THREAD {
+            builder = builder.stack_size(STATE_STACK_BYTES);
+        }
+        let handle = builder.spawn(move || {
             actix_rt::System::new().block_on(async move {
                 started.send(actix_rt::Arbiter::current()).ok();
                 if stopped.await.is_err() {

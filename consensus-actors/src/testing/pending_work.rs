@@ -87,7 +87,7 @@ fn of_replica(name: &str, replica: &AnyReplica, now: WallTime) -> PendingWork {
     if let Some(transaction) = replica.unfinished().next() {
         waiting.push(format!("{name} has not finished the transaction {}", transaction.id));
     }
-    let first_timer = replica.effects().timers().first();
+    let first_timer = replica.effects().next_timer();
     if let Some(timer) = first_timer.filter(|timer| timer.time() <= now) {
         let key = timer.key_text();
         waiting.push(format!("{name} has not fired the timer {:?} of {key:?}", timer.name_text()));

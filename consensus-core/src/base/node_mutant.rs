@@ -55,6 +55,18 @@ crate::base::bug_switch::mutants! {
     /// A lookup leaves out the states for which the index method panics.
     LookupIgnoresFailure = "node-lookup-ignores-failure", "whole_nodes_show_known_bugs",
         "a lookup is refused while the index lacks one of its states";
+    /// A lookup is answered from an index on disk that is still being built.
+    UnbuiltIndexAnswers = "node-unbuilt-index-answers", "whole_nodes_show_known_bugs",
+        "an index refuses lookups until it is whole";
+    /// A query is answered although a read of a row has failed.
+    FailedReadAnswered = "node-failed-read-answered", "whole_nodes_show_known_bugs",
+        "a damaged page never gives a wrong answer";
+    /// A command is answered although a read of a row has failed.
+    FailedReadApplied = "node-failed-read-applied", "whole_nodes_show_known_bugs",
+        "an entry that has met a damaged page gets no reply";
+    /// A replica does not skip the entries that its checkpoint already has.
+    CheckpointAppliedAgain = "node-checkpoint-applied-again", "whole_nodes_show_known_bugs",
+        "no entry is applied twice after a restart";
     /// An EPaxos node takes calls, and is the only one to fire timers, while it is far behind.
     LaggingNodeServes = "node-lagging-node-serves", "whole_nodes_show_known_bugs",
         "a node that catches up leaves the timers to the others";

@@ -264,6 +264,15 @@ impl StoredLog {
         }
     }
 
+    /// Lets the log begin after a later snapshot, which its node had not recorded yet.
+    #[doc(hidden)]
+    pub fn begin_after(&mut self, cut: &Cut) {
+        let covered = (cut.index.0 - self.after.0) as usize;
+        self.entries.drain(..covered.min(self.entries.len()));
+        self.after = cut.index;
+        self.snapshot_term = cut.term;
+    }
+
     /// Returns the last usable index.
     pub fn last(&self) -> Index {
         Index(self.after.0 + self.entries.len() as u64)

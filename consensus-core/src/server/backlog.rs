@@ -13,6 +13,9 @@ const ENTRIES_MAX: usize = 1 << 18;
 /// The maximum number of bytes of waiting commands.
 const BYTES_MAX: usize = 256 << 20;
 
+/// The limits of a replica on disk are so many times lower, since its node has little memory.
+const ON_DISK_DIVISOR: usize = 16;
+
 #[derive(Default)]
 pub(super) struct Backlog {
     outputs: VecDeque<ProtocolOutput>,
@@ -81,8 +84,11 @@ impl Backlog {
     /// Returns whether too much waits, if that has changed. Once a limit was exceeded, this remains
     /// so until half of it is left. It is never so for an `exempt` replica.
     #[inline]
-    pub(super) fn behind_change(&mut self, exempt: bool) -> Option<bool> {
-        let divisor = if self.is_behind { 2 } else { 1 };
+    pub(super) fn behind_change(&mut self, exempt: bool, is_on_disk: bool) -> Option<bool> {
+        let mut divisor = if self.is_behind { 2 } else { 1 };
+        if is_on_disk {
+            divisor *= ON_DISK_DIVISOR;
+        }
         let is_over_limit =
             self.entries > ENTRIES_MAX / divisor || self.bytes > BYTES_MAX / divisor;
         let is_behind = is_over_limit && !exempt;
@@ -98,7 +104,7 @@ impl<C, R> Server<C, R> {
         // A leader that has stopped needs another entry to continue. So the entries that it holds
         // must not prevent it from accepting new ones.
         let is_exempt = self.is_stopped() && self.leads() && self.trusts_peers();
-        if let Some(is_behind) = self.backlog.behind_change(is_exempt) {
+        if let Some(is_behind) = self.backlog.behind_change(is_exempt, self.replica.is_on_disk()) {
             out.push(Effect::Protocol(ProtocolInput::Behind(is_behind)));
         }
     }

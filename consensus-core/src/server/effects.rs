@@ -17,7 +17,7 @@ impl<C, R> Server<C, R> {
     #[inline]
     pub(super) fn drive_effects(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
         let tables = self.replica.effects();
-        let has_work = !tables.timers().is_empty() || !tables.outbox().is_empty();
+        let has_work = tables.timer_count() > 0 || !tables.outbox().is_empty();
         self.wake_at = if has_work { self.start_effects(now, out) } else { None };
     }
 
@@ -38,7 +38,7 @@ impl<C, R> Server<C, R> {
 
     /// Fires the timers that the node on duty has left due for long. Its links may be congested.
     fn stand_in_for_timers(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
-        if now.node.is_paused() || self.replica.effects().timers().is_empty() {
+        if now.node.is_paused() || self.replica.effects().timer_count() == 0 {
             return;
         }
         let stamp = self.stamp(now, out);

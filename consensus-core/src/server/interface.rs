@@ -29,6 +29,7 @@ use crate::{
             AnyReplica, ClockReading, KEY_LIFETIME, KEYS_MAX, Observation, Observer, Reply,
             Versions,
         },
+        rows::ReadFailure,
         spans::{Layout, Routes},
         transaction::{Action, Heuristic},
     },
@@ -71,6 +72,8 @@ pub struct Config {
     pub interferes_by_key: bool,
     /// Whether the replica waits for [`Input::Restored`] before it applies an entry.
     pub is_restoring: bool,
+    /// Whether that state may come from a checkpoint, which can be ahead of the log's start.
+    pub has_checkpoints: bool,
     /// The reason, if an earlier process has found that the state has diverged.
     pub divergence: Option<String>,
     /// For a region: its root, and the layout of its family.
@@ -110,6 +113,7 @@ impl Config {
             is_leaderless: false,
             interferes_by_key: false,
             is_restoring: false,
+            has_checkpoints: false,
             divergence: None,
             root: None,
             command_bytes_max: super::COMMAND_BYTES_MAX,
@@ -308,6 +312,8 @@ pub enum Effect<C, R> {
     RestoreSnapshot(SnapshotId),
     /// Report to the protocol that the state is lost, so that a peer sends a snapshot.
     DiscardState,
+    /// A read of a row has failed, and the server has dropped its replica.
+    ReadFailed(ReadFailure),
     /// Drop a replaced state, which may take long.
     Free(Box<AnyReplica>),
     /// Store why the state has diverged, for [`Config::divergence`].

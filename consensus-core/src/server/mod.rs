@@ -5,7 +5,7 @@
 //! plain path of a call: `on_call`, `on_flush`, `accept`, `admit` and `propose` lead to the
 //! protocol, and `on_protocol`, `on_work`, `apply_all` and `answer` lead back. Each other duty is
 //! in the file of its name. What differs under PBFT is in `byzantine.rs`, under EPaxos in
-//! `leaderless.rs`, and for regions in `regions.rs` and `forwarding.rs`.
+//! `leaderless.rs`, for regions in `regions.rs` and `forwarding.rs`, and on disk in `on_disk.rs`.
 //!
 //! A host passes on what has arrived, then [`Input::Work`] while the server
 //! [has work](Server::has_work), and then [`Input::Flush`]. It may do other things between two
@@ -22,6 +22,7 @@ mod interface;
 mod leaderless;
 mod leadership;
 mod locks;
+mod on_disk;
 mod outbox;
 mod reads;
 mod regions;
@@ -58,7 +59,7 @@ pub use self::{
     },
 };
 use crate::{
-    base::{codec::Encode, time::Time},
+    base::{codec::Encode, node_mutant::Mutant as NodeMutant, time::Time},
     client::{
         Admin, Answered, Ask, Attempted, CallId, Client, ClientEffect, Failure, Request, Response,
     },
@@ -106,6 +107,8 @@ pub struct Server<C, R> {
     wake_at: Option<Time>,
     /// Whether this node has requested a barrier, and has no answer yet.
     awaits_barrier: bool,
+    /// Whether entries are held until the host has written the changes of a replica on disk.
+    is_waiting_for_disk: bool,
     unsent: Unsent<C>,
 }
 
@@ -118,7 +121,7 @@ enum State {
     Lent,
     /// A snapshot is being read.
     Restoring,
-    /// This program cannot read the snapshot, for this reason.
+    /// This program cannot read the snapshot or the rows, for this reason.
     Unreadable(String),
 }
 
@@ -165,6 +168,7 @@ impl<C, R> Server<C, R> {
             region: Default::default(),
             wake_at: None,
             awaits_barrier: false,
+            is_waiting_for_disk: false,
             unsent: Unsent {
                 client: Vec::new(),
                 submissions: Vec::new(),
@@ -431,6 +435,7 @@ impl<C, R> Server<C, R> {
 
     /// Does the duties that are due, and then sends all that has been queued.
     fn on_flush(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
+        self.stop_if_read_failed(now, out);
         if self.stamps.is_due(now.time, self.replica.now()) {
             self.stamp(now, out);
         }
@@ -546,7 +551,9 @@ impl<C, R> Server<C, R> {
             && let Some(output) = self.backlog.pop()
         {
             match output {
-                Output::Apply(_) | Output::TakeSnapshot(_) if self.is_stopped() => {
+                Output::Apply(_) | Output::TakeSnapshot(_)
+                    if self.is_stopped() || self.is_waiting_for_disk =>
+                {
                     self.backlog.hold(output)
                 }
                 Output::Apply(_)
@@ -569,6 +576,11 @@ impl<C, R> Server<C, R> {
                     self.releases.on_skipped_snapshot(now, &self.replica);
                     out.push(Effect::SkipSnapshot)
                 }
+                Output::TakeSnapshot(cut)
+                    if self.config.has_checkpoints && cut.index < self.replica.applied() =>
+                {
+                    out.push(Effect::SkipSnapshot)
+                }
                 Output::TakeSnapshot(cut) => {
                     assert!(self.replica.applied() == cut.index, "a snapshot is taken at its cut");
                     // The host must copy or borrow the state before another entry changes it.
@@ -589,6 +601,7 @@ impl<C, R> Server<C, R> {
         mut left: usize,
         out: &mut Effects<C, R>,
     ) -> usize {
+        self.skip_checkpointed(&mut entries);
         let mut is_digest_due = false;
         while left > 0
             && let Some(entry) = entries.as_slice().first()
@@ -596,6 +609,11 @@ impl<C, R> Server<C, R> {
             let commands = entry.ticket.and_then(|ticket| self.decoded.take(ticket));
             let time_before = self.replica.now();
             let reply = self.replica.apply_commands(entry, commands);
+            if !self.replica.node_bugs.has(NodeMutant::FailedReadApplied)
+                && self.stop_if_read_failed(now, out)
+            {
+                break;
+            }
             if self.replica.stopped().is_some() {
                 self.report_stopped(out);
                 break;

@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, time::Duration};
 use bytes::Bytes;
 
 use super::{
-    Effect, Effects, Event, Now, Server,
+    Effect, Effects, Event, Now, Server, State,
     byzantine::is_signed,
     tickets::{Requester, own_attempt},
 };
@@ -113,7 +113,7 @@ impl<C, R> Server<C, R> {
         }
         if self.is_lent() && !self.has_bug(Mutant::LentStateRead) {
             self.refer_to_leader(now, out);
-        } else if !self.has_diverged() {
+        } else if !self.has_diverged() && !matches!(self.state, State::Unreadable(_)) {
             while let Some(ticket) = self.reads.pop_ready(self.replica.applied()) {
                 self.read(now, ticket, now.time, out);
             }

@@ -73,6 +73,10 @@ impl<C, R> Server<C, R> {
     pub(super) fn on_restore_snapshot(&mut self, snapshot: SnapshotId, out: &mut Effects<C, R>) {
         self.state = State::Restoring;
         self.backlog.drop_held();
+        if self.replica.is_on_disk() {
+            // Its file is about to be replaced.
+            self.drop_replica(out);
+        }
         out.push(Effect::RestoreSnapshot(snapshot));
     }
 
@@ -84,6 +88,8 @@ impl<C, R> Server<C, R> {
     ) {
         match restored {
             Ok(mut replica) => {
+                // Entries were held if an earlier attempt has failed, as on a full disk.
+                self.backlog.release_held();
                 // Only the replaced replica has seen which of the waiting entries are skipped.
                 for entry in self.backlog.entries() {
                     replica.look_ahead(entry);

@@ -69,7 +69,7 @@ impl Timers {
         if unlogged < UNLOGGED_MIN || self.firing.is_some() || now < self.not_before {
             return;
         }
-        let Some(first) = replica.effects().timers().first() else { return };
+        let Some(first) = replica.effects().next_timer() else { return };
         let left = first.time().since(wall);
         let tolerated = (left / UNLOGGED_SHARE).min(UNLOGGED_MAX);
         if !left.is_zero()
@@ -88,7 +88,7 @@ impl Timers {
         replica: &AnyReplica,
         propose: &mut dyn FnMut(EffectCommand) -> Option<CallId>,
     ) -> Option<Time> {
-        let first = replica.effects().timers().first()?;
+        let first = replica.effects().next_timer()?;
         if self.firing.is_some() || replica.effects().is_suspended() || replica.is_outbox_full() {
             return None;
         }

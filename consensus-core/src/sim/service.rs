@@ -380,6 +380,7 @@ impl<P: LogProtocol> World<'_, P> {
             }
             Effect::Note(event) => self.on_server_event(node, event)?,
             Effect::Free(_) | Effect::MarkDiverged(_) => {}
+            Effect::ReadFailed(_) => unreachable!("the replicas of a run are in memory"),
             Effect::SignReply(_) | Effect::Recover(_) => {
                 unreachable!("a run has no remote clients, and no transactions across groups")
             }

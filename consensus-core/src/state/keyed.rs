@@ -301,7 +301,7 @@ impl LazyIndexes {
 }
 
 /// Reads the number of entries of a map in MessagePack.
-fn read_map_length(input: &mut impl Read) -> Result<u32, StateError> {
+pub(crate) fn read_map_length(input: &mut impl Read) -> Result<u32, StateError> {
     fn read<const LENGTH: usize>(input: &mut impl Read) -> Result<[u8; LENGTH], StateError> {
         let mut bytes = [0; LENGTH];
         input.read_exact(&mut bytes).map_err(StateError::InvalidDataRead)?;

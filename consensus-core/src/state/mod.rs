@@ -10,6 +10,8 @@ pub mod index;
 pub(crate) mod keyed;
 pub mod releases;
 pub mod replica;
+#[doc(hidden)]
+pub mod rows;
 pub mod scan;
 pub mod spans;
 pub(crate) mod state_machine;

@@ -72,13 +72,14 @@ impl KeyRange {
     /// skips most keys. If a limit ends the page, `next` is the key at which the scan goes on.
     pub(crate) fn page<E>(
         &self,
-        keys: &mut dyn Iterator<Item = &str>,
+        keys: &mut dyn Iterator<Item = impl AsRef<str>>,
         answer: &dyn Fn(&str) -> Option<Result<Bytes, E>>,
     ) -> Result<KeyPage, E> {
         let keys_max = self.limit.clamp(1, PAGE_KEYS_MAX);
         let mut page = KeyPage::default();
         let mut bytes = 0;
-        for (examined, key) in keys.take_while(|key| self.reaches(key)).enumerate() {
+        for (examined, key) in keys.take_while(|key| self.reaches(key.as_ref())).enumerate() {
+            let key = key.as_ref();
             if page.entries.len() >= keys_max || examined >= EXAMINED_MAX {
                 page.next = Some(key.to_owned());
                 break;

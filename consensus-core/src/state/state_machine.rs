@@ -324,6 +324,10 @@ impl Key {
         Self(name.to_owned())
     }
 
+    pub(crate) fn into_text(self) -> String {
+        self.0
+    }
+
     /// Returns the name.
     pub fn as_str(&self) -> &str {
         &self.0

@@ -64,6 +64,8 @@ pub(crate) struct ReplicaContext {
     pub(crate) workers: Workers,
     /// The workers of the second copy of the state, if there is one. They may wait for `workers`.
     pub(crate) standby_workers: Option<Workers>,
+    /// Set if the replica is on disk.
+    pub(crate) disk: Option<super::DiskResources>,
     /// Starts to finish a transaction whose coordinator has failed.
     pub(crate) recover: Box<dyn Fn(Action) + Send>,
     /// Whether the replica runs on another thread than the node's other actors.

@@ -11,6 +11,7 @@ use consensus_core::{
     releases::Release,
     replica::{AnyReplica, BatchReplies, Rejection, Reply, Versions},
     server::{self, Effect, Event, Input, Now, ProtocolInput, ProtocolOutput, Refusal},
+    snapshot::Report,
     sorted::SortedMap,
 };
 use tokio::{sync::oneshot, time::sleep};
@@ -19,6 +20,7 @@ use super::{
     BoxedHost, Mail, Origin, ReplicaContext, ReplicaHandle,
     byzantine::{SignedReplies, report_evidence},
     change_notices::ChangeNotices,
+    on_disk::OnDisk,
     slice::{LEADER_COMMANDS_MIN, Slice},
     snapshots::Snapshots,
 };
@@ -40,10 +42,7 @@ use crate::{
         streams::watches::Watches,
     },
     net::transport::{Feature, Item, Kind, known_commands},
-    storage::{
-        group_files::{self, divergence_marker},
-        snapshots::Discard,
-    },
+    storage::group_files::{self, divergence_marker},
     telemetry::trace::Spans,
 };
 
@@ -65,6 +64,7 @@ pub(crate) struct ReplicaHost {
     /// The id of the hand-over in the status.
     giving: Option<u64>,
     pub(super) snapshots: Snapshots,
+    pub(super) on_disk: Option<Box<OnDisk>>,
     /// The actor's own address, once it has started. It does not keep the actor alive.
     me: Option<ReplicaHandle>,
     /// The buffer for the server's effects.
@@ -108,6 +108,7 @@ impl ReplicaHost {
             context,
             effects,
             snapshots: Snapshots::default(),
+            on_disk: None,
             me: None,
             epoch: 0,
             giving: None,
@@ -168,6 +169,8 @@ impl ReplicaHost {
         self.input(Input::Replace(None));
         self.renew_standby();
         (self.snapshots, self.watches) = Default::default();
+        self.on_disk = None;
+        *crate::base::sync::lock(&self.context.group_status.storage) = None;
         self.resigning.clear();
         self.context.group_status.clear_replica();
         self.context.group_status.set_applied(Index::ZERO);
@@ -201,6 +204,7 @@ impl ReplicaHost {
 
     fn begin(&mut self, me: ReplicaHandle) {
         self.me = Some(me.clone());
+        self.begin_on_disk();
         let interval = self.server.config().digest_every;
         if !interval.is_zero() && runtime::is_running() {
             runtime::spawn(async move {
@@ -214,6 +218,7 @@ impl ReplicaHost {
     }
 
     pub(super) fn on_stopped(&mut self) {
+        self.on_disk = None;
         self.context.group_status.feed.close();
         if let Some(thread) = self.context.thread_to_end.take() {
             thread.stop();
@@ -365,6 +370,9 @@ impl ReplicaHost {
             });
             slice.now = self.context.clock.now();
             self.carry_out(slice.now);
+            if self.on_disk.is_some() {
+                self.keep_within_budget(slice.now);
+            }
             if self.applied > 0 {
                 slice.on_applied(mem::take(&mut self.applied));
                 let took = slice.now.since(began);
@@ -461,12 +469,12 @@ impl ReplicaHost {
     pub(crate) fn effect_report(&self) -> EffectReport {
         let tables = self.replica().effects();
         let status = &self.context.group_status;
-        let [timer_overdue_ms, message_age_ms] = [tables.timers(), tables.outbox()].map(|list| {
-            list.first()
-                .map_or(0, |first| status.voter_time().since(first.time()).as_millis() as u64)
-        });
+        let [timer_overdue_ms, message_age_ms] = [tables.next_timer(), tables.outbox().first()]
+            .map(|first| {
+                first.map_or(0, |first| status.voter_time().since(first.time()).as_millis() as u64)
+            });
         EffectReport {
-            timers: tables.timers().len(),
+            timers: tables.timer_count(),
             timer_overdue_ms,
             log_time_ahead_ms: self.server.log_time_lead(self.now()).as_millis() as u64,
             slowdown_percent: self.server.log_time_slowdown(),
@@ -563,10 +571,15 @@ impl ReplicaHost {
                     self.broadcast(Feature::Digests, Kind::Digest, &bytes.into());
                 }
                 Effect::ComputeDigest => self.compute_digest(),
+                Effect::TakeSnapshot(cut) if self.on_disk.is_some() => self.take_checkpoint(*cut),
+                Effect::SkipSnapshot if self.on_disk.is_some() => self.skip_checkpoint(),
+                Effect::RestoreSnapshot(id) if self.on_disk.is_some() => self.load_rows(id.index),
+                Effect::DiscardState if self.on_disk.is_some() => self.discard_rows(),
+                Effect::ReadFailed(failure) => self.on_read_failed(&failure),
                 Effect::TakeSnapshot(cut) => self.take_snapshot(*cut),
                 Effect::SkipSnapshot => self.skip_snapshot(),
                 Effect::RestoreSnapshot(snapshot) => self.restore_snapshot(snapshot),
-                Effect::DiscardState => self.context.archive.do_send(Discard(self.context.storage)),
+                Effect::DiscardState => self.report_to_protocol(Report::Lost),
                 Effect::Free(replica) => (self.context.workers)(Box::new(move || drop(replica))),
                 Effect::MarkDiverged(reason) => self.mark_diverged(&reason),
                 Effect::Deliver(delivery) => self.deliver(*delivery),

@@ -8,6 +8,7 @@ mod change_notices;
 mod context;
 mod host;
 mod inbox;
+mod on_disk;
 mod slice;
 mod snapshots;
 mod standby;
@@ -32,6 +33,7 @@ pub(crate) use self::{
     context::{ByzantineContext, ProtocolHandle, ReplicaContext},
     host::ReplicaHost,
     inbox::Inbox,
+    on_disk::DiskResources,
     snapshots::StateCopy,
 };
 use super::region::RegionReplica;

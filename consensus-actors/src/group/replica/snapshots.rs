@@ -14,15 +14,15 @@ use consensus_core::{
     journal::Disk,
     replica::{AnyReplica, AnyState, Rejection, Reply},
     server::Input,
-    snapshot::{Cut, Draft, Manifest, Saved, SnapshotError, SnapshotId},
+    snapshot::{self, Cut, Draft, Manifest, Saved, SnapshotError, SnapshotId},
 };
 use tokio::sync::oneshot;
 
 use super::{Job, ReplicaContext, ReplicaHandle, ReplicaHost, standby::Standby};
 use crate::{
     base::error::{Code, Error, Result},
-    storage::snapshots::{OnRestored, Restore, Save, SaveState, Skip},
-    surroundings::Platform,
+    storage::snapshots::{OnRestored, Relay, Restore, Save, SaveState},
+    surroundings::{Platform, Workers},
 };
 
 /// A state with an encoding of up to this length is copied however little memory is free.
@@ -40,12 +40,16 @@ pub(super) struct Snapshots {
     waiters: Vec<(Index, oneshot::Sender<Result<Saved>>)>,
     standby: Option<Standby>,
     /// About how much memory the log after the last snapshot takes.
-    log_bytes: u64,
+    pub(super) log_bytes: u64,
     /// The work that waits until the lent state is back.
     deferred: Vec<Job>,
 }
 
 impl Snapshots {
+    pub(super) fn has_waiters(&self) -> bool {
+        !self.waiters.is_empty()
+    }
+
     /// Counts an applied entry, and passes it on to the standby copy.
     #[inline]
     pub(super) fn on_applied(&mut self, entry: &Decided, reply: Option<&Reply>) {
@@ -61,8 +65,9 @@ impl Snapshots {
 
 /// The state of a group for a backup.
 pub(crate) struct StateCopy {
-    /// Whether this is the state itself. Its owner then waits until it is saved or dropped.
-    pub(crate) is_lent: bool,
+    /// Set if the state must be saved at once, on these workers. The owner of a lent state waits
+    /// for it, and a file of rows grows for as long as a copy uses it.
+    pub(crate) urgent_on: Option<Workers>,
     pub(crate) save: SaveState,
 }
 
@@ -182,7 +187,7 @@ impl ReplicaHost {
         self.warn_if_slow("the state takes", took, "to be copied for a snapshot");
     }
 
-    fn on_snapshot_ended(&mut self, saved: Option<Saved>) {
+    pub(super) fn on_snapshot_ended(&mut self, saved: Option<Saved>) {
         if let Some(metrics) = &self.context.metrics {
             let counter =
                 if saved.is_some() { &metrics.snapshots_taken } else { &metrics.snapshots_failed };
@@ -191,8 +196,12 @@ impl ReplicaHost {
         self.answer_snapshot_waiters(saved.as_ref());
     }
 
+    pub(super) fn report_to_protocol(&self, report: snapshot::Report) {
+        self.context.archive.do_send(Relay(self.context.storage, report));
+    }
+
     pub(super) fn skip_snapshot(&mut self) {
-        self.context.archive.do_send(Skip(self.context.storage));
+        self.report_to_protocol(snapshot::Report::Failed);
         self.answer_snapshot_waiters(None);
     }
 
@@ -238,7 +247,7 @@ impl ReplicaHost {
         self.context.archive.do_send(Restore { group, snapshot, on_restored });
     }
 
-    fn on_restored(&mut self, restored: Result<Box<AnyReplica>, String>) {
+    pub(super) fn on_restored(&mut self, restored: Result<Box<AnyReplica>, String>) {
         let is_restored = restored.is_ok();
         self.input(Input::Restored(restored));
         if is_restored {
@@ -257,7 +266,11 @@ impl ReplicaHost {
         let effects = self.replica().effects().digest();
         let report = move |state: &dyn AnyState| {
             let compute = || {
-                let digest = (kind.digest)(state)?.with_effects(effects);
+                let of_states = match state.as_stored() {
+                    Some(stored) => stored.digest(kind.digest),
+                    None => (kind.digest)(state),
+                };
+                let digest = of_states?.with_effects(effects);
                 Some(Box::new(Report { index, schema: (kind.schema)(), digest }))
             };
             me.input(Input::DigestComputed(catch_unwind(AssertUnwindSafe(compute)).ok().flatten()));
@@ -285,8 +298,12 @@ impl ReplicaHost {
         let cut = Cut { index, term: 1, membership: self.context.group_status.membership() };
         let platform = self.platform();
         let chunk_bytes = self.context.surroundings.limits.chunk_bytes;
+        let workers = Arc::clone(&self.context.workers);
         let receive = move |mut view: StateView| {
-            let is_lent = view.give_back.is_some();
+            let urgent_on = match view.give_back {
+                Some(_) => Some(platform.new_pool()),
+                None => view.replica().is_on_disk().then_some(workers),
+            };
             let save: SaveState = Box::new(move |disk| {
                 if !additions.is_empty() {
                     let mut copy = view.replica().copy();
@@ -297,7 +314,7 @@ impl ReplicaHost {
                 }
                 view.save(Draft::begin(disk, group, cut, chunk_bytes)?, &*platform)
             });
-            answer.send(StateCopy { is_lent, save }).ok();
+            answer.send(StateCopy { urgent_on, save }).ok();
         };
         // The standby copy may be busy, and all groups are paused until this is answered.
         if self.has_room_for_copy() {
@@ -325,8 +342,9 @@ impl ReplicaHost {
     }
 
     fn has_room_for_copy(&self) -> bool {
-        // A node in memory behaves the same on every machine.
+        // A node in memory behaves the same on every machine. A copy on disk shares the file.
         self.context.data.is_none()
+            || self.on_disk.is_some()
             || self.platform().memory().without(self.replica().key_bytes()).has_room_for_copy()
     }
 

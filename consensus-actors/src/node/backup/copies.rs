@@ -168,14 +168,14 @@ impl Encoded {
 impl LocalCopy {
     /// Prepares a state for being written to a scratch file and read in pieces.
     ///
-    /// A lent state is the group's own, and the group waits until it is saved. So it is written at
-    /// once. A copy is written when its turn comes, so that the disk needs room for only one.
-    fn new(node: &Shared, StateCopy { is_lent, save }: StateCopy) -> io::Result<Self> {
+    /// Unless it is urgent, it is written when its turn comes, so that the disk needs room for only
+    /// one state.
+    fn new(node: &Shared, StateCopy { urgent_on, save }: StateCopy) -> io::Result<Self> {
         let platform = Arc::clone(&node.surroundings.platform);
         let directory = node.data().join(SCRATCH).join(platform.random()?.to_string());
-        let stage = if is_lent {
+        let stage = if let Some(workers) = urgent_on {
             let (sender, written) = oneshot::channel();
-            platform.run_blocking(Box::new(|| {
+            workers(Box::new(|| {
                 sender.send(Encoded::write(save, directory)).ok();
             }));
             Stage::Writing(written)

@@ -18,7 +18,7 @@ use consensus_core::{
     paxos,
     pbft::ByzantineConfig,
     regions::{RegionMap, ReplicaId},
-    replica::{Body, Envelope, Replica},
+    replica::{AnyReplica, Body, Envelope, Replica, StateType},
     snapshot::{self, Manifest, Store},
     sorted::SortedMap,
     spans::Ownership,
@@ -44,14 +44,14 @@ use crate::{
         directory::members::first_membership,
         seed::{
             FileWriter, Seed,
-            format::{Header, Part},
+            format::{Header, Part, Writer},
             read_parts,
             spans::{Claim, Spans},
         },
     },
-    storage::group_files,
+    storage::{group_files, rows::ReplicaFile},
     surroundings::{
-        DiskPath, Surroundings,
+        DiskPath, Limits, Surroundings,
         disk::{File, Lock, Open},
     },
 };
@@ -86,6 +86,8 @@ enum Base {
     Empty,
     Snapshot(DiskPath, Manifest),
     Seed(DiskPath, Option<Box<Ownership>>),
+    /// The checkpoint of a replica on disk.
+    Rows(Box<AnyReplica>),
 }
 
 impl Survivor {
@@ -227,7 +229,7 @@ impl Survivor {
         // Only a replica that has founded its group begins with the seed.
         let seed =
             self.seed.as_ref().filter(|seed| seed.groups.contains(&group) && generation <= 1);
-        let log = with_protocol!(protocol, P => self.read_log::<P>(config, storage, seed))?;
+        let mut log = with_protocol!(protocol, P => self.read_log::<P>(config, storage, seed))?;
         if log.is_witness {
             return Err(io::Error::other("the node is a witness"));
         }
@@ -240,7 +242,10 @@ impl Survivor {
                 seed.settlement(group).map(|settlement| Box::new(settlement.ownership())),
             ),
             _ if log.after == Index::ZERO => Base::Empty,
-            _ => self.find_snapshot(group, storage, &log)?,
+            _ => match self.find_snapshot(group, storage, &log) {
+                Ok(snapshot) => snapshot,
+                Err(missing) => self.find_checkpoint(group, storage, &mut log)?.ok_or(missing)?,
+            },
         };
         // A replica whose state was found to differ from the others is chosen only as a last
         // resort.
@@ -274,6 +279,32 @@ impl Survivor {
         }
         let protocol_config = P::configure(&config).map_err(io::Error::other)?;
         P::stored_log(protocol_config, decode(&records)?).map_err(io::Error::other)
+    }
+
+    /// Returns the checkpoint of a replica on disk, unless it is older than `log`. If it is newer,
+    /// the entries that it has are removed from the log.
+    fn find_checkpoint(
+        &self,
+        group: GroupId,
+        storage: GroupId,
+        log: &mut StoredLog,
+    ) -> io::Result<Option<Base>> {
+        let file = ReplicaFile::new(
+            StateType::of::<Directory>(),
+            group,
+            &self.path,
+            storage,
+            &Limits::REAL,
+        );
+        if !file.path().exists() {
+            return Ok(None);
+        }
+        let checkpoint = file.inspect()?.filter(|(cut, _)| cut.index >= log.after);
+        let Some((cut, replica)) = checkpoint else { return Ok(None) };
+        // Reading all rows verifies them, while another disk can still be chosen.
+        write_rows(&replica, &mut Writer::new(io::sink()))?;
+        log.begin_after(&cut);
+        Ok(Some(Base::Rows(replica)))
     }
 
     /// Returns the intact snapshot after which `log` begins.
@@ -398,6 +429,17 @@ fn newest_directory(survivors: &mut [Survivor]) -> io::Result<Directory> {
     }
 }
 
+/// Writes the checkpoint of a replica on disk into a file of the seed.
+fn write_rows(replica: &AnyReplica, out: &mut Writer<impl io::Write>) -> io::Result<()> {
+    let mut buffered = io::BufWriter::new(&mut *out);
+    replica.save_without_states(&mut buffered)?;
+    buffered.into_inner()?;
+    for (form, family) in replica.encoded_states() {
+        out.put(&Part::KeyState(form, family.into()))?;
+    }
+    replica.read_failure().map_or(Ok(()), |failure| Err(io::Error::other(failure)))
+}
+
 fn snapshot_body(directory: &DiskPath, manifest: &Manifest) -> snapshot::Reader<ReadOnlyDisk> {
     snapshot::Reader::new(ReadOnlyDisk(directory.clone()), manifest.clone())
 }
@@ -420,6 +462,7 @@ impl GroupCopy {
         }
         match &self.base {
             Base::Snapshot(_, manifest) => Some(manifest.at),
+            Base::Rows(replica) => Some(replica.now()),
             Base::Empty | Base::Seed(..) => None,
         }
     }
@@ -430,6 +473,7 @@ impl GroupCopy {
     fn ownership(&self, group: GroupId) -> io::Result<Option<Ownership>> {
         let first = match &self.base {
             Base::Empty => None,
+            Base::Rows(replica) => replica.ownership().cloned(),
             Base::Seed(_, ownership) => ownership.as_deref().cloned(),
             Base::Snapshot(path, manifest) => {
                 let body = snapshot_body(path, manifest);
@@ -452,7 +496,7 @@ impl GroupCopy {
                 Replica::restore(directory_id(), &mut io::BufReader::new(body))
                     .map_err(io::Error::other)?
             }
-            Base::Empty | Base::Seed(..) => Replica::new(directory_id()),
+            Base::Empty | Base::Seed(..) | Base::Rows(_) => Replica::new(directory_id()),
         };
         for command in self.log.entries.iter().cloned() {
             replica.apply(&Decided { index: replica.applied().next(), command, ticket: None });
@@ -467,6 +511,7 @@ impl GroupCopy {
     fn write(&self, seed: u64, additions: &[Bytes], out: &mut FileWriter<'_>) -> io::Result<()> {
         match &self.base {
             Base::Empty => {}
+            Base::Rows(replica) => write_rows(replica, out)?,
             Base::Snapshot(directory, manifest) => {
                 out.put_state(snapshot_body(directory, manifest))?;
             }

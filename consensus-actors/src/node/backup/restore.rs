@@ -47,7 +47,8 @@ impl Contents {
             }
             Part::State(chunk) => self.bytes += chunk.len() as u64,
             Part::Decision(..) => self.decisions += 1,
-            Part::Entry(_)
+            Part::KeyState(..)
+            | Part::Entry(_)
             | Part::Settle(_)
             | Part::NewCluster(_)
             | Part::Failed(_)

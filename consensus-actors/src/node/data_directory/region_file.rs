@@ -130,6 +130,7 @@ impl RegionFile {
         let Ok(stored) = group_files::with_snapshots(data) else { return };
         for storage in stored.into_iter().filter(|storage| self.is_deleted(*storage)) {
             group_files::divergence_marker(data, storage).remove().ok();
+            group_files::rows_directory(data, storage).remove().ok();
             group_files::snapshot_directory(data, storage).remove().ok();
         }
     }

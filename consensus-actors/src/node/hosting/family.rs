@@ -4,7 +4,7 @@ use std::{future::IntoFuture, marker::PhantomData, pin::Pin, sync::Arc};
 
 use consensus_core::Keyed;
 
-use super::{family_size::found_family, group::Hosting};
+use super::{family_size::found_family, group::Hosting, group_config::check_storage};
 use crate::{
     base::error::{Code, Error, Result},
     config::sharding::{Sharding, group_name},
@@ -144,6 +144,7 @@ fn host_family(
         let protocol = whole.chosen_protocol()?;
         let unfit = |reason| Error::new(Code::Config, format!("family {name:?}: {reason}"));
         protocol.machine_of(whole.kind.name, whole.kind.merge).map_err(unfit)?;
+        check_storage(&whole.settings()?, &name).map_err(unfit)?;
         let sharding = sharding_of(&node.shared, &name, sharding, &whole)?;
         let groups = if sharding == Sharding::Range { Some(1) } else { groups };
         let count =

@@ -12,11 +12,12 @@ use crate::{
     base::error::{Code, Error, Result},
     config::{
         Layers, Setting, Settings, Typed,
+        choices::Storage,
         placement::Placement,
         protocols::Protocol,
         table::{
             DEADLINE, IDEMPOTENCY_KEY_LIFETIME, OWN_THREAD, PLACEMENT, PROTOCOL, SNAPSHOT_EVERY,
-            SNAPSHOT_STANDBY,
+            SNAPSHOT_STANDBY, STORAGE,
         },
     },
     group::{
@@ -84,6 +85,11 @@ impl<S: Replicated> Hosting<S> {
     /// Sets where this node runs the group's roles. Overrides flags, environment and file.
     pub fn placement(self, placement: Placement) -> Self {
         self.set(&PLACEMENT, placement)
+    }
+
+    /// Sets where this node keeps the states of a family. Overrides flags, environment and file.
+    pub fn storage(self, storage: Storage) -> Self {
+        self.set(&STORAGE, storage)
     }
 
     /// Sets after how many entries a snapshot is taken. Overrides flags, environment and file.

@@ -5,14 +5,19 @@ use consensus_core::{
     Capability, GroupId, LogConfig, LogProtocol, Membership, NodeId, regions::NODE_ID_MAX,
 };
 
-use crate::config::{
-    Settings,
-    protocols::{Protocol, with_protocol},
-    table::{
-        APPEND_BYTES_MAX, APPEND_WINDOW, APPEND_WINDOW_BYTES, CATCH_UP_SLACK, CHECK_QUORUM,
-        CLOCK_DRIFT, ELECTION_TIMEOUT, HEARTBEAT, LEASE, PHASE1, PHASE2, PRE_VOTE, PRIORITY,
-        PROPOSALS_BYTES_MAX, PROPOSALS_MAX, PROTOCOL, REST, SNAPSHOT_BYTES, SNAPSHOT_EVERY,
+use crate::{
+    config::{
+        Settings,
+        choices::Storage,
+        protocols::{Protocol, with_protocol},
+        table::{
+            APPEND_BYTES_MAX, APPEND_WINDOW, APPEND_WINDOW_BYTES, CATCH_UP_SLACK, CHECK_QUORUM,
+            CLOCK_DRIFT, ELECTION_TIMEOUT, HEARTBEAT, LEASE, PHASE1, PHASE2, PRE_VOTE, PRIORITY,
+            PROPOSALS_BYTES_MAX, PROPOSALS_MAX, PROTOCOL, REST, SNAPSHOT_BYTES, SNAPSHOT_EVERY,
+            STORAGE,
+        },
     },
+    storage::rows::FEATURE_MISSING,
 };
 
 pub(in crate::node) const KEYS_MISSING: &str = "pbft needs keys; run `keys generate DIR` and start four \
@@ -65,6 +70,23 @@ pub(in crate::node) fn check_members(
     let checked =
         with_protocol!(node.group(name).get(&PROTOCOL), P => P::configure(&config).map(drop));
     checked.map_err(|error| error.to_string())
+}
+
+/// Checks that the family `name` can have the storage that is set for it.
+pub(in crate::node) fn check_storage(node: &Settings, name: &str) -> Result<(), String> {
+    let settings = node.group(name);
+    if settings.get(&STORAGE) == Storage::Memory {
+        return Ok(());
+    }
+    let protocol = settings.get(&PROTOCOL);
+    if protocol == Protocol::Eventual || protocol.is_byzantine() || protocol.is_leaderless() {
+        return Err(format!(
+            "`storage = \"disk\"` cannot be used with {}; use raft, multi_paxos or zab, or keep \
+             this family in memory",
+            protocol.name()
+        ));
+    }
+    if cfg!(feature = "disk") { Ok(()) } else { Err(FEATURE_MISSING.to_owned()) }
 }
 
 /// Checks that the family `name` can be sharded.

@@ -2,6 +2,7 @@
 
 pub(crate) mod family;
 pub(crate) mod family_size;
+mod first_files;
 pub(crate) mod group;
 pub(crate) mod group_config;
 pub(crate) mod node_actor;

@@ -25,6 +25,7 @@ use crate::{
         eventual::inbox::Inbox,
         hosted::{HostedType, Log},
         registry::Groups,
+        replica::DiskResources,
         threads::GroupThreads,
         write_pause::WritePause,
     },
@@ -60,6 +61,7 @@ pub(crate) struct NodeActor {
     pub(in crate::node) archive: Addr<Archive>,
     pub(in crate::node) workers: Workers,
     pub(in crate::node) standby_workers: Workers,
+    pub(in crate::node) disk: DiskResources,
     pub(in crate::node) clock: Addr<Clock>,
     pub(in crate::node) time: NodeClock,
     pub(in crate::node) links: Links,
@@ -147,6 +149,7 @@ impl Handler<Host> for NodeActor {
         let group = GroupId::named(&new.name);
         self.groups.check_free(&name)?;
         self.settings.add(&name, layers)?;
+        self.check_storage(&new)?;
         if new.family.is_some() {
             return self.start_region(new);
         }

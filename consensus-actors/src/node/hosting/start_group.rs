@@ -1,13 +1,13 @@
 //! Starts the actors of a group from its records in the journal, and makes the group available to
 //! its callers.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use actix::Arbiter;
 use consensus_core::{
     GroupId, LogConfig, LogProtocol, Membership, RecoverError, Token, client::Attempt,
-    codec::Decode, multi_paxos::MultiPaxos, pbft::Signer, regions::ReplicaId, replica::AnyReplica,
-    server, snapshot::Cut,
+    codec::Decode, multi_paxos::MultiPaxos, pbft::Signer, regions::ReplicaId, server,
+    snapshot::Cut,
 };
 
 use super::node_actor::NodeActor;
@@ -39,15 +39,15 @@ use crate::{
         wiring::{Channels, GroupEffectSink, GroupInput, StatusPublisher},
     },
     net::transport::{Arena, GroupReceiver},
-    node::{
-        directory::WaitingInput,
-        regions::HostedRegion,
-        seed::{Seed, first_state},
-    },
-    storage::{group_files, snapshots::Open},
-    surroundings::Thread,
+    node::{directory::WaitingInput, regions::HostedRegion, seed::Seed},
+    storage::snapshots::Open,
+    surroundings::{ON_DISK_THREAD, Thread},
     transactions::carry_out,
 };
+
+/// The default of `digest_every` on disk, where a digest reads the whole file. It is a multiple of
+/// the usual default, so replicas in memory compute a digest at the same entry.
+const DIGEST_ON_DISK_EVERY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A group that is about to start.
 pub(in crate::node) struct NewGroup {
@@ -168,11 +168,22 @@ impl NodeActor {
         name: &str,
         group: GroupId,
     ) -> Result<(P, Token)> {
+        let rebuilt = self.rebuild(config, name, group)?;
+        self.recovered.records.remove(&group);
+        Ok(rebuilt)
+    }
+
+    /// Does what [`Self::recover`] does, but keeps the records.
+    fn rebuild<P: Hosted>(
+        &self,
+        config: P::Config,
+        name: &str,
+        group: GroupId,
+    ) -> Result<(P, Token)> {
         let records = self.read_records::<P>(name, group)?;
         let durable = records.last().map(|(token, _)| *token).unwrap_or_default();
         let process = P::recover(config, self.time.now(), records);
         let process = process.map_err(|error| recover_error(name, &error))?;
-        self.recovered.records.remove(&group);
         Ok((process, durable))
     }
 
@@ -189,7 +200,7 @@ impl NodeActor {
         let signer = P::signer(&config);
         #[cfg(feature = "mutants")]
         let faulty_config = config.clone();
-        let (process, durable) = self.recover::<P>(config, &name, group)?;
+        let (process, durable) = self.rebuild::<P>(config, &name, group)?;
         let slot = Arc::new(RoleSlot::<P>::empty());
         let cut = process.snapshot();
         let records = self.records.clone();
@@ -227,7 +238,6 @@ impl NodeActor {
         let records = self.read_records::<MultiPaxos>(&name, group)?;
         let rebuilt = RecoveredParts::recover(&config, parts, &self.time, records);
         let rebuilt = rebuilt.map_err(|error| damaged_journal_error(&name, error))?;
-        self.recovered.records.remove(&group);
         let slots = Arc::new(SplitRoles::new(log_config.id, parts, &self.threads)?);
         let cut = rebuilt.processes().find_map(LogProtocol::snapshot);
         let records = self.records.clone();
@@ -251,33 +261,6 @@ impl NodeActor {
     fn byzantine_context(&self, signer: Signer, status: &GroupStatus) -> ByzantineContext {
         status.set_verifier(signer.verifier().clone());
         ByzantineContext { signer, cluster: self.settings.cluster.clone() }
-    }
-
-    /// Prepares the files of a group. Returns its first state, if the host must provide it.
-    fn prepare_files(&self, new: &NewGroup, cut: Option<&Cut>) -> Result<Option<Box<AnyReplica>>> {
-        let NewGroup { name, kind, .. } = new;
-        let group = GroupId::named(name);
-        let Some(data) = &self.data else { return Ok(None) };
-        // A node must start on a full disk, and the name is only for `recover` to show.
-        group_files::add_name(data, name).ok();
-        let Some(seed) = self.seed_of(new) else {
-            return Ok(None);
-        };
-        first_state::first_state(
-            &self.surroundings,
-            kind.state,
-            seed,
-            &group_files::snapshot_directory(data, new.storage()),
-            group,
-            cut,
-        )
-        .map_err(|error| {
-            let file = seed.file_of(group);
-            Error::new(
-                Code::Backup,
-                format!("{name:?} cannot be restored from {}: {error}", file.display()),
-            )
-        })
     }
 
     /// Returns the seed, if the replica begins with its state.
@@ -322,8 +305,12 @@ impl NodeActor {
             && settings.get(&INTERFERENCE) == Interference::Key;
         config.faulty_max = signer.map(|signer| signer.verifier().keyring().faulty_max());
         if has_digest(new.kind) {
-            config.digest_every = settings.get(&DIGEST_EVERY);
+            let is_rare = self.is_on_disk(new) && settings.is_default(&DIGEST_EVERY);
+            config.digest_every =
+                if is_rare { DIGEST_ON_DISK_EVERY } else { settings.get(&DIGEST_EVERY) };
         }
+        // A family in memory may have been on disk until this start.
+        config.has_checkpoints = new.kind.has_keys;
         Ok(config)
     }
 
@@ -336,7 +323,8 @@ impl NodeActor {
         signer: Option<Signer>,
     ) -> Result<(Log, Option<Thread>)> {
         let mut config = self.server_config(&new, signer.as_ref())?;
-        config.is_restoring = cut.is_some();
+        let is_on_disk = self.is_on_disk(&new);
+        config.is_restoring = cut.is_some() || is_on_disk;
         let state =
             self.prepare_files(&new, cut)?.unwrap_or_else(|| new.kind.state.replica(config.group));
         let name = Arc::<str>::from(new.name);
@@ -350,8 +338,10 @@ impl NodeActor {
         status.interferes_by_key = config.interferes_by_key;
         let settings = self.settings.group(&name);
         let status = Arc::new(status);
-        let ends_thread = new.thread.is_none() && is_split_off(&name);
+        let ends_thread = is_on_disk || (new.thread.is_none() && is_split_off(&name));
         let own = match new.thread {
+            // Reads from the disk block, so the thread must run nothing else.
+            _ if is_on_disk => Some(self.surroundings.platform.start_thread(ON_DISK_THREAD)?),
             Some(thread) => Some(thread),
             None => self.threads.own_thread_if(settings.get(&OWN_THREAD))?,
         };
@@ -373,9 +363,9 @@ impl NodeActor {
             group_status: Arc::clone(&status),
             archive: self.archive.clone(),
             workers: Arc::clone(&self.workers),
-            standby_workers: settings
-                .get(&SNAPSHOT_STANDBY)
+            standby_workers: (settings.get(&SNAPSHOT_STANDBY) && !is_on_disk)
                 .then(|| Arc::clone(&self.standby_workers)),
+            disk: is_on_disk.then(|| self.disk.clone()),
             recover: Box::new(move |action| {
                 if crate::base::runtime::is_running() {
                     crate::base::runtime::spawn(carry_out(Arc::clone(&services), group, action));
@@ -477,11 +467,14 @@ impl NodeActor {
         let group = GroupId::named(&new.name);
         let state = new.kind.state;
         let storage = new.storage();
+        let is_on_disk = self.is_on_disk(&new);
+        let first_snapshot = self.move_into_memory(&new, cut.clone())?;
         let ((log, thread), region) = match &new.region {
             Some((hosted, id)) => {
                 let first =
                     self.prepare_files(&new, cut.as_ref())?.unwrap_or_else(|| state.replica(group));
-                let replica = hosted.attach(*id, Arc::clone(&slot) as _, first, cut.is_some());
+                let replica =
+                    hosted.attach(*id, Arc::clone(&slot) as _, first, cut.is_some() || is_on_disk);
                 ((hosted.group.log.clone(), hosted.thread.clone()), Some(replica))
             }
             None => (self.start_replica(new, Arc::clone(&slot) as _, cut.as_ref(), signer)?, None),
@@ -518,10 +511,13 @@ impl NodeActor {
                 .unwrap_or(usize::MAX),
             reports: Arc::clone(&slot) as _,
             listener: status(),
-            cut,
+            cut: first_snapshot,
+            on_disk: is_on_disk.then(|| replica.clone().on_archive_event()),
             on_restored: replica.on_restored(),
         };
         self.groups.start(group, running, Some(snapshots));
+        // A start that has failed is tried again, so the records are kept until here.
+        self.recovered.records.remove(&storage);
         Ok(log)
     }
 

@@ -13,8 +13,11 @@ use crate::{
         error::Result,
         runtime,
     },
-    config::{Settings, table::HEARTBEAT},
-    group::{registry::Groups, threads::GroupThreads},
+    config::{
+        Settings,
+        table::{HEARTBEAT, STORAGE_MEMORY},
+    },
+    group::{registry::Groups, replica::DiskResources, threads::GroupThreads},
     net::transport::{
         self, Dialer, Identity, Links, Requests, discover_peers,
         external_client::{ClientAcceptor, ConnectionLimit},
@@ -33,7 +36,7 @@ use crate::{
         serving::peer_answers::QuestionInput,
         settings::NodeSettings,
     },
-    storage::{journal::Records, snapshots::Archive},
+    storage::{journal::Records, rows::Budget, snapshots::Archive},
     surroundings::{DiskPath, Surroundings, Thread, Workers, network::Listener},
     telemetry::recorder::Metrics,
     transactions::{Coordinator, PeerRequests, TransactionServices, peer_requests_address},
@@ -112,6 +115,10 @@ pub(crate) fn assemble(
             Arc::clone(&workers)
         },
         workers,
+        disk: DiskResources {
+            budget: Budget::new(settings.get(&STORAGE_MEMORY).0 as usize),
+            committers: platform.new_pool(),
+        },
         clock,
         failure_detector: identity.failure_detector.clone(),
         features: identity.features.clone(),

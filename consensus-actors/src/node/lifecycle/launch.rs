@@ -217,8 +217,10 @@ impl Opened {
             );
         }
         let platform = Arc::clone(&surroundings.platform);
-        let journal =
-            JournalActor::new(journal, Box::new(move |error| platform.end_process(error)));
+        let journal = JournalActor::new(
+            journal,
+            Box::new(move |error| platform.end_process("the journal", error)),
+        );
 
         let time = NodeClock::start(Arc::clone(&surroundings.clocks));
         let previous_address = data_directory.previous_address();

@@ -12,7 +12,7 @@ use crate::{
         Settings,
         protocols::{Protocol, with_protocol},
         sharding::Sharding,
-        table::{GROUPS, KEYS, PROTOCOL, SHARDING},
+        table::{GROUPS, KEYS, PROTOCOL, SHARDING, STORAGE},
     },
     net::keys::Keys,
     node::{
@@ -44,6 +44,7 @@ pub(crate) fn check_groups(settings: &Settings) -> Result {
         group.get(&PROTOCOL) == common.get(&PROTOCOL)
             && group.get(&SHARDING) == common.get(&SHARDING)
     });
+    check_storages(settings).map_err(|reason| Error::new(Code::Config, reason))?;
     check_group(settings, OTHER_GROUP, is_common_to_all)
         .map_err(|reason| Error::new(Code::Config, reason))?;
     for name in &named {
@@ -53,6 +54,22 @@ pub(crate) fn check_groups(settings: &Settings) -> Result {
             .map_err(|reason| Error::new(Code::Config, format!("group {name:?}: {reason}")))?;
     }
     Ok(())
+}
+
+/// Checks `storage` where it can only be meant for a family. A group with a single state ignores
+/// the common value.
+fn check_storages(settings: &Settings) -> Result<(), String> {
+    let common = settings.group(OTHER_GROUP);
+    let mut is_common_to_all = true;
+    for name in settings.named_groups() {
+        let group = settings.group(&name);
+        is_common_to_all &= group.get(&PROTOCOL) == common.get(&PROTOCOL);
+        if group.get(&STORAGE) != common.get(&STORAGE) {
+            group_config::check_storage(settings, &name)
+                .map_err(|reason| format!("family {name:?}: {reason}"))?;
+        }
+    }
+    if is_common_to_all { group_config::check_storage(settings, OTHER_GROUP) } else { Ok(()) }
 }
 
 fn check_group(settings: &Settings, name: &str, is_family: bool) -> Result<(), String> {

@@ -14,7 +14,7 @@ use crate::{
     base::runtime,
     config::table::{
         REGIONS_COPIES_MAX, REGIONS_COPY_RATE, REGIONS_DEAD_AFTER, REGIONS_LINGER,
-        REGIONS_MERGE_AFTER, REGIONS_SPLIT_BYTES, REGIONS_SPLIT_CALLS,
+        REGIONS_MERGE_AFTER, REGIONS_SPLIT_CALLS,
     },
     node::{Shared, directory::LocalDirectory},
 };
@@ -23,11 +23,11 @@ use crate::{
 /// node, but acts only on the directory's leader.
 pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
     let settings = node.settings.current();
-    let limits = Limits {
+    let mut limits = Limits {
         dead_after: settings.get(&REGIONS_DEAD_AFTER),
         copies_max: settings.get(&REGIONS_COPIES_MAX) as usize,
         copy_rate: settings.get(&REGIONS_COPY_RATE).0,
-        split_bytes: settings.get(&REGIONS_SPLIT_BYTES).0,
+        split_bytes: directory.regions.split_bytes(&settings),
         split_calls: settings.get(&REGIONS_SPLIT_CALLS),
         merge_after: settings.get(&REGIONS_MERGE_AFTER),
         linger: settings.get(&REGIONS_LINGER),
@@ -39,6 +39,12 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
         directory.regions.pause(&mut changes, IDLE_PAUSE).await;
         // Nothing is planned while a backup looks for a consistent cut of all groups.
         node.backup_peers.pause.wait_for_end().await;
+        // The default depends on the families, which the program hosts one by one.
+        let split_bytes = directory.regions.split_bytes(&settings);
+        if split_bytes != limits.split_bytes {
+            limits.split_bytes = split_bytes;
+            driver = new_driver(limits);
+        }
         let leads_directory =
             directory.status().is_some_and(|status| status.leader == Some(node.id));
         if !leads_directory {

@@ -20,8 +20,11 @@ use crate::{
     },
     config::{
         Choice, Layers,
+        choices::Storage,
         sharding::{Sharding, family_of, group_name, is_split_off},
-        table::{DEADLINE, IDEMPOTENCY_KEY_LIFETIME, PROTOCOL, REGIONS_REPLICAS, SHARDING},
+        table::{
+            DEADLINE, IDEMPOTENCY_KEY_LIFETIME, PROTOCOL, REGIONS_REPLICAS, SHARDING, STORAGE,
+        },
     },
     group::{
         calls::router::Router,
@@ -152,7 +155,14 @@ pub(in crate::node) fn sharded_family(
     };
     let is_placed = directory.regions.file().families.contains_key(name).into();
     let layout = if sharding == Sharding::Range { Layout::Range } else { Layout::Hash };
-    Ok(Some(Arc::new(ShardedFamily { name: name.to_owned(), report, layout, is_placed })))
+    let is_on_disk = settings.get(&STORAGE) == Storage::Disk;
+    Ok(Some(Arc::new(ShardedFamily {
+        name: name.to_owned(),
+        report,
+        layout,
+        is_placed,
+        is_on_disk,
+    })))
 }
 
 /// Registers a group that was just hosted as a region, and starts its replica if this node has one.

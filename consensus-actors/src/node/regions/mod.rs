@@ -36,7 +36,10 @@ use tokio::{
 
 use crate::{
     base::{error::Result, runtime, sync::lock},
-    config::{Settings, table::REGIONS_CAPACITY},
+    config::{
+        Settings,
+        table::{REGIONS_CAPACITY, REGIONS_SPLIT_BYTES},
+    },
     group::{
         hosted::Group,
         region::{RegionReplica, ShardedFamily},
@@ -63,8 +66,9 @@ pub(super) type PlanGroup = Box<dyn Fn(String) -> HostingPlan + Send>;
 /// What a node knows of regions, besides the directory.
 pub(crate) struct Regions {
     data: DiskPath,
-    /// How many bytes of replicas this node may hold.
-    capacity: u64,
+    /// How many bytes of replicas this node may hold in memory, and on disk.
+    capacity_in_memory: u64,
+    capacity_on_disk: u64,
     /// The content of `regions.json`.
     file: Mutex<Arc<RegionFile>>,
     /// The families of which all regions are hosted.
@@ -119,6 +123,24 @@ struct Measured {
 }
 
 impl Regions {
+    fn capacity(&self) -> u64 {
+        if self.are_all_on_disk() { self.capacity_on_disk } else { self.capacity_in_memory }
+    }
+
+    /// Returns the size above which a region is split.
+    fn split_bytes(&self, settings: &Settings) -> u64 {
+        /// Each region on disk has a thread and a file, so there should be fewer of them.
+        const DEFAULT_ON_DISK: u64 = 256 << 20;
+        if settings.is_default(&REGIONS_SPLIT_BYTES) && self.are_all_on_disk() {
+            return DEFAULT_ON_DISK;
+        }
+        settings.get(&REGIONS_SPLIT_BYTES).0
+    }
+
+    fn are_all_on_disk(&self) -> bool {
+        lock(&self.families).iter().all(|family| family.is_on_disk)
+    }
+
     /// Reads `regions.json`, so that the node can restart its replicas without the directory.
     /// `seed` is the backup from which the cluster was restored, if any. The capacity, up to which
     /// the driver gives this node replicas, defaults to half of the free memory.
@@ -128,12 +150,13 @@ impl Regions {
         seed: Option<&Seed>,
     ) -> Result<Self> {
         let data = surroundings.path(&settings.data);
-        let capacity = match settings.find(&REGIONS_CAPACITY) {
-            Some(configured) => configured.0,
-            None => surroundings.platform.memory().free() / 2,
-        };
+        let configured = settings.find(&REGIONS_CAPACITY).map(|size| size.0);
+        let half_of_memory = surroundings.platform.memory().free() / 2;
+        // A file has free space in its pages, and a backup needs room for another copy.
+        let third_of_disk = data.used_and_free().map(|(used, free)| (used + free) / 3);
         Ok(Self {
-            capacity,
+            capacity_in_memory: configured.unwrap_or(half_of_memory),
+            capacity_on_disk: configured.or(third_of_disk).unwrap_or(half_of_memory),
             file: Mutex::new(Arc::new(RegionFile::read(&data, seed)?)),
             data,
             families: Mutex::default(),

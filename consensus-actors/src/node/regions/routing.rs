@@ -184,7 +184,7 @@ fn report_of_node(node: &Shared, regions: &Regions) -> Report {
     // A capacity of 0 keeps the driver from giving this node replicas or leaders.
     let takes_more = !node.request_gate.is_closed() && !node.records.is_disk_full();
     let mut report = Report {
-        capacity: if takes_more { regions.capacity } else { 0 },
+        capacity: if takes_more { regions.capacity() } else { 0 },
         release,
         families,
         ..Report::default()

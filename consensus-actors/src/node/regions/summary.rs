@@ -15,7 +15,7 @@ use crate::{
         error::{Code, Error},
         sync::lock,
     },
-    config::table::{REGIONS_SPLIT_BYTES, REGIONS_SPLIT_CALLS},
+    config::table::REGIONS_SPLIT_CALLS,
     group::region::{ShardedFamily, node_of},
     node::{
         Shared,
@@ -81,7 +81,7 @@ pub(crate) fn describe_regions(node: &Shared, only: Option<&str>) -> RegionList 
     let leaders = leaders(&reports);
     let settings = node.settings.current();
     let limits = SplitLimits {
-        bytes: settings.get(&REGIONS_SPLIT_BYTES).0,
+        bytes: directory.regions.split_bytes(&settings),
         calls: settings.get(&REGIONS_SPLIT_CALLS),
     };
     let is_wanted = |family: &ShardedFamily| only.is_none_or(|name| name == family.name);

@@ -10,7 +10,10 @@ use consensus_core::{
 
 use super::Seed;
 use crate::{
-    storage::journal::FileDisk,
+    storage::{
+        journal::FileDisk,
+        rows::{LoadError, ReplicaFile},
+    },
     surroundings::{DiskPath, Surroundings},
 };
 
@@ -20,24 +23,40 @@ use crate::{
 /// Without a `cut`, the protocol loads no snapshot, so the state is returned. Otherwise the result
 /// is `None`, and the group loads a snapshot from `directory` as after any restart. If `cut` is at
 /// the seed's index, that snapshot is written here, once. If it is later, the group has a snapshot
-/// of its own, and its file in the seed is removed as obsolete.
+/// of its own, and its file in the seed is removed as obsolete. A replica on disk gets a checkpoint
+/// in `rows` instead of a snapshot.
 pub(in crate::node) fn first_state(
     surroundings: &Surroundings,
     state: &'static StateType,
     seed: &Seed,
     directory: &DiskPath,
+    rows: Option<&ReplicaFile>,
     group: GroupId,
     cut: Option<&Cut>,
 ) -> io::Result<Option<Box<AnyReplica>>> {
-    let provide = || match cut {
-        None => seed.build(state, group).map(Some),
-        Some(cut) if cut.index.0 == seed.first_index => {
+    let build = || {
+        let mut replica = state.replica(group);
+        seed.build(&mut replica, group).map(|()| replica)
+    };
+    let provide = || match (cut, rows) {
+        (None, _) => build().map(Some),
+        (Some(cut), Some(rows)) if cut.index.0 == seed.first_index => {
+            if !rows.path().exists() {
+                let fill = |replica: &mut AnyReplica| {
+                    seed.build(replica, group)
+                        .map_err(|error| LoadError::OtherProgram(error.to_string()))
+                };
+                rows.import(cut, &fill).map_err(io::Error::other)?;
+            }
+            Ok(None)
+        }
+        (Some(cut), None) if cut.index.0 == seed.first_index => {
             directory.create_directory()?;
             let (store, _) =
                 Store::open(FileDisk::new(directory.clone()), group).map_err(io::Error::other)?;
             let is_written = store.manifests().any(|manifest| manifest.cut == *cut);
             if !is_written {
-                let replica = seed.build(state, group)?;
+                let replica = build()?;
                 let chunk_bytes = surroundings.limits.chunk_bytes;
                 let draft = Draft::begin(store.into_disk(), group, cut.clone(), chunk_bytes)
                     .map_err(io::Error::other)?;
@@ -47,7 +66,7 @@ pub(in crate::node) fn first_state(
             }
             Ok(None)
         }
-        Some(_) => {
+        (Some(_), _) => {
             seed.file_of(group).remove().ok();
             Ok(None)
         }

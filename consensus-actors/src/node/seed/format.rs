@@ -43,6 +43,8 @@ pub(crate) enum Part {
     },
     State(Bytes),
     Decision(String, Bytes),
+    /// In a seed: a further state of the family, with its form. On disk, each has a form of its own.
+    KeyState(u32, Bytes),
     /// In a seed: the next entry of the log.
     Entry(Option<Bytes>),
     /// In a seed: the keys of a region in the new cluster.
@@ -123,6 +125,17 @@ impl<W: Write> Writer<W> {
     pub(crate) fn finish(mut self) -> io::Result<()> {
         self.put(&Part::End)?;
         self.out.flush()
+    }
+}
+
+/// Each write becomes a part of a state, so short ones should be buffered.
+impl<W: Write> Write for Writer<W> {
+    fn write(&mut self, state: &[u8]) -> io::Result<usize> {
+        self.put_state(state).map(|_| state.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

@@ -14,13 +14,8 @@ use std::{
 
 use bytes::Bytes;
 use consensus_core::{
-    Decided, GroupId, Index, LogProtocol, Membership, Token,
-    codec::Encode,
-    regions::RegionKeys,
-    replica::{AnyReplica, StateType},
-    snapshot::Cut,
-    sorted::SortedMap,
-    spans::Settlement,
+    Decided, GroupId, Index, LogProtocol, Membership, Token, codec::Encode, regions::RegionKeys,
+    replica::AnyReplica, snapshot::Cut, sorted::SortedMap, spans::Settlement,
 };
 use serde::{Deserialize, Serialize};
 
@@ -221,16 +216,11 @@ impl Seed {
         }
     }
 
-    /// Builds the first state of a group from its file: loads the saved state, applies the log
+    /// Fills an empty replica from the file of its group: loads the saved state, applies the log
     /// entries that a recovery has added, and moves on to the new cluster's first index. A region
     /// keeps only the keys that were settled on it. All founders get the same state.
-    pub(crate) fn build(
-        &self,
-        state: &'static StateType,
-        group: GroupId,
-    ) -> io::Result<Box<AnyReplica>> {
+    pub(crate) fn build(&self, replica: &mut AnyReplica, group: GroupId) -> io::Result<()> {
         let mut parts = read_parts(&self.file_of(group))?;
-        let mut replica = state.replica(group);
         if let Part::State(_) = parts.peek()? {
             replica.load(&mut BufReader::new(&mut parts)).map_err(io::Error::other)?;
         }
@@ -245,6 +235,9 @@ impl Seed {
                     let entry = Decided { index, command, ticket: None };
                     replica.look_ahead(&entry);
                     entries.push(entry);
+                }
+                Part::KeyState(form, family) => {
+                    replica.add_encoded_state(form, &family).map_err(io::Error::other)?;
                 }
                 Part::Settle(keys) => settlement = Some(keys),
                 // The file has several of these if it was recovered from an earlier seed.
@@ -271,7 +264,7 @@ impl Seed {
         if replica.applied().0 != self.first_index {
             return Err(damaged("it belongs to another restore"));
         }
-        Ok(replica)
+        Ok(())
     }
 }
 

@@ -230,7 +230,7 @@ async fn ask(part: &Part, mut request: Lookup) -> Result<EntryPage, PartError<'_
         }
     };
     let code = match refusal {
-        Refusal::OtherRelease => Code::NotYet,
+        Refusal::OtherRelease | Refusal::Building => Code::NotYet,
         Refusal::Failed { .. } | Refusal::Unstable(_) => Code::Panicked,
     };
     let message = format!("the index `{}` {refusal}", request.index);

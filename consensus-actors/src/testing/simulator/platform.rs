@@ -16,7 +16,6 @@ use std::{
 };
 
 use actix::ArbiterHandle;
-use consensus_core::journal::JournalError;
 use tokio::{
     runtime::{Builder, Handle, Runtime},
     task::{JoinHandle, LocalSet},
@@ -259,7 +258,7 @@ impl Platform for SimulatedPlatform {
         self.memory
     }
 
-    fn end_process(&self, error: &JournalError) {
+    fn end_process(&self, _: &str, error: &dyn std::error::Error) {
         tracing::info!(target: "fault", "the process ends: {error}");
         self.run_state.end_run(false);
     }

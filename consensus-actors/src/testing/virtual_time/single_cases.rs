@@ -310,6 +310,7 @@ fn start_replica(node: NodeId, protocol: &Arc<Tickets>) -> Addr<Replica<NameList
         archive,
         workers,
         standby_workers: None,
+        disk: None,
         storage: GroupId(0),
         family: None,
         thread_to_end: None,

@@ -57,6 +57,16 @@ impl StateDigest {
         self
     }
 
+    /// Adds the states of another family, which has other keys. `empty` is the digest of a family
+    /// without keys, which both digests include.
+    pub(crate) fn add_family(&mut self, other: Self, empty: &Self) {
+        for (name, hash) in other.fields {
+            let of_states = hash.wrapping_sub(empty.fields.get(&name).copied().unwrap_or(0));
+            let sum = self.fields.entry(name).or_default();
+            *sum = sum.wrapping_add(of_states);
+        }
+    }
+
     /// Adds the digest of the group's timers, events and messages.
     #[doc(hidden)]
     #[must_use]

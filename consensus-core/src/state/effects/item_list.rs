@@ -15,35 +15,51 @@ type IsBefore<'a> = &'a dyn Fn(&Item) -> bool;
 pub struct ItemList {
     /// No chunk is empty.
     chunks: VecDeque<Arc<VecDeque<Item>>>,
-    length: usize,
-    bytes: usize,
-    encoded_bytes: usize,
-    digest: u64,
+    pub(super) totals: Totals,
+}
+
+/// Running sums over some items. With them, limits are checked and replicas are compared without a
+/// pass over the items.
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
+pub(crate) struct Totals {
+    pub(crate) count: usize,
+    /// The sum of the [sizes](Item::size).
+    pub(crate) bytes: usize,
+    /// The length in a snapshot, where each item follows its length of 4 bytes.
+    pub(super) encoded_bytes: usize,
+    pub(super) digest: u64,
+}
+
+impl Totals {
+    pub(super) fn add(&mut self, item: &Item) {
+        self.count += 1;
+        self.bytes += item.size();
+        self.encoded_bytes += 4 + item.encoded().len();
+        self.digest ^= item.digest();
+    }
+
+    pub(super) fn subtract(&mut self, item: &Item) {
+        self.count -= 1;
+        self.bytes -= item.size();
+        self.encoded_bytes -= 4 + item.encoded().len();
+        self.digest ^= item.digest();
+    }
 }
 
 impl ItemList {
     /// Returns the number of items.
     pub fn len(&self) -> usize {
-        self.length
+        self.totals.count
     }
 
     /// Returns whether there is no item.
     pub fn is_empty(&self) -> bool {
-        self.length == 0
+        self.totals.count == 0
     }
 
     /// Returns the sum of the [sizes](Item::size).
     pub fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    /// Returns the length in a snapshot, where each item follows its length of 4 bytes.
-    pub(super) fn encoded_bytes(&self) -> usize {
-        self.encoded_bytes + 4 * self.length
-    }
-
-    pub(super) fn digest(&self) -> u64 {
-        self.digest
+        self.totals.bytes
     }
 
     /// Returns the first item.
@@ -90,7 +106,7 @@ impl ItemList {
     }
 
     pub(super) fn push(&mut self, item: Item) {
-        self.add_to_totals(&item);
+        self.totals.add(&item);
         match self.chunks.back_mut().filter(|items| items.len() < CHUNK_ITEMS) {
             Some(items) => Arc::make_mut(items).push_back(item),
             None => self.chunks.push_back(Arc::new([item].into())),
@@ -112,14 +128,7 @@ impl ItemList {
             items.shrink_to_fit();
             self.chunks.insert(chunk + 1, Arc::new(rest));
         }
-        self.add_to_totals(item);
-    }
-
-    fn add_to_totals(&mut self, item: &Item) {
-        self.length += 1;
-        self.bytes += item.size();
-        self.encoded_bytes += item.encoded().len();
-        self.digest ^= item.digest();
+        self.totals.add(item);
     }
 
     /// Removes and returns the first item for which `is_before` is false, if `is_wanted` accepts
@@ -143,9 +152,7 @@ impl ItemList {
         self.remove_at(0, 0)
     }
 
-    /// Removes and returns the item at index `at` of a chunk; `None` if there is none. It updates
-    /// the running totals, which let limits be checked and replicas be compared without a pass over
-    /// the list.
+    /// Removes and returns the item at index `at` of a chunk; `None` if there is none.
     fn remove_at(&mut self, chunk: usize, at: usize) -> Option<Item> {
         // A chunk that is shared with a snapshot is copied first.
         let items = Arc::make_mut(self.chunks.get_mut(chunk)?);
@@ -155,10 +162,7 @@ impl ItemList {
         } else if items.len() < items.capacity() / 8 {
             items.shrink_to_fit();
         }
-        self.length -= 1;
-        self.bytes -= item.size();
-        self.encoded_bytes -= item.encoded().len();
-        self.digest ^= item.digest();
+        self.totals.subtract(&item);
         Some(item)
     }
 }

@@ -16,6 +16,8 @@ mod moves;
 mod options;
 mod requests;
 mod tables;
+mod timer_rows;
+mod timers;
 
 pub(crate) use context::Collected;
 pub use context::{KeyTarget, Recipient, Sink, Target};
@@ -26,6 +28,8 @@ pub(crate) use moves::{Remainder, Staged};
 pub use options::{Emits, Limit, Options};
 pub use requests::{EffectCommand, EffectQuery, EventPage, Start, Table};
 pub use tables::Tables;
+pub(crate) use timer_rows::TimerHead;
+pub(crate) use timers::Timers;
 
 // The former paths of these items.
 #[doc(no_inline)]

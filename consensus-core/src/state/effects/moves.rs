@@ -224,7 +224,11 @@ impl Tables {
         remainder: Option<Remainder>,
     ) -> Result<(), &'static str> {
         for item in items {
-            if item.kind() == Kind::Timer { self.set_timer(&item) } else { staged.items.push(item) }
+            if item.kind() == Kind::Timer {
+                self.timers.set(&item)
+            } else {
+                staged.items.push(item)
+            }
         }
         let Some(remainder) = remainder else { return Ok(()) };
         // These are the revisions of the messages and dead letters that the source still has.

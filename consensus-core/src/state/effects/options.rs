@@ -1,5 +1,7 @@
 //! What a state machine declares about its effects.
 
+use std::borrow::Borrow;
+
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{Item, ItemList};
@@ -31,10 +33,11 @@ impl Limit {
 
     /// Returns as many of the first items as fit into this limit, for one log entry or one page.
     /// The first item is taken whatever its size, so that a large one cannot block those behind it.
-    pub(crate) fn take(self, items: &mut dyn Iterator<Item = &Item>) -> Vec<Item> {
+    pub(crate) fn take(self, items: &mut dyn Iterator<Item = impl Borrow<Item>>) -> Vec<Item> {
         let mut taken = Vec::new();
         let mut bytes = 0;
         for item in items.take(self.items) {
+            let item: &Item = item.borrow();
             bytes += item.encoded().len();
             if bytes > self.bytes && !taken.is_empty() {
                 break;

@@ -11,7 +11,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Collected, EXAMINED_MAX, EventPage, Item, ItemList, Kind, Limit, PAGE_LIMIT, Start,
+    Collected, EXAMINED_MAX, EventPage, Item, ItemList, Kind, Limit, PAGE_LIMIT, Start, Timers,
     moves::SpanNumbers,
 };
 use crate::{
@@ -31,10 +31,7 @@ use crate::{
 #[derive(Clone, Debug, Default)]
 pub struct Tables {
     pub(crate) numbers: Numbers,
-    /// By time and revision.
-    timers: ItemList,
-    /// The same timers, by key and name.
-    named_timers: ItemList,
+    pub(crate) timers: Timers,
     pub(super) events: ItemList,
     pub(crate) outbox: ItemList,
     pub(crate) dead_letters: ItemList,
@@ -58,16 +55,6 @@ pub(crate) struct Numbers {
     pub(super) spans: SpanNumbers,
 }
 
-/// Returns what `Tables::timers` is sorted by.
-fn time_order(timer: &Item) -> (WallTime, u64, &[u8]) {
-    (timer.time(), timer.revision(), timer.key())
-}
-
-/// Returns what `Tables::named_timers` is sorted by.
-fn name_order(timer: &Item) -> (&[u8], &[u8]) {
-    (timer.key(), timer.name())
-}
-
 impl Tables {
     /// Returns the last revision.
     pub fn counter(&self) -> u64 {
@@ -84,9 +71,20 @@ impl Tables {
         self.numbers.is_suspended
     }
 
-    /// Returns the timers, the next one first.
+    /// Returns the timers that are in memory, the next one first. A family on disk has none there.
     pub fn timers(&self) -> &ItemList {
-        &self.timers
+        &self.timers.by_time
+    }
+
+    /// Returns the number of timers.
+    #[inline]
+    pub fn timer_count(&self) -> usize {
+        self.timers.totals().count
+    }
+
+    /// Returns the timer that is due next.
+    pub fn next_timer(&self) -> Option<&Item> {
+        self.timers.next()
     }
 
     /// Returns the retained events.
@@ -111,7 +109,9 @@ impl Tables {
         if *counter == 0 {
             return None;
         }
-        let lists = self.timers.digest() ^ self.outbox.digest() ^ self.dead_letters.digest();
+        let lists = self.timers.totals().digest
+            ^ self.outbox.totals.digest
+            ^ self.dead_letters.totals.digest;
         let numbers = to_compact(&(counter, is_suspended, delivered, tokens));
         Some(twox_hash::XxHash3_64::oneshot_with_seed(lists, &numbers))
     }
@@ -142,14 +142,14 @@ impl Tables {
         for item in collected.items {
             let item = item.with_revision(self.next_revision());
             match item.kind() {
-                Kind::Timer => self.set_timer(&item),
+                Kind::Timer => self.timers.set(&item),
                 Kind::Cancel => {
-                    self.cancel_timer(item.key(), item.name());
+                    self.timers.cancel(item.key(), item.name());
                 }
                 Kind::Event => self.add_event(item, retained),
                 Kind::Deletion => {
                     if !self.bugs.has(Mutant::DeleteKeepsTimers) {
-                        self.cancel_timers(item.key());
+                        self.timers.cancel_all_of(item.key());
                     }
                     self.add_event(item, retained);
                 }
@@ -179,58 +179,20 @@ impl Tables {
 
 /// Timers.
 impl Tables {
-    pub(crate) fn timers_of<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a Item> {
-        self.named_timers
-            .seek(&|timer| timer.key() < key)
-            .take_while(move |timer| timer.key() == key)
-    }
-
-    /// Returns the keys from `first` on that have timers.
-    pub(crate) fn timer_keys<'a>(&'a self, first: &str) -> impl Iterator<Item = &'a str> + use<'a> {
-        let first_timer = self.named_timers.seek(&|timer| timer.key() < first.as_bytes()).next();
-        let one_for_each_key = std::iter::successors(first_timer, |last| {
-            self.named_timers.seek(&|timer| timer.key() <= last.key()).next()
-        });
-        one_for_each_key.filter_map(|timer| str::from_utf8(timer.key()).ok())
-    }
-
-    pub(crate) fn cancel_timers(&mut self, key: &[u8]) {
-        for timer in Vec::from_iter(self.timers_of(key).cloned()) {
-            self.cancel_timer(key, timer.name());
-        }
-    }
-
-    /// Stores a timer in both lists. It replaces the one with the same key and name.
-    pub(super) fn set_timer(&mut self, timer: &Item) {
-        self.cancel_timer(timer.key(), timer.name());
-        self.named_timers.insert(timer, &|stored| name_order(stored) < name_order(timer));
-        self.timers.insert(timer, &|stored| time_order(stored) < time_order(timer));
-    }
-
-    /// Removes a timer from both lists, and returns it.
-    pub(crate) fn cancel_timer(&mut self, key: &[u8], name: &[u8]) -> Option<Item> {
-        let is_before = |stored: &Item| name_order(stored) < (key, name);
-        let is_wanted = |stored: &Item| name_order(stored) == (key, name);
-        let timer = self.named_timers.remove(&is_before, &is_wanted)?;
-        // Both lists have the same timers, so the one at this place needs no check.
-        self.timers.remove(&|stored| time_order(stored) < time_order(&timer), &|_| true)
-    }
-
     /// Removes a due timer, or reschedules it if it repeats. Returns whether the caller must run
     /// its command: false if the timer was cancelled or replaced since it was found due. This comes
     /// before the command, so that the command can itself cancel the timer or set it again.
     pub(crate) fn begin_firing(&mut self, timer: &Item, now: WallTime) -> bool {
-        let found = self.timers.seek(&|stored| time_order(stored) < time_order(timer)).next();
-        if found != Some(timer) {
+        if !self.timers.contains(timer) {
             return self.bugs.has(Mutant::CancelledTimerFires);
         }
         if let Some(period) = timer.period() {
             // The timer keeps its rhythm, and skips the periods that it has missed.
             let into_period = now.0.saturating_sub(timer.time().0) % period;
             let next_time = WallTime(now.0.saturating_add(period - into_period));
-            self.set_timer(&timer.clone().with_time(next_time));
+            self.timers.set(&timer.clone().with_time(next_time));
         } else {
-            self.cancel_timer(timer.key(), timer.name());
+            self.timers.cancel(timer.key(), timer.name());
         }
         true
     }
@@ -350,15 +312,14 @@ impl Tables {
 
 /// Snapshots. `prepared` has the counter of each prepared transaction.
 impl Tables {
-    fn saved_lists(&self) -> impl Iterator<Item = &ItemList> {
-        let lists = [&self.named_timers, &self.events, &self.outbox, &self.dead_letters];
-        let skipped = if self.bugs.has(Mutant::TimersNotSaved) { 1 } else { 0 };
-        lists.into_iter().skip(skipped)
+    fn lists(&self) -> impl Iterator<Item = &ItemList> {
+        [&self.events, &self.outbox, &self.dead_letters].into_iter()
     }
 
     /// Returns the length of the items in a snapshot.
     pub(crate) fn encoded_bytes(&self) -> usize {
-        self.saved_lists().map(ItemList::encoded_bytes).sum()
+        let of_lists: usize = self.lists().map(|list| list.totals.encoded_bytes).sum();
+        self.timers.totals().encoded_bytes + of_lists
     }
 
     /// Writes the tables into a snapshot, in the form that this module's description gives.
@@ -369,10 +330,16 @@ impl Tables {
         // The state follows in the snapshot, so a reader needs to know where the tables end.
         let section_bytes = size_of::<u32>() + head.len() + self.encoded_bytes();
         out.write_all(&(section_bytes as u64).to_le_bytes())?;
-        let items = self.saved_lists().flat_map(ItemList::iter).map(Item::encoded);
-        for block in std::iter::once(&*head).chain(items) {
+        let mut write_block = |block: &[u8]| {
             out.write_all(&(block.len() as u32).to_le_bytes())?;
-            out.write_all(block)?;
+            out.write_all(block)
+        };
+        write_block(&head)?;
+        for timer in self.timers.by_name(&[]) {
+            write_block(timer.encoded())?;
+        }
+        for item in self.lists().flat_map(ItemList::iter) {
+            write_block(item.encoded())?;
         }
         Ok(())
     }
@@ -410,29 +377,15 @@ impl Tables {
                 // A cancellation is never stored, so the snapshot is damaged.
                 Kind::Cancel => return Err(DecodeError::Invalid("item").into()),
                 _ if !keeps_items => {}
-                Kind::Timer => self.named_timers.push(item),
+                Kind::Timer if self.bugs.has(Mutant::TimersNotSaved) => {}
+                Kind::Timer => self.timers.load(item),
                 Kind::Event | Kind::Deletion => self.events.push(item),
                 Kind::Message | Kind::SinkMessage => self.outbox.push(item),
                 Kind::DeadLetter => self.dead_letters.push(item),
             }
         }
-        self.sort_timers_by_time();
+        self.timers.finish_loading();
         Ok(prepared)
-    }
-
-    /// Rebuilds `timers`, the list from which timers fire in the order of their times. A snapshot
-    /// has only `named_timers`, which holds the same timers by key and name.
-    fn sort_timers_by_time(&mut self) {
-        // This is `time_order`. The numbers are copied out, so that only ties must read the items.
-        let with_due =
-            self.named_timers.iter().map(|timer| ((timer.time(), timer.revision()), timer));
-        let mut timers = Vec::from_iter(with_due);
-        timers.sort_unstable_by(|(left_due, left), (right_due, right)| {
-            left_due.cmp(right_due).then_with(|| left.key().cmp(right.key()))
-        });
-        for (_, timer) in timers {
-            self.timers.push(timer.clone());
-        }
     }
 }
 

@@ -1,12 +1,12 @@
 //! Reads a page of an index in one group, and merges the pages of several groups.
 
-use std::{cmp::Ordering, collections::BTreeMap, ops::Bound};
+use std::{borrow::Cow, cmp::Ordering, collections::BTreeMap, ops::Bound};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Indexes, Values,
+    Indexes, Order, Values,
     tables::{Table, read_values},
     values::VALUE_END,
 };
@@ -83,16 +83,9 @@ pub enum Refusal {
          nothing but the state"
     )]
     Unstable(String),
-}
-
-/// The direction in which an index is read.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Order {
-    /// The lowest value comes first.
-    #[default]
-    Ascending,
-    /// The highest value comes first.
-    Descending,
+    /// The replica is on disk, and has not added all its states to the index yet.
+    #[error("is still being built; repeat the lookup later, and see `status` for the progress")]
+    Building,
 }
 
 impl Order {
@@ -177,13 +170,13 @@ impl Interval {
         self.end.as_deref().and_then(|end| end.strip_suffix(ABOVE_KEYS)) == Some(&self.start)
     }
 
-    /// Returns the bounds of the entries that are in both intervals.
-    fn intersection<'a>(&'a self, other: &'a Self) -> (Bound<&'a str>, Bound<&'a str>) {
+    /// Returns the start and the end of the entries that are in both intervals.
+    fn intersection<'a>(&'a self, other: &'a Self) -> (&'a str, Option<&'a str>) {
         let start = self.start.as_str().max(&other.start);
         let end = self.end.iter().chain(&other.end).min();
         // A `BTreeSet` panics if a range ends before its start.
         let end = end.map(|end| end.as_str().max(start));
-        (Bound::Included(start), end.map_or(Bound::Unbounded, Bound::Excluded))
+        (start, end)
     }
 }
 
@@ -254,19 +247,18 @@ impl<E> Reader<'_, E> {
         let Some(table) = indexes.tables.iter().find(is_requested) else {
             return Ok(LookupAnswer::Refused(Refusal::OtherRelease));
         };
+        if table.unbuilt_from.is_some() && !self.bugs.has(NodeMutant::UnbuiltIndexAnswers) {
+            return Ok(LookupAnswer::Refused(Refusal::Building));
+        }
         if let Some(refusal) = table.refusal(self.is_covered)
             && !self.bugs.has(NodeMutant::LookupIgnoresFailure)
         {
             return Ok(LookupAnswer::Refused(refusal));
         }
         let Lookup { wanted, unread, order, .. } = self.lookup;
-        let mut entries =
-            table.entries.range::<str, _>(wanted.intersection(unread)).map(|entry| &**entry);
+        let (start, end) = wanted.intersection(unread);
         let may_repeat_keys = table.definition.is_multi_valued && !wanted.is_single_value();
-        let page = match order {
-            Order::Ascending => self.page(&mut entries, may_repeat_keys)?,
-            Order::Descending => self.page(&mut entries.rev(), may_repeat_keys)?,
-        };
+        let page = self.page(&mut table.entries.range(start, end, *order), may_repeat_keys)?;
         Ok(LookupAnswer::Page(page))
     }
 
@@ -274,13 +266,13 @@ impl<E> Reader<'_, E> {
     /// the group's other callers need not wait long.
     fn page(
         &self,
-        entries: &mut dyn Iterator<Item = &str>,
+        entries: &mut dyn Iterator<Item = Cow<'_, str>>,
         may_repeat_keys: bool,
     ) -> Result<EntryPage, E> {
         let keys_max = self.lookup.limit.map(|limit| limit.clamp(1, PAGE_LIMIT.items));
         let mut page = EntryPage::default();
         let mut bytes = 0;
-        let mut first_values = BTreeMap::new();
+        let mut first_values = BTreeMap::<String, String>::new();
         let mut current = None;
         // The caller may be authorized for one prefix only, and `resume_after` must not reveal other
         // keys. So a page never ends at such a key, however many of them it must pass.
@@ -288,9 +280,10 @@ impl<E> Reader<'_, E> {
             entries.filter(|entry| key_of_entry(entry).starts_with(&self.lookup.key_prefix));
         let mut examined = 0;
         for entry in entries {
-            let previous = current.replace(entry);
+            let previous = current.take();
+            let entry: &Cow<'_, str> = current.insert(entry);
             if keys_max == Some(page.entries.len()) || examined >= EXAMINED_MAX {
-                page.resume_after = previous.map(str::to_owned);
+                page.resume_after = previous.map(Cow::into_owned);
                 break;
             }
             let key = key_of_entry(entry);
@@ -304,7 +297,8 @@ impl<E> Reader<'_, E> {
             }
             // A key with several wanted values is listed once, at the first of them.
             if may_repeat_keys {
-                let first_value = first_values.entry(key).or_insert_with(|| self.first_value(key));
+                let first_value =
+                    first_values.entry(key.to_owned()).or_insert_with(|| self.first_value(key));
                 if !entry.starts_with(first_value.as_str()) {
                     continue;
                 }
@@ -320,10 +314,10 @@ impl<E> Reader<'_, E> {
             bytes += entry.len() + answer.len();
             // The first entry may have any size, so that the lookup always advances.
             if bytes > PAGE_LIMIT.bytes && !page.entries.is_empty() {
-                page.resume_after = previous.map(str::to_owned);
+                page.resume_after = previous.map(Cow::into_owned);
                 break;
             }
-            page.entries.push((entry.to_owned(), answer));
+            page.entries.push((entry.to_string(), answer));
         }
         Ok(page)
     }

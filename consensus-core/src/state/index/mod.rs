@@ -8,19 +8,26 @@
 //!
 //! * `values.rs` encodes values.
 //! * `tables.rs` keeps the entries up to date when states change.
+//! * `entries.rs` stores the entries, in memory or on disk.
+//! * `stored.rs` decides which indexes on disk must be built anew, and builds them.
 //! * `lookup.rs` reads a page of entries, and merges the pages of several groups.
 
+mod entries;
 mod lookup;
+mod stored;
 mod tables;
 #[cfg(test)]
 mod tests;
 mod values;
 
 pub(crate) use lookup::Reader;
-pub use lookup::{EntryPage, Interval, Lookup, LookupAnswer, Order, Refusal, key_of_entry};
+pub use lookup::{EntryPage, Interval, Lookup, LookupAnswer, Refusal, key_of_entry};
+pub(crate) use stored::{IndexHead, StoredIndexes};
 pub use tables::Indexes;
 pub(crate) use tables::LazyIndexes;
 pub use values::{Unordered, VALUE_BYTES_MAX, Values, encode, without_text_end};
+
+pub use super::rows::Order;
 
 /// What `#[index]` declares about an index.
 #[derive(Clone, Copy, Debug)]

@@ -9,7 +9,11 @@ use std::{
     sync::OnceLock,
 };
 
-use super::{Definition, Refusal, Values, key_of_entry};
+use super::{Definition, Refusal, Values, entries::Entries, key_of_entry};
+
+/// An index on disk remembers so many keys for which its method fails. With more, it refuses all
+/// lookups until it is built again.
+const FAILURES_ON_DISK_MAX: usize = 10_000;
 
 /// Adds the values that one state has in the index with the given name. It adds none if the state
 /// does not exist. It calls the user's code, so it may panic.
@@ -25,7 +29,11 @@ pub struct Indexes {
 #[derive(Clone, Debug)]
 pub(super) struct Table {
     pub(super) definition: Definition,
-    pub(super) entries: BTreeSet<Box<str>>,
+    pub(super) entries: Entries,
+    /// While an index on disk is being built: the first key whose state has no entries yet.
+    pub(super) unbuilt_from: Option<String>,
+    /// Whether `failures` lacks some keys, because there were too many.
+    has_unlisted_failures: bool,
     /// The keys for whose present state the index method has failed, each with the reason. They
     /// have no entries.
     failures: BTreeMap<String, String>,
@@ -71,9 +79,13 @@ impl Indexes {
             });
             // Sorting all entries at once is faster than inserting each. It also leaves the nodes
             // of the tree full, which saves memory.
-            table.entries = BTreeSet::from_iter(entries);
+            table.entries = Entries::Memory(BTreeSet::from_iter(entries));
         }
         indexes
+    }
+
+    pub(crate) fn definitions(&self) -> Vec<Definition> {
+        self.tables.iter().map(|table| table.definition).collect()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -83,7 +95,7 @@ impl Indexes {
     /// Notes the values of a state that is about to be created, changed or deleted.
     /// [`Self::end_change`] must follow for the same key.
     pub(crate) fn begin_change(&mut self, key: &str, source: Source<'_>) {
-        for table in &mut self.tables {
+        for table in self.tables.iter_mut().filter(|table| table.is_built_for(key)) {
             if table.failures.contains_key(key) {
                 table.before.clear();
             } else {
@@ -94,17 +106,17 @@ impl Indexes {
 
     /// Replaces the entries of a state after its change.
     pub(crate) fn end_change(&mut self, key: &str, source: Source<'_>) {
-        for table in &mut self.tables {
-            read_values(table.definition.name, source, &mut table.after);
-            table.replace_entries(key);
-            table.record_failure(key);
+        for table in self.tables.iter_mut().filter(|table| table.is_built_for(key)) {
+            table.end_change(key, source);
         }
     }
 
     /// Checks that all indexes are usable, and have the entries of newly `built` ones.
     pub(super) fn compare_with(&self, built: &Self) -> Result<(), String> {
         for (table, built) in self.tables.iter().zip(&built.tables) {
-            let difference = table.entries.symmetric_difference(&built.entries).next();
+            let entries = table.entries.to_set();
+            let built_entries = built.entries.to_set();
+            let difference = entries.symmetric_difference(&built_entries).next();
             let unstable = difference.map(|entry| Refusal::Unstable(key_of_entry(entry).into()));
             if let Some(refusal) = table.refusal(&|_| true).or(unstable) {
                 return Err(format!("the index `{}` {refusal}", table.definition.name));
@@ -118,7 +130,9 @@ impl Table {
     fn new(definition: Definition) -> Self {
         Self {
             definition,
-            entries: BTreeSet::new(),
+            entries: Entries::Memory(BTreeSet::new()),
+            unbuilt_from: None,
+            has_unlisted_failures: false,
             failures: BTreeMap::new(),
             unstable_key: None,
             before: Values::default(),
@@ -126,8 +140,33 @@ impl Table {
         }
     }
 
+    pub(super) fn is_built_for(&self, key: &str) -> bool {
+        self.unbuilt_from.as_deref().is_none_or(|unbuilt_from| key < unbuilt_from)
+    }
+
+    /// Returns whether the method has given usable values for every state so far.
+    pub(super) fn is_sound(&self) -> bool {
+        self.failures.is_empty() && !self.has_unlisted_failures && self.unstable_key.is_none()
+    }
+
+    /// Adds the entries of a state that has none yet.
+    pub(super) fn add_state(&mut self, key: &str, source: Source<'_>) {
+        self.before.clear();
+        self.end_change(key, source);
+    }
+
+    fn end_change(&mut self, key: &str, source: Source<'_>) {
+        read_values(self.definition.name, source, &mut self.after);
+        self.replace_entries(key);
+        self.record_failure(key);
+    }
+
     /// Returns why the entries may be wrong or incomplete for the keys that a lookup covers.
     pub(super) fn refusal(&self, is_covered: &dyn Fn(&str) -> bool) -> Option<Refusal> {
+        if self.has_unlisted_failures {
+            let reason = format!("its method has failed for more than {FAILURES_ON_DISK_MAX} keys");
+            return Some(Refusal::Failed { key: "..".to_owned(), reason });
+        }
         if let Some(key) = &self.unstable_key {
             // The caller may be authorized for one prefix only, so it must not see other keys.
             let shown_key = if is_covered(key) { key.clone() } else { "..".to_owned() };
@@ -171,6 +210,10 @@ impl Table {
                 reason,
                 "an index method fails, so its lookups are refused"
             );
+        }
+        if matches!(self.entries, Entries::Disk(_)) && self.failures.len() >= FAILURES_ON_DISK_MAX {
+            self.has_unlisted_failures = true;
+            return;
         }
         self.failures.insert(key.to_owned(), reason);
     }

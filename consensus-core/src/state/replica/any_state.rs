@@ -13,7 +13,7 @@ use std::{
 use bytes::Bytes;
 
 use super::{
-    Program, Rejection, Replica, Reply, SHORT_REPLY_BYTES, Versions,
+    Program, Rejection, Replica, Reply, SHORT_REPLY_BYTES, StoredStates, Versions,
     commands::{Commands, Typed},
     program::read_quickly,
     reply::{append_reply, encode_reply},
@@ -107,6 +107,11 @@ impl StateType {
         self.interface.commands.iter().any(|command| (self.is_transactional)(command.name))
     }
 
+    /// Returns the key of a call, unless decoding the call fails or panics.
+    pub(crate) fn key_if_readable(&self, call: &Call) -> Option<Key> {
+        catch_unwind(|| (self.key_of)(call)).ok().flatten()
+    }
+
     fn check_entries(&'static self, entries: &[Bytes]) -> bool {
         let mut replica = self.replica(GroupId(0));
         replica.set_versions(Versions::known(self.program.version()));
@@ -152,12 +157,24 @@ pub trait AnyState: Any + Send {
     /// that, or has left a new key in the default state.
     fn end_command(&mut self, cx: &mut Cx);
 
-    /// Returns the keys of a family from `first` on.
+    /// Returns the keys of a family in memory from `first` on.
     fn keys_from(&self, first: &str) -> Box<dyn Iterator<Item = &str> + '_>;
 
     /// Returns the states of a family, if it has indexes.
     #[doc(hidden)]
     fn as_indexed(&self) -> Option<&dyn IndexedStates> {
+        None
+    }
+
+    /// Returns the states of a family, if they are on disk.
+    #[doc(hidden)]
+    fn as_stored(&self) -> Option<&StoredStates> {
+        None
+    }
+
+    /// Does what [`Self::as_stored`] does, for changes.
+    #[doc(hidden)]
+    fn as_stored_mut(&mut self) -> Option<&mut StoredStates> {
         None
     }
 
@@ -203,6 +220,29 @@ impl dyn AnyState {
     /// If it has another type.
     pub fn typed<S: StateMachine>(&self) -> &S {
         (self as &dyn Any).downcast_ref().expect(SAME_TYPE)
+    }
+
+    /// Encodes the state, and checks that the bytes decode to an equal one. So a state that would
+    /// not survive its encoding is noticed while it still exists. `form` is that of the program.
+    pub(super) fn encode_checked(&self, form: u32) -> Result<Vec<u8>, String> {
+        /// Has room for most states of a family.
+        const USUAL_BYTES: usize = 512;
+        let encode = || {
+            let mut bytes = Vec::with_capacity(USUAL_BYTES);
+            // `nils` records each `Some` that is written as nil, and could come back as `None`.
+            let nils =
+                self.write_to(&mut bytes, Nils::noted()).map_err(|error| error.to_string())?;
+            let mut decoded = (self.state_type().default)();
+            decoded.read_from(form, &mut &*bytes).map_err(|error| error.to_string())?;
+            // A different order alone is no fault, since a hash table may reorder its entries.
+            match decoded.compare_to(&mut &*bytes, &nils) {
+                Err(error) if !decoded.is_reordering_of(&mut &*bytes, &nils) => {
+                    Err(error.to_string())
+                }
+                Ok(()) | Err(_) => Ok(bytes),
+            }
+        };
+        catch_unwind(AssertUnwindSafe(encode)).unwrap_or_else(|_| Err("it panics".to_owned()))
     }
 }
 

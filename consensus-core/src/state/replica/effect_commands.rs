@@ -1,7 +1,7 @@
 //! Checks and applies the entries that fire timers, deliver messages, fence commands and delete
 //! states.
 
-use std::mem;
+use std::{borrow::Cow, mem};
 
 use bytes::Bytes;
 
@@ -173,8 +173,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// A locked timer cannot fire yet, and the leader waits for its lock. Timers of keys that are
     /// frozen or belong to another region are left out, and none is due while the group is
     /// suspended after a restore.
-    pub(crate) fn due_timers(&self, now: WallTime) -> impl Iterator<Item = (&Item, bool)> {
-        let is_due = move |timer: &&Item| {
+    pub(crate) fn due_timers(&self, now: WallTime) -> impl Iterator<Item = (Cow<'_, Item>, bool)> {
+        let is_due = move |timer: &Cow<'_, Item>| {
             !self.effects.is_suspended()
                 && (timer.time() <= now || self.bugs.has(Mutant::TimerFiresEarly))
         };
@@ -184,12 +184,15 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 && !self.bugs.has(Mutant::LockedTimerLost)
         };
         self.effects
-            .timers()
-            .iter()
+            .timers
+            .by_time()
             .take_while(is_due)
             .take(EXAMINED_MAX)
             .filter(|timer| self.check_key(timer.key(), true).is_ok())
-            .map(move |timer| (timer, is_locked(timer)))
+            .map(move |timer| {
+                let is_locked = is_locked(&timer);
+                (timer, is_locked)
+            })
     }
 
     /// Returns the due timers that are not locked, as many as one entry may fire.
@@ -257,7 +260,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             EffectCommand::Resume => mem::take(&mut self.effects.numbers.is_suspended).into(),
             EffectCommand::CancelTimer { key, name } => {
                 self.enter(&with_key(&key, &[]))?;
-                self.effects.cancel_timer(key.as_bytes(), name.as_bytes()).is_some().into()
+                self.effects.timers.cancel(key.as_bytes(), name.as_bytes()).is_some().into()
             }
             EffectCommand::RetryLetter(revision) => self.retry_letter(revision)?.into(),
             EffectCommand::DropLetter(revision) => {

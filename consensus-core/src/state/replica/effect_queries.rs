@@ -105,13 +105,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
         match key.map(str::as_bytes) {
             Some(key) if !is_served(key) => (0, Vec::new()),
             Some(key) => {
-                let count = self.effects.timers_of(key).count();
-                (count, PAGE_LIMIT.take(&mut self.effects.timers_of(key)))
+                let count = self.effects.timers.of_key(key).count();
+                (count, PAGE_LIMIT.take(&mut self.effects.timers.of_key(key)))
             }
             None => {
-                let timers = self.effects.timers();
-                let mut served = timers.iter().filter(|timer| is_served(timer.key()));
-                (timers.len(), PAGE_LIMIT.take(&mut served))
+                let mut served =
+                    self.effects.timers.by_time().filter(|timer| is_served(timer.key()));
+                (self.effects.timer_count(), PAGE_LIMIT.take(&mut served))
             }
         }
     }
@@ -133,9 +133,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
             return Err(Rejection::Locked);
         }
         let mut keys = self
-            .machine
-            .keys_from(range.first())
-            .take_while(|key| locked.is_none_or(|locked| *key < locked));
+            .state_keys(range.first())
+            .take_while(|key| locked.is_none_or(|locked| **key < *locked));
         let answer = |key: &str| {
             // With the hash layout, keys outside the span lie among the others, and are skipped.
             let is_in_span = span.is_all() || self.layout().is_in(key.as_bytes(), span);

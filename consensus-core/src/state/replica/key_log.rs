@@ -27,6 +27,19 @@ pub(super) struct Record<'a> {
     pub(super) value: &'a [u8],
 }
 
+impl<'a> Record<'a> {
+    /// Reads a stored record, and adds `offset` to its time.
+    #[inline]
+    pub(super) fn decode(bytes: &'a [u8], offset: u64) -> Option<Self> {
+        let (at, rest) = bytes.split_first_chunk()?;
+        let (digest, rest) = rest.split_first_chunk()?;
+        let (length, rest) = rest.split_first()?;
+        let (value, key) = rest.split_at_checked(usize::from(*length))?;
+        let at = WallTime(u64::from_le_bytes(*at).wrapping_add(offset));
+        Some(Self { at, key, digest: u128::from_le_bytes(*digest), value })
+    }
+}
+
 /// Records are numbered in the order in which they were added. Their times never decrease.
 #[derive(Clone, Debug, Default)]
 pub(super) struct KeyLog {
@@ -92,11 +105,6 @@ impl KeyLog {
         self.offset = self.offset.wrapping_add(milliseconds);
     }
 
-    /// Returns the records with their numbers, oldest first.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (u64, Record<'_>)> {
-        self.records(self.numbers.clone())
-    }
-
     /// Returns the records from a number on.
     pub(super) fn iter_from(&self, number: u64) -> impl Iterator<Item = (u64, Record<'_>)> {
         self.records(number.max(self.numbers.start)..self.numbers.end)
@@ -121,12 +129,7 @@ impl KeyLog {
 
     fn record(&self, number: u64) -> Option<Record<'_>> {
         let segment = self.segments.get(self.segment_of(number))?;
-        let (at, rest) = segment.bytes.get(segment.range(number)?)?.split_first_chunk()?;
-        let (digest, rest) = rest.split_first_chunk()?;
-        let (length, rest) = rest.split_first()?;
-        let (value, key) = rest.split_at_checked(usize::from(*length))?;
-        let at = WallTime(u64::from_le_bytes(*at).wrapping_add(self.offset));
-        Some(Record { at, key, digest: u128::from_le_bytes(*digest), value })
+        Record::decode(segment.bytes.get(segment.range(number)?)?, self.offset)
     }
 
     pub(super) fn find(&self, key: &[u8]) -> Option<(u64, Record<'_>)> {
@@ -286,7 +289,7 @@ mod tests {
                         now += 7;
                     }
                     (2, _) => {
-                        assert!(copy.0.iter().map(|(_, record)| record).eq(copy.1));
+                        assert!(copy.0.iter_from(0).map(|(_, record)| record).eq(copy.1));
                         copy = (log.clone(), list.clone());
                     }
                     (_, Some(at)) => assert!(log.remove(list.remove(at).key).is_some()),

@@ -15,6 +15,7 @@ use std::{
     borrow::Cow,
     collections::BTreeMap,
     io::{self, Write},
+    sync::Arc,
     time::Duration,
 };
 
@@ -22,7 +23,9 @@ use bytes::Bytes;
 
 use super::{
     Rejection, Reply,
-    key_log::{KeyLog, Record},
+    key_log::Record,
+    key_rows::{KeyRows, KeySummary},
+    key_table::{FoundRecord, KeyTable},
     mutant::Mutant,
     saved::{put_reply, take_reply},
 };
@@ -35,6 +38,7 @@ use crate::{
     state::{
         effects::EXAMINED_MAX,
         keyed::split_key,
+        rows::Rows,
         spans::{Layout, Span},
     },
 };
@@ -86,7 +90,7 @@ pub struct KeyUsage {
 pub(super) struct Keys {
     /// Its keys are [`packed`]. A value is the tag of the reply, and then a short reply. A long one
     /// has the tag of [`Rejection::ReplyDropped`].
-    log: KeyLog,
+    log: KeyTable,
     /// The long replies that are still kept, by the numbers of their records, and their length.
     long_replies: BTreeMap<u64, Bytes>,
     long_bytes: usize,
@@ -152,10 +156,14 @@ impl Keys {
     /// Returns the digest and the reply of a known key.
     pub(super) fn get(&self, key: &[u8]) -> Option<(u128, Reply)> {
         let (number, record) = self.log.find(&packed(key))?;
-        Some((record.digest, self.reply(number, record).map(Bytes::copy_from_slice)))
+        Some((record.digest, self.reply(number, &record).map(Bytes::copy_from_slice)))
     }
 
-    fn reply<'a>(&'a self, number: u64, record: Record<'a>) -> Result<&'a [u8], Rejection> {
+    fn reply<'a>(
+        &'a self,
+        number: u64,
+        record: &'a FoundRecord<'_>,
+    ) -> Result<&'a [u8], Rejection> {
         let (tag, short) = record.value.split_first().expect("a value begins with its tag");
         match Rejection::of_tag(*tag) {
             None => Ok(short),
@@ -226,22 +234,28 @@ impl Keys {
 
     /// Replaces each key in quotes with the same key without quotes, unless that one exists too.
     pub(super) fn unquote(&mut self) {
-        let old = std::mem::replace(self, Self { bugs: self.bugs, ..Self::default() });
+        // Only a group of the first release has keys at this point, so they fit into memory.
+        let mut old = Self::default();
+        for (number, record) in self.log.iter() {
+            let reply = self.reply(number, &record).map(Bytes::copy_from_slice);
+            old.insert(&unpacked(&record.key), record.digest, reply, record.at);
+        }
+        self.expire_before(WallTime(u64::MAX));
         for (number, record) in old.log.iter() {
-            let key = unpacked(record.key);
+            let key = unpacked(&record.key);
             let plain = unquoted(&key);
             let exists = self.contains(&plain)
                 || old.log.find(&packed(&plain)).is_some_and(|(found, _)| found > number);
-            let reply = old.reply(number, record).map(Bytes::copy_from_slice);
+            let reply = old.reply(number, &record).map(Bytes::copy_from_slice);
             self.insert(if exists { &key } else { &plain }, record.digest, reply, record.at);
         }
     }
 
     /// Returns the length of what [`Self::write`] writes.
     pub(super) fn encoded_bytes(&self) -> usize {
-        let length = |(number, record): (u64, Record<'_>)| {
-            29 + unpacked_length(record.key)
-                + self.reply(number, record).map_or(0, |reply| 4 + reply.len())
+        let length = |(number, record): (u64, FoundRecord<'_>)| {
+            29 + unpacked_length(&record.key)
+                + self.reply(number, &record).map_or(0, |reply| 4 + reply.len())
         };
         4 + self.log.iter().map(length).sum::<usize>()
     }
@@ -252,14 +266,14 @@ impl Keys {
         let mut bytes = Vec::new();
         self.log.iter().try_for_each(|(number, record)| {
             bytes.clear();
-            self.put_one(&mut bytes, number, record);
+            self.put_one(&mut bytes, number, &record);
             out.write_all(&bytes)
         })
     }
 
-    fn put_one(&self, out: &mut Vec<u8>, number: u64, record: Record<'_>) {
+    fn put_one(&self, out: &mut Vec<u8>, number: u64, record: &FoundRecord<'_>) {
         put_u64(out, record.at.0);
-        put_bytes(out, &unpacked(record.key));
+        put_bytes(out, &unpacked(&record.key));
         out.extend_from_slice(&record.digest.to_le_bytes());
         put_reply(out, &self.reply(number, record));
     }
@@ -277,8 +291,8 @@ impl Keys {
         for (number, record) in records.by_ref().take(EXAMINED_MAX) {
             *next = number + 1;
             // A key without a scope counts for all states.
-            if is_in_span(&unpacked(record.key), layout, span).unwrap_or(true) {
-                self.put_one(&mut out, number, record);
+            if is_in_span(&unpacked(&record.key), layout, span).unwrap_or(true) {
+                self.put_one(&mut out, number, &record);
             }
             if out.len() >= *left {
                 break;
@@ -308,7 +322,7 @@ impl Keys {
                 has_seen_all = false;
                 break;
             }
-            let key = unpacked(record.key);
+            let key = unpacked(&record.key);
             let is_own = match span {
                 Some(span) => is_in_span(&key, layout, span),
                 None => has_scope(&key).then_some(false),
@@ -326,7 +340,7 @@ impl Keys {
     /// Returns whether the oldest key counts for all states. Only earlier releases wrote such keys,
     /// and a split copies them into both regions.
     pub(super) fn has_shared_keys(&self) -> bool {
-        self.log.iter().next().is_some_and(|(_, oldest)| !has_scope(&unpacked(oldest.key)))
+        self.log.iter().next().is_some_and(|(_, oldest)| !has_scope(&unpacked(&oldest.key)))
     }
 
     /// Adds what [`Self::read_span`] has encoded. A key becomes as young as the youngest one here.
@@ -359,6 +373,39 @@ impl Keys {
             keys.insert(&key, digest, reply, at);
         }
         Ok(())
+    }
+}
+
+/// What the head of a replica on disk has of its keys.
+#[derive(Default, serde::Serialize, serde::Deserialize)]
+pub(super) struct KeyHead {
+    summary: KeySummary,
+    long_replies: BTreeMap<u64, Bytes>,
+}
+
+/// Keys on disk.
+impl Keys {
+    pub(super) fn on_disk(
+        rows: &Arc<dyn Rows>,
+        KeyHead { summary, long_replies }: KeyHead,
+    ) -> Self {
+        Self {
+            log: KeyTable::Disk(Box::new(KeyRows::new(rows, summary))),
+            long_bytes: long_replies.values().map(Bytes::len).sum(),
+            long_replies,
+            bugs: Bugs::default(),
+        }
+    }
+
+    pub(super) fn head(&self) -> KeyHead {
+        let KeyTable::Disk(rows) = &self.log else { return KeyHead::default() };
+        KeyHead { summary: rows.summary.clone(), long_replies: self.long_replies.clone() }
+    }
+
+    /// Deletes the rows of up to `limit` expired keys. Returns false if there were none.
+    pub(super) fn delete_expired(&mut self, limit: usize) -> bool {
+        let KeyTable::Disk(rows) = &mut self.log else { return false };
+        rows.delete_expired(limit as u64)
     }
 }
 

@@ -24,6 +24,8 @@ mod effect_queries;
 mod envelope;
 mod group_command;
 mod key_log;
+mod key_rows;
+mod key_table;
 mod keyed_commands;
 mod keys;
 mod lookups;
@@ -39,6 +41,7 @@ mod size;
 mod size_sample;
 mod spans;
 mod stopped;
+mod stored;
 mod transactions;
 mod typed;
 mod voter_clocks;
@@ -81,6 +84,8 @@ pub use size::Size;
 #[doc(hidden)]
 pub use spans::with_key_of;
 pub use stopped::{StopReason, Stopped};
+#[doc(hidden)]
+pub use stored::StoredStates;
 pub use transactions::TRANSACTIONS_FROM;
 pub use voter_clocks::{ClockReading, SETTLED, VoterClocks};
 
@@ -139,6 +144,8 @@ pub struct Replica<S: ?Sized> {
     /// Whether the part that a command changes is noted. Otherwise each command counts as a change
     /// of the whole state, for transactions that read it.
     notes_parts: bool,
+    /// Whether `machine` is a [`StoredStates`]. Asking it would cost each command a virtual call.
+    is_on_disk: bool,
     /// The buffer in which replies are encoded.
     scratch: Vec<u8>,
     bugs: Bugs<Mutant>,
@@ -183,6 +190,7 @@ impl Replica<()> {
             node_bugs: Bugs::default(),
             observation: None,
             notes_parts: state_type.has_transactions(),
+            is_on_disk: false,
             scratch: Vec::new(),
             bugs: Bugs::default(),
             machine: (),
@@ -212,6 +220,7 @@ impl Replica<()> {
             hand_over_bugs: self.hand_over_bugs,
             node_bugs: self.node_bugs,
             notes_parts: self.notes_parts,
+            is_on_disk: self.is_on_disk,
             scratch: self.scratch,
             observation: self.observation,
             bugs: self.bugs,
@@ -259,6 +268,7 @@ impl AnyReplica {
             hand_over_bugs: self.hand_over_bugs,
             node_bugs: self.node_bugs,
             notes_parts: self.notes_parts,
+            is_on_disk: self.is_on_disk,
             scratch: Vec::new(),
             observation: None,
             bugs: self.bugs,
@@ -550,6 +560,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.withhold_fields();
         if cx.collected.is_used || cx.collected.is_new_key {
             self.end_command(&mut cx);
+        }
+        if self.is_on_disk
+            && let Some(states) = self.machine.as_stored_mut()
+        {
+            states.end_change();
         }
         if self.observation.is_some() {
             self.tell_observer(reply.map(|()| out.get(reply_start..).unwrap_or_default()));

@@ -3,7 +3,10 @@
 //! States and timers are read by key, and again when the key has changed. Idempotency keys, events
 //! and messages are only ever appended, so they are read once, in order.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::{
+    borrow::Cow,
+    panic::{AssertUnwindSafe, catch_unwind},
+};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -15,7 +18,6 @@ use super::{
 use crate::{
     base::{
         codec::{from_compact, to_compact},
-        msgpack::Nils,
         time::WallTime,
     },
     state::{
@@ -71,12 +73,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
     pub(super) fn keys_with_data<'a>(
         &'a self,
         first: &str,
-    ) -> impl Iterator<Item = &'a str> + use<'a, S> {
-        let mut states = self.machine.keys_from(first).peekable();
-        let mut timers = self.effects.timer_keys(first).peekable();
+    ) -> impl Iterator<Item = Cow<'a, str>> + use<'a, S> {
+        let mut states = self.state_keys(first).peekable();
+        let mut timers = self.effects.timers.keys_from(first).map(Cow::Owned).peekable();
         // Both lists are sorted. A key that is in both is returned once.
         std::iter::from_fn(move || {
-            let key = *states.peek().into_iter().chain(timers.peek()).min()?;
+            let key = states.peek().into_iter().chain(timers.peek()).min()?.clone();
             states.next_if_eq(&key);
             timers.next_if_eq(&key);
             Some(key)
@@ -85,7 +87,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     pub(super) fn remove_key(&mut self, key: &str) {
         self.machine.remove_state(key);
-        self.effects.cancel_timers(key.as_bytes());
+        self.effects.timers.cancel_all_of(key.as_bytes());
     }
 
     /// Encodes the next page that the source of the hand-over `id` sends, of about `bytes`, and
@@ -128,6 +130,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if let Some(region) = &mut self.region {
             region.changes = Some(changes);
         }
+        if let Some(failure) = self.read_failure() {
+            return Err(failure.to_string());
+        }
         Ok((to_compact(&page), has_read_all))
     }
 
@@ -157,13 +162,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
         };
         for (examined, key) in self.keys_with_data(first).enumerate() {
             if *room == 0 || examined == EXAMINED_MAX {
-                key.clone_into(&mut cursor.next_key);
+                cursor.next_key = key.into_owned();
                 return Ok(false);
             }
             if self.layout().is_in(key.as_bytes(), span) {
                 // The page gets the present state, so earlier changes need no second copy.
-                changed_keys.remove(key);
-                self.add_key(page, room, key)?;
+                changed_keys.remove(&*key);
+                self.add_key(page, room, &key)?;
             }
         }
         cursor.has_all_keys = true;
@@ -190,9 +195,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Adds the state and the timers of a key to a page, and subtracts their length from `room`. A
     /// key without a state is added, too, so that the target deletes an earlier copy of it.
     fn add_key(&self, page: &mut Page, room: &mut usize, key: &str) -> Result<(), String> {
-        // Encoding runs the user's code. A panic there must only abort the hand-over.
-        let encoded = catch_unwind(AssertUnwindSafe(|| self.encode_checked(key)))
-            .unwrap_or_else(|_| Err("it panics".to_owned()));
+        // Copying runs the user's code. A panic there must only abort the hand-over.
+        let parts = Parts::of_key(Some(Key::new(key)));
+        let encoded = catch_unwind(AssertUnwindSafe(|| {
+            self.machine.copy(Some(&parts)).encode_checked(self.program.form())
+        }))
+        .unwrap_or_else(|_| Err("it panics".to_owned()));
         let state =
             encoded.map_err(|reason| format!("the state of {key:?} cannot be copied: {reason}"))?;
         *room = room.saturating_sub(key.len() + state.len());
@@ -200,27 +208,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if self.hand_over_bugs.has(Mutant::TimersLeftBehind) {
             return Ok(());
         }
-        for timer in self.effects.timers_of(key.as_bytes()) {
+        for timer in self.effects.timers.of_key(key.as_bytes()) {
             *room = room.saturating_sub(timer.encoded().len());
-            page.items.push(timer.clone());
+            page.items.push(timer.into_owned());
         }
         Ok(())
-    }
-
-    /// Encodes the state of one key for a page, as a family with only that key. It decodes the
-    /// bytes and compares the result with them, so that a state which does not survive its encoding
-    /// aborts the hand-over here, instead of arriving changed or stopping the target's replicas.
-    fn encode_checked(&self, key: &str) -> Result<Vec<u8>, String> {
-        let mut state = self.machine.copy(Some(&Parts::of_key(Some(Key::new(key)))));
-        let mut bytes = Vec::new();
-        // `nils` records each `Some` that is written as nil, and could come back as `None`.
-        let nils = state.write_to(&mut bytes, Nils::noted()).map_err(|error| error.to_string())?;
-        state.read_from(self.program.form(), &mut &*bytes).map_err(|error| error.to_string())?;
-        // A different order alone is no fault, since a hash table may reorder its entries.
-        match state.compare_to(&mut &*bytes, &nils) {
-            Err(error) if !state.is_reordering_of(&mut &*bytes, &nils) => Err(error.to_string()),
-            Ok(()) | Err(_) => Ok(bytes),
-        }
     }
 
     /// Decodes the page whose last piece a step carries. Returns `None` for any other step, and for

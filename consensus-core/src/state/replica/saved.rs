@@ -88,14 +88,25 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Writes the replica as [`save`](Self::save) does; returns `nils` as updated by the encoder.
     pub(crate) fn write(&self, out: &mut dyn Write, nils: Nils) -> Result<Nils, SaveError> {
+        self.write_up_to_state(out)?;
+        let nils = if let Some(states) = self.stored_states() {
+            states.export(self.saved_form(), out)?;
+            nils
+        } else {
+            self.machine
+                .write_to(out, nils)
+                .map_err(|error| SaveError::Unencodable(error.into()))?
+        };
+        out.flush()?;
+        Ok(nils)
+    }
+
+    pub(super) fn write_up_to_state(&self, out: &mut dyn Write) -> io::Result<()> {
         self.write_tables(out)?;
         if self.knows_effects() {
             self.effects.write(&self.transactions.counters(), out)?;
         }
-        let nils = self.machine.write_to(out, nils);
-        let nils = nils.map_err(|error| SaveError::Unencodable(error.into()))?;
-        out.flush()?;
-        Ok(nils)
+        Ok(())
     }
 
     /// Returns whether a snapshot of the replica has at most this many bytes.
@@ -192,7 +203,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Reads everything before the state; returns the version in which the encoding of the state
     /// last changed.
-    fn load_tables(&mut self, input: &mut dyn Read, keeps_keys: bool) -> Result<u32, RestoreError> {
+    pub(super) fn load_tables(
+        &mut self,
+        input: &mut dyn Read,
+        keeps_keys: bool,
+    ) -> Result<u32, RestoreError> {
         let mut tables = TableReader::new(input)?;
         if tables.take(&mut take_u64)? != self.group.0 {
             return Err(RestoreError::OtherGroup);
@@ -263,12 +278,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Appends the versions of the group, unless they are the first ones.
     fn put_versions(&self, out: &mut Vec<u8>) {
         let Self { versions, fields, passed_over, .. } = self;
-        if *versions == Versions::FIRST && passed_over.is_empty() && self.program.form() == 1 {
+        if *versions == Versions::FIRST && passed_over.is_empty() && self.saved_form() == 1 {
             return;
         }
         put_u32(out, versions.framework);
         put_u32(out, versions.program);
-        put_u32(out, self.program.form());
+        put_u32(out, self.saved_form());
         put_fields(out, fields);
         put_all(out, passed_over.iter(), |out, index| put_u64(out, index.0));
         if versions.framework >= TRANSACTIONS_FROM {

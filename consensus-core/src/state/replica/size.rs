@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{AnyReplica, size_sample::SizeSample};
+use super::{AnyReplica, StoredStates, size_sample::SizeSample};
 use crate::{
     base::{msgpack::Nils, sorted::SortedMap},
     state::{
@@ -62,6 +62,11 @@ impl AnyReplica {
         if self.is_in_hand_over() {
             return true;
         }
+        if let Some(states) = self.machine.as_stored_mut() {
+            // A large state may have grown since its row was written.
+            states.store_all().ok();
+            return states.complete_sizes();
+        }
         // A hand-over adds and removes states without any command.
         let hand_over = self.ownership().map_or(0, |ownership| ownership.last);
         let known = self.size_sample.take().filter(|sample| sample.hand_over == hand_over);
@@ -114,17 +119,16 @@ impl AnyReplica {
         if self.is_in_hand_over() {
             return None;
         }
-        let mut calls = SortedMap::<&str, u64>::new();
+        let mut calls = SortedMap::<String, u64>::new();
         for key in called.iter().filter(|key| self.check_key(key.as_bytes(), false).is_ok()) {
-            *calls.entry(key).or_default() += 1;
+            *calls.entry(key.clone()).or_default() += 1;
         }
         let all_calls: u64 = calls.values().sum();
         let hottest = calls.iter().find(|(_, count)| **count * 2 > all_calls);
-        let hot_key = hottest.map(|(key, _)| (*key).to_owned());
+        let hot_key = hottest.map(|(key, _)| key.clone());
         let weights = self.weights();
         let largest = self
-            .size_sample
-            .as_deref()
+            .sizes()
             .and_then(SizeSample::largest)
             .filter(|(_, bytes)| **bytes >= LARGE_BYTES)
             .map(|(key, bytes)| (key.clone(), *bytes));
@@ -145,17 +149,24 @@ impl AnyReplica {
     }
 
     /// Returns some keys, each with the bytes of states and timers for which it stands.
-    fn weights(&self) -> SortedMap<&str, u64> {
+    fn weights(&self) -> SortedMap<String, u64> {
+        let of_states = self.sizes().into_iter().flat_map(SizeSample::weights);
         let mut weights: SortedMap<_, _> =
-            self.size_sample.iter().flat_map(|sample| sample.weights()).collect();
-        let timers = self.effects.timers();
+            of_states.map(|(key, bytes)| (key.to_owned(), bytes)).collect();
+        let timers = &self.effects.timers;
+        let timers_max = if self.is_on_disk() { TIMER_SAMPLES } else { TIMERS_MAX };
         // Each timer in an evenly spaced sample stands for an equal share of all timers' bytes.
-        let stride = timers.len().clamp(1, TIMERS_MAX).div_ceil(TIMER_SAMPLES);
-        let sample = Vec::from_iter(timers.iter().take(TIMERS_MAX).step_by(stride));
+        let stride = timers.totals().count.clamp(1, timers_max).div_ceil(TIMER_SAMPLES);
+        let sample = Vec::from_iter(timers.by_time().take(timers_max).step_by(stride));
         for key in sample.iter().filter_map(|timer| str::from_utf8(timer.key()).ok()) {
-            *weights.entry(key).or_default() += (timers.bytes() / sample.len()) as u64;
+            *weights.entry(key.to_owned()).or_default() +=
+                (timers.totals().bytes / sample.len()) as u64;
         }
         weights
+    }
+
+    fn sizes(&self) -> Option<&SizeSample> {
+        self.stored_states().map(StoredStates::sizes).or(self.size_sample.as_deref())
     }
 
     /// Returns the encoded length of a state. If encoding fails or panics, the bytes so far count.
@@ -175,7 +186,7 @@ impl AnyReplica {
 }
 
 /// Returns a short position that has about half of the weight below it.
-fn middle(layout: Layout, weights: &SortedMap<&str, u64>) -> Option<String> {
+fn middle(layout: Layout, weights: &SortedMap<String, u64>) -> Option<String> {
     let sorted: SortedMap<_, _> =
         weights.iter().map(|(key, weight)| (layout.position(key.as_bytes()), *weight)).collect();
     let total: u64 = sorted.values().sum();

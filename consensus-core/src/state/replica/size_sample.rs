@@ -5,8 +5,8 @@
 //! counts as large as the threshold. The hash of the key draws that lot. With n states in the sample,
 //! the standard error of the sum is at most 1/√n of it.
 //!
-//! Each state is measured once, and again after it has changed. Only a replica that is asked for
-//! its size has a sample, and no snapshot contains it.
+//! Each state is measured once, and again after it has changed. A replica in memory has a sample
+//! only while it is asked for its size. One on disk always has it, and stores it in its head.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +28,7 @@ const KEY_END: u8 = 0xff;
 /// Makes the lots independent of the hash that spreads keys over regions.
 const LOT_SEED: u64 = 0x5a3e;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 pub(super) struct SizeSample {
     /// The id of the region's last hand-over when the sample was begun.
     pub(super) hand_over: u64,
@@ -52,6 +52,11 @@ impl SizeSample {
             due: BTreeSet::new(),
             changed: Vec::new(),
         }
+    }
+
+    /// Returns the complete sample of an empty family.
+    pub(super) fn of_no_states() -> Self {
+        Self { next_key: None, ..Self::new(0) }
     }
 
     #[inline]

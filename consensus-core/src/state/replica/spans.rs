@@ -1,6 +1,6 @@
 //! Checks that a group owns the keys of a request, and applies the entries of a hand-over.
 
-use std::collections::BTreeSet;
+use std::{borrow::Cow, collections::BTreeSet};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -504,8 +504,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let mut keys = self.keys_with_data(first);
         let examined = keys.by_ref().take(limit);
         let foreign: Vec<String> =
-            examined.filter(|key| !is_owned(key)).map(str::to_owned).collect();
-        let next = keys.next().map(str::to_owned);
+            examined.filter(|key| !is_owned(key)).map(Cow::into_owned).collect();
+        let next = keys.next().map(Cow::into_owned);
         drop(keys);
         for key in &foreign {
             self.remove_key(key);

@@ -13,6 +13,7 @@ use crate::{
         bug_switch::Bugs,
         codec::{Decode, Encode},
         msgpack::{COMMAND_DEPTH_MAX, is_deeper},
+        node_mutant::Mutant as NodeMutant,
         time::WallTime,
     },
     state::{
@@ -334,6 +335,16 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// [`Rejection::Malformed`], [`Rejection::Panicked`], and [`Rejection::Locked`] if a
     /// transaction has locked what the query reads.
     pub fn query(&self, query: &[u8]) -> Reply {
+        let reply = self.answer_query(query);
+        if self.read_failure().is_some() && !self.node_bugs.has(NodeMutant::FailedReadAnswered) {
+            // The query waits, until the server notices the failure and sends it to another node.
+            return Err(Rejection::Locked);
+        }
+        reply
+    }
+
+    #[inline]
+    fn answer_query(&self, query: &[u8]) -> Reply {
         if let Some((&MARK, rest)) = query.split_first() {
             return match EffectQuery::in_request(query) {
                 Some(query) => self.answer_effect_query(query, &Default::default()),

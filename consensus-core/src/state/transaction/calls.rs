@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::{
+    Parts,
     answer::Answer,
     branch::{Position, Site},
     command::Call,
@@ -32,6 +33,21 @@ impl Replies {
         self.list.push(reply);
         Ok(())
     }
+}
+
+/// Copies what `calls` use of a state. `parts` are the parts that they lock.
+pub(super) fn copy_for_trial<S: AnyState + ?Sized>(
+    state: &S,
+    parts: &Parts,
+    calls: &[Call],
+) -> Box<dyn AnyState> {
+    if matches!(parts, Parts::Keys(_)) || !state.state_type().is_family {
+        return state.copy(Some(parts));
+    }
+    // A call to a family lacks a key only if it cannot be decoded, and it then uses no state. The
+    // whole family must not be copied for it, since that may be larger than the memory.
+    let keys = calls.iter().filter_map(|call| state.state_type().key_if_readable(call));
+    state.copy(Some(&Parts::Keys(keys.collect())))
 }
 
 /// Carries out calls on `state`, one after the other. Returns the vote if one of them refuses or

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::{
     answer::Answer,
     branch::{Branch, Override, Site, copied},
-    calls::{Replies, carry_out},
+    calls::{Replies, carry_out, copy_for_trial},
     command::{Call, Decision, Participant, REGIONS_MAX, TransactionCommand, TransactionQuery},
     cutoffs::{Cutoffs, DEMANDS_FROM},
     id::TransactionId,
@@ -298,7 +298,7 @@ impl TransactionTable {
         let tried = if self.bugs.has(Mutant::EffectAtPrepare) {
             carry_out(state, site, &calls)
         } else {
-            carry_out(&mut *state.copy(Some(&parts)), site.for_trial(), &calls)
+            carry_out(&mut *copy_for_trial(state, &parts, &calls), site.for_trial(), &calls)
         };
         let replies = match tried {
             Ok(tried) => self.keep_numbers(tried),
@@ -372,7 +372,7 @@ impl TransactionTable {
             let tried = if leaves_changes {
                 carry_out(state, site, calls)
             } else {
-                carry_out(&mut *state.copy(Some(&parts)), site.for_trial(), calls)
+                carry_out(&mut *copy_for_trial(state, &parts, calls), site.for_trial(), calls)
             };
             let replies = match tried {
                 Ok(tried) => self.keep_numbers(tried),

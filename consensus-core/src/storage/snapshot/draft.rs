@@ -124,8 +124,15 @@ impl<D: Disk> Draft<D> {
         bytes_max: impl Fn() -> u64,
     ) -> Result<Manifest, SnapshotError> {
         let written = self.write_replica(replica.borrow());
-        let mut empty = replica.borrow().state_type().replica(self.group);
         let at = replica.borrow().now();
+        if replica.borrow().is_on_disk() {
+            // Each state was read back when its row was written.
+            return match written {
+                Ok(_) => self.finish(at),
+                Err(error) => self.clean_up(Err(error)),
+            };
+        }
+        let mut empty = replica.borrow().state_type().replica(self.group);
         empty.set_program(replica.borrow().program());
         let key_bytes = replica.borrow().saved_key_bytes() as u64;
         let has_effects = replica.borrow().knows_effects();

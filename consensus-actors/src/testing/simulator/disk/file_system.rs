@@ -128,7 +128,8 @@ impl FileSystem {
     pub(super) fn set_length(&mut self, inode: Inode, length: usize) {
         let file = self.file(inode);
         file.remember_sectors(length, file.bytes.len());
-        file.bytes.resize(length, 0);
+        file.bytes.extend_from_slice(&vec![0; length.saturating_sub(file.bytes.len())]);
+        file.bytes.truncate(length);
     }
 
     pub(super) fn sync(&mut self, inode: Inode) {

@@ -24,9 +24,9 @@ use crate::{
 /// A failure that happens at a later disk operation, and ends the run of the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PlannedFailure {
-    /// A write to the journal fails.
+    /// A write to the journal or to a file of rows fails.
     FailedWrite,
-    /// A sync of the journal fails, and the data that it had to write is lost.
+    /// A sync of such a file fails, and the data that it had to write is lost.
     FailedSync,
     /// The power fails after a write, before its sync.
     PowerBeforeSync,
@@ -113,6 +113,29 @@ impl TestDisk {
     /// Returns the names in a directory.
     pub(crate) fn list(&self, directory: impl AsRef<Path>) -> Vec<String> {
         lock(&self.0).files.list(directory.as_ref()).unwrap_or_default()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn length(&self, file: impl AsRef<Path>) -> u64 {
+        let files = &lock(&self.0).files;
+        let content = files.find(file.as_ref()).and_then(|inode| files.content(inode));
+        content.map_or(0, |bytes| bytes.len() as u64)
+    }
+
+    /// Flips one bit in so many of a thousand pages of a file.
+    #[cfg(test)]
+    pub(crate) fn flip_bits(&self, file: impl AsRef<Path>, per_mille: u64) {
+        const PAGE_BYTES: u64 = 4 << 10;
+        let pages = self.length(&file) / PAGE_BYTES;
+        let Inner { files, random, .. } = &mut *lock(&self.0);
+        let inode = files.find(file.as_ref()).expect("the file exists");
+        for page in 0..pages {
+            if random.chance(per_mille) {
+                let offset = (page * PAGE_BYTES + random.between(0, PAGE_BYTES - 1)) as usize;
+                let flipped = files.content(inode).expect("it is a file")[offset] ^ 1;
+                files.write(inode, offset, &[flipped]);
+            }
+        }
     }
 
     pub(crate) fn set_sync_delay(&self, sync_delay: Duration) {
@@ -254,7 +277,8 @@ impl Disk for AttachedDisk {
             })?,
         };
         let is_journal = path.parent().is_some_and(|parent| parent.ends_with("journal"));
-        Ok(Box::new(OpenFile { disk: self.clone(), inode, is_journal }))
+        let may_fail = is_journal || path.ancestors().any(|above| above.ends_with("rows"));
+        Ok(Box::new(OpenFile { disk: self.clone(), inode, may_fail, is_journal }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -270,6 +294,8 @@ struct OpenFile {
     disk: AttachedDisk,
     inode: Inode,
     is_journal: bool,
+    /// Whether planned failures strike this file. That is so for those whose errors end a process.
+    may_fail: bool,
 }
 
 impl File for OpenFile {
@@ -297,9 +323,9 @@ impl File for OpenFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.disk.with(|inner| {
             // A batch of the journal begins with its checksum, and a new file is all zeros.
-            let traced = if self.is_journal { &bytes[..bytes.len().min(64)] } else { bytes };
+            let traced = if self.may_fail { &bytes[..bytes.len().min(64)] } else { bytes };
             inner.trace.note(&[self.inode, offset], traced);
-            if self.is_journal && inner.take_failure(&[PlannedFailure::FailedWrite]).is_some() {
+            if self.may_fail && inner.take_failure(&[PlannedFailure::FailedWrite]).is_some() {
                 return Err(io::Error::other("the write has failed"));
             }
             inner.check_room(self.inode, offset + bytes.len() as u64)?;
@@ -311,7 +337,7 @@ impl File for OpenFile {
     fn sync(&self) -> io::Result<()> {
         self.disk.with(|inner| {
             inner.tally.add("sync", u64::from(self.is_journal));
-            if self.is_journal && inner.take_failure(&[PlannedFailure::FailedSync]).is_some() {
+            if self.may_fail && inner.take_failure(&[PlannedFailure::FailedSync]).is_some() {
                 inner.files.undo_writes(self.inode);
                 return Err(io::Error::other("the sync has failed"));
             }

@@ -43,6 +43,15 @@ pub(super) fn all() -> impl Iterator<Item = KnownBug> {
         KnownBug::RefusalUnconfirmed,
         KnownBug::ProgramOnlyIgnored,
         KnownBug::AnyRangeAuthorized,
+        KnownBug::CheckpointReportedEarly,
+        KnownBug::ChangeDuringCommitLost,
+        KnownBug::DeletedRowListed,
+        KnownBug::CacheKeepsOldRow,
+        KnownBug::SpillSurvivesRestart,
+        KnownBug::ExportIncludesSpill,
+        KnownBug::SnapshotRemovedEarly,
+        KnownBug::LateJobCounts,
+        KnownBug::DamagedFileKept,
     ];
     of_this_crate.into_iter().chain(NodeMutant::ALL.iter().copied().map(KnownBug::OfCore))
 }
@@ -118,6 +127,15 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::ProgramOnlyIgnored | KnownBug::AnyRangeAuthorized => {
             plan.work.contains(&Work::Connect)
         }
+        KnownBug::CheckpointReportedEarly
+        | KnownBug::ChangeDuringCommitLost
+        | KnownBug::DeletedRowListed
+        | KnownBug::CacheKeepsOldRow
+        | KnownBug::SpillSurvivesRestart
+        | KnownBug::ExportIncludesSpill
+        | KnownBug::SnapshotRemovedEarly
+        | KnownBug::LateJobCounts
+        | KnownBug::DamagedFileKept => plan.storage_memory.is_some(),
         KnownBug::OfCore(mutant) => can_show_mutant(mutant, plan),
     }
 }
@@ -132,6 +150,10 @@ fn can_show_mutant(mutant: NodeMutant, plan: &Plan) -> bool {
             plan.work.contains(&Work::Scan)
         }
         NodeMutant::FailedCommandChangesState | NodeMutant::FailedCommandHasEffects => true,
+        NodeMutant::UnbuiltIndexAnswers
+        | NodeMutant::FailedReadAnswered
+        | NodeMutant::FailedReadApplied
+        | NodeMutant::CheckpointAppliedAgain => plan.storage_memory.is_some(),
         NodeMutant::FormerBoundForgotten => is_sharded,
         NodeMutant::LookupIgnoresLocks => {
             plan.work.contains(&Work::Scan) && plan.work.contains(&Work::Transfer)

@@ -10,8 +10,9 @@
 //!    In some runs, the frozen faults are those of a node that has missed a change (`absence.rs`).
 //! 3. Some runs found a new cluster from a backup or from some disks (`new_cluster.rs`), and repeat
 //!    the first two phases there.
-//! 4. The faults end. All work must be finished, and must have taken effect once (`rest.rs`).
-//! 5. Callers make requests that the cluster must refuse (`refusals.rs`).
+//! 4. The faults end. Families on disk are then damaged or converted (`on_disk.rs`).
+//! 5. All work must be finished, and must have taken effect once (`rest.rs`).
+//! 6. Callers make requests that the cluster must refuse (`refusals.rs`).
 //!
 //! `docs/internals/simulating-nodes.md` says how to run seeds, and how to read a failure.
 
@@ -24,6 +25,7 @@ mod lookups;
 mod model;
 mod new_cluster;
 mod observer;
+mod on_disk;
 mod operator;
 mod plan;
 mod program;
@@ -83,6 +85,9 @@ async fn run(mut service: Rc<Service>, mut random: Random) {
     tracing::info!(target: "phase", "all faults end");
     end_all_faults(&service).await;
     operator.finish().await;
+    if service.plan.storage_memory.is_some() {
+        on_disk::play(&service, &mut random).await;
+    }
     rest::check(&service, &mut random).await;
     refusals::check(&service, &mut random).await;
 }

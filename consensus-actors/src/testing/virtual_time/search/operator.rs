@@ -62,6 +62,8 @@ pub(super) enum Action {
     Backup,
     /// The operator looks at the cluster as the console does, and has a snapshot taken.
     Inspect,
+    /// A node is restarted with the other storage. Only plans with families on disk have this.
+    SwitchStorage,
 }
 
 impl Action {
@@ -148,6 +150,7 @@ impl Operator {
             Action::DropFamily => self.toggle_family(node).await,
             Action::Update => self.update_next_node().await,
             Action::Backup => drop(self.save_backup().await),
+            Action::SwitchStorage => super::on_disk::switch_storage(&self.service, node).await,
             Action::Inspect => self.inspect(node).await,
         }
     }

@@ -90,6 +90,8 @@ pub(super) struct Plan {
     pub(super) has_small_node: bool,
     /// Whether the first founder has no memory for a copy of a state.
     pub(super) lacks_memory: bool,
+    /// If set, most nodes keep the accounts on disk, with so much memory.
+    pub(super) storage_memory: Option<u64>,
     pub(super) has_eventual_family: bool,
     /// Whether the nodes begin with the previous release of the program and of the framework.
     pub(super) begins_outdated: bool,
@@ -129,6 +131,8 @@ impl Plan {
             chunk_bytes: COMMAND_BYTES,
             page_bytes: COMMAND_BYTES / 20,
             busy_factor: if is_outdated { u32::MAX } else { 1 },
+            upkeep_rows: 2,
+            upkeep_pause: Duration::from_millis(400),
             tail_bytes: 4 * COMMAND_BYTES,
             framework_version: Limits::REAL.framework_version - u32::from(is_outdated),
             ..Limits::REAL
@@ -174,6 +178,7 @@ impl Plan {
             has_zones: false,
             has_small_node: false,
             lacks_memory: false,
+            storage_memory: None,
             has_eventual_family: false,
             begins_outdated: false,
             keys: 6,
@@ -208,6 +213,7 @@ impl Plan {
             _ if is_sharded => random.pick(&[3, 4, 4, 4, 5, 5, 6, 6, 7]),
             _ => random.pick(&[3, 3, 3, 4, 5, 7]),
         };
+        let storage_memory = storage_memory(seed, protocol);
         let has_zones = is_sharded && random.chance(200);
         let has_long_keys = random.chance(200);
         let share_of_faults = random.pick(&[150, 300, 500]);
@@ -221,6 +227,7 @@ impl Plan {
             has_zones,
             has_small_node: is_sharded && !has_zones && random.chance(300),
             lacks_memory: random.chance(150),
+            storage_memory,
             has_eventual_family: protocol != Protocol::Pbft && random.chance(200),
             begins_outdated: random.chance(200),
 
@@ -241,9 +248,22 @@ impl Plan {
                 .filter(|work| work.is_possible_under(protocol))
                 .collect(),
             faults: Fault::all().filter(|_| random.chance(share_of_faults)).collect(),
-            actions: Action::ALL.into_iter().filter(|_| random.chance(400)).collect(),
+            actions: Action::ALL
+                .into_iter()
+                .filter(|_| random.chance(400))
+                .chain(storage_memory.map(|_| Action::SwitchStorage))
+                .collect(),
             finale: Finale::choose(protocol, is_sharded, nodes, random),
             ending: random.pick(&[Ending::None, Ending::None, Ending::Restore, Ending::Recover]),
         }
     }
+}
+
+/// Every fourth turn through the protocols has families on disk. With the least memory, nothing is
+/// cached and most changes are spilled. With the most, all small states fit.
+fn storage_memory(seed: u64, protocol: Protocol) -> Option<u64> {
+    let turn = seed / PROTOCOLS.len() as u64;
+    let is_possible = !protocol.is_leaderless() && !protocol.is_byzantine();
+    let bytes = [2_000, 30_000, 400_000][(turn % 3) as usize];
+    (is_possible && turn % 4 == 1).then_some(bytes)
 }

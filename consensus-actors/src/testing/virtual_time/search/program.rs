@@ -10,7 +10,7 @@ use std::{
 };
 
 use consensus_actors::{
-    Family, Result,
+    Family, Result, Storage,
     effects::{Sink, Target},
     eventual::Counter,
     prelude::*,
@@ -293,6 +293,9 @@ pub(super) struct Release {
     pub(super) has_epaxos_group: bool,
     /// Whether the program does not host the second family.
     pub(super) lacks_family: bool,
+    /// Whether this is a later release, whose accounts have another form.
+    pub(super) converts_states: bool,
+    pub(super) is_on_disk: bool,
 }
 
 /// What the program calls.
@@ -311,7 +314,7 @@ pub(super) async fn host(node: Node, release: Release, outside: SharedOutside) -
     for name in &FAMILIES[..if release.lacks_family { 1 } else { 2 }] {
         let hosting = node.family::<Account>(*name).each(move |mut group| {
             group.plan.kind = account_type(release);
-            group
+            if release.is_on_disk { group.storage(Storage::Disk) } else { group }
         });
         families.push(hosting.await?);
     }
@@ -354,17 +357,26 @@ pub(super) async fn host(node: Node, release: Release, outside: SharedOutside) -
 /// Returns the type of accounts as a release has it. The earlier release lacks a command, and PBFT
 /// has no messages. A user would have another type for each of these cases.
 fn account_type(release: Release) -> &'static HostedType {
-    fn variant(is_outdated: bool, has_outbox: bool) -> HostedType {
+    fn variant(program: Program, has_outbox: bool) -> HostedType {
         let current = HostedType::of::<Keyed<Account>>();
         let mut state = StateType::clone(current.state);
-        if is_outdated {
-            state.program = Program::former(1, &["touch_anew"]);
-        }
+        state.program = program;
         state.effects.outbox.take_if(|_| !has_outbox);
         HostedType { state: Box::leak(Box::new(state)), ..current.clone() }
     }
-    static TYPES: LazyLock<[[HostedType; 2]; 2]> = LazyLock::new(|| {
-        [false, true].map(|is_outdated| [false, true].map(|outbox| variant(is_outdated, outbox)))
+    static TYPES: LazyLock<[[HostedType; 2]; 3]> = LazyLock::new(|| {
+        let programs = [
+            Program::former(1, &["touch_anew"]),
+            Program::of::<Keyed<Account>>(),
+            Program::former(3, &[]).with_form(3),
+        ];
+        programs.map(|program| [false, true].map(|has_outbox| variant(program, has_outbox)))
     });
-    &TYPES[usize::from(release.is_outdated)][usize::from(release.protocol != Protocol::Pbft)]
+    let [outdated, current, converting] = &*TYPES;
+    let types = match release {
+        Release { is_outdated: true, .. } => outdated,
+        Release { converts_states: true, .. } => converting,
+        Release { .. } => current,
+    };
+    &types[usize::from(release.protocol != Protocol::Pbft)]
 }

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     callers::{account, transfer, write},
     model::{Effect, Statements},
+    on_disk::files_of_rows,
     plan::LONG_KEY_BYTES,
     service::{Host, Service, node_id, zone_of},
 };
@@ -238,7 +239,9 @@ pub(super) fn leftover_replicas(
 ) -> Result<(), String> {
     /// No region has had more replicas than this in one run.
     const GENERATIONS_MAX: u32 = 100;
-    let directories = service.machines.disk(host.id).list(format!("{DATA}/snapshots"));
+    let disk = service.machines.disk(host.id);
+    let directories =
+        ["snapshots", "rows"].map(|kind| disk.list(format!("{DATA}/{kind}"))).concat();
     for (name, group) in host.shared().groups.all() {
         if !group.is_placed() || kept.contains(&name.as_str()) {
             continue;
@@ -310,7 +313,14 @@ async fn check_disk(service: &Service, host: &Host) {
         states += count_idempotency_keys(host).await * LONG_KEY_BYTES as u64;
     }
     let limit = 30 * plan.segment_bytes() + 6 * states;
-    let used = service.machines.disk(node).used_bytes();
+    let disk = service.machines.disk(node);
+    let mut used = disk.used_bytes();
+    for file in files_of_rows(service, node) {
+        // redb begins with a sparse file of 1 MiB, and doubles its length when it needs room.
+        let length = disk.length(&file);
+        assert!(length <= (4 << 20) + 20 * states, "{file} on node {node} has {length} bytes");
+        used -= length;
+    }
     assert!(used <= limit, "the disk of node {node} has {used} bytes, and {limit} should suffice");
 }
 

@@ -92,6 +92,8 @@ impl Service {
                 has_eventual_family: plan.has_eventual_family,
                 has_epaxos_group: false,
                 lacks_family: false,
+                converts_states: false,
+                is_on_disk: false,
             },
         };
         let first = Self {
@@ -123,6 +125,8 @@ impl Service {
             has_eventual_family: self.plan.has_eventual_family,
             has_epaxos_group: false,
             lacks_family: false,
+            converts_states: false,
+            is_on_disk: false,
         };
         let successor = Self {
             founders: (0..self.plan.nodes.min(4)).map(|_| self.new_id()).collect(),
@@ -148,7 +152,9 @@ impl Service {
             if service.plan.lacks_memory && node == service.founders[0] {
                 service.machines.limit_memory(node);
             }
-            service.setups.borrow_mut().insert(node, setup.clone());
+            let mut setup = setup.clone();
+            setup.release.is_on_disk = service.plan.storage_memory.is_some() && node % 4 != 3;
+            service.setups.borrow_mut().insert(node, setup);
             service.start(node);
         }
         spawn(observer::run(Rc::downgrade(&service)));
@@ -214,6 +220,7 @@ impl Service {
                 }
                 Some(Err(error)) => {
                     let is_excused = service.machines.disk(id).is_full()
+                        || service.machines.disk(id).has_failed()
                         || process.node.shared.request_gate.is_closed();
                     assert!(is_excused, "the program on node {id} ends: {error}");
                     tracing::info!(target: "fault", "the program on node {id} ends: {error}");
@@ -245,6 +252,9 @@ impl Service {
         }
         if plan.protocol == Protocol::MultiPaxos && node.is_multiple_of(3) {
             builder = builder.placement(Placement::Apart);
+        }
+        if let Some(bytes) = plan.storage_memory {
+            builder = builder.set(&table::STORAGE_MEMORY, Size(bytes));
         }
         let is_small = plan.has_small_node && Some(&node) == self.founders.last();
         let command = COMMAND_BYTES as u64;

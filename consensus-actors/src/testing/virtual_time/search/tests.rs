@@ -51,6 +51,11 @@ fn chosen_bug() -> Option<KnownBug> {
     Some(bug.expect("NODE_BUG names a known bug"))
 }
 
+/// Returns whether `NODE_DISK` asks to skip the seeds without families on disk.
+fn wants_only_disk() -> bool {
+    env::var_os("NODE_DISK").is_some()
+}
+
 /// Runs seeds on all cores. Calls `on_report` for each, and stops early if that returns false.
 fn run_seeds(
     seeds: Range<u64>,
@@ -69,6 +74,9 @@ fn run_seeds(
             }
             let plan = Plan::new(seed, &mut Random::new(seed));
             if bug.is_some_and(|bug| !known_bugs::can_show(bug, &plan)) {
+                continue;
+            }
+            if wants_only_disk() && plan.storage_memory.is_none() {
                 continue;
             }
             let report = run_seed(seed, bug, level);
@@ -128,7 +136,7 @@ fn whole_nodes_pass() {
         let command = command_to_repeat(*first);
         panic!("{} of {count} seeds fail; repeat one with\n{command}", failed.len());
     }
-    let rare = coverage::too_rare(&tally, count);
+    let rare = if wants_only_disk() { Vec::new() } else { coverage::too_rare(&tally, count) };
     assert!(rare.is_empty(), "these events are too rare: {rare:#?}");
 }
 

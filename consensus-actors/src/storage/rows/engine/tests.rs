@@ -1,13 +1,13 @@
 //! The real engine on a file that fails, compared with a map in memory.
 
-use std::{io, sync::Mutex};
+use std::{collections::BTreeMap, io, sync::Mutex};
 
 use consensus_core::sim::Random;
 
 use super::*;
 use crate::{base::sync::lock, surroundings::disk::Lock};
 
-type Model = BTreeMap<Vec<u8>, Vec<u8>>;
+type Model = BTreeMap<Bytes, Bytes>;
 
 const SECTOR: usize = 512;
 
@@ -118,7 +118,7 @@ fn random_changes(random: &mut Random) -> Changes {
         let key = random.below(100).to_string().into_bytes();
         let length_max = if random.below(20) == 0 { 20_000 } else { 400 };
         let value = vec![1 + random.below(255) as u8; random.below(length_max) as usize];
-        (key, (random.below(5) > 0).then_some(value))
+        (key.into(), (random.below(5) > 0).then(|| value.into()))
     };
     (0..25).map(change).collect()
 }
@@ -136,11 +136,10 @@ fn with_changes(model: &Model, changes: &Changes) -> Model {
 
 fn read_all(view: &RowView) -> Result<Model, RowError> {
     let mut all = Model::new();
-    view.visit((Bound::Unbounded, Bound::Unbounded), Order::Ascending, &mut |key, value| {
-        all.insert(key.to_vec(), value.to_vec());
-        ControlFlow::Continue(())
-    })?;
-    Ok(all)
+    for layer in view.ranges(&[]..&[u8::MAX], Order::Ascending).into_iter().rev() {
+        all = with_changes(&all, &layer.collect());
+    }
+    view.check().map(|()| all)
 }
 
 /// Returns a file after a few commits, which is still open, and its rows.
@@ -150,7 +149,7 @@ fn filled(random: &mut Random) -> (Arc<FaultyFile>, RowFile, Model) {
     let mut model = Model::new();
     for _ in 0..4 {
         let changes = random_changes(random);
-        rows.commit(&changes).unwrap();
+        rows.commit(&changes, Commit::Checkpoint).unwrap();
         model = with_changes(&model, &changes);
     }
     (file, rows, model)
@@ -163,19 +162,32 @@ fn view_keeps_its_rows() {
     let (_, mut rows, model) = filled(random);
     let view = rows.view().unwrap();
     for _ in 0..10 {
-        rows.commit(&random_changes(random)).unwrap();
+        rows.commit(&random_changes(random), Commit::Checkpoint).unwrap();
     }
     for key in (0..100).map(|number| number.to_string().into_bytes()) {
-        assert_eq!(view.get(&key).unwrap().as_ref(), model.get(&key));
+        assert_eq!(view.get(&key).as_ref(), model.get(&*key));
     }
-    let bounds = (Bound::Included(&b"2"[..]), Bound::Excluded(&b"7"[..]));
-    let mut keys = Vec::new();
-    let mut take_five = |key: &[u8], _: &[u8]| {
-        keys.push(key.to_vec());
-        if keys.len() == 5 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-    };
-    view.visit(bounds, Order::Descending, &mut take_five).unwrap();
-    assert!(model.range::<[u8], _>(bounds).rev().take(5).map(|(key, _)| key).eq(&keys));
+    let found = view.ranges(b"2"..b"7", Order::Descending).remove(0).map(|(key, _)| key);
+    let expected = model.range(Bytes::from("2")..Bytes::from("7")).rev();
+    assert!(found.eq(expected.map(|(key, _)| key.clone())));
+}
+
+// Goal: spilled changes are read, and join the next checkpoint. A restart forgets them.
+#[test]
+fn spill_leaves_the_checkpoint_alone() {
+    let random = &mut Random::new(0, 0);
+    let (file, mut rows, before) = filled(random);
+    let spilled = random_changes(random);
+    let after = with_changes(&before, &spilled);
+    rows.commit(&spilled, Commit::Spill).unwrap();
+    assert!(read_all(&rows.view().unwrap()).unwrap() == after);
+    assert!(read_all(&rows.view().unwrap().of_checkpoint()).unwrap() == before);
+
+    let restarted = RowFile::open(file.after_crash(random)).unwrap();
+    for (mut rows, expected) in [(rows, after), (restarted, before)] {
+        rows.commit(&Changes::new(), Commit::Checkpoint).unwrap();
+        assert!(read_all(&rows.view().unwrap().of_checkpoint()).unwrap() == expected);
+    }
 }
 
 // Goal: after a loss of power, the file has a whole commit or none of it, and each finished one.
@@ -185,12 +197,13 @@ fn commit_is_atomic_and_durable() {
     for random in &mut Vec::from_iter(seeds()) {
         let (first_file, _rows, before) = filled(random);
         let mut changes = random_changes(random);
-        changes.insert(b"grows the file".to_vec(), Some(vec![7; 70_000]));
+        changes.insert("grows the file".into(), Some(vec![7; 70_000].into()));
         let after = with_changes(&before, &changes);
         for operations in 0.. {
             let file = first_file.after_crash(random);
             lock(&file.0).operations_left = Some(operations);
-            let committed = RowFile::open(file.clone()).and_then(|mut rows| rows.commit(&changes));
+            let committed = RowFile::open(file.clone())
+                .and_then(|mut rows| rows.commit(&changes, Commit::Checkpoint));
             assert!(matches!(committed, Ok(()) | Err(RowError::Unwritable(_))), "{committed:?}");
             let mut rows = RowFile::open(file.after_crash(random)).unwrap();
             let found = read_all(&rows.view().unwrap()).unwrap();
@@ -208,17 +221,17 @@ fn full_disk_loses_nothing() {
     for random in &mut Vec::from_iter(seeds()) {
         let (file, mut rows, before) = filled(random);
         let mut changes = random_changes(random);
-        changes.insert(b"needs room".to_vec(), Some(vec![7; 300_000]));
+        changes.insert("needs room".into(), Some(vec![7; 300_000].into()));
         for attempt in 0.. {
             let earlier_view = rows.view().unwrap();
             lock(&file.0).room = Some(attempt * 20);
-            let Err(error) = rows.commit(&changes) else {
+            let Err(error) = rows.commit(&changes, Commit::Checkpoint) else {
                 assert!(attempt > 2);
                 break;
             };
             assert_eq!(error, RowError::Full);
             assert!(read_all(&rows.view().unwrap()).unwrap() == before);
-            assert_eq!(earlier_view.get(b"1"), Err(RowError::Full));
+            assert_eq!(earlier_view.check(), Err(RowError::Full));
         }
         let mut restarted = RowFile::open(file.after_crash(random)).unwrap();
         assert!(read_all(&restarted.view().unwrap()).unwrap() == with_changes(&before, &changes));
@@ -266,8 +279,9 @@ fn damage_is_noticed() {
 fn opening_reads_little() {
     let random = &mut Random::new(0, 0);
     let (file, mut rows, model) = filled(random);
-    let large = Changes::from_iter((0..80).map(|key| (vec![key], Some(vec![key; 60_000]))));
-    rows.commit(&large).unwrap();
+    let large =
+        Changes::from_iter((0..80).map(|key| (vec![key].into(), Some(vec![key; 60_000].into()))));
+    rows.commit(&large, Commit::Checkpoint).unwrap();
     let file = file.after_crash(random);
     let mut rows = RowFile::open(file.clone()).unwrap();
     assert!(lock(&file.0).bytes_read < 200_000, "the rows have 4.8 MB");

@@ -1,0 +1,208 @@
+//! The jobs that change the file of a replica. They run on workers, one at a time and in order.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use consensus_core::{
+    Index, Time,
+    rows::{ReadFailure, Rows},
+    snapshot::Report,
+};
+
+use super::{Checkpoint, REVIEW_EVERY};
+use crate::{
+    base::known_bugs::KnownBug,
+    group::replica::ReplicaHost,
+    storage::rows::{Changes, Commit, LoadError, Loaded, RowError, RowView},
+};
+
+#[derive(Clone)]
+pub(super) enum FileJob {
+    /// Commits changes, as a checkpoint or else as a spill.
+    Commit(Arc<Changes>, Option<Checkpoint>),
+    /// Loads a replica that has at least the entries up to this index.
+    Load(Index),
+    SetAside,
+}
+
+enum Outcome {
+    Committed(RowView, Option<Checkpoint>),
+    Loaded(Loaded),
+    SetAside,
+}
+
+#[derive(Default)]
+pub(super) struct Jobs {
+    waiting: VecDeque<FileJob>,
+    is_running: bool,
+    /// Rises whenever the rows are abandoned. The results of earlier jobs are then ignored: a late
+    /// report of a checkpoint would make the protocol believe that a lost replica is back.
+    pub(super) generation: u64,
+    /// When the first waiting job is repeated, if it has failed.
+    retry_at: Option<Time>,
+    last_error: Option<RowError>,
+}
+
+impl Jobs {
+    pub(super) fn is_idle(&self) -> bool {
+        !self.is_running && self.waiting.is_empty()
+    }
+
+    pub(super) fn problem(&self) -> Option<String> {
+        self.last_error.as_ref().map(RowError::to_string)
+    }
+
+    pub(super) fn cancel(&mut self) {
+        // A later load must not find a file that was given up.
+        self.waiting.retain(|job| matches!(job, FileJob::SetAside));
+        self.retry_at = None;
+        self.last_error = None;
+        if !KnownBug::LateJobCounts.is_back() {
+            self.generation += 1;
+        }
+    }
+}
+
+impl ReplicaHost {
+    pub(super) fn add_job(&mut self, job: FileJob) {
+        let Some(disk) = &mut self.on_disk else { return };
+        disk.jobs.waiting.push_back(job);
+        self.start_next_job();
+    }
+
+    pub(super) fn retry_job(&mut self, now: Time) {
+        let Some(disk) = &mut self.on_disk else { return };
+        disk.jobs.retry_at.take_if(|retry_at| *retry_at <= now);
+        self.start_next_job();
+    }
+
+    fn start_next_job(&mut self) {
+        let me = self.me();
+        let began = self.now();
+        let Some(disk) = &mut self.on_disk else { return };
+        if disk.jobs.is_running || disk.jobs.retry_at.is_some() {
+            return;
+        }
+        let Some(job) = disk.jobs.waiting.pop_front() else { return };
+        disk.jobs.is_running = true;
+        let generation = disk.jobs.generation;
+        // A job that begins after its replica has ended must leave the files alone.
+        let file = Arc::downgrade(&disk.file);
+        let budget = disk.resources.budget.clone();
+        let snapshot = self.context.group_status.snapshots().pop();
+        let snapshot_index = snapshot.as_ref().map(|snapshot| snapshot.cut.index);
+        let may_import = matches!(job, FileJob::Load(_)) && snapshot.is_some();
+        let workers = if may_import { &self.context.workers } else { &disk.resources.committers };
+        workers(Box::new(move || {
+            let Some(file) = file.upgrade() else { return };
+            let result = match job.clone() {
+                FileJob::Commit(changes, checkpoint) => {
+                    let kind =
+                        if checkpoint.is_some() { Commit::Checkpoint } else { Commit::Spill };
+                    let committed = file.commit(&changes, kind).map_err(LoadError::File);
+                    committed.map(|view| Outcome::Committed(view, checkpoint))
+                }
+                FileJob::Load(wanted) => file.load(wanted, snapshot, &budget).map(Outcome::Loaded),
+                FileJob::SetAside => {
+                    file.set_aside();
+                    Ok(Outcome::SetAside)
+                }
+            };
+            let attempt = Attempt { job, generation, began, snapshot_index };
+            me.run(|host| host.on_job_ended(attempt, result));
+        }));
+    }
+
+    fn on_job_ended(&mut self, attempt: Attempt, result: Result<Outcome, LoadError>) {
+        let Some(disk) = &mut self.on_disk else { return };
+        if let Err(LoadError::File(error @ RowError::Unwritable(_))) = &result {
+            return self.context.surroundings.platform.end_process("a file of rows", error);
+        }
+        disk.jobs.is_running = false;
+        if attempt.generation == disk.jobs.generation {
+            if result.is_ok() {
+                disk.jobs.last_error = None;
+            }
+            match result {
+                Ok(Outcome::Committed(view, checkpoint)) => self.on_committed(view, checkpoint),
+                Ok(Outcome::Loaded(loaded)) => self.on_loaded(loaded),
+                // A load that follows reports the loss itself, if it finds no snapshot.
+                Ok(Outcome::SetAside) if !disk.jobs.is_idle() => {}
+                Ok(Outcome::SetAside) => self.report_to_protocol(Report::Lost),
+                Err(error) => self.on_job_failed(attempt, error),
+            }
+        }
+        self.start_next_job();
+        self.keep_within_budget(self.now());
+        self.publish_storage();
+    }
+
+    fn on_committed(&mut self, view: RowView, checkpoint: Option<Checkpoint>) {
+        let Some(disk) = &mut self.on_disk else { return };
+        if let Some(rows) = &disk.rows {
+            rows.on_committed(view);
+        }
+        if let Some(checkpoint) = checkpoint {
+            let saved = checkpoint.saved.clone();
+            disk.checkpoint = Some(checkpoint);
+            self.answer_snapshot_request(Some(saved));
+        }
+    }
+
+    fn on_loaded(&mut self, Loaded { replica, rows, cut }: Loaded) {
+        self.on_restored(Ok(replica));
+        let checkpoint = cut.map(|cut| Checkpoint::new(cut, 0, self.progress()));
+        if let Some(Checkpoint { saved, .. }) = &checkpoint {
+            self.report_to_protocol(Report::Saved(saved.clone()));
+            self.remove_snapshots(saved.id.index);
+        }
+        let Some(disk) = &mut self.on_disk else { return };
+        disk.rows = Some(rows);
+        disk.checkpoint = checkpoint;
+    }
+
+    fn on_job_failed(
+        &mut self,
+        Attempt { job, began, snapshot_index, .. }: Attempt,
+        error: LoadError,
+    ) {
+        if let FileJob::Load(_) = job {
+            // The replica counts as stopped, so that other nodes answer its callers.
+            self.on_restored(Err(error.to_string()));
+        }
+        let now = self.now();
+        let Some(disk) = &mut self.on_disk else { return };
+        match (error, &disk.rows) {
+            (LoadError::OtherProgram(_), _) => {}
+            (LoadError::Lost(_), _) => {
+                // The snapshot is damaged or too old. A peer may send the same one again.
+                self.remove_snapshots(snapshot_index.unwrap_or_default());
+                self.report_to_protocol(Report::Lost);
+            }
+            // The server notices this at the end of the handler, and drops its replica.
+            (LoadError::File(error @ RowError::Damaged(_)), Some(rows)) => {
+                rows.fail(ReadFailure::File(error.to_string()));
+                disk.jobs.retry_at = Some(now + REVIEW_EVERY);
+            }
+            (LoadError::File(error), _) => {
+                if disk.jobs.last_error.as_ref() != Some(&error) {
+                    let group = &self.context.name;
+                    tracing::error!(%group, %error, "rows cannot be written; nothing is lost, and this is repeated");
+                }
+                disk.jobs.last_error = Some(error);
+                // An import that fills the disk each time must leave it to others most of the time.
+                disk.jobs.retry_at = Some(now + 4 * now.since(began));
+                disk.jobs.waiting.push_front(job);
+                self.on_snapshot_ended(None);
+            }
+        }
+    }
+}
+
+/// One run of a job.
+struct Attempt {
+    job: FileJob,
+    generation: u64,
+    began: Time,
+    /// The index of the snapshot that a load could import.
+    snapshot_index: Option<Index>,
+}

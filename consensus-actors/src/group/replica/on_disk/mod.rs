@@ -1,0 +1,312 @@
+//! Runs a replica on disk: decides when its changes are written, and keeps it within its memory.
+//!
+//! Such a replica has a thread of its own, and reads its rows there. So a slow read delays only its
+//! own callers. Commits run on workers, one at a time (`jobs.rs`).
+//!
+//! When the protocol asks for a snapshot, the replica commits a *checkpoint*, and reports that as a
+//! snapshot. The protocol then shortens its log as usual. A real snapshot is written only if a peer
+//! needs one (`exports.rs`).
+
+mod exports;
+mod jobs;
+
+use std::{sync::Arc, time::Duration};
+
+use consensus_core::{
+    Index, Time,
+    rows::ReadFailure,
+    snapshot::{Cut, Report, Saved, SnapshotId},
+};
+use tokio::time::sleep;
+
+use self::{
+    exports::Exports,
+    jobs::{FileJob, Jobs},
+};
+use super::{ReplicaHandle, ReplicaHost};
+use crate::{
+    answers::StorageReport,
+    base::{known_bugs::KnownBug, runtime, sync::lock},
+    storage::{
+        rows::{Budget, LayeredRows, ReplicaFile, Share},
+        snapshots::{ArchiveEvent, OnArchiveEvent},
+    },
+    surroundings::Workers,
+};
+
+/// How often failed work is repeated, and the status is renewed.
+const REVIEW_EVERY: Duration = Duration::from_secs(1);
+
+/// What the replicas on disk of one node share.
+#[derive(Clone)]
+pub(crate) struct DiskResources {
+    pub(crate) budget: Budget,
+    /// Runs commits. They must not queue behind exports and imports, which can take minutes.
+    pub(crate) committers: Workers,
+}
+
+pub(super) struct OnDisk {
+    resources: DiskResources,
+    file: Arc<ReplicaFile>,
+    /// `None` while the replica is being loaded, or is lost.
+    rows: Option<Arc<LayeredRows>>,
+    jobs: Jobs,
+    exports: Exports,
+    /// The checkpoint that the file has.
+    checkpoint: Option<Checkpoint>,
+    /// Whether the protocol waits for the answer to its request for a snapshot.
+    owes_snapshot: bool,
+    /// Whether the protocol was asked for such a request since the last review.
+    has_asked: bool,
+    since_checkpoint: Share,
+    unwritten: Share,
+    next_review: Time,
+}
+
+#[derive(Clone)]
+struct Checkpoint {
+    /// What the protocol is told. It has no digest, and no peer can fetch it.
+    saved: Saved,
+    progress: Progress,
+}
+
+/// The background work that a replica has not finished.
+#[derive(Clone, Default, PartialEq, Eq)]
+struct Progress {
+    unbuilt_indexes: Vec<&'static str>,
+    has_unconverted_states: bool,
+}
+
+impl Checkpoint {
+    /// The protocol takes fewer snapshots the longer they are. Only the head is written in full each
+    /// time, so its length counts.
+    fn new(cut: Cut, head_bytes: usize, progress: Progress) -> Self {
+        let id = SnapshotId { index: cut.index, term: cut.term, digest: 0 };
+        Self { saved: Saved { id, cut, parts: 1, length: head_bytes as u64 }, progress }
+    }
+}
+
+impl OnDisk {
+    fn checkpoint_index(&self) -> Index {
+        self.checkpoint.as_ref().map_or(Index::ZERO, |checkpoint| checkpoint.saved.id.index)
+    }
+}
+
+impl ReplicaHandle {
+    /// Returns the function through which the archive informs a replica on disk.
+    pub(crate) fn on_archive_event(self) -> OnArchiveEvent {
+        Arc::new(move |event| {
+            self.run(move |host| match event {
+                ArchiveEvent::Opened(log_start) => host.load_rows(log_start),
+                ArchiveEvent::Fetched => host.on_fetched(),
+            });
+        })
+    }
+}
+
+impl ReplicaHost {
+    /// Prepares a new replica, if it is to be on disk. It is loaded once the archive has opened.
+    pub(super) fn begin_on_disk(&mut self) {
+        let context = &self.context;
+        let Some((resources, data)) = context.disk.clone().zip(context.data.as_ref()) else {
+            return;
+        };
+        let limits = &context.surroundings.limits;
+        let file =
+            ReplicaFile::new(context.kind.state, context.group, data, context.storage, limits);
+        self.on_disk = Some(Box::new(OnDisk {
+            file: Arc::new(file),
+            rows: None,
+            jobs: Jobs::default(),
+            exports: Exports::default(),
+            checkpoint: None,
+            owes_snapshot: false,
+            has_asked: false,
+            since_checkpoint: Share::of(&resources.budget.since_checkpoint),
+            unwritten: Share::of(&resources.budget.unwritten),
+            next_review: Time::ZERO,
+            resources,
+        }));
+        let me = self.me();
+        if runtime::is_running() {
+            runtime::spawn(async move {
+                while let Some(pause) = me.ask(Self::work_in_background).await {
+                    sleep(pause).await;
+                }
+            });
+        }
+    }
+
+    /// Replaces the replica by one that has at least the entries up to `wanted`.
+    pub(super) fn load_rows(&mut self, wanted: Index) {
+        self.abandon_rows();
+        self.add_job(FileJob::Load(wanted));
+    }
+
+    /// Gives the file up, and has a peer send a snapshot.
+    pub(super) fn discard_rows(&mut self) {
+        self.abandon_rows();
+        self.add_job(FileJob::SetAside);
+    }
+
+    pub(super) fn on_read_failed(&mut self, failure: &ReadFailure) {
+        match failure {
+            ReadFailure::File(_) => self.discard_rows(),
+            // The file is intact, and a peer's snapshot would have the same state.
+            ReadFailure::OtherState { .. } => self.abandon_rows(),
+        }
+    }
+
+    /// Answers the protocol's request for a snapshot at `cut`, which is the applied index.
+    pub(super) fn take_checkpoint(&mut self, cut: Cut) {
+        let progress = self.progress();
+        let Some(disk) = &mut self.on_disk else { return };
+        let Some((rows, replica)) = disk.rows.as_ref().zip(self.server.replica_on_disk()) else {
+            return self.skip_snapshot();
+        };
+        let head_bytes = match ReplicaFile::complete_checkpoint(replica, rows, &cut) {
+            Ok(head_bytes) => head_bytes,
+            Err(error) => {
+                let group = &self.context.name;
+                tracing::error!(%group, %error, "a checkpoint failed; the log is not shortened");
+                self.on_snapshot_ended(None);
+                return self.skip_checkpoint();
+            }
+        };
+        disk.owes_snapshot = true;
+        disk.has_asked = false;
+        self.snapshots.log_bytes = 0;
+        let changes = rows.freeze();
+        let checkpoint = Checkpoint::new(cut, head_bytes, progress);
+        if KnownBug::CheckpointReportedEarly.is_back() {
+            self.report_to_protocol(Report::Saved(checkpoint.saved.clone()));
+        }
+        self.add_job(FileJob::Commit(changes, Some(checkpoint)));
+    }
+
+    /// Frees memory if the replica has more than its share: first by a checkpoint, and if that takes
+    /// too long, by applying no entries until the changes are in the file.
+    #[inline(never)]
+    pub(super) fn keep_within_budget(&mut self, now: Time) {
+        let Some(disk) = &mut self.on_disk else { return };
+        let Some((rows, replica)) = disk.rows.as_ref().zip(self.server.replica_on_disk()) else {
+            return;
+        };
+        let usage = rows.usage();
+        let changed_bytes = usage.new_bytes + replica.decoded_bytes();
+        disk.since_checkpoint.set(changed_bytes + self.snapshots.log_bytes as usize);
+        disk.unwritten.set(changed_bytes + usage.frozen_bytes);
+
+        // A peer that is being sent a snapshot needs the log after it.
+        let needs_checkpoint = disk.since_checkpoint.is_exceeded() && !disk.exports.is_in_use(now);
+        let lacks_memory = disk.unwritten.is_exceeded();
+        let mut spill = None;
+        if lacks_memory && disk.jobs.is_idle() {
+            replica.encode_states();
+            spill = (rows.usage().new_bytes > 0).then(|| FileJob::Commit(rows.freeze(), None));
+        }
+        // States that cannot be encoded leave nothing to wait for. Only a command can repair them.
+        let is_committing = spill.is_some() || !disk.jobs.is_idle();
+        self.server.set_waiting_for_disk(lacks_memory && is_committing);
+        if let Some(spill) = spill {
+            self.add_job(spill);
+        }
+        if needs_checkpoint {
+            self.ask_for_checkpoint();
+        }
+    }
+
+    /// Only the protocol knows the point of the log that a checkpoint needs, so it must order one.
+    fn ask_for_checkpoint(&mut self) {
+        if let Some(disk) = &mut self.on_disk
+            && !disk.owes_snapshot
+            && !disk.has_asked
+        {
+            disk.has_asked = true;
+            self.context.protocol.take_snapshot();
+        }
+    }
+
+    /// Forgets the present rows, and all work for them.
+    fn abandon_rows(&mut self) {
+        let Some(disk) = &mut self.on_disk else { return };
+        disk.rows = None;
+        disk.checkpoint = None;
+        disk.exports = Exports::default();
+        disk.jobs.cancel();
+        disk.since_checkpoint.set(0);
+        disk.unwritten.set(0);
+        self.snapshots.log_bytes = 0;
+        self.server.set_waiting_for_disk(false);
+        if std::mem::take(&mut disk.owes_snapshot) {
+            self.skip_snapshot();
+        }
+    }
+
+    /// Does a step of the replica's upkeep, and the review if it is due. Returns the pause until the
+    /// next call.
+    fn work_in_background(&mut self) -> Duration {
+        let began = self.now();
+        let limits = self.context.surroundings.limits;
+        let Some(disk) = &mut self.on_disk else { return REVIEW_EVERY };
+        let has_room = !disk.unwritten.is_exceeded();
+        if began >= disk.next_review {
+            disk.next_review = began + REVIEW_EVERY / 2;
+            self.review(began);
+        }
+        let may_work = has_room && !self.server.is_stopped();
+        let replica = self.server.replica_on_disk().filter(|_| may_work);
+        let has_worked = replica.is_some_and(|replica| replica.upkeep(limits.upkeep_rows));
+        self.keep_within_budget(began);
+        // Callers get at least half of the thread's time.
+        if has_worked { self.now().since(began).max(limits.upkeep_pause) } else { REVIEW_EVERY }
+    }
+
+    fn review(&mut self, now: Time) {
+        let progress = self.progress();
+        let Some(disk) = &mut self.on_disk else { return };
+        disk.has_asked = false;
+        if let Some(rows) = &disk.rows {
+            rows.refresh();
+        }
+        // In an idle group, nothing else would make the end of a pass durable.
+        let has_finished_pass =
+            disk.checkpoint.as_ref().is_some_and(|saved| saved.progress != progress);
+        if has_finished_pass && self.replica().is_saveable() {
+            self.ask_for_checkpoint();
+        }
+        self.retry_job(now);
+        self.review_exports(now);
+        self.publish_storage();
+    }
+
+    fn progress(&self) -> Progress {
+        Progress {
+            unbuilt_indexes: self.replica().unbuilt_indexes(),
+            has_unconverted_states: self.replica().has_unconverted_states(),
+        }
+    }
+
+    fn publish_storage(&self) {
+        let Some(disk) = &self.on_disk else { return };
+        let usage = disk.rows.as_ref().map(|rows| rows.usage()).unwrap_or_default();
+        let durable_progress = disk.checkpoint.as_ref().map(|checkpoint| &checkpoint.progress);
+        let report = StorageReport {
+            replicas: 1,
+            keys: self.replica().machine().key_count() as u64,
+            file_bytes: disk.file.path().used_bytes(),
+            memory_bytes: (usage.cache_bytes + usage.new_bytes + usage.frozen_bytes) as u64,
+            cache_hits: usage.reads - usage.file_reads,
+            cache_misses: usage.file_reads,
+            building_indexes: self
+                .replica()
+                .unbuilt_indexes()
+                .into_iter()
+                .map(str::to_owned)
+                .collect(),
+            converting: durable_progress.is_some_and(|progress| progress.has_unconverted_states),
+            problem: disk.jobs.problem(),
+        };
+        *lock(&self.context.group_status.storage) = Some(report);
+    }
+}

@@ -1,0 +1,86 @@
+//! Divides the setting `storage_memory` among the replicas on disk.
+//!
+//! A replica may use any memory that the others leave. Once a pool is used up, the replicas with
+//! more than an equal part of it must free some.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering::Relaxed},
+};
+
+use bytes::Bytes;
+
+/// What a row takes in memory beyond its key and its value.
+const ROW_OVERHEAD_BYTES: usize = 144;
+
+/// The memory of all replicas on disk that a node has.
+#[derive(Clone)]
+pub(crate) struct Budget {
+    /// For rows that were read.
+    pub(crate) cache: Arc<Pool>,
+    /// For changes and log entries since the last checkpoint. Beyond it, a checkpoint is taken.
+    pub(crate) since_checkpoint: Arc<Pool>,
+    /// For changes that are not in the file yet. Beyond it, replicas wait until they are.
+    pub(crate) unwritten: Arc<Pool>,
+}
+
+impl Budget {
+    pub(crate) fn new(bytes: usize) -> Self {
+        let pool = |limit| Arc::new(Pool { limit, ..Pool::default() });
+        Self {
+            cache: pool(bytes / 2),
+            since_checkpoint: pool(bytes / 4),
+            unwritten: pool(bytes / 3),
+        }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Pool {
+    limit: usize,
+    used: AtomicUsize,
+    shares: AtomicUsize,
+}
+
+/// What one replica uses of a pool.
+pub(crate) struct Share {
+    pool: Arc<Pool>,
+    bytes: usize,
+}
+
+impl Share {
+    pub(crate) fn of(pool: &Arc<Pool>) -> Self {
+        pool.shares.fetch_add(1, Relaxed);
+        Self { pool: Arc::clone(pool), bytes: 0 }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn set(&mut self, bytes: usize) {
+        if bytes != self.bytes {
+            // The addition wraps around too, so it subtracts if the share has shrunk.
+            self.pool.used.fetch_add(bytes.wrapping_sub(self.bytes), Relaxed);
+            self.bytes = bytes;
+        }
+    }
+
+    /// Returns whether this replica must free memory.
+    pub(crate) fn is_exceeded(&self) -> bool {
+        let Pool { limit, used, shares } = &*self.pool;
+        used.load(Relaxed) > *limit && self.bytes > limit / shares.load(Relaxed)
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        self.set(0);
+        self.pool.shares.fetch_sub(1, Relaxed);
+    }
+}
+
+/// Returns about how much memory a cached or changed row takes.
+pub(super) fn row_bytes(key: &[u8], value: Option<&Bytes>) -> usize {
+    ROW_OVERHEAD_BYTES + key.len() + value.map_or(0, Bytes::len)
+}

@@ -1,0 +1,77 @@
+//! Takes the place of the engine without the Cargo feature `disk`. No file can be opened.
+
+use std::{ops::Range, sync::Arc};
+
+use bytes::Bytes;
+use consensus_core::rows::Order;
+
+use super::{Changes, Commit, FEATURE_MISSING, LayerRange, RowError, Share};
+use crate::surroundings::disk::File;
+
+pub(super) enum RowFile {}
+
+impl RowFile {
+    pub(super) fn create(file: Arc<dyn File>) -> Result<Self, RowError> {
+        Self::open(file)
+    }
+
+    pub(super) fn open(_: Arc<dyn File>) -> Result<Self, RowError> {
+        Err(RowError::Unavailable(FEATURE_MISSING.to_owned()))
+    }
+
+    pub(super) fn open_unchanged(file: Arc<dyn File>) -> Result<Self, RowError> {
+        Self::open(file)
+    }
+
+    pub(super) fn forget_spilled(&mut self) {}
+
+    pub(super) fn view(&mut self) -> Result<RowView, RowError> {
+        match *self {}
+    }
+
+    pub(super) fn commit(&mut self, _: &Changes, _: Commit) -> Result<(), RowError> {
+        match *self {}
+    }
+}
+
+pub(crate) enum RowView {}
+
+impl RowView {
+    pub(super) fn of_checkpoint(self) -> Self {
+        self
+    }
+
+    pub(super) fn check(&self) -> Result<(), RowError> {
+        match *self {}
+    }
+
+    pub(super) fn get(&self, _: &[u8]) -> Option<Bytes> {
+        match *self {}
+    }
+
+    pub(super) fn ranges(&self, _: Range<&[u8]>, _: Order) -> Vec<LayerRange<'_>> {
+        match *self {}
+    }
+}
+
+pub(super) struct Cache(Share);
+
+impl Cache {
+    pub(super) fn new(share: Share) -> Self {
+        Self(share)
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.0.bytes()
+    }
+
+    pub(super) fn get(&mut self, _: &[u8]) -> Option<&Option<Bytes>> {
+        None
+    }
+
+    pub(super) fn insert(&mut self, _: &[u8], _: Option<Bytes>) {}
+
+    pub(super) fn update(&mut self, _: &[u8], _: Option<&Bytes>) {}
+
+    pub(super) fn shrink(&mut self) {}
+}

@@ -1,0 +1,338 @@
+//! The file of one replica on disk: how it is created, opened, imported, exported and set aside.
+//!
+//! A new file is filled under another name, and then renamed. So after a crash, the name leads to a
+//! whole checkpoint, or to nothing.
+
+use std::{
+    io,
+    sync::{Arc, Mutex},
+};
+
+use consensus_core::{
+    GroupId, Index,
+    codec::{Decode, Encode},
+    journal::Disk,
+    replica::{AnyReplica, AnyState, RestoreError, StateType},
+    rows::{HOST_TABLE, ReadFailure, Rows},
+    snapshot::{Cut, Draft, Manifest, Reader, SnapshotError},
+};
+
+use super::{Budget, Changes, Commit, LayeredRows, RowError, RowView, Share, engine::RowFile};
+use crate::{
+    base::{known_bugs::KnownBug, sync::lock},
+    storage::{
+        group_files::{rows_directory, snapshot_directory},
+        journal::{FileDisk, is_full},
+    },
+    surroundings::{
+        DiskPath, Limits,
+        disk::{File, Lock, Open},
+    },
+};
+
+const CURRENT: &str = "rows.redb";
+const UNFINISHED: &str = "rows.new";
+const SET_ASIDE: &str = "rows.damaged";
+
+/// The row with the format of the file, and the point of the log at which the checkpoint was taken.
+const CUT_ROW: &[u8] = &[HOST_TABLE];
+const FORMAT: u8 = 1;
+
+/// An import commits whenever it has read so many chunks of a snapshot.
+const IMPORT_COMMIT_CHUNKS: usize = 8;
+
+pub(crate) struct ReplicaFile {
+    state: &'static StateType,
+    group: GroupId,
+    directory: DiskPath,
+    snapshots: DiskPath,
+    chunk_bytes: usize,
+    /// `None` until the file is opened or created.
+    open: Mutex<Option<RowFile>>,
+}
+
+/// A replica that is ready to serve.
+pub(crate) struct Loaded {
+    pub(crate) replica: Box<AnyReplica>,
+    pub(crate) rows: Arc<LayeredRows>,
+    /// The point of its checkpoint; `None` for a replica before its first entry.
+    pub(crate) cut: Option<Cut>,
+}
+
+/// The reason why a replica cannot be loaded.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LoadError {
+    #[error(transparent)]
+    File(#[from] RowError),
+    /// A peer must send a snapshot.
+    #[error("{0}; this replica waits for a snapshot from a peer, and serves nothing until then")]
+    Lost(String),
+    /// The data is intact, but this program cannot read it.
+    #[error("{0}")]
+    OtherProgram(String),
+}
+
+impl ReplicaFile {
+    /// `storage` is the id of the replica's files. Nothing is opened yet.
+    pub(crate) fn new(
+        state: &'static StateType,
+        group: GroupId,
+        data: &DiskPath,
+        storage: GroupId,
+        limits: &Limits,
+    ) -> Self {
+        Self {
+            state,
+            group,
+            directory: rows_directory(data, storage),
+            snapshots: snapshot_directory(data, storage),
+            chunk_bytes: limits.chunk_bytes,
+            open: Mutex::new(None),
+        }
+    }
+
+    pub(crate) fn path(&self) -> DiskPath {
+        self.directory.join(CURRENT)
+    }
+
+    /// Returns a replica that has at least the entries up to `wanted`. If the file is older, damaged
+    /// or missing, `snapshot` is imported.
+    pub(crate) fn load(
+        self: &Arc<Self>,
+        wanted: Index,
+        snapshot: Option<Manifest>,
+        budget: &Budget,
+    ) -> Result<Loaded, LoadError> {
+        self.directory.join(UNFINISHED).remove().ok();
+        if wanted == Index::ZERO {
+            // The log is complete. The first commit replaces any file that there is.
+            let rows = LayeredRows::serving(self, None, Share::of(&budget.cache));
+            let replica = self.state.replica_on_disk(self.group, &(Arc::clone(&rows) as _));
+            return Ok(Loaded { replica, rows, cut: None });
+        }
+        let reason = match self.open_replica(wanted, budget) {
+            Err(LoadError::Lost(reason)) => reason,
+            Err(LoadError::File(error @ RowError::Damaged(_))) => {
+                self.set_aside();
+                error.to_string()
+            }
+            loaded => return loaded,
+        };
+        let snapshot = snapshot.filter(|snapshot| snapshot.cut.index >= wanted);
+        let snapshot = snapshot.ok_or(LoadError::Lost(reason))?;
+        self.import(&snapshot.cut, &|replica| self.read_snapshot(&snapshot, replica))?;
+        self.open_replica(wanted, budget)
+    }
+
+    /// Opens the file, and returns the point of its checkpoint; `None` if there is none.
+    pub(crate) fn open_checkpoint(&self) -> Result<Option<Cut>, LoadError> {
+        let mut open = lock(&self.open);
+        let file = match &mut *open {
+            Some(file) => file,
+            None => match self.path().open(Open::Write) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+                file => open.insert(RowFile::open(locked(file)?)?),
+            },
+        };
+        file.forget_spilled();
+        read_cut(&file.view()?)
+    }
+
+    /// Reads the checkpoint of a stopped node without changing its file. The type of the states is
+    /// unknown, and the one of this value only stands in for it.
+    pub(crate) fn inspect(&self) -> io::Result<Option<(Cut, Box<AnyReplica>)>> {
+        let file = RowFile::open_unchanged(self.path().open(Open::Read)?.into());
+        let view = file.and_then(|mut file| file.view()).map_err(io::Error::other)?;
+        let Some(cut) = read_cut(&view).map_err(io::Error::other)? else { return Ok(None) };
+        let rows: Arc<dyn Rows> = LayeredRows::of_view(view);
+        let replica = self.state.open_foreign_rows(self.group, &rows);
+        Ok(Some((cut, replica.map_err(|error| io::Error::other(explain(&error, &*rows)))?)))
+    }
+
+    /// Puts into `rows` all that a checkpoint at `cut` still lacks. Returns the length of the head.
+    pub(crate) fn complete_checkpoint(
+        replica: &mut AnyReplica,
+        rows: &LayeredRows,
+        cut: &Cut,
+    ) -> io::Result<usize> {
+        let head_bytes = replica.save_head()?;
+        let mut row = vec![FORMAT];
+        cut.encode(&mut row);
+        rows.set(CUT_ROW.to_vec(), Some(row.into()));
+        Ok(head_bytes)
+    }
+
+    /// Commits changes, and returns a view that includes them. The first commit creates the file.
+    pub(crate) fn commit(&self, changes: &Changes, kind: Commit) -> Result<RowView, RowError> {
+        let mut open = lock(&self.open);
+        let file = match &mut *open {
+            Some(file) => file,
+            None => {
+                let file = self.create_unfinished()?;
+                self.publish()?;
+                open.insert(file)
+            }
+        };
+        file.commit(changes, kind)?;
+        file.view()
+    }
+
+    pub(super) fn view(&self) -> Result<RowView, RowError> {
+        let set_aside = || RowError::Damaged("it was set aside".to_owned());
+        lock(&self.open).as_mut().ok_or_else(set_aside)?.view()
+    }
+
+    /// Replaces the file by one with a checkpoint at `cut`. `fill` gets an empty replica, and gives
+    /// it its data.
+    pub(crate) fn import(
+        &self,
+        cut: &Cut,
+        fill: &dyn Fn(&mut AnyReplica) -> Result<(), LoadError>,
+    ) -> Result<(), LoadError> {
+        let filled = self.fill_unfinished(cut, fill);
+        if filled.is_err() {
+            // The journal may need the space.
+            self.directory.join(UNFINISHED).remove().ok();
+        }
+        let file = filled?;
+        self.publish()?;
+        *lock(&self.open) = Some(file);
+        self.directory.join(SET_ASIDE).remove().ok();
+        Ok(())
+    }
+
+    /// Writes the checkpoint as a snapshot, which replicas in memory can read too.
+    pub(crate) fn export(&self, disk: &mut dyn Disk) -> Result<Manifest, SnapshotError> {
+        let open = || -> Result<_, LoadError> {
+            let view = self.view()?.of_checkpoint();
+            let cut = read_cut(&view)?.ok_or_else(no_checkpoint)?;
+            let rows: Arc<dyn Rows> = LayeredRows::of_view(view);
+            let replica = self.state.open_rows(self.group, &rows);
+            Ok((cut, replica.map_err(|error| explain(&error, &*rows))?))
+        };
+        let (cut, replica) =
+            open().map_err(|error| SnapshotError::Unencodable { reason: error.to_string() })?;
+        Draft::begin(disk, self.group, cut, self.chunk_bytes)?
+            .save_within::<dyn AnyState>(replica, || u64::MAX)
+    }
+
+    /// Returns whether a read has found damage since the file was opened.
+    pub(crate) fn is_damaged(&self) -> bool {
+        matches!(self.view(), Err(RowError::Damaged(_)))
+    }
+
+    /// Keeps the file from being used again. It stays until a peer has replaced it, since it may be
+    /// the last copy.
+    pub(crate) fn set_aside(&self) {
+        *lock(&self.open) = None;
+        if KnownBug::DamagedFileKept.is_back() {
+            return;
+        }
+        let renamed = self.path().rename_to(&self.directory.join(SET_ASIDE));
+        if let Err(error) = renamed.and_then(|()| self.directory.sync_directory())
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::error!(file = %self.path().display(), %error, "a file cannot be set aside");
+        }
+    }
+
+    /// Removes all files.
+    pub(crate) fn remove(&self) {
+        self.directory.remove().ok();
+    }
+
+    fn open_replica(self: &Arc<Self>, wanted: Index, budget: &Budget) -> Result<Loaded, LoadError> {
+        let cut =
+            self.open_checkpoint()?.filter(|cut| cut.index >= wanted).ok_or_else(no_checkpoint)?;
+        let rows = LayeredRows::serving(self, Some(self.view()?), Share::of(&budget.cache));
+        let replica = self.state.open_rows(self.group, &(Arc::clone(&rows) as _));
+        let replica = replica.map_err(|error| explain(&error, &*rows))?;
+        Ok(Loaded { replica, rows, cut: Some(cut) })
+    }
+
+    fn read_snapshot(
+        &self,
+        snapshot: &Manifest,
+        replica: &mut AnyReplica,
+    ) -> Result<(), LoadError> {
+        let mut reader = Reader::new(FileDisk::new(self.snapshots.clone()), snapshot.clone());
+        // The reader returns only verified bytes, so damage cannot pass for another type.
+        replica.load(&mut io::BufReader::new(&mut reader)).map_err(|error| match error {
+            RestoreError::OtherState(_) | RestoreError::OtherVersion(_) => {
+                LoadError::OtherProgram(error.to_string())
+            }
+            _ => LoadError::Lost(error.to_string()),
+        })
+    }
+
+    fn fill_unfinished(
+        &self,
+        cut: &Cut,
+        fill: &dyn Fn(&mut AnyReplica) -> Result<(), LoadError>,
+    ) -> Result<RowFile, LoadError> {
+        let shared_file = Arc::new(Mutex::new(Ok(self.create_unfinished()?)));
+        let rows = LayeredRows::importing(&shared_file, IMPORT_COMMIT_CHUNKS * self.chunk_bytes);
+        let mut replica = self.state.replica_on_disk(self.group, &(Arc::clone(&rows) as _));
+        let filled = fill(&mut replica).and_then(|()| {
+            let completed = Self::complete_checkpoint(&mut replica, &rows, cut);
+            completed.map_err(|error| LoadError::OtherProgram(error.to_string()))
+        });
+        // An error of the file comes first, since it causes others.
+        let taken = Err(RowError::Unavailable("the import has ended".to_owned()));
+        let mut file = std::mem::replace(&mut *lock(&shared_file), taken)?;
+        file.view()?;
+        filled?;
+        file.commit(&rows.freeze(), Commit::Checkpoint)?;
+        Ok(file)
+    }
+
+    fn create_unfinished(&self) -> Result<RowFile, RowError> {
+        self.directory.create_directory().map_err(unavailable)?;
+        RowFile::create(locked(self.directory.join(UNFINISHED).open(Open::Create))?)
+    }
+
+    /// Gives the unfinished file its final name.
+    fn publish(&self) -> Result<(), RowError> {
+        self.directory.join(UNFINISHED).rename_to(&self.path()).map_err(unavailable)?;
+        self.directory.sync_directory().map_err(|error| RowError::Unwritable(error.to_string()))
+    }
+}
+
+fn read_cut(view: &RowView) -> Result<Option<Cut>, LoadError> {
+    let row = view.get(CUT_ROW);
+    view.check()?;
+    let Some(row) = row else { return Ok(None) };
+    if row.first() != Some(&FORMAT) {
+        let reason = "a later release has written its file of rows; start that release";
+        return Err(LoadError::OtherProgram(reason.to_owned()));
+    }
+    let cut = Cut::decode_all(row.slice(1..));
+    Ok(Some(cut.map_err(|error| RowError::Damaged(error.to_string()))?))
+}
+
+/// Finds out whether a head could not be opened because of the file, or because of this program.
+fn explain(error: &RestoreError, rows: &dyn Rows) -> LoadError {
+    match (rows.failure(), error) {
+        (Some(ReadFailure::File(reason)), _) => RowError::Damaged(reason).into(),
+        (Some(failure), _) => LoadError::OtherProgram(failure.to_string()),
+        (None, RestoreError::OtherVersion(_)) => LoadError::OtherProgram(error.to_string()),
+        (None, _) => RowError::Damaged(error.to_string()).into(),
+    }
+}
+
+/// Locks a file. A program may start a node again while a worker of the previous one still commits.
+fn locked(file: io::Result<Box<dyn File>>) -> Result<Arc<dyn File>, RowError> {
+    let file = file.map_err(unavailable)?;
+    if !file.try_lock(Lock::Exclusive).map_err(unavailable)? {
+        return Err(RowError::Unavailable("it is still in use".to_owned()));
+    }
+    Ok(file.into())
+}
+
+fn unavailable(error: io::Error) -> RowError {
+    if is_full(&error) { RowError::Full } else { RowError::Unavailable(error.to_string()) }
+}
+
+fn no_checkpoint() -> LoadError {
+    LoadError::Lost("the file of rows is missing, or older than the log".to_owned())
+}

@@ -1,0 +1,71 @@
+//! What differs if the replica is on disk: its reads can fail, it can be ahead of its log after a
+//! restart, and it must wait if its changes are written too slowly.
+
+use std::{mem, vec::IntoIter};
+
+use super::{Effect, Effects, Now, Server, State};
+use crate::{
+    base::node_mutant::Mutant as NodeMutant,
+    contract::{error::SubmitError, log::Decided},
+    state::replica::AnyReplica,
+};
+
+impl<C, R> Server<C, R> {
+    /// Returns a replica on disk, so that its host can save its head and do its upkeep.
+    pub fn replica_on_disk(&mut self) -> Option<&mut AnyReplica> {
+        (self.has_state() && self.replica.is_on_disk()).then_some(&mut *self.replica)
+    }
+
+    /// Stops or resumes the applying of entries. Calls are still routed and proposed meanwhile.
+    pub fn set_waiting_for_disk(&mut self, is_waiting: bool) {
+        let was_waiting = mem::replace(&mut self.is_waiting_for_disk, is_waiting);
+        if was_waiting && !is_waiting {
+            self.backlog.release_held();
+        }
+    }
+
+    /// Drops the entries that the replica already has.
+    ///
+    /// A checkpoint replaces the previous one before the journal records it. After a crash between
+    /// the two, the protocol replays its log from the previous one.
+    #[inline]
+    pub(super) fn skip_checkpointed(&mut self, entries: &mut IntoIter<Decided>) {
+        while let Some(entry) = entries.as_slice().first()
+            && entry.index <= self.replica.applied()
+            && self.config.has_checkpoints
+            && !self.replica.node_bugs.has(NodeMutant::CheckpointAppliedAgain)
+        {
+            self.backlog.subtract(entry);
+            entries.next();
+        }
+    }
+
+    /// Drops the replica if a read of a row has failed. Returns whether that is so.
+    #[inline]
+    pub(super) fn stop_if_read_failed(&mut self, now: Now<'_>, out: &mut Effects<C, R>) -> bool {
+        self.replica.is_on_disk() && self.check_reads(now, out)
+    }
+
+    #[inline(never)]
+    fn check_reads(&mut self, now: Now<'_>, out: &mut Effects<C, R>) -> bool {
+        let Some(failure) = self.replica.read_failure() else { return false };
+        // The last command may have run on a default state. Its events, messages and votes must not
+        // be seen, so nothing of the replica is kept.
+        self.drop_replica(out);
+        self.state = State::Unreadable(failure.to_string());
+        out.push(Effect::ReadFailed(failure));
+        self.report_stopped(out);
+
+        let mut waiting = self.locks.step_down();
+        waiting.extend(self.locks.take_reads().into_iter().map(|(ticket, _)| ticket));
+        self.refuse(now, waiting, &SubmitError::NotLeader { leader: self.other_leader() }, out);
+        self.serve_reads(now, out);
+        true
+    }
+
+    /// Replaces a replica on disk by an empty one that checks calls in the same way.
+    pub(super) fn drop_replica(&mut self, out: &mut Effects<C, R>) {
+        let empty = self.replica.without_data(self.replica.versions(), self.replica.key_lifetime());
+        out.push(Effect::Free(mem::replace(&mut self.replica, empty)));
+    }
+}

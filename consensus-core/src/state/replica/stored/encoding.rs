@@ -1,0 +1,184 @@
+//! Converts between the rows of states, decoded states, and snapshots.
+//!
+//! In a snapshot, a family is a MessagePack map from keys to states. A row has the same bytes as a
+//! value of that map, so most rows are copied to and from snapshots unchanged.
+
+use std::{
+    io::{self, Read, Write},
+    panic::{AssertUnwindSafe, catch_unwind},
+};
+
+use super::{StoredStates, index_values};
+use crate::{
+    base::msgpack::Nils,
+    state::{
+        keyed::read_map_length,
+        replica::AnyState,
+        rows::{ReadFailure, key_text},
+        state_machine::{StateError, read_state},
+    },
+};
+
+/// The header of a map with one entry.
+const ONE_ENTRY: u8 = 0x81;
+
+impl StoredStates {
+    /// Returns a family with the state in a row. After a failure, the family is empty.
+    pub(super) fn decode_row(&self, key: &str, row: &[u8]) -> Box<dyn AnyState> {
+        let mut family = (self.state_type.default)();
+        let (form, encoded) = row_as_family(key, row);
+        let reason = match catch_unwind(AssertUnwindSafe(|| family.read_from(form, &mut &*encoded)))
+        {
+            Ok(Ok(())) => return family,
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "reading it panics".to_owned(),
+        };
+        self.table.rows().fail(ReadFailure::OtherState { key: key.to_owned(), reason });
+        family
+    }
+
+    /// Returns the row for the only state of a family, unless it would be read back changed.
+    pub(super) fn encode_row(&self, key: &str, family: &dyn AnyState) -> Result<Vec<u8>, String> {
+        if !family.contains(key) {
+            return Err(format!("the state of {key:?} cannot be read"));
+        }
+        let form = self.state_type.program.form();
+        let encoded = family.encode_checked(form);
+        let encoded =
+            encoded.map_err(|reason| format!("the state of {key:?} cannot be saved: {reason}"))?;
+        Ok(family_as_row(key, form, &encoded))
+    }
+
+    pub(super) fn insert_row(&mut self, key: &str, row: Vec<u8>) {
+        let (form, _) = split_row(&row);
+        self.summary.newest_form = self.summary.newest_form.max(form);
+        self.summary.sizes.set(key, (key.len() + row.len()) as u64);
+        self.table.insert(key.as_bytes(), row);
+    }
+
+    /// Writes all states as a snapshot has them, in this form.
+    pub(in crate::state::replica) fn export(
+        &self,
+        form: u32,
+        out: &mut dyn Write,
+    ) -> io::Result<()> {
+        write_map_header(out, self.summary.count)?;
+        let mut written = 0;
+        for (key, mut row) in self.table.iter_from(&[]) {
+            let key = key_text(&key);
+            let (row_form, _) = split_row(&row);
+            if row_form != form || self.newer_than_row(&key).is_some() {
+                if form != self.state_type.program.form() {
+                    return Err(io::Error::other(
+                        "it has states of several earlier versions; finish the update",
+                    ));
+                }
+                let converted = self.with_row(&key, &row, |family| self.encode_row(&key, family));
+                row = converted.map_err(io::Error::other)?.into();
+            }
+            let (_, state) = split_row(&row);
+            rmp_serde::encode::write(out, &key).map_err(io::Error::other)?;
+            out.write_all(state)?;
+            written += 1;
+        }
+        self.table.fail_if_none((written == self.summary.count).then_some(()));
+        self.check_reads()
+    }
+
+    /// Adds the states of a family that was encoded in this form. Their keys must be new.
+    ///
+    /// The rows keep that form. During an update, the previous release can thus still read them.
+    pub(super) fn import(&mut self, form: u32, mut input: &mut dyn Read) -> Result<(), StateError> {
+        let mut family = (self.state_type.default)();
+        for _ in 0..read_map_length(&mut input)? {
+            let key: String = read_state(&mut input)?;
+            // Only decoding a state shows where it ends, so its bytes are recorded on the way.
+            let start = family_start(&key, 0);
+            let mut recorder =
+                Recorder { input: start.as_slice().chain(&mut input), bytes: Vec::new() };
+            family.read_from(form, &mut recorder)?;
+            let encoded = recorder.bytes;
+
+            let is_current = form == self.state_type.program.form()
+                && family.compare_to(&mut &*encoded, &Nils::noted()).is_ok();
+            if !is_current {
+                self.summary.unconverted_from = Some(String::new());
+            }
+            self.indexes.indexes.begin_change(&key, &|_, _| {});
+            self.indexes.indexes.end_change(&key, &index_values(&key, &*family));
+            self.insert_row(&key, family_as_row(&key, form, &encoded));
+            self.summary.count += 1;
+            self.check_reads().map_err(StateError::InvalidDataRead)?;
+        }
+        Ok(())
+    }
+
+    /// Does what `with_state` does, for a key whose row was read already.
+    pub(super) fn with_row<T>(
+        &self,
+        key: &str,
+        row: &[u8],
+        read: impl FnOnce(&dyn AnyState) -> T,
+    ) -> T {
+        match self.newer_than_row(key) {
+            Some(family) => read(family),
+            None => read(&*self.decode_row(key, row)),
+        }
+    }
+
+    pub(super) fn check_reads(&self) -> io::Result<()> {
+        self.table.rows().failure().map_or(Ok(()), |failure| Err(io::Error::other(failure)))
+    }
+}
+
+/// Returns the form and the encoded state.
+fn split_row(row: &[u8]) -> (u32, &[u8]) {
+    row.split_first_chunk().map_or((0, row), |(form, state)| (u32::from_le_bytes(*form), state))
+}
+
+/// Returns the form of a row, and the encoding of a family that has only its state.
+pub(super) fn row_as_family(key: &str, row: &[u8]) -> (u32, Vec<u8>) {
+    let (form, state) = split_row(row);
+    let mut family = family_start(key, state.len());
+    family.extend_from_slice(state);
+    (form, family)
+}
+
+/// Does the opposite of [`row_as_family`].
+fn family_as_row(key: &str, form: u32, family: &[u8]) -> Vec<u8> {
+    let state = family.strip_prefix(family_start(key, 0).as_slice());
+    [&form.to_le_bytes(), state.expect("the family has only this key")].concat()
+}
+
+/// Returns what precedes the state in a family with one key, with room for the state.
+fn family_start(key: &str, state_bytes: usize) -> Vec<u8> {
+    const HEADERS_BYTES_MAX: usize = 6;
+    let mut start = Vec::with_capacity(HEADERS_BYTES_MAX + key.len() + state_bytes);
+    start.push(ONE_ENTRY);
+    rmp_serde::encode::write(&mut start, key).expect("a text can be encoded");
+    start
+}
+
+/// Writes the shortest header, so that the snapshot equals that of a replica in memory.
+pub(super) fn write_map_header(out: &mut dyn Write, entries: usize) -> io::Result<()> {
+    let entries = u32::try_from(entries).map_err(io::Error::other)?;
+    match entries.to_be_bytes() {
+        [0, 0, 0, few @ ..0x10] => out.write_all(&[0x80 | few]),
+        [0, 0, high, low] => out.write_all(&[0xde, high, low]),
+        all => out.write_all(&[&[0xdf][..], &all].concat()),
+    }
+}
+
+/// Keeps a copy of all that is read.
+struct Recorder<R> {
+    input: R,
+    bytes: Vec<u8>,
+}
+
+impl<R: Read> Read for Recorder<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.input.read(buffer)?;
+        self.bytes.extend_from_slice(buffer.get(..count).unwrap_or_default());
+        Ok(count)
+    }
+}

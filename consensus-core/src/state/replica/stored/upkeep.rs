@@ -1,0 +1,112 @@
+//! The passes over all states on disk. They change no state, so each replica runs them at its own
+//! pace, in short steps between entries. Their progress is stored with each checkpoint.
+
+use bytes::Bytes;
+
+use super::{StoredStates, index_values};
+use crate::state::{
+    divergence::StateDigest,
+    replica::{AnyState, size_sample::SizeSample},
+    rows::key_text,
+};
+
+/// A step ends after so many bytes of rows, even if it has not reached its number of rows.
+const STEP_BYTES: usize = 1 << 20;
+
+/// The rows of one step of a pass.
+struct Step {
+    rows: Vec<(String, Bytes)>,
+    /// The key at which the next step begins; `None` if this is the last one.
+    next_key: Option<String>,
+}
+
+impl StoredStates {
+    /// Adds up to `limit` states to the indexes that are being built. Returns false if none is.
+    pub(super) fn build_indexes_further(&mut self, limit: usize) -> bool {
+        let Some(first) = self.indexes.first_unbuilt_key() else { return false };
+        let Step { rows, next_key } = self.read_step(&first, limit);
+        for (key, row) in rows {
+            let family = match self.newer_than_row(&key) {
+                Some(family) => family.copy(None),
+                None => self.decode_row(&key, &row),
+            };
+            self.indexes.build(&key, &index_values(&key, &*family));
+        }
+        if next_key.is_none() {
+            self.indexes.finish_building();
+        }
+        true
+    }
+
+    /// Encodes up to `limit` states as this version of the program does, so that later versions
+    /// need not read older encodings. Returns false if all states are converted.
+    pub(super) fn convert_further(&mut self, limit: usize) -> bool {
+        let Some(first) = self.summary.unconverted_from.take() else { return false };
+        let Step { rows, next_key } = self.read_step(&first, limit);
+        for (key, row) in rows {
+            if self.unencoded.contains_key(&key) {
+                continue;
+            }
+            let family = self.decode_row(&key, &row);
+            if self.check_reads().is_err() {
+                return false;
+            }
+            match self.encode_row(&key, &*family) {
+                Ok(converted) if converted == row => {}
+                Ok(converted) => self.insert_row(&key, converted),
+                // As after a command, the next checkpoint reports the error.
+                Err(_) => {
+                    let state = super::Decoded { family, row_bytes: Some(row.len()), changes: 0 };
+                    self.keep_unencoded(key, state);
+                }
+            }
+        }
+        self.summary.unconverted_from = next_key;
+        true
+    }
+
+    /// Draws the sample of sizes anew, a step at a time, if deletions have left too little of it.
+    /// Returns whether the sample is complete.
+    pub(in crate::state::replica) fn complete_sizes(&mut self) -> bool {
+        const STEP_ROWS: usize = 4_096;
+        self.summary.sizes.renew_if_thin(self.summary.count);
+        let Some(first) = self.summary.sizes.next_key.take() else { return true };
+        let Step { rows, next_key } = self.read_step(&first, STEP_ROWS);
+        for (key, row) in rows {
+            self.summary.sizes.set(&key, (key.len() + row.len()) as u64);
+        }
+        self.summary.sizes.next_key = next_key;
+        self.summary.sizes.next_key.is_none()
+    }
+
+    pub(in crate::state::replica) fn sizes(&self) -> &SizeSample {
+        &self.summary.sizes
+    }
+
+    /// Returns what `digest_of` would for the same states in memory. This reads all of them.
+    pub fn digest(
+        &self,
+        digest_of: fn(&dyn AnyState) -> Option<StateDigest>,
+    ) -> Option<StateDigest> {
+        let of_empty_family = digest_of(&*(self.state_type.default)())?;
+        let mut digest = of_empty_family.clone();
+        for (key, row) in self.table.iter_from(&[]) {
+            let of_one_key = self.with_row(&key_text(&key), &row, digest_of)?;
+            digest.add_family(of_one_key, &of_empty_family);
+        }
+        self.check_reads().is_ok().then_some(digest)
+    }
+
+    fn read_step(&self, first: &str, limit: usize) -> Step {
+        let mut rows = Vec::new();
+        let mut bytes = 0;
+        for (key, row) in self.table.iter_from(first.as_bytes()) {
+            if rows.len() >= limit || bytes >= STEP_BYTES {
+                return Step { rows, next_key: Some(key_text(&key)) };
+            }
+            bytes += key.len() + row.len();
+            rows.push((key_text(&key), row));
+        }
+        Step { rows, next_key: None }
+    }
+}
