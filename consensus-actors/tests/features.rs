@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, io, path::Path, thread, time::Duration};
 
 use consensus_actors::{
-    Connecting, Family, HostingFamily, KeyedState, NodeBuilder, Protocol, Sharding,
+    Connecting, Family, HostingFamily, KeyedState, NodeBuilder, Protocol, Sharding, Storage,
     disk::{Disk, File, Kind, Lock, Open, SystemDisk},
     eventual::Counter,
     generate_keys,
@@ -206,6 +206,7 @@ async fn probe(feature: &str, cluster: &mut Cluster) -> Result {
         "Scans" => assert_eq!(cluster.tallies().await?.scan().keys().await?.items, ["a"]),
         "Indexes" => assert_eq!(cluster.tallies().await?.by_count().range(1..).count().await?, 1),
         "Sharding" => shard(cluster).await?,
+        "Families on disk" => keep_on_disk(cluster).await?,
         "Transactions" => transact(cluster.bell("a").await?, cluster.bell("b").await?).await?,
         "Sagas" => run_saga(cluster).await?,
         "Timers" => fire_timer(cluster.bell("a").await?).await?,
@@ -240,6 +241,13 @@ async fn probe(feature: &str, cluster: &mut Cluster) -> Result {
 
 async fn shard(cluster: &Cluster) -> Result {
     let host = |node: &Node| node.family::<Tally>("sharded").sharding(Sharding::Range);
+    assert_eq!(cluster.on_each_node(host).await?[0].at("a").add().await?, 1);
+    Ok(())
+}
+
+async fn keep_on_disk(cluster: &Cluster) -> Result {
+    let host =
+        |node: &Node| node.family::<Tally>("stored").each(|group| group.storage(Storage::Disk));
     assert_eq!(cluster.on_each_node(host).await?[0].at("a").add().await?, 1);
     Ok(())
 }

@@ -1,7 +1,9 @@
 //! Whole clusters in one process.
 
 #[cfg(test)]
-pub(crate) mod first_release_tests;
+pub(crate) mod disk_tests;
+#[cfg(test)]
+mod first_release_tests;
 pub(crate) mod memory_cluster;
 mod pending_work;
 #[cfg(feature = "simulation")]

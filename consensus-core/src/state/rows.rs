@@ -208,3 +208,65 @@ impl Iterator for RowRange {
 pub(crate) fn key_text(key: &[u8]) -> String {
     String::from_utf8_lossy(key).into_owned()
 }
+
+#[cfg(test)]
+#[allow(clippy::disallowed_types, reason = "the lock stands in for the host")]
+pub(crate) mod tests {
+    use std::{collections::BTreeMap, sync::Mutex};
+
+    use super::*;
+
+    /// Rows without a file.
+    #[derive(Debug, Default)]
+    pub(crate) struct MemoryRows(Mutex<BTreeMap<Bytes, Bytes>>);
+
+    impl Rows for MemoryRows {
+        fn get(&self, key: &[u8]) -> Option<Bytes> {
+            self.0.lock().unwrap().get(key).cloned()
+        }
+
+        fn set(&self, key: Vec<u8>, value: Option<Bytes>) {
+            let mut rows = self.0.lock().unwrap();
+            match value {
+                Some(value) => rows.insert(key.into(), value),
+                None => rows.remove(&*key),
+            };
+        }
+
+        fn page(&self, keys: Range<&[u8]>, order: Order, count: usize) -> Vec<Row> {
+            let rows = self.0.lock().unwrap();
+            let range =
+                rows.range(Bytes::copy_from_slice(keys.start)..Bytes::copy_from_slice(keys.end));
+            let range = range.map(|(key, value)| (key.clone(), value.clone()));
+            match order {
+                Order::Ascending => range.take(count).collect(),
+                Order::Descending => range.rev().take(count).collect(),
+            }
+        }
+
+        fn fork(&self) -> Arc<dyn Rows> {
+            Arc::new(Self(Mutex::new(self.0.lock().unwrap().clone())))
+        }
+
+        fn fail(&self, failure: ReadFailure) {
+            panic!("{failure}");
+        }
+
+        fn failure(&self) -> Option<ReadFailure> {
+            None
+        }
+    }
+
+    // Goal: a range has the rows of its own part, over several pages and in both directions.
+    #[test]
+    fn range_stays_within_its_table() {
+        let rows: Arc<dyn Rows> = Arc::new(MemoryRows::default());
+        let table = RowTable::new(&rows, TableId::IndexEntries);
+        for part in [254, 255, 256] {
+            (0..=u8::MAX).for_each(|key| table.part(part).insert(&[key], Vec::new()));
+        }
+        let keys = |order| table.part(255).range(&[], None, order).map(|(key, _)| key[0]);
+        assert!(keys(Order::Ascending).eq(0..=u8::MAX));
+        assert!(keys(Order::Descending).eq((0..=u8::MAX).rev()));
+    }
+}

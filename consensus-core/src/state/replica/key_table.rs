@@ -126,3 +126,61 @@ fn borrowed((number, record): (u64, Record<'_>)) -> (u64, FoundRecord<'_>) {
     let Record { at, key, digest, value } = record;
     (number, FoundRecord { at, key: key.into(), digest, value: value.into() })
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::{
+        sim::Random,
+        state::rows::{Order, Rows, tests::MemoryRows},
+    };
+
+    // Goal: keys on disk behave as those in memory, and leave no rows once they have expired.
+    // Method: the same random operations on both, with tiny segments.
+    #[test]
+    fn disk_equals_memory() {
+        for seed in 0..20 {
+            let mut random = Random::new(seed, 0);
+            let rows: Arc<dyn Rows> = Arc::new(MemoryRows::default());
+            let mut disk = KeyRows::new(&rows, Default::default());
+            let mut memory = KeyTable::default();
+            let mut now = 1_000;
+            for digest in 0..1_000 {
+                now += random.below(2);
+                let key = random.below(150).to_string().into_bytes();
+                assert_eq!(disk.find(&key), memory.find(&key));
+                match random.below(30) {
+                    0 => {
+                        let time = WallTime(now + 10 - random.below(150));
+                        let on_disk = disk.first_from(time);
+                        let in_memory = memory.first_from(time);
+                        assert_eq!(disk.count_before(on_disk), memory.count_before(in_memory));
+                        disk.expire_before(on_disk);
+                        memory.expire_before(in_memory);
+                        assert!(disk.iter_from(0).eq(memory.iter()));
+                    }
+                    1 => {
+                        disk.advance(7);
+                        memory.advance(7);
+                        now += 7;
+                    }
+                    2 => drop(disk.delete_expired(random.below(30))),
+                    _ if memory.find(&key).is_some() => {
+                        assert_eq!(disk.remove(&key), memory.remove(&key))
+                    }
+                    _ => {
+                        let record =
+                            Record { at: WallTime(now), key: &key, digest, value: b"reply" };
+                        assert_eq!(disk.push(record), memory.push(record));
+                    }
+                }
+                assert_eq!((disk.summary.len, disk.latest()), (memory.len(), memory.latest()));
+            }
+            disk.expire_before(disk.first_from(WallTime(now + 1)));
+            while disk.delete_expired(10) {}
+            assert_eq!(rows.page(&[]..&[u8::MAX], Order::Ascending, 1), []);
+        }
+    }
+}

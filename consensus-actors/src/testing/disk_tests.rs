@@ -1,0 +1,212 @@
+//! A replica on disk beside one in memory. Both get the same entries, and must stay equal.
+//!
+//! This covers what the program of the simulated nodes lacks: deleted states, replaced timers,
+//! expiring idempotency keys, and states that cannot be saved.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use consensus_actors::prelude::*;
+use consensus_core::{
+    Decided, ForKey, GroupId, Index, Keyed, Members, NodeId, WallTime,
+    codec::Encode,
+    effects::EffectCommand,
+    replica::{AnyReplica, Body, Envelope, GroupCommand, StateType, Versions},
+    sim::Random,
+    snapshot::Cut,
+};
+use serde_json::{Value, json};
+
+use crate::{
+    group::hosted::HostedType,
+    storage::{
+        group_files::snapshot_directory,
+        journal::FileDisk,
+        rows::{Budget, Commit, Loaded, ReplicaFile},
+    },
+    surroundings::{DiskPath, Limits},
+};
+
+const GROUP: GroupId = GroupId(1);
+
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(keyed = String, delete)]
+struct Sheet {
+    text: String,
+    /// `Some(None)` cannot be saved.
+    mark: Option<Option<u8>>,
+}
+
+#[replicated]
+impl Sheet {
+    #[command]
+    fn write(&mut self, length: u64) -> String {
+        std::mem::replace(&mut self.text, "x".repeat(length as usize))
+    }
+
+    #[command]
+    fn write_later(&mut self, length: u64, cx: &mut Cx<Self>) {
+        let at = cx.time() + Duration::from_secs(length % 50);
+        cx.schedule((length % 3).to_string(), at, sheet::Write { length });
+    }
+
+    #[command]
+    fn discard(&mut self, length: u64, cx: &mut Cx<Self>) {
+        self.write(length);
+        cx.delete();
+    }
+
+    #[command]
+    fn fail(&mut self, length: u64) {
+        self.write(length);
+        std::panic::resume_unwind(Box::new(()));
+    }
+
+    #[command]
+    fn spoil(&mut self, is_spoiled: bool) {
+        self.mark = is_spoiled.then_some(None);
+    }
+
+    #[index]
+    fn length(&self) -> u64 {
+        self.text.len() as u64
+    }
+}
+
+struct Pair {
+    memory: Box<AnyReplica>,
+    disk: Loaded,
+    file: Arc<ReplicaFile>,
+    budget: Budget,
+    folder: tempfile::TempDir,
+}
+
+impl Pair {
+    fn new() -> Self {
+        let state = StateType::of::<Keyed<Sheet>>();
+        let folder = tempfile::tempdir().unwrap();
+        let file = Arc::new(ReplicaFile::new(
+            state,
+            GROUP,
+            &DiskPath::local(folder.path()),
+            GROUP,
+            &Limits::REAL,
+        ));
+        let budget = Budget::new(20_000);
+        let disk = file.load(Index::ZERO, None, &budget).unwrap();
+        let mut pair = Self { memory: state.replica(GROUP), disk, file, budget, folder };
+        let raise = GroupCommand::Raise { to: Versions::known(1), fields: Vec::new() };
+        pair.apply(1_000, raise.encoded().into());
+        pair.apply(1_001, GroupCommand::KeyLifetime(Duration::from_secs(60)).encoded().into());
+        pair
+    }
+
+    /// Applies a command with an idempotency key, one second after the previous one.
+    fn apply(&mut self, key: u64, command: Bytes) {
+        let index = self.memory.applied().next();
+        let body = Body::Keyed { key: key.to_string().into(), digest: 0, command };
+        let entry = Envelope { at: WallTime(1_000 * index.0), body }.encoded();
+        let entry = Decided { index, command: Some(entry.into()), ticket: None };
+        let expected = self.memory.apply(&entry).expect("the entry can be read");
+        assert_eq!(self.disk.replica.apply(&entry), Some(expected));
+    }
+
+    fn commit(&self, kind: Commit) {
+        let view = self.file.commit(&self.disk.rows.freeze(), kind).unwrap();
+        self.disk.rows.on_committed(view);
+    }
+
+    fn take_checkpoint(&mut self) -> std::io::Result<()> {
+        let membership = Members::new([NodeId::new(1).unwrap()]).unwrap().into();
+        let cut = Cut { index: self.memory.applied(), term: 1, membership };
+        ReplicaFile::complete_checkpoint(&mut self.disk.replica, &self.disk.rows, &cut)?;
+        self.commit(Commit::Checkpoint);
+        Ok(())
+    }
+
+    /// Loads the replica on disk again: from its checkpoint, or from an export of that.
+    fn reload(&mut self, imports: bool) {
+        self.take_checkpoint().unwrap();
+        let export = imports.then(|| {
+            let snapshots = snapshot_directory(&DiskPath::local(self.folder.path()), GROUP);
+            snapshots.create_directory().unwrap();
+            let manifest = self.file.export(&mut FileDisk::new(snapshots)).unwrap();
+            self.file.set_aside();
+            manifest
+        });
+        self.disk = self.file.load(self.memory.applied(), export, &self.budget).unwrap();
+    }
+
+    fn assert_equal(&self) {
+        assert!(snapshot_of(&self.disk.replica) == snapshot_of(&self.memory));
+        let states = self.disk.replica.machine();
+        let digest_of = HostedType::of::<Keyed<Sheet>>().digest;
+        assert_eq!(states.as_stored().unwrap().digest(digest_of), digest_of(self.memory.machine()));
+        states.as_indexed().unwrap().check().unwrap();
+    }
+}
+
+fn snapshot_of(replica: &AnyReplica) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    replica.save(&mut bytes).unwrap();
+    bytes
+}
+
+fn command(key: &str, operation: &Value) -> Bytes {
+    rmp_serde::to_vec_named(&ForKey(key.to_owned(), operation)).unwrap().into()
+}
+
+fn random_command(random: &mut Random) -> Bytes {
+    let keys = ["", "\0", "a", "a\0", "a\0b", "a\u{1}", "ab", "\u{10ffff}", &"long".repeat(100)];
+    let key = keys[random.below(keys.len() as u64) as usize];
+    let length = if random.below(8) == 0 { 5_000 } else { random.below(200) };
+    let name = match random.below(12) {
+        0 => return EffectCommand::Fire { behind: None }.to_request(),
+        1 => return EffectCommand::Delete(key.to_owned()).to_request(),
+        2 => "discard",
+        3 => "fail",
+        4..8 => "write_later",
+        _ => "write",
+    };
+    command(key, &json!({ name: { "length": length } }))
+}
+
+// Goal: replies, snapshots and digests are the same as in memory, and a copy keeps its content.
+#[test]
+fn disk_equals_memory() {
+    for seed in 0..3 {
+        let random = &mut Random::new(seed, 0);
+        let mut pair = Pair::new();
+        for _ in 0..30 {
+            let copy = pair.disk.replica.copy();
+            let copied = snapshot_of(&pair.memory);
+            for _ in 0..20 {
+                pair.apply(random.below(30), random_command(random));
+            }
+            pair.disk.replica.upkeep(15);
+            match random.below(6) {
+                0 | 1 => pair.commit(Commit::Spill),
+                2 => pair.take_checkpoint().unwrap(),
+                3 => pair.reload(random.below(2) == 0),
+                _ => {}
+            }
+            pair.assert_equal();
+            assert!(snapshot_of(&copy) == copied);
+        }
+    }
+}
+
+// Goal: a state that would be read back changed prevents checkpoints, until a command repairs it.
+#[test]
+fn unsaveable_state_stays_in_memory() {
+    let mut pair = Pair::new();
+    pair.apply(1, command("new", &json!({ "spoil": { "is_spoiled": true } })));
+    pair.apply(2, command("new", &json!({ "write": { "length": 3 } })));
+    pair.commit(Commit::Spill);
+    let error = pair.take_checkpoint().unwrap_err().to_string();
+    assert!(error.contains("the state of \"new\" cannot be saved"), "{error}");
+
+    pair.apply(3, command("new", &json!({ "spoil": { "is_spoiled": false } })));
+    pair.reload(false);
+    pair.assert_equal();
+}
