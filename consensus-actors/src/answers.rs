@@ -61,6 +61,9 @@ pub(crate) struct NodeStatus {
     pub(crate) groups: Vec<GroupState>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) families: Vec<FamilyStatus>,
+    /// The sums over the node's replicas on disk, by the name of their family.
+    #[serde(skip_serializing_if = "SortedMap::is_empty")]
+    pub(crate) storage: SortedMap<String, StorageReport>,
     pub(crate) participants: Vec<ParticipantStatus>,
     pub(crate) directory: Option<DirectoryStatus>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -313,6 +316,27 @@ pub(crate) struct StorageReport {
     pub(crate) problem: Option<String>,
 }
 
+impl StorageReport {
+    /// Adds the report of another replica. Only the first problem is kept.
+    pub(crate) fn add(&mut self, other: Self) {
+        self.replicas += other.replicas;
+        self.keys += other.keys;
+        self.file_bytes += other.file_bytes;
+        self.memory_bytes += other.memory_bytes;
+        self.cache_hits += other.cache_hits;
+        self.cache_misses += other.cache_misses;
+        for index in other.building_indexes {
+            if !self.building_indexes.contains(&index) {
+                self.building_indexes.push(index);
+            }
+        }
+        self.converting |= other.converting;
+        if self.problem.is_none() {
+            self.problem = other.problem;
+        }
+    }
+}
+
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct KeyReport {
@@ -383,6 +407,9 @@ pub(crate) struct NodeOverview {
     /// The memory of the process, and the file system of its data directory.
     pub(crate) memory: Option<Usage>,
     pub(crate) disk: Option<Usage>,
+    /// The sums over the node's replicas on disk, by the name of their family.
+    #[serde(skip_serializing_if = "SortedMap::is_empty")]
+    pub(crate) storage: SortedMap<String, StorageReport>,
     pub(crate) groups: Vec<GroupState>,
     /// Those of the requested group.
     pub(crate) snapshots: Vec<SnapshotFile>,

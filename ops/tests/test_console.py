@@ -152,6 +152,18 @@ class Console(BrowserCase):
         follow(page, "Cluster")
         expect(page.get_by_role("cell", name=re.compile(r"iB\sfree"))).to_have_count(2)
 
+    def test_a_family_on_disk_shows_its_size_and_hit_rate(self):
+        [node] = start(self.cluster(1, program="booking", storage="disk"))
+        for seat in 1, 2:
+            node.call("hold", "shows/keys/hamlet", seat=seat, guest="ada", time="1h")
+        page = self.open(f"http://{node.http}/console")
+        cells = page.get_by_role("row", name="shows").get_by_role("cell")
+        size = re.compile(r"^[\d.]+\s([KM]i)?B$")
+        hit_rate = re.compile(r"^[\d.]+\s%$")
+        expect(cells).to_have_text(["shows", "node 1", "1", size, size, hit_rate])
+        self.assertRegex(node.cli("status"), r"shows +n1 .* MiB .* %")
+        self.assertRegex(node.cli("doctor", code=None), r"shows +n1 .* MiB .* %")
+
     def test_a_waiting_saga_shows_its_age_and_last_error(self):
         nodes = start(self.cluster(program="mixed"))
         page = self.open(f"http://{nodes[0].http}/console#/sagas")

@@ -2,7 +2,7 @@
 
 use std::{process::ExitCode, thread, time::Duration};
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{
     endpoint::Endpoint,
@@ -10,7 +10,7 @@ use super::{
     json::typed,
     members::request_members,
     options::{Output, Target},
-    say, serve,
+    say, serve, storage,
 };
 use crate::{
     answers::{Diagnoses, Diagnosis, GroupState, NodeStatus, Problem, SagaRow, Sagas},
@@ -24,11 +24,12 @@ use crate::{
 /// restart, has usually ended by then.
 const SECOND_LOOK_AFTER: Duration = Duration::from_secs(1);
 
-/// Prints the findings. Returns exit code 1 if there are any.
+/// Prints the families on disk and the findings. Returns exit code 1 if there are findings.
 pub(super) fn doctor(target: &Target) -> ExitCode {
     let mut findings = Findings::default();
     findings.check_configuration(target);
-    if let Err(error) = target.address().and_then(|node| findings.check_cluster(&node)) {
+    let checked = target.address().and_then(|node| findings.check_cluster(&node));
+    if let Err(error) = &checked {
         findings.add(
             error.message(),
             match error.code() {
@@ -38,16 +39,28 @@ pub(super) fn doctor(target: &Target) -> ExitCode {
             },
         );
     }
+    let nodes = checked.unwrap_or_default();
     match target.output {
-        Output::Json => say(json!({ "findings": findings })),
-        Output::Table if findings.0.is_empty() => say("no findings"),
+        Output::Json => say(json_report(&findings, &nodes)),
         Output::Table => {
+            storage::print_usage(&nodes);
+            if findings.0.is_empty() {
+                say("no findings");
+            }
             for finding in &findings.0 {
                 say(format_args!("! {}\n  fix: {}", finding.problem, finding.fix));
             }
         }
     }
     if findings.0.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn json_report(findings: &Findings, nodes: &[NodeStatus]) -> Value {
+    let mut report = json!({ "findings": findings });
+    for node in nodes.iter().filter(|node| !node.storage.is_empty()) {
+        report["storage"][node.node.to_string()] = json!(node.storage);
+    }
+    report
 }
 
 /// Returns the diagnoses of all nodes that answer.
@@ -84,7 +97,8 @@ impl Findings {
         }
     }
 
-    fn check_cluster(&mut self, node: &Endpoint) -> Result {
+    /// Adds the findings about the cluster. Returns the status of each node that has answered.
+    fn check_cluster(&mut self, node: &Endpoint) -> Result<Vec<NodeStatus>> {
         let mut answer = diagnose(node)?;
         let mut first = Self::default();
         cluster::Cluster::new(&answer).check(&mut first);
@@ -105,6 +119,6 @@ impl Findings {
                 }
             }
         }
-        Ok(())
+        Ok(answer.nodes)
     }
 }

@@ -27,6 +27,7 @@ mod scan;
 mod serve;
 mod snapshot;
 mod status;
+mod storage;
 mod streams;
 mod target;
 mod tls;

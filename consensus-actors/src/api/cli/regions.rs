@@ -191,7 +191,7 @@ fn print<T: DeserializeOwned>(
     Ok(ExitCode::SUCCESS)
 }
 
-fn mebibytes(bytes: u64) -> String {
+pub(super) fn mebibytes(bytes: u64) -> String {
     format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
 }
 

@@ -1,6 +1,6 @@
 //! `status`: one line for each group, as the called node sees it.
 
-use std::process::ExitCode;
+use std::{process::ExitCode, slice};
 
 use comfy_table::{Table, presets};
 
@@ -8,7 +8,7 @@ use super::{
     http,
     json::typed,
     options::{self, Output},
-    say,
+    say, storage,
 };
 use crate::{
     answers::{Clients, EPaxosStatus, Evidence, GroupState, NodeStatus},
@@ -74,6 +74,8 @@ fn print_table(node: &NodeStatus) {
     if !node.families.is_empty() {
         super::regions::print_families(&node.families);
     }
+    storage::print_usage(slice::from_ref(node));
+    storage::print_notices(node);
     for group @ GroupState { name, .. } in &node.groups {
         print_eventual(group, node);
         if let Some(EPaxosStatus { instances: all @ 1.., fast }) = group.epaxos {

@@ -57,6 +57,17 @@ fn is_pending(node: &NodeStatus, name: &str) -> bool {
     probe(node, name).is_some_and(|probe| probe.is_pending)
 }
 
+fn check_storage(node: &NodeStatus, out: &mut Findings) {
+    for (family, report) in &node.storage {
+        let Some(problem) = &report.problem else { continue };
+        out.add(
+            format!("node {} cannot write a file of {family}: {problem}", node.node),
+            "check its disk with `df`, and read its log; if the disk is full, free space, but \
+             delete nothing in the data directory",
+        );
+    }
+}
+
 fn check_keys(node: &NodeStatus, group: &GroupState, out: &mut Findings) {
     let id = node.node;
     let name = &group.name;
@@ -180,6 +191,7 @@ impl<'a> Cluster<'a> {
     pub(crate) fn check(&self, out: &mut Findings) {
         for node in &self.nodes {
             self.check_node(node, out);
+            check_storage(node, out);
             // A node that is no member has no current view of the groups.
             if node.standing != "member" {
                 continue;

@@ -10,11 +10,13 @@ use tokio::time::timeout;
 
 use super::{Request, connections::AllConnections};
 use crate::{
-    answers::{EffectReport, KeyReport},
+    answers::{EffectReport, KeyReport, StorageReport},
     base::{error::Result, sync::lock},
     group::hosted::Group,
     node::{
-        Shared, directory::upkeep::lost_acceptors, health::readiness::unready_reason,
+        Shared,
+        directory::upkeep::lost_acceptors,
+        health::{readiness::unready_reason, status::describe_storage},
         regions::summary::describe_regions,
     },
     saga::hosting::sagas_of,
@@ -108,6 +110,9 @@ pub(super) async fn metrics(request: Request) -> Result<HttpResponse> {
         Gauges { labels, ..gauges }.set(name, help, value);
     }
     read_regions(&node, &gauges);
+    for (family, report) in describe_storage(&node) {
+        read_storage(&report, &gauges.with("group", family));
+    }
     Ok(HttpResponse::Ok()
         .content_type("text/plain; version=0.0.4; charset=utf-8")
         .body(recorder.handle().render() + &node.metrics.render()))
@@ -242,6 +247,27 @@ fn read_regions(node: &Shared, gauges: &Gauges<'_>) {
         );
         gauges.set("placement_paused", "Whether `regions pause` is in force.", list.paused);
     }
+}
+
+fn read_storage(report: &StorageReport, gauges: &Gauges<'_>) {
+    gauges.set("storage_file_bytes", "The size of the family's files.", report.file_bytes as f64);
+    gauges.set(
+        "storage_memory_bytes",
+        "The size of the cache and of the unwritten changes.",
+        report.memory_bytes as f64,
+    );
+    gauges.set("storage_keys", "The keys of the replicas on disk.", report.keys as f64);
+    // These sums are not counters, because they fall when one replica is loaded again or leaves.
+    gauges.set(
+        "storage_cache_hits",
+        "Reads from memory since the replicas were loaded.",
+        report.cache_hits as f64,
+    );
+    gauges.set(
+        "storage_cache_misses",
+        "Reads from files since the replicas were loaded.",
+        report.cache_misses as f64,
+    );
 }
 
 fn read_effects(report: &EffectReport, gauges: &Gauges<'_>) {

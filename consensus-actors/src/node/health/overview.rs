@@ -10,7 +10,7 @@ use consensus_core::sorted::SortedMap;
 
 use super::{
     readiness::unready_reason,
-    status::{describe_snapshot, describe_status},
+    status::{describe_snapshot, describe_status, describe_storage},
 };
 use crate::{
     answers::{Activity, ActorRow, NodeOverview, Overview, Usage, numbers},
@@ -98,6 +98,7 @@ pub(in crate::node) fn own_overview(node: &Shared, wanted: &str) -> NodeOverview
     NodeOverview {
         memory: memory.map(usage),
         disk: disk.map(usage),
+        storage: describe_storage(node),
         id: node.id.number(),
         address: node.identity.address.as_deref().map(Into::into),
         zone: node.settings.current().find(&ZONE),

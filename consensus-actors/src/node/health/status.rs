@@ -2,15 +2,18 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use consensus_core::{Index, NodeId, divergence::Verdict, replica::Versions, snapshot::Manifest};
+use consensus_core::{
+    Index, NodeId, divergence::Verdict, replica::Versions, snapshot::Manifest, sorted::SortedMap,
+};
 
 use crate::{
     answers::{
         Clients, Comparison, DirectoryStatus, EPaxosStatus, Evidence, GroupState, NodeStatus,
-        ParticipantStatus, PbftStatus, SnapshotFile, TlsStatus, TransactionCounts, numbers,
+        ParticipantStatus, PbftStatus, SnapshotFile, StorageReport, TlsStatus, TransactionCounts,
+        numbers,
     },
     base::sync::lock,
-    config::Choice,
+    config::{Choice, sharding::family_of},
     group::{hosted::Group, status::ByzantineStatus},
     net::transport::external_client::CLIENTS_MAX,
     node::{Shared, directory::upkeep::lost_acceptors, regions::summary::describe_regions},
@@ -43,6 +46,7 @@ pub(crate) fn describe_node(node: &Shared) -> NodeStatus {
         }),
         groups,
         families: describe_regions(node, None).families,
+        storage: describe_storage(node),
         participants: node
             .transactions
             .in_doubt()
@@ -52,6 +56,18 @@ pub(crate) fn describe_node(node: &Shared) -> NodeStatus {
         directory: describe_directory(node),
         diagnosis: None,
     }
+}
+
+/// Sums the reports of the node's replicas on disk by family.
+pub(crate) fn describe_storage(node: &Shared) -> SortedMap<String, StorageReport> {
+    let mut families = SortedMap::<String, StorageReport>::new();
+    for (name, group) in node.groups.all() {
+        let Some(report) = lock(&group.log.status.storage).clone() else { continue };
+        let family = family_of(&name).unwrap_or(&name);
+        let sum = families.entry(family.to_owned()).or_default();
+        sum.add(report);
+    }
+    families
 }
 
 fn describe_directory(node: &Shared) -> Option<DirectoryStatus> {

@@ -42,6 +42,15 @@ export interface NodeState {
   snapshots: { index: number; term: number; bytes: number; time: number }[];
   memory: Usage | null;
   disk: Usage | null;
+  storage?: Record<string, StorageReport>;
+}
+
+export interface StorageReport {
+  keys: number;
+  file_bytes: number;
+  memory_bytes: number;
+  cache_hits: number;
+  cache_misses: number;
 }
 
 export interface Usage {

@@ -1,6 +1,6 @@
 // The view of nodes, links, activity and findings.
 
-/** @import { NodeState, Place, Usage } from "./answers" */
+/** @import { NodeState, Place, StorageReport, Usage } from "./answers" */
 import { refresh, request } from "./api.js";
 import { chart } from "./chart.js";
 import { isCut, kill, loadSwitch, setLinks } from "./dev.js";
@@ -259,6 +259,37 @@ function nodeTable() {
   return table(NODE_HEADS, cluster.members.map(nodeRow), "There are no members.", cluster.members);
 }
 
+/** @param {StorageReport} report */
+function hitRate(report) {
+  const reads = report.cache_hits + report.cache_misses;
+  if (reads === 0) return "–";
+  const percent = (100 * report.cache_hits) / reads;
+  return `${percent.toFixed(1)}\u00a0%`;
+}
+
+const STORAGE_HEADS = ["Family", "Node", "Keys", "On disk", "In memory", "Cache hit rate"];
+
+/** Returns a table of the families that each node has on disk, or `null` if there are none. */
+function storageTable() {
+  const rows = [];
+  for (const id of cluster.members) {
+    const reports = nodeOf(id)?.storage ?? {};
+    for (const [family, report] of Object.entries(reports)) {
+      rows.push([
+        family,
+        `node ${id}`,
+        count(report.keys),
+        bytes(report.file_bytes),
+        bytes(report.memory_bytes),
+        hitRate(report),
+      ]);
+    }
+  }
+  if (rows.length === 0) return null;
+  const title = html("h2", {}, "Families on disk");
+  return html("div", { class: "stack" }, title, table(STORAGE_HEADS, rows, ""));
+}
+
 /**
  * Shows the parts of a text that stand between backticks as code.
  * @param {string} text
@@ -304,7 +335,7 @@ export function clusterView({ signal }) {
   refreshOnHealthChange(signal);
   const drawing = card("Nodes and links", following(signal, drawNodes));
   const activity = card("Activity", isDev() && loadSwitch(signal), following(signal, chart));
-  const nodes = following(signal, nodeTable);
+  const nodes = following(signal, () => [nodeTable(), storageTable()]);
   const findings = live(signal, 10_000, () => request(["v1", "findings"]), findingList);
   const invitation =
     "Several nodes have a copy of your state. Start the load, then cut all links of the leader, " +
