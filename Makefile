@@ -1,12 +1,12 @@
 # CONTRIBUTING.md says when to run which target. Only `make fix` changes source files.
 
 .PHONY: check verify fix build-tests test test-docs test-ops soak sample-tests format deny \
-	verify-build verify-packages verify-ops verify-ops-half verify-simulations verify-lints lint doc packages bench bench-http bench-postgres bench-regions bench-peers
+	verify-build verify-packages verify-ops verify-ops-half verify-simulations verify-lints lint doc packages bench bench-http bench-postgres bench-regions bench-disk bench-peers
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
-# All crates, and the examples that need PostgreSQL or the simulation of services.
-EVERYTHING := --workspace --features examples/postgres,examples/simulation
+# All crates, and the examples that need families on disk, PostgreSQL or the simulation of services.
+EVERYTHING := --workspace --features examples/disk,examples/postgres,examples/simulation
 
 # The quick tests for use during a change: the core's unit tests and golden scripts.
 # They compute little, so they are built without optimization.
@@ -129,6 +129,12 @@ bench-regions:
 	cargo run --release -p consensus-core --example placement
 	cargo build --release -p examples --example pages
 	comparison/regions $(TARGET)/release/examples --data $(TARGET)
+
+# Measures a family on disk. Needs wrk, PostgreSQL and about 50 GB of disk space.
+# For a shorter run: `make bench-disk ARGS="--states 1000000 --only cached start"`.
+bench-disk:
+	cargo build --release -p examples --features disk --example pages
+	comparison/disk $(TARGET)/release/examples --data $(TARGET) $(ARGS)
 
 # Compares this framework with other libraries. It takes about half an hour on an idle machine.
 # For a shorter run: `make bench-peers ARGS="--modes mem --clients 64 --rounds 3"`.
