@@ -52,7 +52,9 @@ pub(crate) type SaveState =
 
 /// What a replica on disk must know. It loads its state itself, and has snapshots only for peers.
 pub(crate) enum ArchiveEvent {
-    /// The snapshots are listed. The log begins after this index.
+    /// The list of snapshots has changed, and this is the newest one.
+    Listed(Option<Manifest>),
+    /// The first list is complete. The log begins after this index.
     Opened(Index),
     /// A peer has asked for a part of a snapshot, which may be a checkpoint that has no parts.
     Fetched,
@@ -137,6 +139,9 @@ impl Archive {
 impl SnapshotDir {
     fn publish_list(&self) {
         self.listener.set_snapshots(self.store.manifests().cloned().collect());
+        if let Some(on_event) = &self.on_disk {
+            on_event(ArchiveEvent::Listed(self.store.manifests().next_back().cloned()));
+        }
     }
 
     /// Logs that a snapshot failed. No data is lost, because the log still has all entries, and the
@@ -213,6 +218,9 @@ pub(crate) struct Relay(pub(crate) GroupId, pub(crate) Report);
 /// Removes a group's snapshots up to an index.
 pub(crate) struct RemoveUpTo(pub(crate) GroupId, pub(crate) Index);
 
+/// Takes a snapshot that cannot be read off the list. Its files stay, since they may be the last copy.
+pub(crate) struct Forget(pub(crate) GroupId, pub(crate) SnapshotId);
+
 /// Writes a snapshot of a replica.
 pub(crate) struct Save {
     pub(crate) group: GroupId,
@@ -261,6 +269,10 @@ impl Message for Close {
 }
 
 impl Message for RemoveUpTo {
+    type Result = ();
+}
+
+impl Message for Forget {
     type Result = ();
 }
 
@@ -437,6 +449,17 @@ impl Handler<RemoveUpTo> for Archive {
             dir.log_failure(&error.into());
         }
         dir.publish_list();
+    }
+}
+
+impl Handler<Forget> for Archive {
+    type Result = ();
+
+    fn handle(&mut self, Forget(group, snapshot): Forget, _: &mut Self::Context) {
+        if let Some(dir) = self.groups.get_mut(&group) {
+            dir.store.forget(snapshot);
+            dir.publish_list();
+        }
     }
 }
 

@@ -29,12 +29,14 @@ use crate::{
 
 const GROUP: GroupId = GroupId(1);
 
+/// `Some` of an empty mark would be read back as `None`. The alias hides that from the derive.
+type Mark = Option<u8>;
+
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 #[replica(keyed = String, delete)]
 struct Sheet {
     text: String,
-    /// `Some(None)` cannot be saved.
-    mark: Option<Option<u8>>,
+    mark: Option<Mark>,
 }
 
 #[replicated]

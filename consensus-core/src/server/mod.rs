@@ -109,6 +109,8 @@ pub struct Server<C, R> {
     awaits_barrier: bool,
     /// Whether entries are held until the host has written the changes of a replica on disk.
     is_waiting_for_disk: bool,
+    /// Why that has failed so far.
+    disk_problem: Option<String>,
     unsent: Unsent<C>,
 }
 
@@ -169,6 +171,7 @@ impl<C, R> Server<C, R> {
             wake_at: None,
             awaits_barrier: false,
             is_waiting_for_disk: false,
+            disk_problem: None,
             unsent: Unsent {
                 client: Vec::new(),
                 submissions: Vec::new(),
@@ -435,7 +438,7 @@ impl<C, R> Server<C, R> {
 
     /// Does the duties that are due, and then sends all that has been queued.
     fn on_flush(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
-        self.stop_if_read_failed(now, out);
+        self.review_disk(now, out);
         if self.stamps.is_due(now.time, self.replica.now()) {
             self.stamp(now, out);
         }

@@ -17,10 +17,25 @@ impl<C, R> Server<C, R> {
     }
 
     /// Stops or resumes the applying of entries. Calls are still routed and proposed meanwhile.
-    pub fn set_waiting_for_disk(&mut self, is_waiting: bool) {
+    ///
+    /// With a `problem`, such as a full disk, the wait may be long. The replica then counts as
+    /// stopped, so that another node leads and answers its callers.
+    pub fn set_waiting_for_disk(&mut self, is_waiting: bool, problem: Option<String>) {
+        self.disk_problem = problem.filter(|_| is_waiting);
         let was_waiting = mem::replace(&mut self.is_waiting_for_disk, is_waiting);
         if was_waiting && !is_waiting {
             self.backlog.release_held();
+        }
+    }
+
+    /// Reports what has happened to the rows since the last flush.
+    #[inline]
+    pub(super) fn review_disk(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
+        if self.replica.is_on_disk() && !self.check_reads(now, out) {
+            self.report_stopped(out);
+            if self.disk_problem.is_some() {
+                self.serve_reads(now, out);
+            }
         }
     }
 

@@ -1,5 +1,5 @@
-//! A replica that has stopped applying entries: at an entry, at a snapshot that it cannot read, or
-//! because its state has diverged.
+//! A replica that has stopped applying entries: at an entry, at a snapshot that it cannot read,
+//! because its state has diverged, or because its changes cannot be written.
 
 use super::{Effect, Effects, Event, ProtocolInput, Server, State};
 use crate::state::replica::Mutant;
@@ -10,13 +10,18 @@ impl<C, R> Server<C, R> {
         self.replica.stopped().is_some()
             || matches!(self.state, State::Unreadable(_))
             || self.has_diverged()
+            || self.disk_problem.is_some()
     }
 
     /// Returns why the replica has stopped applying entries, if it has.
     pub fn stop_reason(&self) -> Option<String> {
         match (self.digests.divergence(), &self.state) {
             (Some(reason), _) | (None, State::Unreadable(reason)) => Some(reason.clone()),
-            (None, _) => self.replica.stopped().map(ToString::to_string),
+            (None, _) => self
+                .replica
+                .stopped()
+                .map(ToString::to_string)
+                .or_else(|| self.disk_problem.clone()),
         }
     }
 

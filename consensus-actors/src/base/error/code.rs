@@ -157,7 +157,7 @@ pub enum Code {
     // of the other variants.
     /// CX116: Some members run a release of your program that lacks the command, or lacks the
     /// version of the index that you query. Finish the rolling update, check `version_max`, and
-    /// retry.
+    /// retry. An index on disk also gives this error while it is being built.
     NotYet,
     /// CX117: The group has stopped, because no node can apply its commands. Run `doctor` for the
     /// cause and the fix.

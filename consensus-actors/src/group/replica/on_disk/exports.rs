@@ -39,11 +39,12 @@ impl Exports {
 impl ReplicaHost {
     pub(super) fn on_fetched(&mut self) {
         let now = self.now();
-        let newest = self.context.group_status.snapshots().pop();
         let Some(disk) = &mut self.on_disk else { return };
         disk.exports.in_use_until = now + UNUSED_AFTER;
-        disk.exports.is_awaited =
-            newest.is_none_or(|snapshot| snapshot.cut.index < disk.checkpoint_index());
+        disk.exports.is_awaited = disk
+            .newest_snapshot
+            .as_ref()
+            .is_none_or(|snapshot| snapshot.cut.index < disk.checkpoint_index());
     }
 
     /// Answers a request for a snapshot for which no checkpoint can be taken.
@@ -109,7 +110,7 @@ impl ReplicaHost {
         let Some(disk) = &self.on_disk else { return };
         let is_export_due = disk.exports.is_awaited && now >= disk.exports.not_before;
         let is_unused = !disk.exports.is_in_use(now) && !disk.owes_snapshot;
-        if is_unused && !self.context.group_status.snapshots().is_empty() {
+        if is_unused && disk.newest_snapshot.is_some() {
             // A later snapshot comes from a peer, and is yet to be imported.
             let is_wrong = KnownBug::SnapshotRemovedEarly.is_back();
             self.remove_snapshots(if is_wrong { Index(u64::MAX) } else { disk.checkpoint_index() });

@@ -5,14 +5,17 @@ use std::{collections::VecDeque, sync::Arc};
 use consensus_core::{
     Index, Time,
     rows::{ReadFailure, Rows},
-    snapshot::Report,
+    snapshot::{Manifest, Report, SnapshotId},
 };
 
 use super::{Checkpoint, REVIEW_EVERY};
 use crate::{
     base::known_bugs::KnownBug,
     group::replica::ReplicaHost,
-    storage::rows::{Changes, Commit, LoadError, Loaded, RowError, RowView},
+    storage::{
+        rows::{Changes, Commit, LoadError, Loaded, RowError, RowView},
+        snapshots::Forget,
+    },
 };
 
 #[derive(Clone)]
@@ -88,8 +91,8 @@ impl ReplicaHost {
         // A job that begins after its replica has ended must leave the files alone.
         let file = Arc::downgrade(&disk.file);
         let budget = disk.resources.budget.clone();
-        let snapshot = self.context.group_status.snapshots().pop();
-        let snapshot_index = snapshot.as_ref().map(|snapshot| snapshot.cut.index);
+        let snapshot = disk.newest_snapshot.clone();
+        let snapshot_id = snapshot.as_ref().map(Manifest::id);
         let may_import = matches!(job, FileJob::Load(_)) && snapshot.is_some();
         let workers = if may_import { &self.context.workers } else { &disk.resources.committers };
         workers(Box::new(move || {
@@ -107,7 +110,7 @@ impl ReplicaHost {
                     Ok(Outcome::SetAside)
                 }
             };
-            let attempt = Attempt { job, generation, began, snapshot_index };
+            let attempt = Attempt { job, generation, began, snapshot_id };
             me.run(|host| host.on_job_ended(attempt, result));
         }));
     }
@@ -162,7 +165,7 @@ impl ReplicaHost {
 
     fn on_job_failed(
         &mut self,
-        Attempt { job, began, snapshot_index, .. }: Attempt,
+        Attempt { job, began, snapshot_id, .. }: Attempt,
         error: LoadError,
     ) {
         if let FileJob::Load(_) = job {
@@ -175,7 +178,9 @@ impl ReplicaHost {
             (LoadError::OtherProgram(_), _) => {}
             (LoadError::Lost(_), _) => {
                 // The snapshot is damaged or too old. A peer may send the same one again.
-                self.remove_snapshots(snapshot_index.unwrap_or_default());
+                if let Some(id) = snapshot_id {
+                    self.context.archive.do_send(Forget(self.context.storage, id));
+                }
                 self.report_to_protocol(Report::Lost);
             }
             // The server notices this at the end of the handler, and drops its replica.
@@ -203,6 +208,6 @@ struct Attempt {
     job: FileJob,
     generation: u64,
     began: Time,
-    /// The index of the snapshot that a load could import.
-    snapshot_index: Option<Index>,
+    /// The snapshot that a load could import.
+    snapshot_id: Option<SnapshotId>,
 }

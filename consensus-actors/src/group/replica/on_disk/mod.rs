@@ -15,7 +15,7 @@ use std::{sync::Arc, time::Duration};
 use consensus_core::{
     Index, Time,
     rows::ReadFailure,
-    snapshot::{Cut, Report, Saved, SnapshotId},
+    snapshot::{Cut, Manifest, Report, Saved, SnapshotId},
 };
 use tokio::time::sleep;
 
@@ -52,6 +52,8 @@ pub(super) struct OnDisk {
     rows: Option<Arc<LayeredRows>>,
     jobs: Jobs,
     exports: Exports,
+    /// An export, or a snapshot that is to be imported.
+    newest_snapshot: Option<Manifest>,
     /// The checkpoint that the file has.
     checkpoint: Option<Checkpoint>,
     /// Whether the protocol waits for the answer to its request for a snapshot.
@@ -97,6 +99,11 @@ impl ReplicaHandle {
     pub(crate) fn on_archive_event(self) -> OnArchiveEvent {
         Arc::new(move |event| {
             self.run(move |host| match event {
+                ArchiveEvent::Listed(newest) => {
+                    if let Some(disk) = &mut host.on_disk {
+                        disk.newest_snapshot = newest;
+                    }
+                }
                 ArchiveEvent::Opened(log_start) => host.load_rows(log_start),
                 ArchiveEvent::Fetched => host.on_fetched(),
             });
@@ -119,6 +126,7 @@ impl ReplicaHost {
             rows: None,
             jobs: Jobs::default(),
             exports: Exports::default(),
+            newest_snapshot: None,
             checkpoint: None,
             owes_snapshot: false,
             has_asked: false,
@@ -207,7 +215,7 @@ impl ReplicaHost {
         }
         // States that cannot be encoded leave nothing to wait for. Only a command can repair them.
         let is_committing = spill.is_some() || !disk.jobs.is_idle();
-        self.server.set_waiting_for_disk(lacks_memory && is_committing);
+        self.server.set_waiting_for_disk(lacks_memory && is_committing, disk.jobs.problem());
         if let Some(spill) = spill {
             self.add_job(spill);
         }
@@ -237,7 +245,7 @@ impl ReplicaHost {
         disk.since_checkpoint.set(0);
         disk.unwritten.set(0);
         self.snapshots.log_bytes = 0;
-        self.server.set_waiting_for_disk(false);
+        self.server.set_waiting_for_disk(false, None);
         if std::mem::take(&mut disk.owes_snapshot) {
             self.skip_snapshot();
         }

@@ -9,6 +9,7 @@ use tracing::Level;
 
 use super::{
     callers::{Callers, Work, audit},
+    on_disk,
     operator::Operator,
     plan::Plan,
     program::EPAXOS_GROUP,
@@ -309,5 +310,20 @@ fn overloaded_pbft_group_goes_on() {
         sleep(Duration::from_secs(90)).await;
         assert!(applied_commands() > before + 20);
         set_rates(None);
+    });
+}
+
+// Goal: a family on disk keeps serving through damaged files, a converting update, and a switch of
+// its storage in both directions. The seeds that CI runs have no family on disk.
+#[test]
+fn family_on_disk_is_mended_converted_and_switched() {
+    let work = vec![Work::NoteOnce, Work::Transfer, Work::Scan];
+    play(Plan { storage_memory: Some(30_000), work, ..Plan::calm(3) }, async |stage| {
+        on_disk::convert_states(&stage.service, &mut stage.random).await;
+        for node in [1, 3] {
+            on_disk::switch_storage(&stage.service, node).await;
+            rest::await_service(&stage.service).await;
+        }
+        on_disk::damage_files(&stage.service, &mut stage.random).await;
     });
 }
