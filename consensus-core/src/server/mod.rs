@@ -580,7 +580,7 @@ impl<C, R> Server<C, R> {
                     out.push(Effect::SkipSnapshot)
                 }
                 Output::TakeSnapshot(cut)
-                    if self.config.has_checkpoints && cut.index < self.replica.applied() =>
+                    if self.config.may_start_ahead && cut.index < self.replica.applied() =>
                 {
                     out.push(Effect::SkipSnapshot)
                 }

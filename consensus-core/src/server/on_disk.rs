@@ -47,7 +47,7 @@ impl<C, R> Server<C, R> {
     pub(super) fn skip_checkpointed(&mut self, entries: &mut IntoIter<Decided>) {
         while let Some(entry) = entries.as_slice().first()
             && entry.index <= self.replica.applied()
-            && self.config.has_checkpoints
+            && self.config.may_start_ahead
             && !self.replica.node_bugs.has(NodeMutant::CheckpointAppliedAgain)
         {
             self.backlog.subtract(entry);

@@ -572,7 +572,7 @@ impl ReplicaHost {
                 }
                 Effect::ComputeDigest => self.compute_digest(),
                 Effect::TakeSnapshot(cut) if self.on_disk.is_some() => self.take_checkpoint(*cut),
-                Effect::SkipSnapshot if self.on_disk.is_some() => self.skip_checkpoint(),
+                Effect::SkipSnapshot if self.on_disk.is_some() => self.answer_without_checkpoint(),
                 Effect::RestoreSnapshot(id) if self.on_disk.is_some() => self.load_rows(id.index),
                 Effect::DiscardState if self.on_disk.is_some() => self.discard_rows(),
                 Effect::ReadFailed(failure) => self.on_read_failed(&failure),

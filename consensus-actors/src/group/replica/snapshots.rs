@@ -279,7 +279,9 @@ impl ReplicaHost {
             standby.with_copy(move |copy| report(copy.machine()));
         } else if self.has_room_for_copy() {
             let state = self.replica().machine().copy(None);
-            (self.context.workers)(Box::new(move || report(&*state)));
+            let workers =
+                self.context.disk.as_ref().map_or(&self.context.workers, |disk| &disk.scanners);
+            workers(Box::new(move || report(&*state)));
         } else {
             // A leader keeps its role, because all replicas compute their digests at this entry.
             let view = self.lend();

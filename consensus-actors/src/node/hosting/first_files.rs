@@ -80,7 +80,7 @@ impl NodeActor {
         };
         let snapshots = group_files::snapshot_directory(data, new.storage());
         let mut exported = Ok(log_start.clone());
-        let export = &mut || exported = export_for_good(&file, &snapshots, &log_start);
+        let export = &mut || exported = export_last_checkpoint(&file, &snapshots, &log_start);
         self.surroundings.platform.run_blocking_and_wait(export)?;
         exported.map(Some).map_err(|error| {
             let message = format!(
@@ -98,10 +98,15 @@ impl NodeActor {
     }
 }
 
-/// Exports a checkpoint, and removes its file. Returns the point of the snapshot to start with.
+/// Exports a checkpoint, and returns the point of the snapshot to start with. The file of rows is
+/// removed as soon as the log begins at a snapshot.
 ///
 /// If the file is damaged, there is no such snapshot. The replica then asks a peer for one.
-fn export_for_good(file: &ReplicaFile, snapshots: &DiskPath, log_start: &Cut) -> io::Result<Cut> {
+fn export_last_checkpoint(
+    file: &ReplicaFile,
+    snapshots: &DiskPath,
+    log_start: &Cut,
+) -> io::Result<Cut> {
     let mut cut = match file.open_checkpoint() {
         Ok(Some(cut)) => cut,
         Ok(None) => return Ok(log_start.clone()),

@@ -310,7 +310,7 @@ impl NodeActor {
                 if is_rare { DIGEST_ON_DISK_EVERY } else { settings.get(&DIGEST_EVERY) };
         }
         // A family in memory may have been on disk until this start.
-        config.has_checkpoints = new.kind.has_keys;
+        config.may_start_ahead = new.kind.has_keys;
         Ok(config)
     }
 

@@ -118,6 +118,7 @@ pub(crate) fn assemble(
         disk: DiskResources {
             budget: Budget::new(settings.get(&STORAGE_MEMORY).0 as usize),
             committers: platform.new_pool(),
+            scanners: platform.new_pool(),
         },
         clock,
         failure_detector: identity.failure_detector.clone(),

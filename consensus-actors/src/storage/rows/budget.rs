@@ -20,7 +20,8 @@ pub(crate) struct Budget {
     pub(crate) cache: Arc<Pool>,
     /// For changes and log entries since the last checkpoint. Beyond it, a checkpoint is taken.
     pub(crate) since_checkpoint: Arc<Pool>,
-    /// For changes that are not in the file yet. Beyond it, replicas wait until they are.
+    /// For changes that are not in the file yet. Beyond it, replicas wait until they are. New
+    /// changes count both here and in `since_checkpoint`, so the two pools overlap.
     pub(crate) unwritten: Arc<Pool>,
 }
 

@@ -48,7 +48,7 @@ impl ReplicaHost {
     }
 
     /// Answers a request for a snapshot for which no checkpoint can be taken.
-    pub(in crate::group::replica) fn skip_checkpoint(&mut self) {
+    pub(in crate::group::replica) fn answer_without_checkpoint(&mut self) {
         self.answer_snapshot_request(None);
     }
 

@@ -43,6 +43,8 @@ pub(crate) struct DiskResources {
     pub(crate) budget: Budget,
     /// Runs commits. They must not queue behind exports and imports, which can take minutes.
     pub(crate) committers: Workers,
+    /// Computes digests. All regions begin theirs at once, and must not hold up snapshots.
+    pub(crate) scanners: Workers,
 }
 
 pub(super) struct OnDisk {
@@ -178,7 +180,7 @@ impl ReplicaHost {
                 let group = &self.context.name;
                 tracing::error!(%group, %error, "a checkpoint failed; the log is not shortened");
                 self.on_snapshot_ended(None);
-                return self.skip_checkpoint();
+                return self.answer_without_checkpoint();
             }
         };
         disk.owes_snapshot = true;
@@ -192,8 +194,10 @@ impl ReplicaHost {
         self.add_job(FileJob::Commit(changes, Some(checkpoint)));
     }
 
-    /// Frees memory if the replica has more than its share: first by a checkpoint, and if that takes
-    /// too long, by applying no entries until the changes are in the file.
+    /// Frees memory if the replica has more than its share.
+    ///
+    /// At the lower limit, it asks for a checkpoint. If it reaches the upper limit all the same, it
+    /// spills its changes, and applies no entries until they are in the file.
     #[inline(never)]
     pub(super) fn keep_within_budget(&mut self, now: Time) {
         let Some(disk) = &mut self.on_disk else { return };
@@ -205,8 +209,11 @@ impl ReplicaHost {
         disk.since_checkpoint.set(changed_bytes + self.snapshots.log_bytes as usize);
         disk.unwritten.set(changed_bytes + usage.frozen_bytes);
 
-        // A peer that is being sent a snapshot needs the log after it.
-        let needs_checkpoint = disk.since_checkpoint.is_exceeded() && !disk.exports.is_in_use(now);
+        // A peer that is being sent a snapshot needs the log after it. During a converting update,
+        // each skipped checkpoint would shorten the group's wait for absent members.
+        let needs_checkpoint = disk.since_checkpoint.is_exceeded()
+            && !disk.exports.is_in_use(now)
+            && replica.is_saveable();
         let lacks_memory = disk.unwritten.is_exceeded();
         let mut spill = None;
         if lacks_memory && disk.jobs.is_idle() {

@@ -103,6 +103,7 @@ impl RowFile {
     pub(super) fn commit(&mut self, changes: &Changes, kind: Commit) -> Result<(), RowError> {
         if !self.database.is_writable {
             // The next database does not know the views of this one, and may overwrite their pages.
+            // They are ended with the error after which their readers ask for a new view.
             self.database.first_error.record(RowError::Full);
         }
         if self.database.first_error.check() == Err(RowError::Full) {
