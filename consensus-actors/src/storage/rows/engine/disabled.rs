@@ -1,6 +1,6 @@
 //! Takes the place of the engine without the Cargo feature `disk`. No file can be opened.
 
-use std::{ops::Range, sync::Arc};
+use std::{convert::Infallible, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use consensus_core::rows::Order;
@@ -8,7 +8,7 @@ use consensus_core::rows::Order;
 use super::{Changes, Commit, FEATURE_MISSING, LayerRange, RowError, Share};
 use crate::surroundings::disk::File;
 
-pub(super) enum RowFile {}
+pub(super) struct RowFile(Infallible);
 
 impl RowFile {
     pub(super) fn create(file: Arc<dyn File>) -> Result<Self, RowError> {
@@ -26,15 +26,15 @@ impl RowFile {
     pub(super) fn forget_spilled(&mut self) {}
 
     pub(super) fn view(&mut self) -> Result<RowView, RowError> {
-        match *self {}
+        match self.0 {}
     }
 
     pub(super) fn commit(&mut self, _: &Changes, _: Commit) -> Result<(), RowError> {
-        match *self {}
+        match self.0 {}
     }
 }
 
-pub(crate) enum RowView {}
+pub(crate) struct RowView(Infallible);
 
 impl RowView {
     pub(super) fn of_checkpoint(self) -> Self {
@@ -42,15 +42,15 @@ impl RowView {
     }
 
     pub(super) fn check(&self) -> Result<(), RowError> {
-        match *self {}
+        match self.0 {}
     }
 
     pub(super) fn get(&self, _: &[u8]) -> Option<Bytes> {
-        match *self {}
+        match self.0 {}
     }
 
     pub(super) fn ranges(&self, _: Range<&[u8]>, _: Order) -> Vec<LayerRange<'_>> {
-        match *self {}
+        match self.0 {}
     }
 }
 
