@@ -312,6 +312,10 @@ impl Tables {
 
 /// Snapshots. `prepared` has the counter of each prepared transaction.
 impl Tables {
+    fn saved_timers(&self) -> Option<&Timers> {
+        (!self.bugs.has(Mutant::TimersNotSaved)).then_some(&self.timers)
+    }
+
     fn lists(&self) -> impl Iterator<Item = &ItemList> {
         [&self.events, &self.outbox, &self.dead_letters].into_iter()
     }
@@ -319,7 +323,7 @@ impl Tables {
     /// Returns the length of the items in a snapshot.
     pub(crate) fn encoded_bytes(&self) -> usize {
         let of_lists: usize = self.lists().map(|list| list.totals.encoded_bytes).sum();
-        self.timers.totals().encoded_bytes + of_lists
+        self.saved_timers().map_or(0, |timers| timers.totals().encoded_bytes) + of_lists
     }
 
     /// Writes the tables into a snapshot, in the form that this module's description gives.
@@ -335,7 +339,7 @@ impl Tables {
             out.write_all(block)
         };
         write_block(&head)?;
-        for timer in self.timers.by_name(&[]) {
+        for timer in self.saved_timers().into_iter().flat_map(|timers| timers.by_name(&[])) {
             write_block(timer.encoded())?;
         }
         for item in self.lists().flat_map(ItemList::iter) {
@@ -377,7 +381,6 @@ impl Tables {
                 // A cancellation is never stored, so the snapshot is damaged.
                 Kind::Cancel => return Err(DecodeError::Invalid("item").into()),
                 _ if !keeps_items => {}
-                Kind::Timer if self.bugs.has(Mutant::TimersNotSaved) => {}
                 Kind::Timer => self.timers.load(item),
                 Kind::Event | Kind::Deletion => self.events.push(item),
                 Kind::Message | Kind::SinkMessage => self.outbox.push(item),
