@@ -57,6 +57,8 @@ pub(crate) enum KnownBug {
     EmptyLogRecovered,
     /// `recover` ignores the votes of a Multi-Paxos replica that has missed the first slot.
     VotesAfterGapLost,
+    /// A backup on a node that has just joined lacks the regions that were split off.
+    BackupMissesSplit,
     /// A connection through a relay that has lost its power is never replaced.
     DeadRelayKept,
     /// An external client can call a `program_only` command.

@@ -21,7 +21,10 @@ use super::{
     peers::BackupPeers,
 };
 use crate::{
-    base::error::{Code, Error, Result},
+    base::{
+        error::{Code, Error, Result},
+        known_bugs::KnownBug,
+    },
     group::{calls::call::Call, hosted::Group, write_pause::INTERVAL_FACTOR},
     node::{
         Shared,
@@ -62,6 +65,8 @@ struct GroupReading {
     index: Index,
     /// The keys of a region that has had a hand-over.
     ownership: Option<Ownership>,
+    /// Whether the group was known to be a region, and so was asked for its keys.
+    was_placed: bool,
 }
 
 /// The states of all groups.
@@ -231,6 +236,12 @@ async fn read_groups(node: &Shared, directory: &Directory) -> Result<Vec<GroupRe
 /// Returns which keys each region owns, for the header of the backup. Returns `None` if keys have
 /// moved to a region that was not read: the backup would lack them, so the caller reads again.
 fn spans_of(node: &Shared, readings: &[GroupReading]) -> Option<Spans> {
+    // A node that has just joined may learn during a round that a family is sharded. A root that
+    // was not asked for its keys would pass for the owner of all of them.
+    let is_outdated = |reading: &GroupReading| reading.group.is_placed() && !reading.was_placed;
+    if readings.iter().any(is_outdated) && !KnownBug::BackupMissesSplit.is_back() {
+        return None;
+    }
     let file =
         node.directory.as_ref().map(|directory| directory.regions.file()).unwrap_or_default();
     let claims = readings
@@ -309,11 +320,11 @@ async fn read_group(group: &Arc<Group>) -> Result<GroupReading> {
     let group = Arc::clone(group);
     if !group.is_placed() {
         let index = group.read_index().await?;
-        return Ok(GroupReading { group, index, ownership: None });
+        return Ok(GroupReading { group, index, ownership: None, was_placed: false });
     }
     let query = Call::<Option<Ownership>>::of_effect_query(group.sink(), &EffectQuery::Ownership);
     let (ownership, token) = query.token().await?;
-    Ok(GroupReading { group, index: token.index(), ownership })
+    Ok(GroupReading { group, index: token.index(), ownership, was_placed: true })
 }
 
 /// Returns whether two rounds have read the same groups at the same indexes.

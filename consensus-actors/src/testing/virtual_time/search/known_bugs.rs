@@ -38,6 +38,7 @@ pub(super) fn all() -> impl Iterator<Item = KnownBug> {
         KnownBug::PreparedBatchesLost,
         KnownBug::EmptyLogRecovered,
         KnownBug::VotesAfterGapLost,
+        KnownBug::BackupMissesSplit,
         KnownBug::DeadRelayKept,
         KnownBug::VoteBeforeClaim,
         KnownBug::RefusalUnconfirmed,
@@ -120,6 +121,9 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         }
         KnownBug::VotesAfterGapLost => {
             plan.protocol == Protocol::MultiPaxos && is_sharded && plan.ending == Ending::Recover
+        }
+        KnownBug::BackupMissesSplit => {
+            is_sharded && plan.actions.contains(&Action::Add) && plan.ending == Ending::Restore
         }
         KnownBug::DeadRelayKept => {
             freezes(plan, Fault::OneLink) && plan.nodes > 3 && plan.protocol != Protocol::Pbft
