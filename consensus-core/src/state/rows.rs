@@ -6,7 +6,7 @@
 //! # Failed reads
 //!
 //! Reads return no errors, because a command cannot be stopped halfway. A read that fails finds
-//! nothing, and sets [`Rows::failure`] for good. Whoever uses a result must check that first. The
+//! nothing, and sets [`Rows::failure`] for good. The caller must check that after each read. The
 //! server does so after each entry and query, and then drops the whole replica.
 
 use std::{fmt, ops::Range, panic::RefUnwindSafe, sync::Arc};

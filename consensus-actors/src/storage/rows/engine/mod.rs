@@ -240,8 +240,8 @@ impl OpenDatabase {
 
 impl Drop for OpenDatabase {
     fn drop(&mut self) {
-        // redb would commit once more, on whichever thread drops the last view. The file needs
-        // that no more than after a crash.
+        // redb would commit once more, and so block the thread that drops the last view. That
+        // commit is not needed, since the file opens quickly after a crash, too.
         self.first_error.record(RowError::Unavailable("it is closed".to_owned()));
     }
 }
