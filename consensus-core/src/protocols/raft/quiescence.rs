@@ -111,7 +111,8 @@ impl Leader {
     fn is_idle(&self, state: &State) -> bool {
         let last = state.log.last_index();
         let settled = state.committed() == last && state.stable() == last && last >= self.noop;
-        let free = self.reads.len() == 0 && !state.storage_full() && !state.behind;
+        // The reads of followers count too: only heartbeats repeat a round that was lost.
+        let free = self.reads.is_idle() && !state.storage_full() && !state.behind;
         let stays = state.transfers_to().is_none()
             && !state.may_be_succeeded()
             && !self.has_preferred_follower(state)
