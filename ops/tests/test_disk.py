@@ -150,6 +150,19 @@ class Disk(Case):
         kill(nodes[1:])
         self.assertTrue(is_mended(), "the node has all pages without its peers")
 
+    def test_a_deleted_file_is_reported_and_mended_by_a_restart(self):
+        nodes = self.found()
+        victim = nodes[0]
+        self.put_pages_once(victim)
+        take_checkpoints(nodes)
+        row_files(victim)[0].unlink()
+        eventually(lambda: "deleted" in (storage_report(victim)["problem"] or ""))
+        victim.kill()
+        victim.start()
+        victim.await_ready()
+        eventually(lambda: len(row_files(victim)) == GROUPS)
+        self.check_pages([victim])
+
     def test_an_index_is_built_anew_after_a_release_that_lacked_it(self):
         # Lookups may be refused while the index is built, but the first answer must be complete.
         [node] = self.found(1)

@@ -18,8 +18,13 @@ const BATCH_MIN: usize = 16;
 /// next input, which is a tick at the latest.
 const GAP_MAX: Duration = Duration::from_micros(100);
 
+/// A replica on disk has a thread of its own, and waking that costs more than applying an entry. So
+/// it gets the entries that nobody waits for only once in this time.
+const ON_DISK_PERIOD: Duration = Duration::from_millis(20);
+
 #[derive(Default)]
 pub(super) struct OutputQueue {
+    is_for_disk: bool,
     outputs: Vec<ProtocolOutput>,
     /// The entries that follow `outputs`.
     entries: Vec<Decided>,
@@ -31,11 +36,19 @@ pub(super) struct OutputQueue {
 }
 
 impl OutputQueue {
+    pub(super) fn new(is_for_disk: bool) -> Self {
+        Self { is_for_disk, ..Self::default() }
+    }
+
     pub(super) fn push_entries(&mut self, now: Time, mut entries: Vec<Decided>) {
         let is_awaited = |entry: &Decided| entry.ticket.is_some() || entry.index <= self.read_at;
         self.is_urgent |=
             now >= self.due || entries.len() >= BATCH_MIN || entries.iter().any(is_awaited);
-        self.due = now + GAP_MAX;
+        if !self.is_for_disk {
+            self.due = now + GAP_MAX;
+        } else if self.is_urgent {
+            self.due = now + ON_DISK_PERIOD;
+        }
         if self.entries.is_empty() {
             self.entries = entries
         } else {
@@ -107,6 +120,17 @@ mod tests {
             push(&mut queue, 2 + more as u64, None);
         }
         assert!(!queue.can_wait(NOW));
+    }
+
+    #[test]
+    fn later_entries_do_not_extend_the_wait_on_disk() {
+        let mut queue = OutputQueue::new(true);
+        push(&mut queue, 1, None);
+        queue.take();
+        let later = NOW + ON_DISK_PERIOD / 2;
+        queue.push_entries(later, vec![Decided { index: Index(2), command: None, ticket: None }]);
+        assert!(queue.can_wait(later));
+        assert!(!queue.can_wait(NOW + ON_DISK_PERIOD));
     }
 
     #[test]

@@ -31,6 +31,8 @@ pub(crate) struct GroupStatus {
     snapshots: Mutex<Vec<Manifest>>,
     /// Set while this node has a replica on disk.
     pub(crate) storage: Mutex<Option<crate::answers::StorageReport>>,
+    /// Whether that replica is still trying a new `upcast` on its states.
+    pub(crate) is_checking_upcast: AtomicBool,
     release: Mutex<ReleaseStatus>,
     /// Whether the replica has calls in progress, for which it needs ticks.
     has_calls: AtomicBool,
@@ -115,6 +117,7 @@ impl GroupStatus {
             now,
             snapshots,
             storage: Mutex::default(),
+            is_checking_upcast: AtomicBool::new(false),
             release,
             has_calls,
             caught_up,
@@ -188,6 +191,8 @@ impl GroupStatus {
     /// Forgets what was known of a replica that is deleted.
     pub(crate) fn clear_replica(&self) {
         lock(&self.snapshots).clear();
+        *lock(&self.storage) = None;
+        self.is_checking_upcast.store(false, Ordering::Relaxed);
         *lock(&self.comparison) = None;
     }
 

@@ -91,6 +91,7 @@ pub(crate) struct Channels {
     pub(crate) archive: Addr<Archive>,
     pub(crate) links: Links,
     pub(crate) replica: ReplicaHandle,
+    pub(crate) is_on_disk: bool,
 }
 
 impl Channels {
@@ -161,6 +162,10 @@ impl<P: Hosted> EffectSink<P> for GroupEffectSink {
 
     fn send(&mut self, messages: Drain<'_, (Address, P::Message)>) {
         self.channels.send(&mut self.arena, messages);
+    }
+
+    fn is_replica_on_disk(&self) -> bool {
+        self.channels.is_on_disk
     }
 
     fn deliver(&mut self, outputs: Vec<ProtocolOutput>) {

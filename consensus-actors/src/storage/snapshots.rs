@@ -375,7 +375,7 @@ impl Handler<Open> for Archive {
             if is_lost {
                 tracing::error!(
                     group = %name,
-                    "{LOST}; if no peer has one, restore one node's data directory from a backup"
+                    "{LOST}; if no peer has one, restore the cluster from a backup"
                 );
             }
             match (restored, unreadable) {

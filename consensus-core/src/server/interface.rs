@@ -72,8 +72,6 @@ pub struct Config {
     pub interferes_by_key: bool,
     /// Whether the replica waits for [`Input::Restored`] before it applies an entry.
     pub is_restoring: bool,
-    /// Whether that state may come from a checkpoint, which can be ahead of the log's start.
-    pub may_start_ahead: bool,
     /// The reason, if an earlier process has found that the state has diverged.
     pub divergence: Option<String>,
     /// For a region: its root, and the layout of its family.
@@ -113,7 +111,6 @@ impl Config {
             is_leaderless: false,
             interferes_by_key: false,
             is_restoring: false,
-            may_start_ahead: false,
             divergence: None,
             root: None,
             command_bytes_max: super::COMMAND_BYTES_MAX,

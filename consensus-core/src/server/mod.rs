@@ -65,7 +65,7 @@ use crate::{
     },
     contract::{
         error::SubmitError,
-        log::Decided,
+        log::{Decided, Index},
         membership::voters::NodeId,
         process::{Submission, Ticket},
         read::Read,
@@ -111,6 +111,8 @@ pub struct Server<C, R> {
     is_waiting_for_disk: bool,
     /// Why that has failed so far.
     disk_problem: Option<String>,
+    /// The index of the checkpoint from which the replica was loaded, or zero.
+    loaded_checkpoint: Index,
     unsent: Unsent<C>,
 }
 
@@ -172,6 +174,7 @@ impl<C, R> Server<C, R> {
             awaits_barrier: false,
             is_waiting_for_disk: false,
             disk_problem: None,
+            loaded_checkpoint: Index::ZERO,
             unsent: Unsent {
                 client: Vec::new(),
                 submissions: Vec::new(),
@@ -579,9 +582,7 @@ impl<C, R> Server<C, R> {
                     self.releases.on_skipped_snapshot(now, &self.replica);
                     out.push(Effect::SkipSnapshot)
                 }
-                Output::TakeSnapshot(cut)
-                    if self.config.may_start_ahead && cut.index < self.replica.applied() =>
-                {
+                Output::TakeSnapshot(cut) if cut.index < self.loaded_checkpoint => {
                     out.push(Effect::SkipSnapshot)
                 }
                 Output::TakeSnapshot(cut) => {

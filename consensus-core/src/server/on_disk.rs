@@ -6,7 +6,10 @@ use std::{mem, vec::IntoIter};
 use super::{Effect, Effects, Now, Server, State};
 use crate::{
     base::node_mutant::Mutant as NodeMutant,
-    contract::{error::SubmitError, log::Decided},
+    contract::{
+        error::SubmitError,
+        log::{Decided, Index},
+    },
     state::replica::AnyReplica,
 };
 
@@ -39,15 +42,19 @@ impl<C, R> Server<C, R> {
         }
     }
 
-    /// Drops the entries that the replica already has.
+    /// Notes that the replica comes from a checkpoint, which may be ahead of the log's start.
     ///
     /// A checkpoint replaces the previous one before the journal records it. After a crash between
     /// the two, the protocol replays its log from the previous one.
+    pub fn set_loaded_checkpoint(&mut self, index: Index) {
+        self.loaded_checkpoint = index;
+    }
+
+    /// Drops the entries that the loaded checkpoint already has.
     #[inline]
     pub(super) fn skip_checkpointed(&mut self, entries: &mut IntoIter<Decided>) {
         while let Some(entry) = entries.as_slice().first()
-            && entry.index <= self.replica.applied()
-            && self.config.may_start_ahead
+            && entry.index <= self.loaded_checkpoint.min(self.replica.applied())
             && !self.replica.node_bugs.has(NodeMutant::CheckpointAppliedAgain)
         {
             self.backlog.subtract(entry);

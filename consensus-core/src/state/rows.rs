@@ -64,7 +64,7 @@ pub enum ReadFailure {
     /// A state is intact, but does not fit the type that this program has.
     #[error(
         "the state of {key:?} on disk has another type than this program has: {reason}; add \
-         `#[serde(default)]` to a new field, or convert the former struct with `upcast`"
+         `#[serde(default)]` to a new field, or add or correct an `upcast`"
     )]
     OtherState {
         /// The key of the state.

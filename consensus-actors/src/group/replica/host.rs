@@ -170,7 +170,6 @@ impl ReplicaHost {
         self.renew_standby();
         (self.snapshots, self.watches) = Default::default();
         self.on_disk = None;
-        *crate::base::sync::lock(&self.context.group_status.storage) = None;
         self.resigning.clear();
         self.context.group_status.clear_replica();
         self.context.group_status.set_applied(Index::ZERO);

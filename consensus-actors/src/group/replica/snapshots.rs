@@ -227,11 +227,13 @@ impl ReplicaHost {
                 // This snapshot was requested earlier and is too old for the caller.
                 Some(_) => self.snapshots.waiters.push((index, waiter)),
                 None => {
-                    let message = format!(
-                        "the snapshot of {:?} could not be taken; see this node's log for the \
-                         reason",
-                        self.context.name
-                    );
+                    let advice = if self.replica().is_saveable() {
+                        "see this node's log for the reason"
+                    } else {
+                        "finish the update that converts its state, or go back"
+                    };
+                    let name = &self.context.name;
+                    let message = format!("the snapshot of {name:?} could not be taken; {advice}");
                     waiter.send(Err(Error::new(Code::SnapshotFailed, message))).ok();
                 }
             }

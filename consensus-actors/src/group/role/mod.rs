@@ -82,6 +82,9 @@ pub(crate) trait EffectSink<P: Seated>: 'static {
     fn publish(&mut self, status: Status);
     /// Publishes [`Hosted::paths`].
     fn publish_paths(&mut self, _: [u64; 2]) {}
+    fn is_replica_on_disk(&self) -> bool {
+        false
+    }
 }
 
 /// The context of a role. Each role actor passes it on to the next.
@@ -131,9 +134,9 @@ impl<P: Hosted> RoleContext<P> {
             state,
             slot,
             clock,
+            outputs: OutputQueue::new(sink.is_replica_on_disk()),
             sink,
             effects,
-            outputs: OutputQueue::default(),
             durable,
             deferred,
             labels,

@@ -57,6 +57,7 @@ use super::{
     peer_auth::PeerAuth,
     peer_rejection::{Cause, PeerRejection},
     peer_table::{Claim, PeerInfo, PeerTable, Standing, lost_disk_remedy},
+    reports::Hearing,
     reports::Reports,
     seed_id::{SeedId, unqualified},
     stream::Stream,
@@ -202,12 +203,10 @@ impl Identity {
         node == self.node || self.failure_detector.is_present(node)
     }
 
-    /// Tells whether the cluster has keys, and this node hears too few nodes for a quorum of PBFT.
-    pub(super) fn lacks_quorum(&self) -> bool {
-        let Some(auth) = &self.auth else { return false };
-        let keyring = &auth.keys.keyring;
-        let heard = keyring.replicas().filter(|node| !self.failure_detector.is_silent(*node));
-        heard.count() < keyring.quorum()
+    /// Returns which peers this node hears, if the cluster has keys.
+    pub(super) fn hearing(&self) -> Hearing {
+        let Some(auth) = &self.auth else { return Hearing::default() };
+        Hearing::new(&auth.keys.keyring, |node| self.failure_detector.is_silent(node))
     }
 
     /// Returns the features that this node names: those of its build, the description of its disk,

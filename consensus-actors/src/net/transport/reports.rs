@@ -12,6 +12,7 @@ use bytes::Bytes;
 use consensus_core::{
     GroupId, NodeId, Time, WallTime,
     codec::{Decode, DecodeError, Encode, put_u64, take_u64},
+    pbft::{Keyring, REPLICAS_MAX},
     replica::ClockReading,
     sorted::SortedMap,
 };
@@ -30,8 +31,34 @@ pub(crate) struct Report {
     /// How many batches of its journal are durable.
     pub(crate) journal: u64,
     is_disk_full: bool,
-    /// Whether the node belongs to a cluster with keys, and hears too few nodes for a quorum.
-    lacks_quorum: bool,
+    hearing: Hearing,
+}
+
+/// Which peers a node in a cluster with keys hears. Other nodes report the default.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Hearing {
+    /// Whether they are too few for a quorum of PBFT. Earlier releases report only this.
+    pub(crate) lacks_quorum: bool,
+    /// One bit for each replica, in the order of the keyring. It is set if that replica is silent.
+    silent: u16,
+}
+
+const _: () = assert!(REPLICAS_MAX <= u16::BITS as usize);
+
+impl Hearing {
+    pub(super) fn new(keyring: &Keyring, is_silent: impl Fn(NodeId) -> bool) -> Self {
+        let mut silent = 0;
+        for (place, replica) in keyring.replicas().enumerate() {
+            silent |= u16::from(is_silent(replica)) << place;
+        }
+        let heard_count = keyring.replicas().len() - silent.count_ones() as usize;
+        Self { lacks_quorum: heard_count < keyring.quorum(), silent }
+    }
+
+    pub(crate) fn hears(self, keyring: &Keyring, node: NodeId) -> bool {
+        let place = keyring.replicas().position(|replica| replica == node);
+        place.is_some_and(|place| self.silent & (1 << place) == 0)
+    }
 }
 
 /// What the last report of a peer says about its health.
@@ -40,7 +67,7 @@ pub(crate) struct PeerHealth {
     /// How far its wall clock is ahead of this node's.
     pub(crate) clock_offset_ms: i64,
     pub(crate) is_disk_full: bool,
-    pub(crate) lacks_quorum: bool,
+    pub(crate) hearing: Hearing,
 }
 
 impl Encode for Report {
@@ -48,8 +75,11 @@ impl Encode for Report {
         put_u64(out, self.clocks.wall.0);
         put_u64(out, self.clocks.steady.0);
         put_u64(out, self.journal);
-        if self.is_disk_full || self.lacks_quorum {
-            out.extend([self.is_disk_full, self.lacks_quorum].map(u8::from));
+        if self.is_disk_full || self.hearing != Hearing::default() {
+            out.extend([self.is_disk_full, self.hearing.lacks_quorum].map(u8::from));
+        }
+        if self.hearing.silent != 0 {
+            out.extend(self.hearing.silent.to_le_bytes());
         }
     }
 }
@@ -63,7 +93,12 @@ impl Decode for Report {
         // The report of a healthy node ends here.
         let is_disk_full = input.first() == Some(&1);
         let lacks_quorum = input.get(1) == Some(&1);
-        Ok(Self { clocks: ClockReading { wall, steady }, journal, is_disk_full, lacks_quorum })
+        let silent = match input[..] {
+            [_, _, low, high, ..] => u16::from_le_bytes([low, high]),
+            _ => 0,
+        };
+        let hearing = Hearing { lacks_quorum, silent };
+        Ok(Self { clocks: ClockReading { wall, steady }, journal, is_disk_full, hearing })
     }
 }
 
@@ -109,8 +144,8 @@ impl Reports {
         let health = |(peer, (report, at)): (NodeId, (Report, Time))| {
             let own = wall.0.saturating_sub(now.since(at).as_millis() as u64);
             let clock_offset_ms = report.clocks.wall.0.wrapping_sub(own).cast_signed();
-            let Report { is_disk_full, lacks_quorum, .. } = report;
-            (peer, PeerHealth { clock_offset_ms, is_disk_full, lacks_quorum })
+            let Report { is_disk_full, hearing, .. } = report;
+            (peer, PeerHealth { clock_offset_ms, is_disk_full, hearing })
         };
         self.peers().into_iter().map(health).collect()
     }
@@ -124,13 +159,13 @@ impl Reports {
             clocks: self.0.clock.reading(self.0.clock.now()),
             journal,
             is_disk_full,
-            lacks_quorum: false,
+            hearing: Hearing::default(),
         }
     }
 
     /// Appends this node's report to a frame.
-    pub(super) fn append_to(&self, frame: &mut Vec<u8>, lacks_quorum: bool) {
-        put_item(frame, NO_GROUP, Kind::Report, &Report { lacks_quorum, ..self.own() });
+    pub(super) fn append_to(&self, frame: &mut Vec<u8>, hearing: Hearing) {
+        put_item(frame, NO_GROUP, Kind::Report, &Report { hearing, ..self.own() });
     }
 
     /// Records the report of a peer.

@@ -1,8 +1,11 @@
 //! Whether a node can serve its groups, judged without a request to any peer.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
-use consensus_core::{NodeId, sorted::SortedMap};
+use consensus_core::{NodeId, pbft::Keyring, sorted::SortedMap};
 
 use crate::{
     base::known_bugs::KnownBug,
@@ -48,6 +51,12 @@ pub(crate) fn unready_reason(node: &Shared, only: Option<&str>) -> Option<String
     }
     if let Some(reason) = unready_region(node, only) {
         return Some(reason);
+    }
+    // A rolling update must wait for this, because there is no way back after its last node.
+    let checking =
+        groups.iter().find(|(_, group)| group.log.status.is_checking_upcast.load(Relaxed));
+    if let Some((name, _)) = checking {
+        return Some(format!("this node is still trying its `upcast` on the states of {name}"));
     }
     groups.retain(|_, group| !group.is_placed() && group.has_replica());
     // A new group begins when enough nodes are updated, so it must not hold up the update.
@@ -139,13 +148,14 @@ pub(in crate::node) fn obstacle(
         || voters.voters().any(|voter| is_full(&voter));
     let is_silent =
         |voter: &NodeId| counts_silence && node.identity.failure_detector.is_silent(*voter);
-    let able_voters = || voters.voters().filter(|voter| !is_full(voter) && !is_silent(voter));
-    let able = able_voters().count();
+    let able_voters =
+        Vec::from_iter(voters.voters().filter(|voter| !is_full(voter) && !is_silent(voter)));
+    let able = able_voters.len();
     if able >= quorum {
-        // Under PBFT, a node votes to commit only after it has heard a quorum itself.
-        let is_cut_off = |voter: &NodeId| peers.get(voter).is_some_and(|peer| peer.lacks_quorum);
-        let connected = able_voters().filter(|voter| !is_cut_off(voter)).count();
-        if byzantine.is_some() && connected < quorum && !KnownBug::CutOffPeersCount.is_back() {
+        if let Some(byzantine) = &byzantine
+            && !is_quorum_connected(byzantine.verifier.keyring(), &able_voters, peers)
+            && !KnownBug::CutOffPeersCount.is_back()
+        {
             return Some(format!(
                 "{name} cannot commit: fewer than {quorum} nodes hear each other"
             ));
@@ -156,6 +166,28 @@ pub(in crate::node) fn obstacle(
         "{name} cannot commit: it needs {quorum} voters that are up and have room on their \
          disks, and has {able}"
     ))
+}
+
+/// Returns whether a PBFT group can commit among `voters`, all of which this node hears.
+///
+/// Only the nodes that hear the primary prepare a proposal. Such a node votes to commit once it has
+/// heard a quorum of them, and a quorum must do that.
+fn is_quorum_connected(
+    keyring: &Keyring,
+    voters: &[NodeId],
+    peers: &SortedMap<NodeId, PeerHealth>,
+) -> bool {
+    let hearing_of = |node: NodeId| peers.get(&node).map(|peer| peer.hearing).unwrap_or_default();
+    voters.iter().any(|primary| {
+        let hears_primary = |voter: &NodeId| hearing_of(*voter).hears(keyring, *primary);
+        let preparing = || voters.iter().copied().filter(hears_primary);
+        let can_commit = |voter: &NodeId| {
+            let hearing = hearing_of(*voter);
+            let heard = preparing().filter(|other| hearing.hears(keyring, *other));
+            !hearing.lacks_quorum && heard.count() >= keyring.quorum()
+        };
+        preparing().filter(can_commit).count() >= keyring.quorum()
+    })
 }
 
 /// Returns a message if no node of a PBFT group has a quorum of clocks close to its own.

@@ -309,8 +309,6 @@ impl NodeActor {
             config.digest_every =
                 if is_rare { DIGEST_ON_DISK_EVERY } else { settings.get(&DIGEST_EVERY) };
         }
-        // A family in memory may have been on disk until this start.
-        config.may_start_ahead = new.kind.has_keys;
         Ok(config)
     }
 
@@ -482,6 +480,12 @@ impl NodeActor {
         let replica = region
             .as_ref()
             .map_or_else(|| log.replica().clone(), |region| log.replica().of_replica(region));
+        if let Some(Cut { index, .. }) = first_snapshot
+            && first_snapshot != cut
+        {
+            // The snapshot was made from a checkpoint that the journal had not recorded.
+            replica.run(move |host| host.server.set_loaded_checkpoint(index));
+        }
         let status = || Arc::clone(&log.status);
         let channels = Channels {
             group,
@@ -490,6 +494,7 @@ impl NodeActor {
             archive: self.archive.clone(),
             links: self.links.clone(),
             replica: replica.clone(),
+            is_on_disk,
         };
         let publisher = StatusPublisher {
             group,

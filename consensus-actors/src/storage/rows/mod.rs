@@ -38,6 +38,8 @@ pub(crate) const FEATURE_MISSING: &str = "this program was built without storage
 /// The new value of each changed row. `None` deletes the row.
 pub(crate) type Changes = BTreeMap<Bytes, Option<Bytes>>;
 
+pub(crate) const FILE_DELETED: &str = "the file of rows was deleted while it was in use";
+
 /// The rows or changes that one layer has in a range, in the order in which they are read.
 type LayerRange<'a> = Box<dyn Iterator<Item = (Bytes, Option<Bytes>)> + 'a>;
 

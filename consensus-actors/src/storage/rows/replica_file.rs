@@ -261,7 +261,7 @@ impl ReplicaFile {
             RestoreError::OtherState(_) | RestoreError::OtherVersion(_) => {
                 LoadError::OtherProgram(error.to_string())
             }
-            _ => LoadError::Lost(error.to_string()),
+            _ => LoadError::Lost(format!("its snapshot cannot be imported: {error}")),
         })
     }
 

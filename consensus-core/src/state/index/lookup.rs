@@ -217,6 +217,7 @@ impl EntryPage {
         if length < self.entries.len() {
             self.entries.truncate(length);
             self.resume_after = self.entries.last().map(|(entry, _)| entry.clone());
+            return true;
         }
         let bytes: usize =
             self.entries.iter().map(|(entry, answer)| entry.len() + answer.len()).sum();

@@ -138,17 +138,11 @@ impl Outline {
                 || bytes.start == self.content
                 || bytes.start < range.end && range.start < bytes.end
         });
-        let (short, long) = if self.kind == Kind::Map { (0x80, 0xde) } else { (0x90, 0xdc) };
-        match kept.clone().map(|run| run.entries).sum::<u64>() {
-            count @ 0..0x10 => out.push(short | count as u8),
-            count @ 0x10..0x1_0000 => {
-                out.push(long);
-                out.extend((count as u16).to_be_bytes());
-            }
-            count => {
-                out.push(long + 1);
-                out.extend((count as u32).to_be_bytes());
-            }
+        let count = kept.clone().map(|run| run.entries).sum::<u64>() as u32;
+        if self.kind == Kind::Map {
+            rmp::encode::write_map_len(out, count)?;
+        } else {
+            rmp::encode::write_array_len(out, count)?;
         }
         for Run { bytes, large, .. } in kept {
             let end = large.as_ref().map_or(bytes.end, |value| value.bytes.start);

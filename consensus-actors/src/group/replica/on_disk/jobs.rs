@@ -155,6 +155,7 @@ impl ReplicaHost {
         self.on_restored(Ok(replica));
         let checkpoint = cut.map(|cut| Checkpoint::new(cut, 0, self.progress()));
         if let Some(Checkpoint { saved, .. }) = &checkpoint {
+            self.server.set_loaded_checkpoint(saved.id.index);
             self.report_to_protocol(Report::Saved(saved.clone()));
             self.remove_snapshots(saved.id.index);
         }

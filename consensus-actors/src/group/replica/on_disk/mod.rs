@@ -10,7 +10,10 @@
 mod exports;
 mod jobs;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use consensus_core::{
     Index, Time,
@@ -28,7 +31,7 @@ use crate::{
     answers::StorageReport,
     base::{known_bugs::KnownBug, runtime, sync::lock},
     storage::{
-        rows::{Budget, LayeredRows, ReplicaFile, Share},
+        rows::{Budget, FILE_DELETED, LayeredRows, ReplicaFile, Share},
         snapshots::{ArchiveEvent, OnArchiveEvent},
     },
     surroundings::Workers,
@@ -91,6 +94,13 @@ impl Checkpoint {
 }
 
 impl OnDisk {
+    /// Returns why changes do not reach the file.
+    fn problem(&self) -> Option<String> {
+        // The replica goes on with the open file, because that may be the last copy of its data.
+        let is_deleted = self.checkpoint.is_some() && !self.file.path().exists();
+        if is_deleted { Some(FILE_DELETED.to_owned()) } else { self.jobs.problem() }
+    }
+
     fn checkpoint_index(&self) -> Index {
         self.checkpoint.as_ref().map_or(Index::ZERO, |checkpoint| checkpoint.saved.id.index)
     }
@@ -320,8 +330,10 @@ impl ReplicaHost {
                 .map(str::to_owned)
                 .collect(),
             converting: durable_progress.is_some_and(|progress| progress.has_unconverted_states),
-            problem: disk.jobs.problem(),
+            problem: disk.problem(),
         };
-        *lock(&self.context.group_status.storage) = Some(report);
+        let status = &self.context.group_status;
+        *lock(&status.storage) = Some(report);
+        status.is_checking_upcast.store(self.replica().is_checking_upcast(), Relaxed);
     }
 }

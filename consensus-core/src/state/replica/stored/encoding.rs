@@ -46,7 +46,7 @@ impl StoredStates {
         let encoded = family.encode_checked(form);
         let encoded =
             encoded.map_err(|reason| format!("the state of {key:?} cannot be saved: {reason}"))?;
-        Ok(family_as_row(key, form, &encoded))
+        Ok(family_as_row(form, &encoded))
     }
 
     pub(super) fn insert_row(&mut self, key: &str, row: Vec<u8>) {
@@ -60,9 +60,10 @@ impl StoredStates {
     pub(in crate::state::replica) fn export(
         &self,
         form: u32,
-        out: &mut dyn Write,
+        mut out: &mut dyn Write,
     ) -> io::Result<()> {
-        write_map_header(out, self.summary.count)?;
+        let count = u32::try_from(self.summary.count).map_err(io::Error::other)?;
+        rmp::encode::write_map_len(&mut out, count)?;
         let mut written = 0;
         for (key, mut row) in self.table.iter_from(&[]) {
             let key = key_text(&key);
@@ -77,7 +78,7 @@ impl StoredStates {
                 row = converted.map_err(io::Error::other)?.into();
             }
             let (_, state) = split_row(&row);
-            rmp_serde::encode::write(out, &key).map_err(io::Error::other)?;
+            rmp::encode::write_str(&mut out, &key)?;
             out.write_all(state)?;
             written += 1;
         }
@@ -106,7 +107,7 @@ impl StoredStates {
             }
             self.indexes.indexes.begin_change(&key, &|_, _| {});
             self.indexes.indexes.end_change(&key, &index_values(&key, &*family));
-            self.insert_row(&key, family_as_row(&key, form, &encoded));
+            self.insert_row(&key, family_as_row(form, &encoded));
             self.summary.count += 1;
             self.check_reads().map_err(StateError::InvalidDataRead)?;
         }
@@ -145,9 +146,10 @@ pub(super) fn row_as_family(key: &str, row: &[u8]) -> (u32, Vec<u8>) {
 }
 
 /// Does the opposite of [`row_as_family`].
-fn family_as_row(key: &str, form: u32, family: &[u8]) -> Vec<u8> {
-    let state = family.strip_prefix(family_start(key, 0).as_slice());
-    [&form.to_le_bytes(), state.expect("the family has only this key")].concat()
+fn family_as_row(form: u32, family: &[u8]) -> Vec<u8> {
+    let entry = family.strip_prefix(&[ONE_ENTRY]).expect("the family has one key");
+    let (_key, state) = rmp::decode::read_str_from_slice(entry).expect("keys are texts");
+    [&form.to_le_bytes(), state].concat()
 }
 
 /// Returns what precedes the state in a family with one key, with room for the state.
@@ -155,18 +157,8 @@ fn family_start(key: &str, state_bytes: usize) -> Vec<u8> {
     const HEADERS_BYTES_MAX: usize = 6;
     let mut start = Vec::with_capacity(HEADERS_BYTES_MAX + key.len() + state_bytes);
     start.push(ONE_ENTRY);
-    rmp_serde::encode::write(&mut start, key).expect("a text can be encoded");
+    rmp::encode::write_str(&mut start, key).expect("a text can be encoded");
     start
-}
-
-/// Writes the shortest header, so that the snapshot equals that of a replica in memory.
-pub(super) fn write_map_header(out: &mut dyn Write, entries: usize) -> io::Result<()> {
-    let entries = u32::try_from(entries).map_err(io::Error::other)?;
-    match entries.to_be_bytes() {
-        [0, 0, 0, few @ ..0x10] => out.write_all(&[0x80 | few]),
-        [0, 0, high, low] => out.write_all(&[0xde, high, low]),
-        all => out.write_all(&[&[0xdf][..], &all].concat()),
-    }
 }
 
 /// Keeps a copy of all that is read.

@@ -9,10 +9,7 @@ use std::{borrow::Cow, io, mem, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use super::{
-    DECODED_SIZE_FACTOR, StoredStates, Summary,
-    encoding::{row_as_family, write_map_header},
-};
+use super::{DECODED_SIZE_FACTOR, StoredStates, Summary, encoding::row_as_family};
 use crate::{
     base::codec::{from_compact, to_compact},
     contract::process::GroupId,
@@ -184,12 +181,21 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Does a step of the background work, with about `limit` rows. Returns false if there is none.
     pub fn upkeep(&mut self, limit: usize) -> bool {
         let is_raised = self.versions.program >= self.program.version();
+        let is_checking = self.is_checking_upcast();
         let Some(states) = self.machine.as_stored_mut() else { return false };
         let has_deleted_keys = self.keys.delete_expired(limit);
-        let has_advanced = states.build_indexes_further(limit)
+        let has_advanced = (is_checking && states.check_further(limit))
+            || states.build_indexes_further(limit)
             || states.indexes.delete_obsolete(limit)
             || (is_raised && states.convert_further(limit));
         has_deleted_keys || has_advanced
+    }
+
+    /// Returns whether the program has an `upcast` that the group does not use yet, and that was not
+    /// tried on all states. A replica in memory tries that when it starts.
+    pub fn is_checking_upcast(&self) -> bool {
+        !self.is_saveable()
+            && self.stored_states().is_some_and(|states| states.unchecked_from.is_some())
     }
 
     /// Returns the names of the indexes that are being built.
@@ -206,9 +212,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
     ///
     /// # Errors
     /// Those of `out`. The caller must check [`Self::read_failure`].
-    pub fn save_without_states(&self, out: &mut dyn io::Write) -> io::Result<()> {
+    pub fn save_without_states(&self, mut out: &mut dyn io::Write) -> io::Result<()> {
         self.write_up_to_state(out)?;
-        write_map_header(out, 0)
+        rmp::encode::write_map_len(&mut out, 0)?;
+        Ok(())
     }
 
     /// Returns each row of a state as its form, and an encoded family with only that state. The

@@ -59,6 +59,9 @@ pub struct StoredStates {
     unencoded: BTreeMap<String, Decoded>,
     /// The length of their rows.
     unencoded_bytes: usize,
+    /// The first key whose row has an earlier encoding that this process has not tried to read. It
+    /// is not stored, since the next process may have another `upcast`.
+    unchecked_from: Option<String>,
 }
 
 /// What the head of a replica has of its states.
@@ -114,6 +117,7 @@ impl StoredStates {
         Self {
             state_type,
             table: RowTable::new(rows, TableId::States),
+            unchecked_from: summary.unconverted_from.clone(),
             summary,
             indexes,
             changing: None,

@@ -1,5 +1,5 @@
 //! The passes over all states on disk. They change no state, so each replica runs them at its own
-//! pace, in short steps between entries. Their progress is stored with each checkpoint.
+//! pace, in short steps between entries. A checkpoint stores how far they have written.
 
 use bytes::Bytes;
 
@@ -35,6 +35,21 @@ impl StoredStates {
         if next_key.is_none() {
             self.indexes.finish_building();
         }
+        true
+    }
+
+    /// Decodes up to `limit` states, so that a failing `upcast` stops this replica while the group
+    /// can still go back to the previous release. Returns false if all states are checked.
+    pub(super) fn check_further(&mut self, limit: usize) -> bool {
+        let Some(first) = self.unchecked_from.take() else { return false };
+        let Step { rows, next_key } = self.read_step(&first, limit);
+        for (key, row) in rows {
+            self.with_row(&key, &row, |_| ());
+            if self.check_reads().is_err() {
+                return false;
+            }
+        }
+        self.unchecked_from = next_key;
         true
     }
 
