@@ -45,6 +45,7 @@ pub(crate) fn prepare(listeners: u64) -> usize {
 /// file, or waits until another file is closed.
 pub(crate) fn open<T>(mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     let began = Instant::now();
+    let mut has_warned = false;
     loop {
         let opened = open();
         let has_failed = opened.as_ref().err().is_some_and(is_limit_error);
@@ -56,6 +57,12 @@ pub(crate) fn open<T>(mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> 
         if reserved.is_none() {
             if began.elapsed() >= OPEN_TIMEOUT {
                 return opened;
+            }
+            if !std::mem::replace(&mut has_warned, true) {
+                tracing::warn!(
+                    "too many files are open, so writes wait; raise the limit, for example with \
+                     `ulimit -n`"
+                );
             }
             thread::sleep(RETRY_PAUSE);
         }

@@ -134,15 +134,22 @@ impl SystemThread {
             builder = builder.stack_size(STATE_STACK_BYTES);
         }
         let handle = builder.spawn(move || {
-            actix_rt::System::new().block_on(async move {
-                started.send(actix_rt::Arbiter::current()).ok();
+            let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+                Ok(runtime) => runtime,
+                Err(error) => return drop(started.send(Err(error))),
+            };
+            actix_rt::System::with_tokio_rt(|| runtime).block_on(async move {
+                started.send(Ok(actix_rt::Arbiter::current())).ok();
                 if stopped.await.is_err() {
                     // All handles are gone, but the thread's actors may still get messages.
                     std::future::pending::<()>().await;
                 }
             });
         })?;
-        let arbiter = start.recv().map_err(io::Error::other)?;
+        let arbiter = start.recv().map_err(io::Error::other)?.map_err(|error| {
+            let advice = "raise the limit on open files, for example with `ulimit -n`";
+            io::Error::new(error.kind(), format!("a thread cannot start: {error}; {advice}"))
+        })?;
         Ok(Thread(Arc::new(Self {
             arbiter,
             stop: Mutex::new(Some(stop)),

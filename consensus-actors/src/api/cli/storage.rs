@@ -42,7 +42,7 @@ pub(super) fn print_notices(node: &NodeStatus) {
             say(format_args!("{family}: the index {} is being built", shown(index)));
         }
         if report.converting {
-            say(format_args!("{family}: states are still being converted after an update"));
+            say(format_args!("{family}: some states are not converted to this release yet"));
         }
         if let Some(problem) = &report.problem {
             say(format_args!("{family}: this node cannot write a file: {}", shown(problem)));

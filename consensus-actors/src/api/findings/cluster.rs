@@ -12,6 +12,7 @@ use crate::{
     },
     base::error::ACCEPTORS_LOST,
     net::tls::WARN_DAYS,
+    storage::rows::{FILE_DELETED, RowError},
 };
 
 /// The limits beyond which there is a finding. `ops/alerts.yml` has the same ones.
@@ -20,6 +21,8 @@ const IN_DOUBT_MS_MAX: u64 = 10_000;
 const LOG_TIME_AHEAD_MS_MAX: u64 = 60_000;
 
 const SAME_RELEASE: &str = "`serve` with the same release on all nodes";
+const CHECK_DISK: &str = "check its disk with `df`, and read its log; if the disk is full, free \
+                          space, but delete nothing in the data directory";
 
 /// The diagnoses of the nodes that have answered, the called one first.
 pub(crate) struct Cluster<'a> {
@@ -60,11 +63,24 @@ fn is_pending(node: &NodeStatus, name: &str) -> bool {
 fn check_storage(node: &NodeStatus, out: &mut Findings) {
     for (family, report) in &node.storage {
         let Some(problem) = &report.problem else { continue };
-        out.add(
-            format!("node {} cannot write a file of {family}: {problem}", node.node),
-            "check its disk with `df`, and read its log; if the disk is full, free space, but \
-             delete nothing in the data directory",
-        );
+        let fix = if problem == FILE_DELETED {
+            "`backup save` now; then restart this node, which gets the data from a peer"
+        } else {
+            CHECK_DISK
+        };
+        out.add(format!("node {} cannot write a file of {family}: {problem}", node.node), fix);
+    }
+}
+
+/// Returns what helps a replica that has stopped. Nodes report their reason only as a text.
+fn fix_for_stop(reason: &str) -> &'static str {
+    let is_like = |error: RowError| reason.starts_with(&error.to_string());
+    if is_like(RowError::Full) || is_like(RowError::Unavailable(String::new())) {
+        CHECK_DISK
+    } else if is_like(RowError::Damaged(String::new())) || reason.contains("snapshot from a peer") {
+        "check its disk, and wait until a peer has sent the data; if no peer has it, `backup restore`"
+    } else {
+        "`serve` with a release that can read the group's data"
     }
 }
 
@@ -551,7 +567,7 @@ impl<'a> Cluster<'a> {
                         format!("`regions move {name} {node} OTHER_NODE`")
                     }
                     Some("diverged") => self.replace(node),
-                    _ => "`serve` with a release that can read the group's data".to_owned(),
+                    _ => fix_for_stop(reason).to_owned(),
                 };
                 out.add(format!("{name} has stopped on node {node}: {reason}"), fix);
             }
@@ -568,7 +584,8 @@ impl<'a> Cluster<'a> {
             out.add(format!("{name} has stopped on node {peer}"), "run `doctor` there");
         }
         if group.disk_stalls && self.node(node).is_none_or(|status| !status.disk_full) {
-            out.add(format!("the disk of node {node} stalls"), self.replace(node));
+            let fix = format!("read its log; if the disk is faulty, {}", self.replace(node));
+            out.add(format!("the disk of node {node} stalls"), fix);
         }
         if group.transactions.oldest_ms > Some(IN_DOUBT_MS_MAX) {
             out.add(
