@@ -61,6 +61,7 @@ pub(crate) struct Survivor {
     pub(crate) path: DiskPath,
     pub(crate) identity: IdentityFile,
     pub(crate) groups: SortedMap<GroupId, io::Result<GroupCopy>>,
+    names: BTreeMap<GroupId, String>,
     /// The Multi-Paxos log of each group, whether or not it makes a usable copy. A log that begins
     /// with a gap, or after a damaged snapshot, may still have the only vote for a command.
     votes: SortedMap<GroupId, StoredLog>,
@@ -120,7 +121,8 @@ impl Survivor {
         // Find the groups in the seed, the list of names, the snapshots and the list of regions.
         let mut groups: BTreeSet<GroupId> =
             seed.iter().flat_map(|seed| seed.groups.clone()).collect();
-        groups.extend(group_files::read_names(path).into_keys());
+        let names = group_names(path)?;
+        groups.extend(names.keys());
         let regions = RegionFile::read(path, seed.as_ref()).map_err(io::Error::other)?;
         for storage in group_files::with_snapshots(path)? {
             // The replica of a region keeps its files under an id of its own.
@@ -137,6 +139,7 @@ impl Survivor {
             path: path.clone(),
             identity,
             groups: SortedMap::new(),
+            names,
             votes: SortedMap::new(),
             journal,
             regions,
@@ -361,7 +364,7 @@ impl Recovery {
 
     /// Returns the names of all groups that any disk knows of.
     pub(crate) fn names(&self) -> SortedMap<GroupId, String> {
-        self.survivors.iter().flat_map(|survivor| group_files::read_names(&survivor.path)).collect()
+        self.survivors.iter().flat_map(|survivor| survivor.names.clone()).collect()
     }
 
     /// Names the groups and spans of keys that have no usable copy, and would begin empty. If there
@@ -383,13 +386,30 @@ impl Recovery {
     }
 }
 
+/// Returns the names of the groups that a node has hosted.
+///
+/// A loss of power may shorten the list of names. The list of families is durable, and may be the
+/// only trace of a sharded family on a node that has just joined.
+fn group_names(path: &DiskPath) -> io::Result<BTreeMap<GroupId, String>> {
+    let mut names = group_files::read_names(path);
+    if !KnownBug::RecoverMissesFamily.is_back() {
+        for (family, count) in read_families(path)? {
+            names.extend(first_groups(family, count).map(|name| (GroupId::named(&name), name)));
+        }
+    }
+    Ok(names)
+}
+
+/// Returns the names of the groups with which a family has begun.
+fn first_groups(family: String, count: u64) -> impl Iterator<Item = String> {
+    (0..count as usize).map(move |number| group_name(&family, number, count as usize))
+}
+
 /// Returns the regions that a data directory knows of.
 fn region_names(path: &DiskPath, regions: &RegionFile) -> io::Result<Vec<String>> {
     let sharded =
         read_families(path)?.into_iter().filter(|(name, _)| regions.families.contains_key(name));
-    let roots = sharded.flat_map(|(name, count)| {
-        (0..count as usize).map(move |number| group_name(&name, number, count as usize))
-    });
+    let roots = sharded.flat_map(|(name, count)| first_groups(name, count));
     Ok(roots.chain(regions.splits.regions.keys().cloned()).collect())
 }
 

@@ -39,6 +39,7 @@ pub(super) fn all() -> impl Iterator<Item = KnownBug> {
         KnownBug::EmptyLogRecovered,
         KnownBug::VotesAfterGapLost,
         KnownBug::BackupMissesSplit,
+        KnownBug::RecoverMissesFamily,
         KnownBug::DeadRelayKept,
         KnownBug::VoteBeforeClaim,
         KnownBug::RefusalUnconfirmed,
@@ -49,10 +50,8 @@ pub(super) fn all() -> impl Iterator<Item = KnownBug> {
         KnownBug::DeletedRowListed,
         KnownBug::CacheKeepsOldRow,
         KnownBug::SpillSurvivesRestart,
-        KnownBug::ExportIncludesSpill,
         KnownBug::SnapshotRemovedEarly,
         KnownBug::LateJobCounts,
-        KnownBug::DamagedFileKept,
     ];
     of_this_crate.into_iter().chain(NodeMutant::ALL.iter().copied().map(KnownBug::OfCore))
 }
@@ -111,7 +110,7 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::PreparedBatchesLost => {
             plan.protocol == Protocol::Pbft && plan.ending == Ending::Recover
         }
-        KnownBug::EmptyLogRecovered => {
+        KnownBug::EmptyLogRecovered | KnownBug::RecoverMissesFamily => {
             let adds_nodes =
                 [Action::Add, Action::Replace].iter().any(|action| plan.actions.contains(action));
             adds_nodes
@@ -136,10 +135,10 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         | KnownBug::DeletedRowListed
         | KnownBug::CacheKeepsOldRow
         | KnownBug::SpillSurvivesRestart
-        | KnownBug::ExportIncludesSpill
         | KnownBug::SnapshotRemovedEarly
-        | KnownBug::LateJobCounts
-        | KnownBug::DamagedFileKept => plan.storage_memory.is_some(),
+        | KnownBug::LateJobCounts => plan.storage_memory.is_some(),
+        // These need an exact order of steps, which `disk_tests.rs` has.
+        KnownBug::ExportIncludesSpill | KnownBug::DamagedFileKept => false,
         KnownBug::OfCore(mutant) => can_show_mutant(mutant, plan),
     }
 }
