@@ -13,11 +13,12 @@ use consensus_core::{
     effects::EffectCommand,
     replica::{AnyReplica, Body, Envelope, GroupCommand, StateType, Versions},
     sim::Random,
-    snapshot::Cut,
+    snapshot::{Cut, Manifest, SnapshotError},
 };
 use serde_json::{Value, json};
 
 use crate::{
+    base::known_bugs::KnownBug,
     group::hosted::HostedType,
     storage::{
         group_files::snapshot_directory,
@@ -126,13 +127,17 @@ impl Pair {
         Ok(())
     }
 
+    fn export(&self) -> Result<Manifest, SnapshotError> {
+        let snapshots = snapshot_directory(&DiskPath::local(self.folder.path()), GROUP);
+        snapshots.create_directory().unwrap();
+        self.file.export(&mut FileDisk::new(snapshots))
+    }
+
     /// Loads the replica on disk again: from its checkpoint, or from an export of that.
     fn reload(&mut self, imports: bool) {
         self.take_checkpoint().unwrap();
         let export = imports.then(|| {
-            let snapshots = snapshot_directory(&DiskPath::local(self.folder.path()), GROUP);
-            snapshots.create_directory().unwrap();
-            let manifest = self.file.export(&mut FileDisk::new(snapshots)).unwrap();
+            let manifest = self.export().unwrap();
             self.file.set_aside();
             manifest
         });
@@ -211,4 +216,76 @@ fn unsaveable_state_stays_in_memory() {
     pair.apply(3, command("new", &json!({ "spoil": { "is_spoiled": false } })));
     pair.reload(false);
     pair.assert_equal();
+}
+
+/// Checks that a rule holds, and that it does not with its mutant.
+fn assert_rule(mutant: KnownBug, holds: fn(Pair) -> bool) {
+    assert!(holds(Pair::new()));
+    KnownBug::put_back(Some(mutant));
+    assert!(!holds(Pair::new()), "{mutant:?} does not show");
+    KnownBug::put_back(None);
+}
+
+// Goal: an export has the state at the checkpoint, although later changes are in the file too.
+#[test]
+fn export_leaves_out_spilled_changes() {
+    assert_rule(KnownBug::ExportIncludesSpill, |mut pair| {
+        pair.apply(1, command("a", &json!({ "write": { "length": 1 } })));
+        pair.take_checkpoint().unwrap();
+        let before_spill = pair.export().unwrap();
+        pair.apply(2, command("a", &json!({ "write": { "length": 2 } })));
+        pair.commit(Commit::Spill);
+        pair.export().is_ok_and(|after_spill| after_spill.id() == before_spill.id())
+    });
+}
+
+// Goal: a file that was given up is not used again, although its checkpoint is recent enough.
+#[test]
+fn file_that_was_set_aside_is_not_loaded() {
+    assert_rule(KnownBug::DamagedFileKept, |mut pair| {
+        pair.take_checkpoint().unwrap();
+        drop(pair.disk);
+        pair.file.set_aside();
+        pair.file.load(pair.memory.applied(), None, &pair.budget).is_err()
+    });
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(keyed = String, version = 2, upcast = Initial::of)]
+struct Initial {
+    letter: char,
+}
+
+impl Initial {
+    fn of(sheet: Sheet) -> Self {
+        Self { letter: sheet.text.parse().unwrap() }
+    }
+}
+
+#[replicated]
+impl Initial {
+    #[command]
+    fn set(&mut self, letter: char) {
+        self.letter = letter;
+    }
+}
+
+// Goal: an `upcast` that fails for one state is noticed before the group uses it, without any call.
+#[test]
+fn upcast_is_tried_on_all_states() {
+    for (last_length, fails) in [(1, false), (2, true)] {
+        let mut pair = Pair::new();
+        for (number, key, length) in [(1, "a", 1), (2, "b", 1), (3, "c", last_length)] {
+            pair.apply(number, command(key, &json!({ "write": { "length": length } })));
+        }
+        pair.take_checkpoint().unwrap();
+        let next_release = StateType::of::<Keyed<Initial>>();
+        let mut replica = next_release.open_rows(GROUP, &(pair.disk.rows as _)).unwrap();
+        for _ in 0..3 {
+            assert!(replica.is_checking_upcast());
+            replica.upkeep(1);
+        }
+        assert!(!replica.is_checking_upcast());
+        assert_eq!(replica.read_failure().is_some(), fails);
+    }
 }

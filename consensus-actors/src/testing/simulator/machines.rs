@@ -226,7 +226,8 @@ impl Machines {
             machine.generation += 1;
             let node_run = NodeRun { node, generation: machine.generation };
             let run_state = RunState::new(node_run, self.network.clone());
-            let platform = SimulatedPlatform::new(&run_state, random, machine.memory);
+            let platform =
+                SimulatedPlatform::new(&run_state, random, machine.memory, machine.disk.clone());
             let thread = Arc::clone(&platform.node_thread);
             let surroundings = Surroundings {
                 network: self.network.of(node_run),

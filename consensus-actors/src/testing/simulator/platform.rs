@@ -23,6 +23,7 @@ use tokio::{
 };
 
 use super::{
+    disk::TestDisk,
     random::Random,
     run_state::{RunState, ThreadState},
 };
@@ -99,6 +100,14 @@ pub(crate) fn now() -> Instant {
 /// Starts a task of the test. It goes on when the node that has started it ends.
 pub(crate) fn spawn<T: 'static>(task: impl Future<Output = T> + 'static) -> JoinHandle<T> {
     TEST_TASKS.with_borrow(|tasks| tasks.as_ref().expect("a test is running").spawn_local(task))
+}
+
+/// Returns whether the running code belongs to a process that has just crashed. Such code goes on
+/// until its thread yields, and sees errors that a real process would never see.
+#[cfg(test)]
+pub(crate) fn has_current_process_ended() -> bool {
+    CURRENT
+        .with_borrow(|current| current.as_ref().is_some_and(|thread| thread.run_state.has_ended()))
 }
 
 /// Returns the node whose code is running, if any.
@@ -199,6 +208,7 @@ pub(crate) struct SimulatedPlatform {
     run_state: Arc<RunState>,
     random: Arc<Mutex<Random>>,
     memory: Memory,
+    disk: TestDisk,
     /// The thread of the node's actors. The test's callers run there too.
     pub(crate) node_thread: Arc<SimulatedThread>,
     /// Runs all blocking jobs of the process.
@@ -206,11 +216,17 @@ pub(crate) struct SimulatedPlatform {
 }
 
 impl SimulatedPlatform {
-    pub(crate) fn new(run_state: &Arc<RunState>, random: Random, memory: Memory) -> Self {
+    pub(crate) fn new(
+        run_state: &Arc<RunState>,
+        random: Random,
+        memory: Memory,
+        disk: TestDisk,
+    ) -> Self {
         Self {
             run_state: Arc::clone(run_state),
             random: Arc::new(Mutex::new(random)),
             memory,
+            disk,
             node_thread: SimulatedThread::start(run_state),
             workers: SimulatedThread::start(run_state),
         }
@@ -237,10 +253,17 @@ impl Platform for SimulatedPlatform {
     fn new_pool(&self) -> Workers {
         let workers = Arc::clone(&self.workers);
         let random = Arc::clone(&self.random);
+        let disk = self.disk.clone();
         Arc::new(move |job| {
             // Jobs take different times, so they overtake each other and the node's actors.
             let mut random = lock(&random);
-            let longest = if random.chance(50) { 200 } else { 3 };
+            let longest = if disk.is_congested() {
+                1_200
+            } else if random.chance(50) {
+                200
+            } else {
+                3
+            };
             let duration = Duration::from_millis(random.between(0, longest));
             drop(random);
             workers.spawn(async move {

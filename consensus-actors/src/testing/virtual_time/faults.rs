@@ -135,6 +135,7 @@ pub(super) async fn end_all_faults(cluster: &Rc<impl Cluster>) {
         let disk = machines.disk(node);
         disk.set_full(false);
         disk.set_sync_delay(Duration::ZERO);
+        disk.set_congested(false);
         disk.cancel_failure();
     }
     for node in cluster.nodes() {
@@ -142,7 +143,7 @@ pub(super) async fn end_all_faults(cluster: &Rc<impl Cluster>) {
     }
 }
 
-async fn start_if_stopped(cluster: &Rc<impl Cluster>, node: u64, loses_power: bool) {
+pub(super) async fn start_if_stopped(cluster: &Rc<impl Cluster>, node: u64, loses_power: bool) {
     if cluster.nodes().contains(&node) && cluster.machines().process(node).is_none() {
         cluster.machines().crash(node, loses_power);
         cluster.restart(node).await;

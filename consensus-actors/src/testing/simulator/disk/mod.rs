@@ -43,6 +43,7 @@ struct Inner {
     random: Random,
     trace: Trace,
     tally: Tally,
+    is_congested: bool,
     /// How many bytes the files may have together, if the disk has become full.
     capacity: Option<u64>,
     /// How long each sync keeps the disk busy.
@@ -61,6 +62,7 @@ impl TestDisk {
             tally: Tally::default(),
             capacity: None,
             sync_delay: Duration::ZERO,
+            is_congested: false,
             planned_failure: None,
             last_failure: None,
         })))
@@ -100,6 +102,15 @@ impl TestDisk {
 
     pub(crate) fn is_full(&self) -> bool {
         lock(&self.0).capacity.is_some()
+    }
+
+    /// Makes the jobs of workers take long, as commits and imports of large files do.
+    pub(crate) fn set_congested(&self, is_congested: bool) {
+        lock(&self.0).is_congested = is_congested;
+    }
+
+    pub(crate) fn is_congested(&self) -> bool {
+        lock(&self.0).is_congested
     }
 
     pub(crate) fn is_slow(&self) -> bool {

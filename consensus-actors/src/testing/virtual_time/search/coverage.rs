@@ -59,6 +59,7 @@ const ENOUGH: &[(&str, u64)] = &[
     ("power loss of a relay", 5),
     ("power lost after a sync", 150),
     ("power lost before a sync", 100),
+    ("power lost during checkpoints", 100),
     ("query", 4_000),
     ("recover from a minority", 30),
     ("recover with accepted loss", 5),

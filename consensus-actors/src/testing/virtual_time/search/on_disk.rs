@@ -1,5 +1,5 @@
-//! What only families on disk go through: a change of storage, damaged files, and a release that
-//! converts their states and so rebuilds their indexes.
+//! What only families on disk go through: a change of storage, crashes during checkpoints, damaged
+//! files, and a release that converts their states and so rebuilds their indexes.
 
 use std::{rc::Rc, time::Duration};
 
@@ -9,12 +9,15 @@ use super::{
     callers::Callers,
     rest::{await_service, eventually},
     service::{Service, node_id},
+    timeline::DAMAGE_INJECTED,
 };
 use crate::{
     base::sync::lock,
     testing::virtual_time::{
-        faults::{Cluster, Faults, end_all_faults},
+        disk::PlannedFailure,
+        faults::{Cluster, Faults, end_all_faults, start_if_stopped},
         machines::DATA,
+        platform::spawn,
         random::Random,
     },
 };
@@ -26,16 +29,54 @@ pub(super) async fn switch_storage(service: &Rc<Service>, node: u64) {
     service.reconfigure(node, |setup| setup.release.is_on_disk = is_on_disk).await;
 }
 
-/// Damages files or updates the program, while callers work. The cluster must have no faults.
+/// Interrupts checkpoints, and then damages files or updates the program, while callers work. The
+/// cluster must have no faults.
 pub(super) async fn play(service: &Rc<Service>, random: &mut Random) {
     await_service(service).await;
     let callers = Callers::start(service, random.fork());
+    interrupt_checkpoints(service, random).await;
     if tolerates_damage(service) && random.chance(600) {
         damage_files(service, random).await;
     } else {
         convert_states(service, random).await;
     }
     callers.stop().await;
+}
+
+/// Cuts the power of a node at some step of its checkpoints, several times.
+pub(super) async fn interrupt_checkpoints(service: &Rc<Service>, random: &mut Random) {
+    let Some(node) = any_node_on_disk(service, random) else { return };
+    let disk = service.machines.disk(node);
+    for _ in 0..3 {
+        sleep(Duration::from_millis(700)).await;
+        tracing::info!(target: "fault", "the power fails during checkpoints [{node}]");
+        let failure =
+            random.pick(&[PlannedFailure::PowerBeforeSync, PlannedFailure::PowerAfterSync]);
+        disk.plan_failure(failure, random.between(1, 12));
+        request_checkpoints(service, node);
+        sleep(Duration::from_millis(300)).await;
+        if disk.has_failed() {
+            service.machines.count("power lost during checkpoints");
+        }
+        disk.cancel_failure();
+        start_if_stopped(service, node, true).await;
+    }
+    await_service(service).await;
+}
+
+fn request_checkpoints(service: &Service, node: u64) {
+    let Some(host) = service.host(node) else { return };
+    for group in host.shared().groups.all().values() {
+        if lock(&group.log.status.storage).is_some() {
+            spawn(group.take_snapshot());
+        }
+    }
+}
+
+fn any_node_on_disk(service: &Service, random: &mut Random) -> Option<u64> {
+    let mut nodes = service.nodes();
+    random.shuffle(&mut nodes);
+    nodes.into_iter().find(|node| service.setup(*node).release.is_on_disk)
 }
 
 /// A replica without its state cannot lead, so the others must be able to elect one of them.
@@ -48,13 +89,12 @@ fn tolerates_damage(service: &Service) -> bool {
 
 /// Flips bits in the files of one node again and again, amid the plan's other faults.
 pub(super) async fn damage_files(service: &Rc<Service>, random: &mut Random) {
-    let mut nodes = service.nodes();
-    random.shuffle(&mut nodes);
-    let on_disk = nodes.into_iter().find(|node| service.setup(*node).release.is_on_disk);
-    let Some(node) = on_disk else { return };
+    let Some(node) = any_node_on_disk(service, random) else { return };
+    service.machines.disk(node).set_congested(random.chance(500));
     let mut faults = Faults::new(service, service.plan.faults.clone(), random.fork());
     for _ in 0..3 {
-        tracing::info!(target: "fault", "the rows of node {node} are damaged");
+        tracing::info!(target: "fault", "{DAMAGE_INJECTED} [{node}]");
+        request_checkpoints(service, node);
         for file in files_of_rows(service, node) {
             service.machines.disk(node).flip_bits(file, random.pick(&[100, 500]));
             service.machines.count("file of rows damaged");

@@ -33,7 +33,7 @@ use crate::{
     },
     testing::virtual_time::{
         faults::Cluster,
-        network::{Odds, address},
+        network::{Odds, PartitionMode, address},
         random::Random,
     },
 };
@@ -293,6 +293,20 @@ fn stalling_pbft_group_settles_in_a_view() {
     });
 }
 
+// Goal: no PBFT node is ready if each hears a quorum, but no quorum is connected within itself.
+#[test]
+fn pbft_nodes_in_a_ring_are_not_ready() {
+    play(pbft_plan(), async |stage| {
+        let service = &stage.service;
+        for (one, other, ready_count) in [(1, 2, 4), (3, 4, 0)] {
+            service.machines.network.partition(&[(one, other), (other, one)], PartitionMode::Lose);
+            sleep(Duration::from_secs(5)).await;
+            assert_eq!(service.hosts().iter().filter(|host| host.is_ready()).count(), ready_count);
+        }
+        service.machines.network.heal();
+    });
+}
+
 // Goal: on overloaded links, repeated messages leave room for a PBFT group to decide.
 #[test]
 fn overloaded_pbft_group_goes_on() {
@@ -313,12 +327,13 @@ fn overloaded_pbft_group_goes_on() {
     });
 }
 
-// Goal: a family on disk keeps serving through damaged files, a converting update, and a switch of
-// its storage in both directions. The seeds that CI runs have no family on disk.
+// Goal: a family on disk keeps serving through power losses, damaged files, a converting update,
+// and a switch of its storage in both directions. The seeds that CI runs have no family on disk.
 #[test]
 fn family_on_disk_is_mended_converted_and_switched() {
     let work = vec![Work::NoteOnce, Work::Transfer, Work::Scan];
     play(Plan { storage_memory: Some(30_000), work, ..Plan::calm(3) }, async |stage| {
+        on_disk::interrupt_checkpoints(&stage.service, &mut stage.random).await;
         on_disk::convert_states(&stage.service, &mut stage.random).await;
         for node in [1, 3] {
             on_disk::switch_storage(&stage.service, node).await;

@@ -51,9 +51,9 @@ fn chosen_bug() -> Option<KnownBug> {
     Some(bug.expect("NODE_BUG names a known bug"))
 }
 
-/// Returns whether `NODE_DISK` asks to skip the seeds without families on disk.
-fn wants_only_disk() -> bool {
-    env::var_os("NODE_DISK").is_some()
+/// Returns the text of `NODE_PLAN`. Seeds whose printed plan lacks it are skipped.
+fn plan_filter() -> Option<String> {
+    env::var("NODE_PLAN").ok()
 }
 
 /// Runs seeds on all cores. Calls `on_report` for each, and stops early if that returns false.
@@ -76,7 +76,7 @@ fn run_seeds(
             if bug.is_some_and(|bug| !known_bugs::can_show(bug, &plan)) {
                 continue;
             }
-            if wants_only_disk() && plan.storage_memory.is_none() {
+            if plan_filter().is_some_and(|text| !format!("{plan:?}").contains(&text)) {
                 continue;
             }
             let report = run_seed(seed, bug, level);
@@ -136,7 +136,7 @@ fn whole_nodes_pass() {
         let command = command_to_repeat(*first);
         panic!("{} of {count} seeds fail; repeat one with\n{command}", failed.len());
     }
-    let rare = if wants_only_disk() { Vec::new() } else { coverage::too_rare(&tally, count) };
+    let rare = if plan_filter().is_some() { Vec::new() } else { coverage::too_rare(&tally, count) };
     assert!(rare.is_empty(), "these events are too rare: {rare:#?}");
 }
 

@@ -8,13 +8,25 @@ use std::{
 use tokio::time::Instant;
 use tracing::{Event, Level, Metadata, Subscriber, field::Field, span};
 
-use crate::{base::sync::lock, testing::virtual_time::platform::current_node};
+use crate::{
+    base::sync::lock,
+    testing::virtual_time::platform::{current_node, has_current_process_ended},
+};
 
 /// The targets of the lines that the simulation writes itself.
 const STORY: [&str; 4] = ["phase", "fault", "operator", "caller"];
 
 /// A node that logs one of these texts has found a bug of the framework.
 const FORBIDDEN: [&str; 3] = ["please report it", "diverged", "a replica is faulty"];
+
+/// Begins the line that announces damage to a node's files.
+pub(super) const DAMAGE_INJECTED: &str = "bits flip in the files of rows";
+
+/// Texts with which a node reports that a replica has lost its state. Crashes must never cause that.
+const LOSSES: [&str; 2] = ["waits for a snapshot from a peer", "the file of rows is damaged"];
+
+/// No fault damages snapshots, so this text is wrong even after damage to the rows.
+const SNAPSHOT_LOST: &str = "its snapshot cannot be imported";
 
 /// A line is cut after so many characters, which only long keys exceed.
 const LINE_CHARS_MAX: usize = 300;
@@ -36,6 +48,10 @@ pub(super) struct Line {
 impl Timeline {
     pub(super) fn new(level: Level) -> Self {
         Self { began: Instant::now(), level, lines: Arc::default() }
+    }
+
+    fn has_injected_damage(&self) -> bool {
+        lock(&self.lines).iter().any(|line| line.is_story && line.text.contains(DAMAGE_INJECTED))
     }
 
     pub(super) fn take_lines(&self) -> Vec<Line> {
@@ -76,7 +92,11 @@ impl Subscriber for Timeline {
             .expect("a string has room");
         });
         let text = readable(text);
-        let is_forbidden = FORBIDDEN.iter().any(|words| text.contains(words));
+        let has_any = |texts: &[&str]| texts.iter().any(|words| text.contains(words));
+        let is_needless_loss =
+            text.contains(SNAPSHOT_LOST) || (has_any(&LOSSES) && !self.has_injected_damage());
+        let is_forbidden =
+            has_any(&FORBIDDEN) || (is_needless_loss && !has_current_process_ended());
         assert!(!is_forbidden || std::thread::panicking(), "a node logs:{text}");
         let text = text.chars().take(LINE_CHARS_MAX).collect();
         lock(&self.lines).push(Line { is_story, text });
