@@ -249,7 +249,8 @@ struct Verified {
     /// Whether the snapshot that the log begins after is lost.
     is_lost: bool,
     intact: Vec<Manifest>,
-    damaged: Vec<SnapshotId>,
+    /// The snapshots that cannot be read, each with the reason.
+    damaged: Vec<(SnapshotId, String)>,
 }
 
 impl Message for Open {
@@ -323,15 +324,8 @@ impl Handler<Open> for Archive {
         let covered = cut.as_ref().map(|cut| cut.index).unwrap_or_default();
         let manifests: Vec<_> =
             store.manifests().filter(|manifest| manifest.cut.index >= covered).cloned().collect();
-        let dir = SnapshotDir {
-            state,
-            name: Arc::clone(&name),
-            store,
-            keep,
-            reports,
-            listener,
-            on_disk: on_disk.clone(),
-        };
+        let dir =
+            SnapshotDir { state, name, store, keep, reports, listener, on_disk: on_disk.clone() };
         dir.publish_list();
         self.groups.insert(group, dir);
         if let Some(on_event) = on_disk {
@@ -365,19 +359,10 @@ impl Handler<Open> for Archive {
                         restored = replica.or(restored);
                         intact.push(manifest);
                     }
-                    Err(error) => {
-                        tracing::error!(group = %name, %error, "a damaged snapshot is ignored");
-                        damaged.push(manifest.id());
-                    }
+                    Err(error) => damaged.push((manifest.id(), error.to_string())),
                 }
             }
             let is_lost = cut.is_some() && restored.is_none() && unreadable.is_none();
-            if is_lost {
-                tracing::error!(
-                    group = %name,
-                    "{LOST}; if no peer has one, restore the cluster from a backup"
-                );
-            }
             match (restored, unreadable) {
                 (Some(restored), _) => on_restored(Ok(restored)),
                 (None, Some(reason)) => on_restored(Err(reason)),
@@ -403,11 +388,15 @@ impl Handler<Verified> for Archive {
 
     fn handle(&mut self, verified: Verified, _: &mut Self::Context) {
         let _guard = AbortOnPanic("archive");
+        // A replica may have been deleted with its files while they were read. That is no damage.
         let Some(dir) = self.groups.get_mut(&verified.group) else { return };
-        for id in verified.damaged {
+        let group = &dir.name;
+        for (id, error) in verified.damaged {
+            tracing::error!(%group, %error, "a damaged snapshot is ignored");
             dir.store.forget(id);
         }
         if verified.is_lost {
+            tracing::error!(%group, "{LOST}; if no peer has one, restore the cluster from a backup");
             dir.reports.report(Report::Lost);
         }
         for manifest in &verified.intact {
