@@ -337,8 +337,9 @@ impl<const LAZY: bool> World<LAZY> {
         let pause = self.random.between(Duration::ZERO, Duration::from_millis(600));
         let leads_from = self.now + pause;
         let ahead = self.draw_ahead();
-        let committed =
-            leads_from + self.random.between(Duration::ZERO, Duration::from_millis(100));
+        // Until then, the leader does not know the locks of these entries, and admits commands that
+        // only the replica can hold back. Few commands would arrive within a shorter time.
+        let committed = leads_from + self.random.between(Duration::ZERO, TIMEOUT / 2);
         let kept = self.groups.get(at).map_or(0, |group| group.log.len() + 1);
         let kept = self.random.place(kept);
         let Some(group) = self.groups.get_mut(at) else { return };
