@@ -8,10 +8,12 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use consensus_actors::prelude::*;
 use consensus_core::{
-    Decided, ForKey, GroupId, Index, Keyed, Members, NodeId, WallTime,
+    Decided, ForKey, GroupId, Index, Keyed, Members, Membership, NodeId, Time, WallTime,
     codec::Encode,
     effects::EffectCommand,
-    replica::{AnyReplica, Body, Envelope, GroupCommand, StateType, Versions},
+    mutants::NodeMutant,
+    replica::{AnyReplica, Body, ClockReading, Envelope, GroupCommand, StateType, Versions},
+    server::{self, Effect, Input, NodeView, Now, ProtocolInput, ProtocolOutput, Server},
     sim::Random,
     snapshot::{Cut, Manifest, SnapshotError},
 };
@@ -270,22 +272,72 @@ impl Initial {
     }
 }
 
-// Goal: an `upcast` that fails for one state is noticed before the group uses it, without any call.
-#[test]
-fn upcast_is_tried_on_all_states() {
-    for (last_length, fails) in [(1, false), (2, true)] {
-        let mut pair = Pair::new();
-        for (number, key, length) in [(1, "a", 1), (2, "b", 1), (3, "c", last_length)] {
-            pair.apply(number, command(key, &json!({ "write": { "length": length } })));
+/// The view of the only node of a cluster.
+struct Alone(NodeId);
+
+impl NodeView for Alone {
+    fn clocks(&self, _: Time) -> ClockReading {
+        ClockReading::default()
+    }
+
+    fn peer_clocks(&self) -> Vec<(NodeId, ClockReading, Time)> {
+        Vec::new()
+    }
+
+    fn membership(&self) -> Membership {
+        Members::new([self.0]).unwrap().into()
+    }
+
+    fn is_present(&self, _: NodeId) -> bool {
+        true
+    }
+
+    fn is_paused(&self) -> bool {
+        false
+    }
+
+    fn find_group(&self, _: &str, _: Option<&str>) -> Option<GroupId> {
+        None
+    }
+}
+
+/// Lets the next release lead a group with three states, and check one of them each second. Returns
+/// how many it has checked when it begins to raise the version, if it ever does.
+fn states_checked_at_raise(last_length: u64, bug: Option<NodeMutant>) -> Option<u64> {
+    let mut pair = Pair::new();
+    for (number, key, length) in [(1, "a", 1), (2, "b", 1), (3, "c", last_length)] {
+        pair.apply(number, command(key, &json!({ "write": { "length": length } })));
+    }
+    pair.take_checkpoint().unwrap();
+    let next_release = StateType::of::<Keyed<Initial>>();
+    let replica = next_release.open_rows(GROUP, &(pair.disk.rows as _)).unwrap();
+
+    let node = Alone(NodeId::new(1).unwrap());
+    let at = |second| Now { time: Time::ZERO + Duration::from_secs(second), node: &node };
+    let mut config = server::Config::new(node.0, GROUP, Duration::from_secs(1));
+    config.node_bug = bug;
+    let mut out = Vec::new();
+    let mut leader = Server::<(), ()>::new(config, replica, &mut out);
+    let elected = ProtocolOutput::Route { leader: Some(node.0) };
+    leader.step(at(0), Input::Protocol(vec![elected]), &mut out);
+    leader.step(at(0), Input::Work { commands: 1 }, &mut out);
+    for checked in 0..10 {
+        leader.step(at(checked), Input::Flush, &mut out);
+        if out.iter().any(|effect| matches!(effect, Effect::Protocol(ProtocolInput::Submit(_)))) {
+            return Some(checked);
         }
-        pair.take_checkpoint().unwrap();
-        let next_release = StateType::of::<Keyed<Initial>>();
-        let mut replica = next_release.open_rows(GROUP, &(pair.disk.rows as _)).unwrap();
-        for _ in 0..3 {
-            assert!(replica.is_checking_upcast());
+        if let Some(replica) = leader.replica_on_disk() {
             replica.upkeep(1);
         }
-        assert!(!replica.is_checking_upcast());
-        assert_eq!(replica.read_failure().is_some(), fails);
     }
+    assert!(leader.stop_reason().unwrap().contains("\"c\""));
+    None
+}
+
+// Goal: an `upcast` that fails for one state is noticed before the group uses it, without any call.
+#[test]
+fn raise_waits_for_trial_of_upcast() {
+    assert_eq!(states_checked_at_raise(1, None), Some(3));
+    assert_eq!(states_checked_at_raise(2, None), None);
+    assert_eq!(states_checked_at_raise(2, Some(NodeMutant::RaisedBeforeUpcastTried)), Some(0));
 }

@@ -67,6 +67,9 @@ crate::base::bug_switch::mutants! {
     /// A replica does not skip the entries that its checkpoint already has.
     CheckpointAppliedAgain = "node-checkpoint-applied-again", "whole_nodes_show_known_bugs",
         "no entry is applied twice after a restart";
+    /// A leader on disk raises the program's version while it still tries the `upcast`.
+    RaisedBeforeUpcastTried = "node-raised-before-upcast-tried", "raise_waits_for_trial_of_upcast",
+        "a group can go back to the previous release if an upcast fails";
     /// An EPaxos node takes calls, and is the only one to fire timers, while it is far behind.
     LaggingNodeServes = "node-lagging-node-serves", "whole_nodes_show_known_bugs",
         "a node that catches up leaves the timers to the others";

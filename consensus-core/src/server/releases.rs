@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Config, Effect, Effects, Event, Now, Refusal, Server};
 use crate::{
-    base::{codec::Decode, time::Time},
+    base::{codec::Decode, node_mutant::Mutant as NodeMutant, time::Time},
     contract::membership::voters::NodeId,
     state::{
         effects::EFFECTS_FROM,
@@ -237,18 +237,31 @@ impl<C, R> Server<C, R> {
             if matches!(reason, Some(StopReason::PassedOver { .. })) && !self.is_restoring() {
                 out.push(Effect::DiscardState);
             }
-            if let Some(raise) = self.releases.overdue_raise(now, &self.replica) {
+            if let Some(raise) = self.releases.overdue_raise(now, &self.replica)
+                && self.has_tried_upcast()
+            {
                 self.call_group(now.time, &raise);
             }
         } else if !self.config.is_first_release {
             match self.releases.duty(now, &self.replica) {
                 Some(Duty::HandOver(to)) => self.transfer(Some(to)),
-                Some(Duty::Raise(raise)) if self.replica.may_raise() && !self.awaits_span() => {
+                Some(Duty::Raise(raise)) if self.may_propose_raise() => {
                     self.call_group(now.time, &raise)
                 }
                 Some(Duty::Raise(_)) | None => {}
             }
             self.propose_missing_layout(now);
         }
+    }
+
+    fn may_propose_raise(&self) -> bool {
+        self.replica.may_raise() && !self.awaits_span() && self.has_tried_upcast()
+    }
+
+    /// After the raise, there is no way back to the previous release. So the node that proposes it
+    /// must know that all states can be converted. Its result holds for the other replicas too.
+    fn has_tried_upcast(&self) -> bool {
+        !self.replica.is_checking_upcast()
+            || self.replica.node_bugs.has(NodeMutant::RaisedBeforeUpcastTried)
     }
 }

@@ -53,7 +53,9 @@ pub(super) fn all() -> impl Iterator<Item = KnownBug> {
         KnownBug::SnapshotRemovedEarly,
         KnownBug::LateJobCounts,
     ];
-    of_this_crate.into_iter().chain(NodeMutant::ALL.iter().copied().map(KnownBug::OfCore))
+    let of_core = NodeMutant::ALL.iter().copied();
+    let of_core = of_core.filter(|mutant| *mutant != NodeMutant::RaisedBeforeUpcastTried);
+    of_this_crate.into_iter().chain(of_core.map(KnownBug::OfCore))
 }
 
 /// Returns the name by which `NODE_BUG` chooses a bug.
@@ -157,6 +159,8 @@ fn can_show_mutant(mutant: NodeMutant, plan: &Plan) -> bool {
         | NodeMutant::FailedReadAnswered
         | NodeMutant::FailedReadApplied
         | NodeMutant::CheckpointAppliedAgain => plan.storage_memory.is_some(),
+        // This needs an `upcast` that fails, which `disk_tests.rs` has.
+        NodeMutant::RaisedBeforeUpcastTried => false,
         NodeMutant::FormerBoundForgotten => is_sharded,
         NodeMutant::LookupIgnoresLocks => {
             plan.work.contains(&Work::Scan) && plan.work.contains(&Work::Transfer)
