@@ -30,6 +30,11 @@ pub(crate) fn group_name(family: &str, number: usize, groups: usize) -> String {
     if groups == 0 { family.to_owned() } else { format!("{family}.{}-of-{groups}", number + 1) }
 }
 
+/// Returns the names of the groups with which a family begins.
+pub(crate) fn first_groups(family: &str, groups: usize) -> impl Iterator<Item = String> {
+    (0..groups.max(1)).map(move |number| group_name(family, number, groups))
+}
+
 /// Returns whether a split has made a group.
 pub(crate) fn is_split_off(group: &str) -> bool {
     root_of(group).1 > 0 && family_of(group).is_some()

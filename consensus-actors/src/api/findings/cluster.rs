@@ -12,7 +12,7 @@ use crate::{
     },
     base::error::ACCEPTORS_LOST,
     net::tls::WARN_DAYS,
-    storage::rows::{FILE_DELETED, RowError},
+    storage::rows::{AWAITS_PEER, FILE_DELETED, RowError},
 };
 
 /// The limits beyond which there is a finding. `ops/alerts.yml` has the same ones.
@@ -77,7 +77,7 @@ fn fix_for_stop(reason: &str) -> &'static str {
     let is_like = |error: RowError| reason.starts_with(&error.to_string());
     if is_like(RowError::Full) || is_like(RowError::Unavailable(String::new())) {
         CHECK_DISK
-    } else if is_like(RowError::Damaged(String::new())) || reason.contains("snapshot from a peer") {
+    } else if is_like(RowError::Damaged(String::new())) || reason.ends_with(AWAITS_PEER) {
         "check its disk, and wait until a peer has sent the data; if no peer has it, `backup restore`"
     } else {
         "`serve` with a release that can read the group's data"
@@ -656,6 +656,27 @@ impl<'a> Cluster<'a> {
                     "run `doctor` there",
                 ),
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::rows::LoadError;
+
+    // Goal: the advice for a stopped replica follows the errors that replicas really report.
+    #[test]
+    fn each_stop_gets_its_own_advice() {
+        let cause = || "the cause".to_owned();
+        for (error, advice) in [
+            (LoadError::File(RowError::Full), CHECK_DISK),
+            (LoadError::File(RowError::Unavailable(cause())), CHECK_DISK),
+            (LoadError::File(RowError::Damaged(cause())), "wait until a peer"),
+            (LoadError::Lost(cause()), "wait until a peer"),
+            (LoadError::OtherProgram(cause()), "with a release"),
+        ] {
+            assert!(fix_for_stop(&error.to_string()).contains(advice), "{error}");
         }
     }
 }

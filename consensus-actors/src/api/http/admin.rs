@@ -8,7 +8,7 @@ use super::{Request, deadline, ok};
 use crate::{
     answers::{Groups, PassedOver, Transferred},
     base::error::{Code, Error, Result},
-    config::sharding::{family_of, group_name, is_split_off},
+    config::sharding::{family_of, first_groups, is_split_off},
     group::hosted::Group,
     node::Shared,
 };
@@ -67,7 +67,7 @@ pub(super) fn group_names(node: &Shared, name: &str) -> Vec<String> {
 
 fn root_names(node: &Shared, name: &str) -> Vec<String> {
     let groups = node.groups.family_size(name).unwrap_or(0);
-    (0..groups.max(1)).map(|number| group_name(name, number, groups)).collect()
+    first_groups(name, groups).collect()
 }
 
 /// Returns the groups of a family, or the group of this name.

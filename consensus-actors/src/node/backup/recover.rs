@@ -29,7 +29,7 @@ use crate::{
     config::{
         constants::directory_id,
         protocols::{Protocol, with_protocol},
-        sharding::group_name,
+        sharding::first_groups,
     },
     group::eventual::{data_id, seed_commands},
     net::keys::Keys,
@@ -67,6 +67,7 @@ pub(crate) struct Survivor {
     votes: SortedMap<GroupId, StoredLog>,
     journal: Recovered,
     regions: RegionFile,
+    region_names: Vec<String>,
     seed: Option<Seed>,
     keys: Option<Keys>,
     /// Keeps the node from starting.
@@ -121,7 +122,8 @@ impl Survivor {
         // Find the groups in the seed, the list of names, the snapshots and the list of regions.
         let mut groups: BTreeSet<GroupId> =
             seed.iter().flat_map(|seed| seed.groups.clone()).collect();
-        let names = group_names(path)?;
+        let families = read_families(path)?;
+        let names = group_names(path, &families);
         groups.extend(names.keys());
         let regions = RegionFile::read(path, seed.as_ref()).map_err(io::Error::other)?;
         for storage in group_files::with_snapshots(path)? {
@@ -129,8 +131,9 @@ impl Survivor {
             let group = regions.replicas.owner(storage).map_or(storage, |(region, _)| region);
             groups.insert(group);
         }
+        let region_names = region_names(&families, &regions);
         let sharded: BTreeSet<GroupId> =
-            region_names(path, &regions)?.iter().map(|name| GroupId::named(name)).collect();
+            region_names.iter().map(|name| GroupId::named(name)).collect();
         groups.extend(&sharded);
         groups.retain(|group| !regions.splits.deleted.contains(group));
         // The new cluster founds a directory of its own.
@@ -143,6 +146,7 @@ impl Survivor {
             votes: SortedMap::new(),
             journal,
             regions,
+            region_names,
             seed,
             keys,
             _lock: lock,
@@ -390,27 +394,22 @@ impl Recovery {
 ///
 /// A loss of power may shorten the list of names. The list of families is durable, and may be the
 /// only trace of a sharded family on a node that has just joined.
-fn group_names(path: &DiskPath) -> io::Result<BTreeMap<GroupId, String>> {
+fn group_names(path: &DiskPath, families: &BTreeMap<String, u64>) -> BTreeMap<GroupId, String> {
     let mut names = group_files::read_names(path);
     if !KnownBug::RecoverMissesFamily.is_back() {
-        for (family, count) in read_families(path)? {
-            names.extend(first_groups(family, count).map(|name| (GroupId::named(&name), name)));
+        for (family, count) in families {
+            let groups = first_groups(family, *count as usize);
+            names.extend(groups.map(|name| (GroupId::named(&name), name)));
         }
     }
-    Ok(names)
-}
-
-/// Returns the names of the groups with which a family has begun.
-fn first_groups(family: String, count: u64) -> impl Iterator<Item = String> {
-    (0..count as usize).map(move |number| group_name(&family, number, count as usize))
+    names
 }
 
 /// Returns the regions that a data directory knows of.
-fn region_names(path: &DiskPath, regions: &RegionFile) -> io::Result<Vec<String>> {
-    let sharded =
-        read_families(path)?.into_iter().filter(|(name, _)| regions.families.contains_key(name));
-    let roots = sharded.flat_map(|(name, count)| first_groups(name, count));
-    Ok(roots.chain(regions.splits.regions.keys().cloned()).collect())
+fn region_names(families: &BTreeMap<String, u64>, regions: &RegionFile) -> Vec<String> {
+    let sharded = families.iter().filter(|(name, _)| regions.families.contains_key(*name));
+    let roots = sharded.flat_map(|(name, count)| first_groups(name, *count as usize));
+    roots.chain(regions.splits.regions.keys().cloned()).collect()
 }
 
 /// Gives each key of a sharded family to the copy that has owned it last. The copies may be from
@@ -423,7 +422,7 @@ fn settle_spans(survivors: &[Survivor], map: &RegionMap) -> io::Result<Spans> {
     for survivor in survivors {
         known.families.extend(survivor.regions.families.clone());
         known.splits.add(&survivor.regions.splits);
-        for name in region_names(&survivor.path, &survivor.regions)? {
+        for name in survivor.region_names.iter().cloned() {
             // A region counts as lost unless a copy of it is found below.
             claims.insert(name, Claim::Lost);
         }

@@ -21,7 +21,7 @@ use crate::{
     config::{
         Choice, Layers,
         choices::Storage,
-        sharding::{Sharding, family_of, group_name, is_split_off},
+        sharding::{Sharding, family_of, first_groups, is_split_off},
         table::{
             DEADLINE, IDEMPOTENCY_KEY_LIFETIME, PROTOCOL, REGIONS_REPLICAS, SHARDING, STORAGE,
         },
@@ -402,7 +402,7 @@ impl NodeActor {
 /// Returns whether a family is sharded for good, or one of its `groups` was founded. Until then,
 /// its number of groups can still be corrected. Without a directory, it always counts as begun.
 pub(in crate::node) fn has_begun(node: &Shared, family: &str, groups: usize) -> bool {
-    let mut ids = (0..groups).map(|index| GroupId::named(&group_name(family, index, groups)));
+    let mut ids = first_groups(family, groups).map(|name| GroupId::named(&name));
     node.directory.as_ref().is_none_or(|directory| {
         directory.regions.file().families.contains_key(family)
             || ids.any(|id| directory.known_first_members(id).is_some())

@@ -29,7 +29,7 @@ pub(crate) use self::{
     budget::{Budget, Share},
     engine::RowView,
     layers::LayeredRows,
-    replica_file::{LoadError, Loaded, ReplicaFile},
+    replica_file::{AWAITS_PEER, LoadError, Loaded, ReplicaFile},
 };
 
 pub(crate) const FEATURE_MISSING: &str = "this program was built without storage on disk; add the feature `disk` to its dependency on \

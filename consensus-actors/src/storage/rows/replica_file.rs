@@ -59,13 +59,17 @@ pub(crate) struct Loaded {
     pub(crate) cut: Option<Cut>,
 }
 
+/// The end of the reason that a replica reports while it has no file.
+pub(crate) const AWAITS_PEER: &str =
+    "this replica waits for a snapshot from a peer, and serves nothing until then";
+
 /// The reason why a replica cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LoadError {
     #[error(transparent)]
     File(#[from] RowError),
     /// A peer must send a snapshot.
-    #[error("{0}; this replica waits for a snapshot from a peer, and serves nothing until then")]
+    #[error("{0}; {AWAITS_PEER}")]
     Lost(String),
     /// The data is intact, but this program cannot read it.
     #[error("{0}")]

@@ -95,9 +95,9 @@ impl Checkpoint {
 
 impl OnDisk {
     /// Returns why changes do not reach the file.
-    fn problem(&self) -> Option<String> {
+    fn problem(&self, file_bytes: u64) -> Option<String> {
         // The replica goes on with the open file, because that may be the last copy of its data.
-        let is_deleted = self.checkpoint.is_some() && !self.file.path().exists();
+        let is_deleted = self.checkpoint.is_some() && file_bytes == 0 && !self.file.path().exists();
         if is_deleted { Some(FILE_DELETED.to_owned()) } else { self.jobs.problem() }
     }
 
@@ -316,10 +316,11 @@ impl ReplicaHost {
         let Some(disk) = &self.on_disk else { return };
         let usage = disk.rows.as_ref().map(|rows| rows.usage()).unwrap_or_default();
         let durable_progress = disk.checkpoint.as_ref().map(|checkpoint| &checkpoint.progress);
+        let file_bytes = disk.file.path().used_bytes();
         let report = StorageReport {
             replicas: 1,
             keys: self.replica().machine().key_count() as u64,
-            file_bytes: disk.file.path().used_bytes(),
+            file_bytes,
             memory_bytes: (usage.cache_bytes + usage.new_bytes + usage.frozen_bytes) as u64,
             cache_hits: usage.reads - usage.file_reads,
             cache_misses: usage.file_reads,
@@ -330,7 +331,7 @@ impl ReplicaHost {
                 .map(str::to_owned)
                 .collect(),
             converting: durable_progress.is_some_and(|progress| progress.has_unconverted_states),
-            problem: disk.problem(),
+            problem: disk.problem(file_bytes),
         };
         let status = &self.context.group_status;
         *lock(&status.storage) = Some(report);

@@ -60,7 +60,7 @@ use crate::{
     config::{
         constants::CLIENT_KEY,
         node_names::{NODE_NAME_DEFAULT, NodeNames},
-        sharding::group_name,
+        sharding::first_groups,
         table::{TLS_DIR, TLS_NODE_NAME},
     },
     group::calls::{
@@ -333,7 +333,7 @@ impl Search {
         }
         let mut senders = Vec::new();
         // The names have the number of groups, so a node that lies about it causes only an error.
-        for name in (0..size.max(1)).map(|number| group_name(&config.name, number, size)) {
+        for name in first_groups(&config.name, size) {
             let family = &config;
             let config = config.for_group(&name);
             let (sender, calls) = channel(&config);
