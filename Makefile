@@ -1,7 +1,7 @@
 # CONTRIBUTING.md says when to run which target. Only `make fix` changes source files.
 
 .PHONY: check verify fix build-tests test test-docs test-ops soak sample-tests format deny \
-	verify-build verify-packages verify-ops verify-ops-half verify-simulations verify-lints lint doc packages bench bench-http bench-postgres bench-regions bench-disk bench-peers
+	verify-build verify-packages verify-ops verify-ops-half verify-simulations verify-lints lint doc packages bench bench-http bench-postgres bench-regions bench-disk bench-replace bench-peers
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
@@ -135,6 +135,11 @@ bench-regions:
 bench-disk:
 	cargo build --release -p examples --features disk --example pages
 	comparison/disk $(TARGET)/release/examples --data $(TARGET) $(ARGS)
+
+# Measures how long calls pause while a dead node is replaced. Needs wrk.
+bench-replace:
+	cargo build --release -p examples --features epaxos --example pages
+	comparison/replace $(TARGET)/release/examples --data $(TARGET)
 
 # Compares this framework with other libraries. It takes about half an hour on an idle machine.
 # For a shorter run: `make bench-peers ARGS="--modes mem --clients 64 --rounds 3"`.

@@ -127,7 +127,7 @@ class Backup(Case):
             self.assertEqual([node.query("get", "hits") for node in nodes], [value] * count)
             self.assertEqual(nodes[0].get(f"/v1/decisions/{seed}")["value"], 5)
 
-        if not keys and settings["protocol"] != "epaxos":
+        if not keys:
             joiner = self.node(9, **settings)
             joiner.start(join=nodes[0].peer, listen=joiner.peer)
             eventually(lambda: nodes[0].get("/v1/members")["waiting"])

@@ -103,12 +103,12 @@ class Doctor(Case):
 
     def test_no_advice_needs_new_members_where_they_are_fixed(self):
         self.assertIn("no node can join", run(*self.node(5, protocol="pbft", join="127.0.0.1:1", listen="127.0.0.1:2").command(), code=2))
-        first, *_ = nodes = start(self.cluster(program="counter", protocol="epaxos"))
+        first, *_ = nodes = self.pbft_cluster()
         first.call("add", "hits", by=1)
         kill(nodes)
         shutil.rmtree(first.data / "journal")
         said = run(*first.command(), code=None)
-        self.assertIn("epaxos.md#a-node-has-lost-its-disk", said)
+        self.assertIn("pbft.md#a-node-has-lost-its-disk", said)
         self.assertNotIn("replace", said)
 
     def test_one_group_with_too_few_voters(self):

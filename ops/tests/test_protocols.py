@@ -6,6 +6,7 @@ from cluster import Case, Writer, eventually, run, start
 
 class Zab(Case):
     protocol = "zab"
+    refused_settings = ({"lease": "true"},)
 
     def found(self, program):
         return start(self.cluster(program=program, protocol=self.protocol, snapshot_every=20))
@@ -40,7 +41,7 @@ class Zab(Case):
         self.kill_in_turn(nodes, check)
 
     def test_what_the_protocol_lacks_is_refused_at_start(self):
-        for setting in {"lease": "true"}, {"sharding": "hash"}:
+        for setting in self.refused_settings:
             node = self.node(1, "bank", protocol=self.protocol, **setting)
             self.assertRegex(run(*node.command(), code=None), f"{self.protocol} .*use raft")
 
@@ -55,10 +56,7 @@ class Zab(Case):
 
 class EPaxos(Zab):
     protocol = "epaxos"
-
-    def test_joining(self):
-        new = self.node(4, "counter", protocol="epaxos", join="127.0.0.1:1")
-        self.assertIn("restore a backup", run(*new.command(), "--listen", new.peer, code=None))
+    refused_settings = ({"lease": "true"}, {"sharding": "hash"})
 
     def test_a_family_applies_each_command_once(self):
         nodes = self.cluster(program="bank", protocol="epaxos", groups=1, snapshot_every=20, digest_every="1s")
@@ -75,11 +73,9 @@ class EPaxos(Zab):
         self.assertIn("took the fast path", nodes[2].cli("status"))
         self.assertRegex(nodes[2].get("/metrics"), r"epaxos_fast_instances\S+ [1-9]")
 
-    def test_members_do_not_change(self):
+    def test_there_are_no_learners_and_no_leader(self):
         node = self.found("counter")[0]
-        changes = {"": {"id": 4, "address": "127.0.0.1:1"}, "/3/demote": {}, "/3/replace": {"id": 4, "address": "127.0.0.1:1"}}
-        for path, body in changes.items():
-            self.assertIn("restore a backup", node.request(f"/v1/members{path}", body)[1]["detail"])
-        self.assertIn("restore a backup", node.request("/v1/members/3", method="DELETE")[1]["detail"])
+        self.assertIn("has no learners", node.cli("add", 4, "127.0.0.1:1", "--learner", "--yes", code=1))
+        self.assertIn("has no learners", node.cli("demote", 3, "--yes", code=1))
         self.assertIn("has no leader", node.request("/v1/groups/hits/transfer", {"to": 2})[1]["detail"])
         self.assertEqual(node.status("hits")["members"], [1, 2, 3])

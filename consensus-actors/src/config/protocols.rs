@@ -111,6 +111,10 @@ impl Protocol {
         !self.has(Capability::Leader)
     }
 
+    pub(crate) fn voters_max(self) -> usize {
+        with_protocol!(self, P => P::VOTERS_MAX)
+    }
+
     /// Returns the faults that a simulation of the protocol can have.
     pub(crate) fn faults(self) -> Faults {
         if self == Self::Eventual {
@@ -141,7 +145,7 @@ impl Protocol {
     /// state that is marked `trust`.
     pub(crate) fn check_group(self, nodes: u64, trusted: Option<&str>) -> Result<(), String> {
         let name = self.name();
-        let most = with_protocol!(self, P => P::VOTERS_MAX);
+        let most = self.voters_max();
         match trusted {
             _ if nodes > most as u64 => {
                 Err(format!("{name} has at most {most} nodes, not {nodes}"))

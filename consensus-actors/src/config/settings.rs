@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use consensus_core::{Capability, NodeId, sorted::SortedMap};
+use consensus_core::{NodeId, sorted::SortedMap};
 use rustls::pki_types::DnsName;
 
 use super::{
@@ -206,16 +206,9 @@ impl Settings {
         Ok(())
     }
 
-    /// Returns a protocol that keeps the cluster from changing its members. One that the program's
-    /// code chooses counts only after its group was hosted.
-    pub(crate) fn protocol_with_fixed_members(&self) -> Option<Protocol> {
-        if self.find(&KEYS).is_some() {
-            return Some(Protocol::Pbft);
-        }
-        self.layers
-            .protocols()
-            .into_iter()
-            .find(|protocol| !protocol.has(Capability::MemberChanges))
+    /// Returns whether the cluster has signing keys, which fix its members.
+    pub(crate) fn has_keys(&self) -> bool {
+        self.find(&KEYS).is_some()
     }
 
     /// Returns the groups and families that have settings of their own.
@@ -326,7 +319,6 @@ fn check_can_join(layers: &Layers, selector: Selector<'_>) -> Result {
                  see docs/protocols/pbft.md#members",
             ));
         }
-        protocol.check(Capability::MemberChanges).map_err(config_error)?;
     }
     Ok(())
 }

@@ -134,8 +134,8 @@ settings! {
     /// How a family is distributed over the nodes: fixed, hash or range. With `fixed`, every node
     /// stores the whole family. With `hash` or `range`, the family is divided into regions (shards)
     /// by the hashes of its keys or by key range, and the regions split and move between nodes
-    /// automatically. Regions need raft or multi_paxos. For an existing family, the only possible
-    /// change is from `fixed` to `hash`.
+    /// automatically. Regions need raft, multi_paxos or zab. For an existing family, the only
+    /// possible change is from `fixed` to `hash`.
     SHARDING: Sharding = Key::group("sharding").default("fixed").check(choice::<Sharding>);
 
     /// The failure domain of this node, such as its rack or availability zone. The replicas of a

@@ -162,7 +162,8 @@ impl<R: DeserializeOwned> Call<R, Reads> {
         Ok((decode(&answer.reply)?, cursor))
     }
 
-    /// Watches the query. The first answer is a linearizable one.
+    /// Watches the query. The first answer is a linearizable one, except in an eventual group, where
+    /// all answers have the level one.
     ///
     /// # Errors
     /// Those of the query.

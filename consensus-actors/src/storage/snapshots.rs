@@ -339,7 +339,7 @@ impl Handler<Open> for Archive {
             let mut restored = None;
             let mut unreadable = None;
             for manifest in manifests {
-                let is_log_start = cut.as_ref() == Some(&manifest.cut);
+                let is_log_start = cut.as_ref().is_some_and(|cut| cut.is_same_point(&manifest.cut));
                 let read = disks(group).map_err(RestoreError::from).and_then(|disk| {
                     if is_log_start {
                         return restore(state, disk, &manifest).map(Some);

@@ -79,8 +79,8 @@ pub enum SubmitError {
     LeadershipLost,
     /// No single node of a group under PBFT or EPaxos may request this; nothing was appended.
     #[error(
-        "under pbft and epaxos, no node may change the members, choose the leader or skip an \
-         entry; see docs/protocols/pbft.md or epaxos.md"
+        "under pbft and epaxos, no node may choose the leader or skip an entry, and under pbft \
+         none may change the members; see docs/protocols/pbft.md or epaxos.md"
     )]
     Unsupported,
     /// The client may not make this request.

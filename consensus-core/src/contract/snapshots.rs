@@ -23,6 +23,14 @@ pub struct Cut {
     pub membership: Membership,
 }
 
+impl Cut {
+    /// Returns whether two cuts have the same state. Their memberships may differ, because an
+    /// EPaxos group begins a new epoch from the last snapshot of the previous one.
+    pub fn is_same_point(&self, other: &Self) -> bool {
+        self.index == other.index && self.term == other.term
+    }
+}
+
 /// The identity of a snapshot.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,

@@ -196,6 +196,8 @@ pub enum Capability {
     MemberChanges,
     /// One node that orders all commands. Without it, commands of different keys have no order.
     Leader,
+    /// Members that have the state, and do not vote.
+    Learners,
 }
 
 impl Capability {
@@ -233,9 +235,9 @@ pub struct StoredLog {
     pub(crate) view: u64,
     /// Under PBFT: the entries after `entries` that are prepared in that view.
     pub(crate) prepared: Vec<Option<Bytes>>,
-    /// Under EPaxos: the replica, before it has executed the entries.
+    /// Under EPaxos: the replica in each of its epochs, before it has executed the entries.
     #[cfg(feature = "epaxos")]
-    pub(crate) replica: Option<Box<super::epaxos::EPaxos>>,
+    pub(crate) epochs: BTreeMap<u64, super::epaxos::EPaxos>,
 }
 
 impl StoredLog {

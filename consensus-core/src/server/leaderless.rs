@@ -7,7 +7,9 @@ use bytes::Bytes;
 
 use super::{Now, ProtocolInput, Server, tickets::Requester};
 use crate::{
+    client::Admin,
     contract::{
+        membership::change::ChangeError,
         process::Ticket,
         read::{Read, ReadLevel},
     },
@@ -50,6 +52,26 @@ impl<C, R> Server<C, R> {
     pub(super) fn is_ambiguous_pass_over(&self, entry: &Bytes) -> bool {
         self.is_leaderless_family()
             && matches!(GroupCommand::in_entry(entry), Some(GroupCommand::PassOver { .. }))
+    }
+
+    /// Refuses a change of members that the releases of the running members do not allow.
+    pub(super) fn admit_admin(&mut self, now: Now<'_>, admin: &Admin) -> Result<(), ChangeError> {
+        let Admin::Change(change) = admin else { return Ok(()) };
+        let begins_epoch = self.config.is_leaderless
+            && self.leads()
+            && !change.is_done(&now.node.membership().after_joint());
+        if !begins_epoch {
+            return Ok(());
+        }
+        self.releases.check_epochs_are_known(now, &self.replica, change)?;
+        if self.replica.is_saveable() {
+            return Ok(());
+        }
+        // An update that converts the state prevents the snapshot. If only dead members hold that
+        // update back, each repeated request shortens the wait for them.
+        self.releases.on_skipped_snapshot(now, &self.replica);
+        let will_pass = self.releases.known().awaits_absent();
+        Err(if will_pass { ChangeError::NotReady } else { ChangeError::Updating })
     }
 
     /// Returns the input that asks the protocol to confirm reads. In a family without a leader,

@@ -383,7 +383,10 @@ impl<C, R> Server<C, R> {
         match request {
             Request::Propose(command) => self.admit(now, Submission { ticket, command }, out),
             Request::Query { level, .. } => self.unsent.reads.push(Read { ticket, level }),
-            Request::Admin(admin) => self.unsent.admins.push((ticket, admin)),
+            Request::Admin(admin) => match self.admit_admin(now, &admin) {
+                Ok(()) => self.unsent.admins.push((ticket, admin)),
+                Err(error) => self.refuse(now, [ticket], &error.into(), out),
+            },
         }
     }
 

@@ -5,10 +5,13 @@ use std::time::Duration;
 use super::{Config, Effect, Effects, Event, Now, Refusal, Server};
 use crate::{
     base::{codec::Decode, node_mutant::Mutant as NodeMutant, time::Time},
-    contract::membership::voters::NodeId,
+    contract::membership::{
+        change::{Change, ChangeError},
+        voters::NodeId,
+    },
     state::{
         effects::EFFECTS_FROM,
-        releases::{Duty, Release, Releases},
+        releases::{Duty, EPOCHS_FROM, Release, Releases},
         replica::{AnyReplica, EnvelopeRef, GroupCommand, StopReason, TRANSACTIONS_FROM, Versions},
     },
 };
@@ -80,6 +83,35 @@ impl MemberReleases {
             Duty::Raise(raise @ GroupCommand::Raise { .. }) => Some(raise),
             Duty::Raise(_) | Duty::HandOver(_) => None,
         }
+    }
+
+    /// Checks that the members can read the messages with which a change ends their epoch.
+    ///
+    /// Usually the group's version says so. But a member that has died with the previous release
+    /// holds that version back for ever. So its removal needs only the members that are running.
+    pub(super) fn check_epochs_are_known(
+        &self,
+        now: Now<'_>,
+        replica: &AnyReplica,
+        change: &Change,
+    ) -> Result<(), ChangeError> {
+        if replica.versions().framework >= EPOCHS_FROM {
+            return Ok(());
+        }
+        let is_running = |member: &NodeId| *member == self.node || now.node.is_present(*member);
+        let (running, down): (Vec<_>, Vec<_>) =
+            now.node.membership().members().partition(is_running);
+        let is_any_outdated = self.known.own().versions().framework < EPOCHS_FROM
+            || self.known.find_older(EPOCHS_FROM, running.into_iter()).is_some();
+        if is_any_outdated {
+            return Err(ChangeError::Updating);
+        }
+        if down.is_empty() {
+            // The group is about to raise its version.
+            return Err(ChangeError::NotReady);
+        }
+        let removes_dead_member = down.into_iter().any(|member| change.removes(member));
+        if removes_dead_member { Ok(()) } else { Err(ChangeError::Updating) }
     }
 
     fn watch_absence(&mut self, now: Now<'_>, replica: &AnyReplica) {
@@ -251,6 +283,10 @@ impl<C, R> Server<C, R> {
                 Some(Duty::Raise(_)) | None => {}
             }
             self.propose_missing_layout(now);
+            // Without a leader, no entry marks the moment at which an outgoing member has left.
+            if self.config.is_leaderless && now.node.membership().is_joint() {
+                self.releases.review_later(now.time);
+            }
         }
     }
 

@@ -127,7 +127,7 @@ pub(crate) struct Cluster {
     pub(crate) messages: Vec<Vec<u8>>,
     starts: u64,
     pub(crate) inputs: VecDeque<(u64, Input)>,
-    answer: Option<Result<Answered, Failure>>,
+    pub(crate) answer: Option<Result<Answered, Failure>>,
 }
 
 impl Cluster {

@@ -5,3 +5,4 @@ mod cluster;
 mod pitfalls;
 mod rounds;
 mod simulated;
+mod watches;

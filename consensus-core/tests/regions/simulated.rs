@@ -2,7 +2,7 @@
 
 use std::panic::catch_unwind;
 
-use consensus_core::{LogProtocol, multi_paxos::MultiPaxos, raft::Raft, regions::Mutant};
+use consensus_core::{LogProtocol, multi_paxos::MultiPaxos, raft::Raft, regions::Mutant, zab::Zab};
 
 use crate::world::World;
 
@@ -37,8 +37,14 @@ fn regions_move_under_raft() {
 
 #[test]
 fn regions_move_under_multi_paxos() {
-    // Goal: the same for the other protocol.
+    // Goal: the same for Multi-Paxos.
     run::<MultiPaxos>();
+}
+
+#[test]
+fn regions_move_under_zab() {
+    // Goal: the same for Zab.
+    run::<Zab>();
 }
 
 #[test]

@@ -41,6 +41,8 @@ pub(crate) struct Node<P> {
     durable: Token,
     /// Whether records wait for [`Cluster::sync`].
     pub(crate) is_slow: bool,
+    /// Whether its snapshots fail.
+    pub(crate) cannot_save: bool,
     held: Vec<(Token, u64, Bytes)>,
     snapshots: Vec<Saved>,
     /// Whether the node has had its old snapshots deleted.
@@ -105,6 +107,7 @@ impl<P: Scripted> Cluster<P> {
                 records: Vec::new(),
                 durable: Token(0),
                 is_slow: false,
+                cannot_save: false,
                 held: Vec::new(),
                 snapshots: Vec::new(),
                 has_pruned: false,
@@ -197,6 +200,7 @@ impl<P: Scripted> Cluster<P> {
 
     fn order(&mut self, node: u64, order: Order) -> Option<Report> {
         match order {
+            Order::Take(_) if self.nodes[&node].cannot_save => return Some(Report::Failed),
             Order::Take(cut) => {
                 let id = SnapshotId { index: cut.index, term: cut.term, digest: node };
                 let saved = Saved { id, cut, parts: 1, length: 0 };

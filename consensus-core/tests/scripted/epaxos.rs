@@ -5,7 +5,7 @@ use std::{hash::DefaultHasher, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
-    Input, StoredLog, WallTime,
+    Input, LogProtocol, StoredLog, WallTime,
     codec::Encode,
     epaxos::{Control, EPaxos},
     replica::{Body, Envelope, marked},
@@ -75,6 +75,29 @@ fn disks_share_their_commits() {
     assert_eq!(logs.each_ref().map(commands), [2; 3]);
 }
 
+// Goal: `recover` gets the commands of both epochs from a node that has switched without a snapshot,
+// and a disk that has missed the switch gets them from that node.
+#[test]
+fn disks_are_read_across_epochs() {
+    let mut cluster = Cluster::<EPaxos>::new((1..=4).map(|node| script::config(node, 4, None)));
+    cluster.run(&[1, 2, 3, 4], 100, None);
+    script::carry_out(&mut cluster, "put", &["1", "a"], None);
+    cluster.settle(&[1, 2, 3, 4], None);
+    let early = cluster.node(4).stored_log();
+    cluster.node(3).cannot_save = true;
+    script::carry_out(&mut cluster, "remove", &["1", "4"], None);
+    cluster.run(&[1, 2, 3, 4], 300, None);
+    script::carry_out(&mut cluster, "put", &["3", "b"], None);
+    cluster.settle(&[1, 2, 3], None);
+    assert_eq!(cluster.node(3).process.status().term, 2);
+
+    let mut logs = [early, cluster.node(3).stored_log()];
+    let commands = |log: &StoredLog| log.entries.iter().flatten().count();
+    assert_eq!(logs.each_ref().map(commands), [1, 2]);
+    StoredLog::combine(&mut logs.each_mut());
+    assert_eq!(logs.each_ref().map(commands), [2, 2]);
+}
+
 /// Returns the slowest of 500 puts a second at five sites, in ms. A round trip takes 100 ms.
 fn slowest(puts: usize, keys: usize, crash: Option<(Duration, usize)>) -> u128 {
     let put = |number: usize| {
@@ -99,4 +122,44 @@ fn other_keys_take_one_round_trip() {
 fn conflicts_starve_no_command() {
     let time = slowest(5_000, 1, None);
     assert!(time < 1_500, "{time}");
+}
+
+#[test]
+fn tmp_seeds() {
+    use consensus_core::sim::*;
+    let Ok(v) = std::env::var("SEEDS") else { return };
+    let (a, b) = v.split_once("..").unwrap();
+    let mut changes = 0;
+    for seed in a.parse::<u64>().unwrap()..b.parse().unwrap() {
+        let plan = Plan::builder()
+            .nodes([3, 5, 3, 2, 4, 1, 3, 7][(seed / 2 % 8) as usize])
+            .faults(Profile::All.faults())
+            .operations(100);
+        let plan = plan
+            .duration(Duration::from_secs(20))
+            .seed(seed)
+            .build()
+            .unwrap()
+            .recording(std::env::var("T").is_ok());
+        let r = std::panic::catch_unwind(|| {
+            if seed % 2 == 0 {
+                run::<EPaxos, _>(&plan, &StoreWorkload)
+            } else {
+                run::<EPaxos, _>(&plan, &StoreFamily)
+            }
+            .unwrap()
+        });
+        let Ok(r) = r else {
+            println!("seed {seed} panics");
+            continue;
+        };
+        if let Some(f) = &r.failure {
+            println!("seed {seed}: {f:?}");
+        }
+        changes += r.counts.of(Fault::MembershipChange);
+        for l in &r.trace {
+            println!("{l:?}");
+        }
+    }
+    println!("{changes}");
 }

@@ -9,8 +9,10 @@
 //! | `slow NODES`, `sync NODES`, `restart NODES` | delays records, makes them durable, loses them |
 //! | `put NODE TEXTS`, `read NODE`, `snapshot NODES` | requests of callers |
 //! | `transfer NODE TO`, `replace NODE OLD NEW`, `observer NODE NEW` | requests of operators |
+//! | `remove NODE OLD` | also an operator's request |
+//! | `unsaveable NODES`, `saveable NODES` | lets snapshots fail, or succeed again |
 //! | `silent NODE PEERS` | reports that peers do not answer |
-//! | `expect NODES [applied=] [role=] [leader=] [seen=] [pruned=]` | fails unless all of it is true |
+//! | `expect NODES [applied=] [role=] [leader=] [members=] [seen=] [pruned=]` | fails unless all of it is true |
 //! | `search STEPS` | tries the steps at all points of all orders of messages |
 
 use std::{error::Error, panic::catch_unwind, path::Path};
@@ -108,6 +110,7 @@ fn expect<P: Scripted>(cluster: &Cluster<P>, words: &[&str], (what, expected): (
             "applied" => Some(node.applied.join(" ")),
             "seen" => node.seen.clone(),
             "pruned" => Some(node.has_pruned.to_string()),
+            "members" => Some(node.process.status().membership.describe()),
             "role" => Some(node.process.status().role.to_owned()),
             "leader" => node.process.status().leader.map(|leader| leader.number().to_string()),
             _ => panic!("{what} cannot be expected"),
@@ -130,9 +133,6 @@ pub(crate) fn carry_out<P: Scripted>(
             |count| count.parse().unwrap(),
         )
     };
-    let ticket = Ticket(1);
-    let contact = "address".to_owned();
-    let change = |change| P::admin(ticket, Admin::Change(change));
     match verb {
         "tick" => {
             for node in nodes(cluster, &words[1..]) {
@@ -154,6 +154,11 @@ pub(crate) fn carry_out<P: Scripted>(
                 cluster.node(node).is_slow = true;
             }
         }
+        "unsaveable" | "saveable" => {
+            for node in nodes(cluster, words) {
+                cluster.node(node).cannot_save = verb == "unsaveable";
+            }
+        }
         "sync" => {
             for node in nodes(cluster, words) {
                 cluster.sync(node);
@@ -169,29 +174,31 @@ pub(crate) fn carry_out<P: Scripted>(
                 cluster.step(node, P::take_snapshot());
             }
         }
-        "put" => {
-            let submissions =
-                words[1..].iter().map(|word| Submission { ticket, command: P::entry(word) });
-            cluster.step(number(0), Input::Submit(submissions.collect()));
-        }
-        "read" => {
-            cluster.step(number(0), P::read(vec![Read { ticket, level: ReadLevel::Linearizable }]))
-        }
         "silent" => {
             for place in 1..words.len() {
                 cluster.step(number(0), P::presence(id(number(place)), false));
             }
         }
-        "transfer" => {
-            cluster.step(number(0), P::admin(ticket, Admin::Transfer { to: Some(id(number(1))) }))
+        _ => cluster.step(number(0), request(verb, &words[1..])),
+    }
+}
+
+/// Returns the input for the request of a caller or an operator.
+fn request<P: Scripted>(verb: &str, words: &[&str]) -> Input<P> {
+    let node = |place: usize| id(words[place].parse().unwrap());
+    let ticket = Ticket(1);
+    let contact = "address".to_owned();
+    let change = |change| P::admin(ticket, Admin::Change(change));
+    match verb {
+        "put" => {
+            let submit = |word: &&str| Submission { ticket, command: P::entry(word) };
+            Input::Submit(words.iter().map(submit).collect())
         }
-        "replace" => cluster.step(
-            number(0),
-            change(Change::Replace { old: id(number(1)), new: id(number(2)), contact }),
-        ),
-        "observer" => {
-            cluster.step(number(0), change(Change::AddLearner { node: id(number(1)), contact }))
-        }
-        _ => cluster.step(number(0), P::input(verb, &words[1..])),
+        "read" => P::read(vec![Read { ticket, level: ReadLevel::Linearizable }]),
+        "transfer" => P::admin(ticket, Admin::Transfer { to: Some(node(0)) }),
+        "replace" => change(Change::Replace { old: node(0), new: node(1), contact }),
+        "remove" => change(Change::Remove { node: node(0) }),
+        "observer" => change(Change::AddLearner { node: node(0), contact }),
+        _ => P::input(verb, words),
     }
 }

@@ -8,8 +8,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use consensus_core::Capability;
-
 use super::{Application, USAGE, options::Dev, report_error, say};
 use crate::{
     base::error::{Code, Error, Result},
@@ -71,7 +69,7 @@ pub(super) fn dev(application: Application, options: Dev) -> Result<ExitCode> {
     let protocols = sources.read().map_err(config::first_error)?.protocols();
     let protocol = protocols.iter().copied().find(|protocol| protocol.is_byzantine());
     let count = options.nodes.unwrap_or_else(|| protocol.map_or(3, |_| NODES_MIN as u16));
-    let can_grow = protocols.iter().all(|protocol| protocol.has(Capability::MemberChanges));
+    let can_grow = protocols.iter().all(|protocol| usize::from(count) < protocol.voters_max());
     for protocol in protocols {
         protocol
             .check_group(count.into(), None)

@@ -188,10 +188,8 @@ impl<'a> Cluster<'a> {
     pub(crate) fn new(answer: &'a Diagnoses) -> Self {
         let called = &answer.nodes[0];
         let uses = |protocol| called.groups.iter().any(|group| group.protocol == protocol);
-        let fixed_by = match diagnosis(called).has_keys || uses("pbft") {
-            true => Some("docs/protocols/pbft.md"),
-            false => uses("epaxos").then_some("docs/protocols/epaxos.md"),
-        };
+        let has_keys = diagnosis(called).has_keys || uses("pbft");
+        let fixed_by = has_keys.then_some("docs/protocols/pbft.md");
         // A removed node answers for a few more seconds.
         let peers = answer.nodes[1..]
             .iter()

@@ -113,10 +113,7 @@ impl Document {
                 );
                 let mut described = self.describe_call(operation, method == "POST");
                 described["tags"] = json!([name]);
-                if group.is_eventual() {
-                    add_levels(&mut described, method != "GET");
-                }
-                if method == "GET" && !group.is_eventual() {
+                if method == "GET" {
                     let mut watch = described.clone();
                     watch["responses"]["200"] =
                         stream(&described["responses"]["200"]["content"][JSON]["schema"]);
@@ -126,6 +123,9 @@ impl Document {
                         format!("{name}_{}_watch", operation.name),
                         watch,
                     );
+                }
+                if group.is_eventual() {
+                    add_levels(&mut described, method != "GET");
                 }
                 if method == "GET" && is_family {
                     for listing in &listings {

@@ -49,6 +49,10 @@ impl CallSink for KeySink {
         self.group.remote()
     }
 
+    fn is_eventual(&self) -> bool {
+        self.group.is_eventual()
+    }
+
     fn state(&self) -> Option<(&str, &Arc<dyn CallSink>)> {
         let key = self.prefix.get(self.prefix.len() - self.key_bytes..)?;
         Some((str::from_utf8(key).ok()?, &self.group))

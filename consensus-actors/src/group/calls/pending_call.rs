@@ -97,6 +97,11 @@ pub(crate) trait CallSink: Send + Sync {
         None
     }
 
+    /// Returns whether the calls go to an eventual group.
+    fn is_eventual(&self) -> bool {
+        self.remote().is_some_and(|remote| remote.is_eventual)
+    }
+
     /// Returns the key and the group, if the calls are for one state of a family.
     fn state(&self) -> Option<(&str, &Arc<dyn CallSink>)> {
         None
@@ -116,6 +121,7 @@ pub(crate) struct RemoteGroup {
     pub(crate) addresses: Vec<String>,
     /// Whether the client trusts no single node.
     pub(crate) has_key: bool,
+    pub(crate) is_eventual: bool,
 }
 
 /// Sends calls to the task of a remote client, from any thread.

@@ -69,8 +69,11 @@ pub(crate) struct EventualReplica {
 impl EventualReplica {
     /// Creates the actor, and the data that it shares.
     pub(crate) fn new(core: Replica, services: Services) -> (Self, Arc<Shared>) {
-        let shared =
-            Arc::new(Shared { calls: Some(Vec::new()).into(), status: core.status().into() });
+        let shared = Arc::new(Shared {
+            calls: Some(Vec::new()).into(),
+            status: core.status().into(),
+            are_watches_closed: false.into(),
+        });
         let actor = Self {
             early: core.status().voters.is_empty().then(Vec::new),
             core,
@@ -232,6 +235,13 @@ impl Message for NotifyWhenIdle {
     type Result = ();
 }
 
+/// The node stops, so the queries of watches must not wait any more.
+pub(crate) struct CloseWatches;
+
+impl Message for CloseWatches {
+    type Result = ();
+}
+
 /// Requests all keys with their records.
 pub(crate) struct CopyRecords;
 
@@ -286,6 +296,16 @@ impl Handler<NotifyWhenIdle> for EventualReplica {
     fn handle(&mut self, NotifyWhenIdle(waiter): NotifyWhenIdle, _: &mut Self::Context) {
         let _guard = AbortOnPanic("eventual replica");
         self.idle.push(waiter);
+        self.step(Vec::new(), false);
+    }
+}
+
+impl Handler<CloseWatches> for EventualReplica {
+    type Result = ();
+
+    fn handle(&mut self, _: CloseWatches, _: &mut Self::Context) {
+        let _guard = AbortOnPanic("eventual replica");
+        self.core.close_watches(&mut self.effects);
         self.step(Vec::new(), false);
     }
 }

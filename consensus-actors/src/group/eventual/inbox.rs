@@ -1,14 +1,17 @@
 //! The way by which calls, messages, ticks and the disk reach the actor of an eventual group.
 
 use std::{
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
 use actix::Addr;
 use bytes::Bytes;
 use consensus_core::{
-    NodeId, Token,
+    NodeId, Outcome, Token,
     client::{self, Attempt, Attempted, Response},
     codec::{Decode, DecodeError, Encode},
     eventual::{Answered, Failure, Input, RemoteAnswer, Request, Status},
@@ -16,13 +19,13 @@ use consensus_core::{
 use tokio::sync::oneshot;
 
 use super::{
-    actor::{CopyRecords, EventualReplica, NotifyWhenIdle, Step, Wake},
+    actor::{CloseWatches, CopyRecords, EventualReplica, NotifyWhenIdle, Step, Wake},
     request::Addressee,
 };
 use crate::{
     base::{
         clock::{NodeClock, TickReceiver},
-        error::Result,
+        error::{Error, Result},
         sync::lock,
     },
     group::calls::{
@@ -32,6 +35,10 @@ use crate::{
     net::transport::{GroupReceiver, Item, external_client::ExternalClient, fragments::Fragments},
     storage::journal::Durability,
 };
+
+/// The query of a watch up to this size does not count against its connection's limit. Otherwise
+/// quiet watches would block the client's other calls. The replica limits their number.
+const SHORT_WATCH_BYTES: usize = 4 << 10;
 
 /// The receiver of the answer to a request.
 pub(crate) enum Caller {
@@ -69,6 +76,7 @@ pub(crate) struct Shared {
     /// runs.
     pub(crate) calls: Mutex<Option<Vec<(Request, Caller)>>>,
     pub(crate) status: Mutex<Status>,
+    pub(crate) are_watches_closed: AtomicBool,
 }
 
 /// The replica of an eventual group on this node.
@@ -101,9 +109,13 @@ impl Inbox {
     pub(crate) fn handle_requests(&self, client: &ExternalClient, requests: Vec<Attempted>) {
         for Attempted { attempt, request } in requests {
             let caller = Caller::Remote(client.clone(), attempt);
+            let is_short = matches!(&request, client::Request::Propose(bytes) if bytes.len() <= SHORT_WATCH_BYTES);
             match remote_request(&request)
                 .filter(|request| self.group.has_keys || request.key.is_empty())
             {
+                Some(request) if request.is_watch() && is_short => {
+                    self.push(request, Caller::Remote(client.without_weight(), attempt));
+                }
                 Some(request) => self.push(request, caller),
                 None => {
                     let reason = "this is no call to this group; build the client from its type";
@@ -120,6 +132,12 @@ impl Inbox {
     /// Returns the state for operators. It is up to a tenth of a second old.
     pub(crate) fn status(&self) -> Status {
         lock(&self.shared.status).clone()
+    }
+
+    /// Ends the watches on this node, which stops. Those of remote clients go on at another node.
+    pub(crate) fn close_watches(&self) {
+        self.shared.are_watches_closed.store(true, Relaxed);
+        self.actor.do_send(CloseWatches);
     }
 
     /// Returns a receiver that is ready when no caller waits for an answer.
@@ -147,7 +165,14 @@ impl Inbox {
 }
 
 impl CallSink for Inbox {
+    fn is_eventual(&self) -> bool {
+        true
+    }
+
     fn accept(self: Arc<Self>, call: PendingCall) {
+        if call.eventual.known_reply.is_some() && self.shared.are_watches_closed.load(Relaxed) {
+            return call.refuse(Error::stopping(Outcome::NotApplied));
+        }
         match self.group.request(&call) {
             Ok(request) => {
                 let caller = Caller::Local(call.answer.channel, request.key.clone());

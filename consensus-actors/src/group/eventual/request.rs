@@ -25,6 +25,8 @@ pub(crate) struct EventualOptions {
     pub(crate) level: Option<Level>,
     pub(crate) after: Option<Box<SessionToken>>,
     pub(crate) is_delete: bool,
+    /// For the query of a watch: the hash of the reply that its caller has already.
+    pub(crate) known_reply: Option<u64>,
     /// Whether the caller has chosen `linearizable`, `lease` or `stale`.
     pub(crate) has_read_level: bool,
 }
@@ -113,13 +115,17 @@ impl Addressee {
         let context = |token: &SessionToken| token.context_for(self.id, &key).cloned();
         let after =
             options.after.as_deref().map(|token| context(token).ok_or_else(|| foreign_token(name)));
-        Ok(Request {
+        let request = Request {
             after: after.transpose()?,
             key,
             action,
             level: options.level.unwrap_or(Level::One),
             idempotency_key,
             timeout: call.deadline.unwrap_or(self.deadline),
+        };
+        Ok(match options.known_reply {
+            Some(hash) => request.unless_reply_is(hash),
+            None => request,
         })
     }
 
@@ -131,7 +137,7 @@ impl Addressee {
         );
         if !is_scan && consensus_core::replica::GroupCommand::is_encoded_in(operation) {
             let message = format!(
-                "{:?} is eventually consistent, so it has no streams, timers, messages or transactions",
+                "{:?} is eventually consistent, so it has no events, timers, messages or transactions",
                 self.name
             );
             return Err(Error::new(Code::WrongProtocol, message));

@@ -11,6 +11,7 @@
 
 mod budget;
 pub(crate) mod cursor;
+mod eventual_watch;
 pub(crate) mod feed;
 pub(crate) mod reader;
 pub(crate) mod short_places;
@@ -93,6 +94,9 @@ impl Plan {
         let key = self.topic.key();
         // A remote client with a key trusts no single node, but a stream would come from just one.
         let has_streams = |sink: &Arc<dyn CallSink>| {
+            if sink.is_eventual() {
+                return matches!(self.topic, Topic::Answers(_));
+            }
             sink.group().is_some() || sink.remote().is_some_and(|remote| !remote.has_key)
         };
         if !self.groups.first().is_some_and(has_streams) {
@@ -172,8 +176,8 @@ impl Plan {
 }
 
 pub(crate) fn without_streams() -> Error {
-    let message = "an eventual group has no streams, and under pbft they are read on a node or over \
-                   HTTP; repeat a query instead";
+    let message = "an eventual group has no events, and under pbft streams are read on a node or \
+                   over HTTP; watch or repeat a query instead";
     Error::new(Code::WrongProtocol, message)
 }
 

@@ -21,6 +21,7 @@ use super::{
     Topic,
     budget::{Budget, Charge, HELD_BYTES_MAX},
     cursor::foreign_cursor,
+    eventual_watch::EventualWatch,
     feed::{Follower, News, PROGRESS_EVERY},
     watches::{SPACING, answer_item},
 };
@@ -63,8 +64,10 @@ pub(crate) struct Reader {
     topic: Topic,
     /// See [`EventPage::origin`].
     pub(super) origin: u32,
-    /// `None` in a remote client.
+    /// `None` in a remote client, and for an eventual group.
     follower: Option<Follower>,
+    /// The source of all pages, if the group is eventual.
+    eventual: Option<Arc<EventualWatch>>,
     /// The place of the last item that was returned.
     after: u64,
     /// The items from there up to the place `upto`.
@@ -136,7 +139,14 @@ impl Reader {
             Some(hosted) => Some(Follower::new(Arc::clone(&hosted.status), &topic)?),
             None => None,
         };
+        let eventual = match &topic {
+            Topic::Answers(query) if part.sink.is_eventual() => {
+                Some(EventualWatch::new(Arc::clone(&part.sink), query.clone()))
+            }
+            Topic::Answers(_) | Topic::Events(_) | Topic::Within(_) => None,
+        };
         let mut reader = Self {
+            eventual,
             part,
             divide_at: None,
             topic,
@@ -366,10 +376,13 @@ impl Reader {
         self.charge = Some(self.budget.charge(self.items.iter().map(Item::size).sum()));
     }
 
-    /// Returns the request with which a remote client waits for the next items. A stream with many
-    /// readers asks for short answers, because full pages for all of them could arrive at once and
-    /// exceed its memory budget.
+    /// Returns the request with which a reader without a feed waits for the next items. A stream
+    /// with many readers asks for short answers, because full pages for all of them could arrive at
+    /// once and exceed its memory budget.
     fn ask_node(&self) -> PageFuture {
+        if let Some(watch) = &self.eventual {
+            return Box::pin(Arc::clone(watch).next_page(self.last_answer));
+        }
         let topic = match self.span_filter() {
             Some(span) => Topic::Within(span.clone()),
             None => self.topic.clone(),
@@ -408,10 +421,13 @@ impl Reader {
         })
     }
 
-    /// Returns a linearizable query for the next page. It is sent when it is polled. Unlike
+    /// Returns a query for the next page, which is linearizable unless the group is eventual. Unlike
     /// `query`, it does not wait for a turn among the readers. For a watch, the page has just the
     /// present answer, and its place is the log index of the state that gave it.
     fn query_at_once(&self, start: Start) -> PageFuture {
+        if let Some(watch) = &self.eventual {
+            return Box::pin(Arc::clone(watch).next_page(None));
+        }
         let part = self.part.clone();
         let span = self.span_filter().cloned().unwrap_or_default();
         let group = Arc::clone(&part.sink);

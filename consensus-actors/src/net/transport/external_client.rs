@@ -142,10 +142,15 @@ pub(crate) trait ClientEndpoint: Send + Sync {
 pub(crate) struct ExternalClient {
     answer_queue: Arc<AnswerQueue>,
     /// The weight of the requests of one frame. It is released when all of them are answered.
-    _weight: Arc<OwnedSemaphorePermit>,
+    _weight: Option<Arc<OwnedSemaphorePermit>>,
 }
 
 impl ExternalClient {
+    /// Returns the receiver for a request that waits long, and must not keep its frame's weight.
+    pub(crate) fn without_weight(&self) -> Self {
+        Self { answer_queue: Arc::clone(&self.answer_queue), _weight: None }
+    }
+
     pub(crate) fn is_connected(&self) -> bool {
         !self.answer_queue.answers.is_closed()
     }
@@ -343,7 +348,7 @@ impl ClientConnection {
     fn deliver(&mut self, permit: OwnedSemaphorePermit) {
         if let Some((requests, _)) = self.blocked_requests.take() {
             let answer_queue = Arc::clone(&self.answer_queue);
-            let client = ExternalClient { answer_queue, _weight: Arc::new(permit) };
+            let client = ExternalClient { answer_queue, _weight: Some(Arc::new(permit)) };
             self.endpoint.handle_requests(client, requests);
         }
     }

@@ -37,13 +37,15 @@ pub(crate) enum Feature {
     Detours,
     /// The node answers the question for the last errors of sagas.
     SagaErrors,
+    /// The node can join an EPaxos group.
+    Epochs,
 }
 
 /// The version of the framework that brought [`Feature::LongItems`] and the features after it.
 pub(super) const NEWEST_FEATURES_FROM: u32 = 6;
 
 impl Feature {
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 13] = [
         Self::Reports,
         Self::Releases,
         Self::Participants,
@@ -56,6 +58,7 @@ impl Feature {
         Self::LongItems,
         Self::Detours,
         Self::SagaErrors,
+        Self::Epochs,
     ];
 
     pub(super) fn name(self) -> &'static str {
@@ -72,14 +75,16 @@ impl Feature {
             Self::LongItems => "long-items",
             Self::Detours => "detours",
             Self::SagaErrors => "saga-errors",
+            Self::Epochs => "epochs",
         }
     }
 
     /// Returns the features of a node with this version of the framework. Only a simulated node has
     /// an earlier version than its build.
     pub(super) fn own(framework_version: u32) -> Vec<String> {
-        let is_new =
-            |feature: &Self| matches!(feature, Self::LongItems | Self::Detours | Self::SagaErrors);
+        let is_new = |feature: &Self| {
+            matches!(feature, Self::LongItems | Self::Detours | Self::SagaErrors | Self::Epochs)
+        };
         let known = Self::ALL
             .into_iter()
             .filter(|feature| framework_version >= NEWEST_FEATURES_FROM || !is_new(feature));

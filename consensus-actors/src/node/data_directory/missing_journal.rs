@@ -21,11 +21,9 @@ pub(crate) fn is_empty_directory(directory: &DiskPath) -> io::Result<bool> {
 
 /// Says what to do about lost data, if the settings show that `replace` would be refused.
 pub(super) fn remedy_with_fixed_members(settings: &Settings) -> Option<String> {
-    let protocol = settings.protocol_with_fixed_members()?.name();
-    Some(format!(
-        "run `backup save` on another node and restore the whole cluster, since {protocol} cannot \
-         change its members: docs/protocols/{protocol}.md#a-node-has-lost-its-disk"
-    ))
+    let remedy = "run `backup save` on another node and restore the whole cluster, since pbft cannot \
+                  change its members: docs/protocols/pbft.md#a-node-has-lost-its-disk";
+    settings.has_keys().then(|| remedy.to_owned())
 }
 
 /// Returns the error of a node that must not start, since it may have forgotten what it had

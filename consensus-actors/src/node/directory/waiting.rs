@@ -34,14 +34,6 @@ impl WaitingGroup {
     /// directory is asked to make them the first members, since that cannot be undone.
     pub(super) fn can_start_everywhere(&mut self, members: &Membership) -> bool {
         // If the protocol has no witnesses, the cluster's witnesses must store the group's data.
-        // That is refused if the members cannot change either, since it would last for ever.
-        let protocol = self.settings.group(&self.name).get(&PROTOCOL);
-        let has_witness = members.members().any(|member| members.is_witness(member));
-        if has_witness && !protocol.has(Capability::MemberChanges) {
-            let name = protocol.name();
-            let reason = format!("{name} has no witnesses; `remove` them first, or use raft");
-            return self.note_check(Err(reason));
-        }
         let first = if self.has_witnesses() { members.clone() } else { without_witnesses(members) };
         let check = |member| check_members(&self.settings, &self.name, member, &first);
         let checked = first.members().try_for_each(check);

@@ -8,7 +8,10 @@ use consensus_core::{GroupId, replica::AnyReplica, snapshot::Cut};
 use super::{group_config, node_actor::NodeActor, start_group::NewGroup};
 use crate::{
     base::error::{Code, Error, Result},
-    config::{choices::Storage, table::STORAGE},
+    config::{
+        choices::Storage,
+        table::{PROTOCOL, STORAGE},
+    },
     node::seed::first_state::first_state,
     storage::{
         group_files,
@@ -50,6 +53,11 @@ impl NodeActor {
         // A node must start on a full disk, and the name is only for `recover` to show.
         group_files::add_name(data, name).ok();
         let Some(seed) = self.seed_of(new) else { return Ok(None) };
+        // EPaxos has no cut while it waits for the snapshot of a later epoch. The seed is outdated
+        // then, and its file may be gone.
+        if cut.is_none() && self.settings.group(name).get(&PROTOCOL).is_leaderless() {
+            return Ok(None);
+        }
         let snapshots = group_files::snapshot_directory(data, new.storage());
         let rows = self.is_on_disk(new).then(|| self.replica_file(new, data));
         first_state(&self.surroundings, kind.state, seed, &snapshots, rows.as_ref(), group, cut)

@@ -98,11 +98,11 @@ pub(in crate::node) fn check_sharding(
     let settings = node.group(name);
     let protocol = settings.get(&PROTOCOL);
     if protocol == Protocol::Eventual {
-        return Err("an eventual family has all keys on all nodes; use raft or multi_paxos");
+        return Err("an eventual family has all keys on all nodes; use raft, multi_paxos or zab");
     }
     if protocol.is_byzantine() || has_keys {
         return Err(
-            "with pbft or `keys`, members never change; use raft or multi_paxos without keys",
+            "with pbft or `keys`, members never change; use raft, multi_paxos or zab without keys",
         );
     }
     protocol.check(Capability::Sharding)?;

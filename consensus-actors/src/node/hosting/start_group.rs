@@ -87,7 +87,7 @@ fn has_digest(kind: &HostedType) -> bool {
 pub(super) fn damaged_journal_error(group: &str, reason: impl std::fmt::Display) -> Error {
     let message = format!(
         "the journal's records of group {group:?} are damaged: {reason}; keep the data directory, \
-         and replace this node with a new one (under epaxos or pbft, restore a backup)"
+         and replace this node with a new one (under pbft, restore a backup)"
     );
     Error::new(Code::JournalCorrupt, message)
 }

@@ -19,6 +19,9 @@ pub(super) async fn prepare(shared: &Shared, records: &Records, grace: Duration)
     let groups: Vec<Arc<Group>> = shared.groups.all().values().cloned().collect();
     for group in &groups {
         group.log.status.feed.close();
+        if let Some(data) = group.eventual() {
+            data.close_watches();
+        }
     }
     let handed_over: Vec<_> = groups
         .iter()

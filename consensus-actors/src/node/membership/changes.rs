@@ -2,7 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use consensus_core::{Capability, GroupId, NodeId, client::Admin, replica::Versions};
+use consensus_core::{
+    Capability, ChangeError, GroupId, NodeId, client::Admin, releases::EPOCHS_FROM,
+    replica::Versions,
+};
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -40,6 +43,15 @@ const FOUNDING_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a change waits for a new node that is still starting, and how often it asks that node.
 const START_TIMEOUT: Duration = Duration::from_secs(3);
 const START_POLL: Duration = Duration::from_millis(100);
+
+/// The groups in which a change is made.
+#[derive(Clone, Copy)]
+enum Scope<'a> {
+    All,
+    /// The groups whose protocols let a new node catch up before it votes.
+    WithLearners,
+    Only(&'a str),
+}
 
 /// A group whose membership is to be changed.
 struct AffectedGroup {
@@ -95,8 +107,9 @@ pub(crate) async fn carry_out(
                 address: address.into(),
                 role: if is_learner { MemberRole::Learner } else { MemberRole::Voter },
             };
-            let affected = check_change(node, &add, None).await?;
-            let added = change_groups(node, &add, affected, true, timeout).await?;
+            // The other groups replace the member in one step below, so their quorums do not grow.
+            let affected = check_change(node, &add, Scope::WithLearners).await?;
+            let added = change_groups(node, &add, affected, Scope::WithLearners, timeout).await?;
             if !added.done {
                 return Ok(Change { effect, ..added });
             }
@@ -106,8 +119,9 @@ pub(crate) async fn carry_out(
             return Ok(drained);
         }
     }
-    let is_whole = only.is_none() || node.groups.all().len() == 1;
-    let changed = change_groups(node, change_request, affected, is_whole, timeout).await?;
+    let has_other_groups = node.groups.all().len() != 1;
+    let scope = only.filter(|_| has_other_groups).map_or(Scope::All, Scope::Only);
+    let changed = change_groups(node, change_request, affected, scope, timeout).await?;
     Ok(Change { effect, ..changed })
 }
 
@@ -141,7 +155,7 @@ async fn check_request(
     if change_request.removed_member().is_some() && !KnownBug::RemovalSkipsDrain.is_back() {
         check_regions_are_known(node).await?;
     }
-    check_change(node, change_request, only).await
+    check_change(node, change_request, only.map_or(Scope::All, Scope::Only)).await
 }
 
 /// Refuses a removal if the cluster may have regions of which this node has not learned yet, as on
@@ -161,12 +175,12 @@ async fn check_regions_are_known(node: &Shared) -> Result {
     }
 }
 
-/// Makes a change in these groups, and with `is_whole` then in the directory.
+/// Makes a change in these groups, and then in the directory, unless it is for only one group.
 async fn change_groups(
     node: &Shared,
     change_request: &MembershipRequest,
     affected: Vec<AffectedGroup>,
-    is_whole: bool,
+    scope: Scope<'_>,
     timeout: Duration,
 ) -> Result<Change> {
     let until = Instant::now() + crate::base::duration::bounded(timeout);
@@ -194,10 +208,10 @@ async fn change_groups(
     if let Some(error) = refused {
         return Err(error);
     }
-    if all_done && is_whole {
+    if all_done && !matches!(scope, Scope::Only(_)) {
         all_done = change_directory(node, &change_request.change(), until).await;
         // A group may have begun meanwhile, with the former members. The next request changes it.
-        let groups = match affected_groups(node, change_request, None) {
+        let groups = match affected_groups(node, change_request, scope) {
             Err(error) if error.code() == Code::Starting => {
                 return Ok(Change { done: false, effect: String::new(), groups: Some(parts) });
             }
@@ -219,7 +233,10 @@ impl AffectedGroup {
         let effect = self.effect;
         let leader = group.status().leader;
         let outgoing_member = change_request.outgoing_member();
-        let hands_over = effect.is_some() && leader.is_some() && leader == outgoing_member;
+        let hands_over = effect.is_some()
+            && !group.protocol.is_leaderless()
+            && leader.is_some()
+            && leader == outgoing_member;
         let change = Admin::Change(change_request.change());
         Some(async move {
             // If the leader is to be removed, it first transfers leadership. Otherwise its
@@ -247,7 +264,7 @@ impl AffectedGroup {
 async fn check_change(
     node: &Shared,
     change_request: &MembershipRequest,
-    only: Option<&str>,
+    scope: Scope<'_>,
 ) -> Result<Vec<AffectedGroup>> {
     if matches!(change_request, MembershipRequest::Add { role: MemberRole::Witness, .. })
         && !sharded_families(node).is_empty()
@@ -259,13 +276,8 @@ async fn check_change(
         ));
     }
     let mut groups = Vec::new();
-    for (name, group) in affected_groups(node, change_request, only)? {
-        let witnesses = change_request.change().makes_witness().then_some(Capability::Witnesses);
-        for capability in [Capability::MemberChanges].into_iter().chain(witnesses) {
-            group.protocol.check(capability).map_err(|reason| {
-                Error::new(Code::BadChange, format!("in group {name:?}: {reason}"))
-            })?;
-        }
+    for (name, group) in affected_groups(node, change_request, scope)? {
+        check_protocol(node, change_request, &group)?;
         groups.push((name, group.status().membership, Some(group)));
     }
     if groups.is_empty() {
@@ -308,11 +320,44 @@ async fn check_change(
     groups.into_iter().map(affect).collect()
 }
 
+/// Checks that a group's protocol allows a change. The group would refuse it too, but other groups
+/// would have made it by then.
+fn check_protocol(node: &Shared, change_request: &MembershipRequest, group: &Group) -> Result {
+    let name = &group.name;
+    if let Some(capability) = change_request.needed_capability() {
+        let refusal = |reason| Error::new(Code::BadChange, format!("in group {name:?}: {reason}"));
+        group.protocol.check(capability).map_err(refusal)?;
+    }
+    let members = group.status().membership;
+    let Ok(Some(effect)) = change_request.effect(&members, |_| true) else { return Ok(()) };
+    let limit = group.protocol.voters_max();
+    if effect.after.voters > limit {
+        return Err(Error::of_change(&ChangeError::TooManyVoters { limit }, name));
+    }
+    let is_down = |member| !node.identity.is_up(member);
+    let removes_dead_member = change_request.removed_member().is_some_and(is_down);
+    let holds_change_back = |member| {
+        if is_down(member) {
+            !removes_dead_member
+        } else {
+            node.identity.features.has(member, Feature::Epochs) == Some(false)
+        }
+    };
+    if group.protocol.is_leaderless()
+        && group.log.status.has_caught_up()
+        && group.log.status.versions().framework < EPOCHS_FROM
+        && members.members().any(holds_change_back)
+    {
+        return Err(Error::of_change(&ChangeError::Updating, name));
+    }
+    Ok(())
+}
+
 /// Returns the groups whose membership is to be changed.
 fn affected_groups(
     node: &Shared,
     change_request: &MembershipRequest,
-    only: Option<&str>,
+    scope: Scope<'_>,
 ) -> Result<Vec<(String, Arc<Group>)>> {
     let mut all = Vec::from_iter(node.groups.on_all_nodes());
     // A group that waits for its first members will begin with the changed ones, unless it has
@@ -325,10 +370,13 @@ fn affected_groups(
         }
     }
     all.retain(|(name, _)| !is_waiting(node, name));
+    if let Scope::WithLearners = scope {
+        all.retain(|(_, group)| group.protocol.has(Capability::Learners));
+    }
     let removed = change_request.removed_member();
     let has_removed =
         |group: &Arc<Group>| removed.is_some_and(|node| group.status().membership.is_member(node));
-    let Some(only) = only else {
+    let Scope::Only(only) = scope else {
         // A node that was added to some groups only can still be removed.
         let knows = |group: &Arc<Group>| {
             has_removed(group)
@@ -344,14 +392,6 @@ fn affected_groups(
                 return Err(members_unknown(name));
             }
             all.retain(|(_, group)| knows(group));
-        }
-        // A group with fixed members may have waited for this very change, and begun with its result.
-        let can_change = |group: &Arc<Group>| group.protocol.has(Capability::MemberChanges);
-        if has_placed_family(node) || all.iter().any(|(_, group)| can_change(group)) {
-            let change = change_request.change();
-            all.retain(|(_, group)| {
-                can_change(group) || !change.is_done(&group.status().membership)
-            });
         }
         return Ok(all);
     };
@@ -465,9 +505,12 @@ async fn check_new_node(
              rules that this cluster uses; start a later release there, then call again"
         ));
     }
-    if !info.has(Feature::Directory) && has_directory {
+    let needs_epochs = node.groups.all().values().any(|group| group.protocol.is_leaderless());
+    if (has_directory && !info.has(Feature::Directory))
+        || (needs_epochs && !info.has(Feature::Epochs))
+    {
         return refused(format!(
-            "{id} at {address} runs an earlier release of this framework than all members; start \
+            "{id} at {address} runs an earlier release of this framework than the members; start \
              their release there, then call again"
         ));
     }

@@ -9,7 +9,7 @@
 
 use std::{collections::BTreeSet, fmt};
 
-use consensus_core::{Change, ChangeError, Membership, NodeId};
+use consensus_core::{Capability, Change, ChangeError, Membership, NodeId};
 
 /// A request of an operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,6 +56,20 @@ impl MembershipRequest {
             Self::Replace { dead, new, address } => {
                 Change::Replace { old: dead, new, contact: address }
             }
+        }
+    }
+
+    /// Returns what a protocol needs for this change, if not every protocol has that.
+    pub(crate) fn needed_capability(&self) -> Option<Capability> {
+        match self {
+            Self::Add { role: MemberRole::Witness, .. } => Some(Capability::Witnesses),
+            Self::Add { role: MemberRole::Learner, .. } | Self::Demote { .. } => {
+                Some(Capability::Learners)
+            }
+            Self::Add { role: MemberRole::Voter, .. }
+            | Self::Promote { .. }
+            | Self::Remove { .. }
+            | Self::Replace { .. } => None,
         }
     }
 

@@ -174,6 +174,13 @@ impl State {
     /// such peer. It takes a snapshot to catch up from a peer that has dropped missing instances
     /// (those up to its `floor`), and from any peer if this node has lost its state.
     fn choose_source(&self) -> Option<Source> {
+        // In a new epoch, other voters may lack a state too, while an outgoing member has one.
+        if self.snapshots.is_lost
+            && self.config.members().is_joint()
+            && let Some(peer) = self.holders().min_by_key(|peer| *peer <= self.catch_up.peer)
+        {
+            return Some(Source { peer, needs_snapshot: true });
+        }
         let committed_here = self.instances.committed.prefix;
         let lacks_any = |instances| self.snapshots.is_lost || !committed_here.covers_all(instances);
         let peers_ahead = self.heartbeats().filter(|(_, heartbeat)| {
@@ -349,6 +356,9 @@ impl State {
             self.adopt(download.checkpoint, saved, out);
             self.reset_executor();
             self.end_proposals_in_snapshot(out);
+            if self.has_reached_stop() {
+                self.on_stop_executed(out);
+            }
         }
     }
 }

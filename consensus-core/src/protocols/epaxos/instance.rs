@@ -11,9 +11,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::VOTERS_MAX;
-use crate::contract::process::Token;
+use crate::contract::{membership::Membership, process::Token};
 
-/// A voter's position among the voters, from 0.
+/// A voter's position among the voters of its epoch, from 0. Outgoing members follow the voters.
 pub(super) type Rank = u8;
 
 /// The id of an instance. Each owner counts from 1.
@@ -165,6 +165,9 @@ impl From<Option<u64>> for Footprint {
 pub(super) struct Batch {
     pub(super) footprint: Footprint,
     pub(super) commands: Arc<[Bytes]>,
+    /// Makes a barrier the stop of its epoch. A release without epochs cannot decode such a batch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) next_members: Option<Membership>,
 }
 
 impl Batch {

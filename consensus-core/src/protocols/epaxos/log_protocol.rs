@@ -3,7 +3,7 @@
 use std::error::Error;
 
 use super::{
-    Config, Control, EPaxos, Message, Observer, Record, Replica, State,
+    Config, Control, EPaxos, Message, Observer, Record, Replica,
     instance::Vector,
     message::{Checkpoint, Fact, TAG},
 };
@@ -47,30 +47,19 @@ impl LogProtocol for EPaxos {
         ),
         (
             Capability::Sharding,
-            "epaxos cannot change its members, so regions could not move; use raft or multi_paxos",
+            "epaxos has no learners and no leader, which the moves of regions need; use raft, multi_paxos or zab",
         ),
         (
-            Capability::MemberChanges,
-            "epaxos cannot change its members; restore a backup on the new nodes (docs/protocols/epaxos.md#members)",
+            Capability::Learners,
+            "epaxos has no learners, since no leader could send them a log; use a voter",
         ),
     ];
 
     /// Returns the faults that simulations may inject. Those left out concern a leader, leases,
-    /// witnesses, quiescence or changes of members, none of which EPaxos has.
+    /// witnesses or quiescence, none of which EPaxos has.
     fn faults() -> Faults {
-        use Fault::{
-            DiskStall, MembershipChange, Rest, Takeover, Temptation, Transfer, Unrest, WitnessLetGo,
-        };
-        let lacks = [
-            Temptation,
-            WitnessLetGo,
-            Rest,
-            Unrest,
-            Takeover,
-            DiskStall,
-            Transfer,
-            MembershipChange,
-        ];
+        use Fault::{DiskStall, Rest, Takeover, Temptation, Transfer, Unrest, WitnessLetGo};
+        let lacks = [Temptation, WitnessLetGo, Rest, Unrest, Takeover, DiskStall, Transfer];
         lacks.into_iter().fold(Profile::All.faults(), Faults::without)
     }
 
@@ -100,8 +89,11 @@ impl LogProtocol for EPaxos {
         Input::Control(Control::Read(reads))
     }
 
-    fn admin(ticket: Ticket, _: Admin) -> Input<Self> {
-        Input::Control(Control::Admin(ticket))
+    fn admin(ticket: Ticket, admin: Admin) -> Input<Self> {
+        Input::Control(match admin {
+            Admin::Change(change) => Control::Change(ticket, change),
+            Admin::Transfer { .. } => Control::Admin(ticket),
+        })
     }
 
     fn resign(ticket: Ticket) -> Input<Self> {
@@ -145,7 +137,7 @@ impl LogProtocol for EPaxos {
         config: Config,
         records: Vec<(Token, Record)>,
     ) -> Result<StoredLog, RecoverError> {
-        Ok(State::restart(config, Time::ZERO, &mut records.into_iter())?.into_stored_log())
+        super::stored_log::read(&config, &records)
     }
 
     fn lease_until(&self) -> Option<Time> {
@@ -166,7 +158,7 @@ impl LogProtocol for EPaxos {
     }
 
     fn describe_message(message: &Message) -> String {
-        message.0.to_string()
+        message.body.to_string()
     }
 
     fn describe_record(record: &Record) -> String {

@@ -5,15 +5,22 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::instance::{Ballot, Batch, Footprint, Id, IdSet, Phase, Rank, Value, Vector, Vote};
+use super::{
+    epochs::Epoch,
+    instance::{Ballot, Batch, Footprint, Id, IdSet, Phase, Rank, Value, Vector, Vote},
+};
 use crate::{
-    base::codec::{Decode, DecodeError, Encode, compact_codec, take_u8},
-    contract::{log::Index, snapshots::SnapshotId},
+    base::codec::{Decode, DecodeError, Encode, compact_codec, put_u64, take_u8, take_u64},
+    contract::{log::Index, membership::Membership, snapshots::SnapshotId},
 };
 
 /// A message between replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Message(pub(super) Box<Body>);
+pub struct Message {
+    /// The number of the sender's epoch.
+    pub(super) epoch: u64,
+    pub(super) body: Box<Body>,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Body {
@@ -37,6 +44,14 @@ pub(super) enum Body {
     FindSnapshotReply(Checkpoint, SnapshotId, u32),
     FetchPart(SnapshotId, u32),
     FetchPartReply(SnapshotId, u32, Bytes),
+    /// Asks a voter to show that it can save a snapshot.
+    Trial,
+    /// Says whether it could.
+    TrialReply(bool),
+    /// The sender has a durable snapshot at the stop of this epoch.
+    Sealed,
+    /// The sender's epoch, and whether it has a durable snapshot for it.
+    Announce(Epoch, bool),
 }
 
 /// A request of the coordinator of an instance.
@@ -85,6 +100,10 @@ pub(super) struct Checkpoint {
     pub(super) executed: IdSet,
     /// The instance that was executed last.
     pub(super) barrier: Option<Id>,
+    /// Set if the epoch has stopped here. A release without epochs cannot decode this, and so never
+    /// continues from such a snapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) next_members: Option<Membership>,
 }
 
 /// A durable fact of a replica.
@@ -97,10 +116,18 @@ pub(super) enum Fact {
     Vote(Id, Vote, Option<Batch>),
     /// The snapshot from which the replica starts, and the instances that are dropped.
     Snapshot(Checkpoint, Vector),
+    /// The replica has entered an epoch, with this snapshot. A restart ignores all earlier records.
+    Switch(Epoch, Checkpoint),
+    /// `Snapshot` after the first epoch. It repeats the epoch, so that `Switch` can be deleted.
+    SnapshotInEpoch(Epoch, Checkpoint, Vector),
 }
 
 /// The first byte of each record. Other protocols do not use it.
 pub(super) const TAG: u8 = 0x90;
+
+/// After the first epoch, a message begins with this byte and the epoch's number. MessagePack never
+/// uses the byte, so messages of the first epoch keep the form that all releases know.
+const EPOCH_MARK: u8 = 0xc1;
 
 /// No owner reaches this counter, and each one up to it has a successor.
 const COUNTER_MAX: u64 = u64::MAX >> 2;
@@ -110,13 +137,22 @@ compact_codec!(Fact, "EPaxos record");
 
 impl Encode for Message {
     fn encode(&self, out: &mut Vec<u8>) {
-        self.0.encode(out);
+        if self.epoch > 0 {
+            out.push(EPOCH_MARK);
+            put_u64(out, self.epoch);
+        }
+        self.body.encode(out);
     }
 }
 
 impl Decode for Message {
     fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
-        Ok(Self(Body::decode(input)?.into()))
+        let mut epoch = 0;
+        if input.first() == Some(&EPOCH_MARK) {
+            take_u8(input)?;
+            epoch = take_u64(input)?;
+        }
+        Ok(Self { epoch, body: Body::decode(input)?.into() })
     }
 }
 
@@ -137,6 +173,17 @@ impl Decode for Record {
 }
 
 impl Body {
+    /// Tells whether this is part of a snapshot's transfer, which outgoing members also take part in.
+    pub(super) fn transfers_snapshot(&self) -> bool {
+        matches!(
+            self,
+            Self::FindSnapshot(_)
+                | Self::FindSnapshotReply(..)
+                | Self::FetchPart(..)
+                | Self::FetchPartReply(..)
+        )
+    }
+
     /// Tells whether all ids in the message can exist in a group of so many voters, and whether an
     /// offered snapshot has the index of its checkpoint. A replica drops a message that fails this.
     pub(super) fn is_plausible(&self, voters: Rank) -> bool {
@@ -163,7 +210,13 @@ impl Body {
             Self::FindSnapshotReply(checkpoint, snapshot, _) => {
                 is_vector(&checkpoint.executed.highest()) && checkpoint.index == snapshot.index
             }
+            Self::Announce(epoch, _) => {
+                Epoch::can_run_with(&epoch.members) && epoch.number <= COUNTER_MAX
+            }
             Self::Read(..)
+            | Self::Trial
+            | Self::TrialReply(_)
+            | Self::Sealed
             | Self::FetchReply
             | Self::FindSnapshot(_)
             | Self::FetchPart(..)
@@ -184,6 +237,12 @@ impl Request {
 
 fn describe(dependencies: Option<Vector>) -> String {
     dependencies.map_or_else(|| "nop".to_owned(), |dependencies| format!("after {dependencies}"))
+}
+
+impl fmt::Display for Epoch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "epoch {} after {} of {}", self.number, self.start, self.members.describe())
+    }
 }
 
 impl fmt::Display for Vote {
@@ -243,6 +302,12 @@ impl fmt::Display for Body {
             Self::FetchPartReply(snapshot, part, _) => {
                 write!(f, "FetchPartReply {part} of {snapshot}")
             }
+            Self::Trial => write!(f, "Trial"),
+            Self::TrialReply(true) => write!(f, "TrialReply saved"),
+            Self::TrialReply(false) => write!(f, "TrialReply failed"),
+            Self::Sealed => write!(f, "Sealed"),
+            Self::Announce(epoch, true) => write!(f, "Announce {epoch}, with a snapshot"),
+            Self::Announce(epoch, false) => write!(f, "Announce {epoch}"),
         }
     }
 }
@@ -251,7 +316,8 @@ impl fmt::Display for Fact {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Vote(id, vote, _) => write!(f, "{id} in ballot {}: {vote}", vote.ballot.round),
-            Self::Snapshot(checkpoint, floor) => {
+            Self::Switch(epoch, _) => write!(f, "switch to {epoch}"),
+            Self::Snapshot(checkpoint, floor) | Self::SnapshotInEpoch(_, checkpoint, floor) => {
                 write!(f, "snapshot up to {}, dropped {floor}", checkpoint.index)
             }
         }

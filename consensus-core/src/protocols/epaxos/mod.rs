@@ -28,10 +28,13 @@
 //! * A node recovers its own instances. The lowest node that is up recovers those of a silent one.
 //! * A read asks a quorum for the instances that it must wait for, and writes nothing (`reads.rs`).
 //! * Snapshots are taken at barriers, and let replicas drop instances (`snapshots.rs`).
+//! * To change its members, the group stops, and begins anew from a snapshot (`epochs.rs`).
 
 mod acceptor;
 mod catching_up;
+mod changes;
 mod coordinator;
+mod epochs;
 mod executor;
 mod instance;
 mod invariants;
@@ -58,7 +61,7 @@ use crate::{
     base::time::Time,
     contract::{
         error::RecoverError,
-        membership::voters::NodeId,
+        membership::{change::Change, voters::NodeId},
         process::{Effects, Input, Process, Status, Ticket, Token},
         read::Read,
         role::{Next, Role, Seated, Step},
@@ -74,7 +77,7 @@ pub const VOTERS_MAX: usize = 7;
 pub enum Control {
     /// Reads, each with the hash of its key, or `None` for the whole state.
     Read(Vec<(Read, Option<u64>)>),
-    /// A request of an operator, which is refused.
+    /// An operator's request to transfer the leadership, which is refused.
     Admin(Ticket),
     /// The process is about to end, so calls go to other nodes.
     Resign(Ticket),
@@ -92,6 +95,8 @@ pub enum Control {
     MakeRoom,
     /// Recovers the instance with this owner and counter at once.
     Recover(NodeId, u64),
+    /// An operator's request to change the members.
+    Change(Ticket, Change),
 }
 
 /// A node's part of a group.
@@ -113,6 +118,7 @@ impl EPaxos {
         (instances.floor, instances.highest, &self.0.executed).hash(out);
         (attempts, proposals, peers, &snapshots.base, snapshots.is_wanted, reads, catch_up)
             .hash(out);
+        (&self.0.config.epoch, &self.0.epoch_progress, &self.0.changes.own).hash(out);
     }
 }
 

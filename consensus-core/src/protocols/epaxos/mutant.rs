@@ -4,7 +4,8 @@
 crate::base::bug_switch::mutants! {
     pinned by script, "the golden script",
         seldom FastQuorumIsMajority | OpenInstanceIgnored | SilentOwnerAwaited | WaitingIgnored
-            | ScanBetweenBarriers | DroppedInstancesValid | PrunedBeforeLaterFile;
+            | ScanBetweenBarriers | DroppedInstancesValid | PrunedBeforeLaterFile
+            | StopWithoutTrial | OwnStopWins | ReadAfterStop;
 
     /// A vote is sent before it is durable.
     VoteNotDurable = "epaxos-vote-not-durable", "paths.txt",
@@ -84,4 +85,28 @@ crate::base::bug_switch::mutants! {
     /// A validation ignores dropped instances.
     DroppedInstancesValid = "epaxos-dropped-instances-valid", "dropped_invalidator.txt",
         "the barrier of a snapshot takes part in validations";
+    /// A change stops the group although it cannot save a snapshot.
+    StopWithoutTrial = "epaxos-stop-without-trial", "change_trial.txt",
+        "an epoch stops only after a majority has saved a snapshot on trial";
+    /// A node prefers its own stop to an earlier one in the same cycle.
+    OwnStopWins = "epaxos-own-stop-wins", "change_two_stops.txt",
+        "all replicas stop at one index, with the same next members";
+    /// Commands that follow the stop are executed.
+    ExecutedAfterStop = "epaxos-executed-after-stop", "change_late_calls.txt",
+        "no command is executed after the stop of its epoch";
+    /// A replica answers reads after the stop.
+    ReadAfterStop = "epaxos-read-after-stop", "change_stale_read.txt",
+        "a stopped epoch answers no linearizable read";
+    /// One snapshot is enough for the switch.
+    SealOfOne = "epaxos-seal-of-one", "change_replace.txt",
+        "an epoch ends when a majority has a durable snapshot at its stop";
+    /// A replica votes in a new epoch without a record of it.
+    SwitchNotRecorded = "epaxos-switch-not-recorded", "change_joint_phase.txt",
+        "a restart never returns to an epoch before the last vote";
+    /// A replica ignores the epoch of a message.
+    OtherEpochCounts = "epaxos-other-epoch-counts", "change_sleeper.txt",
+        "a message counts only in its own epoch";
+    /// The outgoing members are removed at the switch.
+    JointPhaseSkipped = "epaxos-joint-phase-skipped", "change_joint_phase.txt",
+        "outgoing members stay until a majority of the new ones has a snapshot";
 }

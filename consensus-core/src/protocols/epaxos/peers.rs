@@ -134,7 +134,7 @@ impl State {
     /// one counts as down without a timeout, so that its open instances are recovered sooner.
     pub(super) fn on_presence(&mut self, node: NodeId, is_present: bool, out: &mut Out) {
         let Some(rank) = self.config.rank(node) else { return };
-        if is_present {
+        if is_present && self.config.is_voter() {
             self.send(rank, Body::Heartbeat(self.peers.own_heartbeat), out);
         } else if let Some(peer) = self.peers.known.get_mut(&rank) {
             peer.arrived = None;
@@ -145,11 +145,15 @@ impl State {
 
     /// Once in each heartbeat interval, sends a heartbeat and does all periodic work.
     pub(super) fn on_tick(&mut self, out: &mut Out) {
-        let is_voter = self.config.me != self.config.count();
-        if self.now < self.peers.next_heartbeat_at || !is_voter {
+        if self.now < self.peers.next_heartbeat_at {
             return;
         }
         self.peers.next_heartbeat_at = self.now + self.config.log.heartbeat;
+        self.tick_epoch(out);
+        if !self.config.is_voter() {
+            return self.review_peers(out);
+        }
+        self.review_change(out);
         // From the heartbeat, peers learn which commits they can fetch here, which ones are left
         // only in a snapshot (`floor`), and which instances exist and may need recovery.
         self.note_commits();
@@ -195,13 +199,19 @@ impl State {
     /// that it reaches. `first_serving` is reported as the group's leader, for work that only one
     /// node may do, such as firing timers.
     pub(super) fn review_peers(&mut self, out: &mut Out) {
+        if !self.config.is_voter() {
+            // An outgoing member gets no heartbeats, but the voters announce their snapshots to it.
+            let voter = self.holders().find(|holder| *holder < self.config.count());
+            self.peers.first_serving = voter.and_then(|voter| self.config.node(voter));
+            return self.set_route(self.peers.first_serving, out);
+        }
         let linked_peers = self.config.others().filter(|peer| self.is_linked(*peer)).count();
-        let is_in_quorum =
-            self.config.node(self.config.me).is_some() && linked_peers + 1 >= self.config.quorum();
+        let is_in_quorum = linked_peers + 1 >= self.config.quorum();
         self.update_heartbeat(is_in_quorum, out);
 
         let me = self.config.log.id;
         let first_reachable = match self.peers.own_heartbeat.first_serving {
+            _ if self.awaits_next_epoch() => None,
             Some(rank) => self.config.node(rank),
             // If no node serves, this one still answers reads, and says why it refuses commands.
             None if is_in_quorum && !self.snapshots.is_lost => Some(me),
@@ -210,6 +220,15 @@ impl State {
         self.peers.first_serving = self.first_serving_out_of_reach().or(first_reachable);
 
         let route = if self.peers.own_heartbeat.serves { Some(me) } else { first_reachable };
+        self.set_route(route, out);
+    }
+
+    /// Tells whether calls must wait, because this epoch has stopped.
+    fn awaits_next_epoch(&self) -> bool {
+        self.has_reached_stop() && !self.has_bug(Mutant::ReadAfterStop)
+    }
+
+    pub(super) fn set_route(&mut self, route: Option<NodeId>, out: &mut Out) {
         if self.peers.route != route {
             self.peers.route = route;
             out.push(Effect::Route { leader: route });
@@ -231,6 +250,7 @@ impl State {
             && !self.config.log.node_bugs().has(NodeMutant::LaggingNodeServes);
         let serves = commits
             && !lags
+            && !self.awaits_next_epoch()
             && !self.snapshots.is_lost
             && !self.peers.has_resigned
             && !self.peers.is_stopped;

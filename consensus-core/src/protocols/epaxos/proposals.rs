@@ -17,6 +17,7 @@ use super::{
 use crate::{
     contract::{
         error::SubmitError,
+        log::Index,
         process::{Effect, Submission, Ticket},
     },
     state::replica::commuting_key,
@@ -86,12 +87,13 @@ impl State {
     /// Begins an instance for each footprint that has waiting commands and no unexecuted instance
     /// of this node. `due` has the footprints for which that may have become true.
     ///
-    /// Snapshots and reads of the whole state need a barrier, where all replicas have the same
-    /// state. If one of them waits, a barrier is proposed even without commands.
+    /// Snapshots, stops and reads of the whole state need a barrier, where all replicas have the
+    /// same state. If one of them waits, a barrier is proposed even without commands.
     pub(super) fn propose(&mut self, out: &mut Out) {
-        let is_barrier_awaited = self.snapshots.is_due() || !self.reads.at_barrier.is_empty();
-        let needs_barrier =
-            is_barrier_awaited && !self.is_at_barrier() && self.can_commit(self.config.me);
+        if self.has_reached_stop() {
+            return;
+        }
+        let needs_barrier = self.is_barrier_awaited() && self.can_commit(self.config.me);
         if needs_barrier {
             self.proposals.due.push(Footprint::All);
         }
@@ -110,6 +112,17 @@ impl State {
         }
     }
 
+    fn is_barrier_awaited(&self) -> bool {
+        if self.changes.has_approved_stop() {
+            return true;
+        }
+        if self.is_at_barrier() {
+            // A snapshot needs at least one entry.
+            return self.snapshots.is_due() && self.index == Index::ZERO;
+        }
+        self.snapshots.is_due() || !self.reads.at_barrier.is_empty()
+    }
+
     /// Proposes commands in this node's next instance, by sending `PreAccept` in the first ballot.
     /// They stay in `proposed`, to answer their callers at execution, or to be proposed again if a
     /// recovery discards them.
@@ -123,6 +136,11 @@ impl State {
         let batch = Batch {
             footprint,
             commands: commands.iter().map(|(_, command)| command.clone()).collect(),
+            next_members: if footprint == Footprint::All {
+                self.changes.take_stop(id)
+            } else {
+                None
+            },
         };
         // A peer adds all instances that it has dropped, and a new dependency ends the fast path.
         // So the proposal covers the executed instances from the start.
@@ -189,6 +207,15 @@ impl State {
                 error: SubmitError::NotLeader { leader: self.peers.route },
             });
         }
+    }
+
+    /// Answers all proposed commands with `error`, because their epoch has ended.
+    pub(super) fn end_all_proposals(&mut self, error: &SubmitError, out: &mut Out) {
+        let proposed = std::mem::take(&mut self.proposals.proposed);
+        for ticket in self.proposals.finish(proposed.into_values().flatten()) {
+            out.push(Effect::Answer { ticket, error: error.clone() });
+        }
+        self.refuse_waiting(out);
     }
 
     /// Ends the proposals that a restored snapshot of a peer contains. They will not be executed

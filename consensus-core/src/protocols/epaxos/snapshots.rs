@@ -40,10 +40,10 @@ pub(super) struct Snapshots {
     pub(super) is_wanted: bool,
     /// Whether the journal needs the space of all instances in the next snapshot.
     needs_room: bool,
-    /// Whether the snapshot is damaged, so that the replica has no state.
+    /// Whether the replica has no state: its snapshot is damaged, or it has none for this epoch.
     pub(super) is_lost: bool,
     /// The record of `base`, until it is durable.
-    record: Option<Token>,
+    pub(super) record: Option<Token>,
     sending: SortedMap<Rank, Sending>,
 }
 
@@ -64,6 +64,34 @@ impl Snapshots {
         self.base = base;
     }
 
+    /// Returns what remains in the next epoch. `stop` is the index at which that begins, if this
+    /// replica has reached it. A snapshot at that index contains none of the new instances.
+    pub(super) fn for_next_epoch(&self, stop: Option<Index>) -> Self {
+        let carry_over = |&Checkpoint { index, term, .. }: &Checkpoint| {
+            (Some(index) == stop).then(|| Checkpoint { index, term, ..Checkpoint::default() })
+        };
+        let mut next = Self {
+            taking: self.taking.as_ref().and_then(carry_over),
+            latest_file: self.latest_file,
+            is_lost: stop.is_none(),
+            ..Self::default()
+        };
+        if let Some(base) = carry_over(&self.base) {
+            next.set_base(base);
+            next.saved.clone_from(&self.saved);
+        }
+        next
+    }
+
+    /// Tells whether both the file and the record of `base` are durable.
+    pub(super) fn is_durable(&self) -> bool {
+        self.saved.is_some() && self.record.is_none()
+    }
+
+    pub(super) fn want_unless_taking(&mut self) {
+        self.is_wanted |= self.taking.is_none();
+    }
+
     pub(super) fn is_due(&self) -> bool {
         self.is_wanted && self.taking.is_none() && !self.is_lost
     }
@@ -74,7 +102,7 @@ impl State {
         Cut {
             index: checkpoint.index,
             term: checkpoint.term,
-            membership: self.config.log.membership.clone(),
+            membership: self.config.members().clone(),
         }
     }
 
@@ -130,6 +158,7 @@ impl State {
                 term: 1,
                 executed: self.executed.clone(),
                 barrier: self.barrier.id,
+                next_members: self.next_members.clone(),
             };
             out.push(Effect::Snapshot(Order::Take(self.cut(&checkpoint))));
             self.snapshots.schedule.on_started(self.index);
@@ -144,14 +173,20 @@ impl State {
         let snapshots = &mut self.snapshots;
         match report {
             Report::Saved(saved) => self.on_saved(saved, out),
-            Report::Failed => snapshots.taking = None,
+            Report::Failed => {
+                snapshots.taking = None;
+                self.answer_trials(false, out);
+            }
             Report::Lost => {
                 snapshots.is_lost = true;
                 snapshots.saved = None;
             }
             Report::Fetched { snapshot, bytes: None, .. } => {
                 // The file could not be read, so it is no longer offered to peers.
-                snapshots.saved.take_if(|saved| saved.id == snapshot);
+                let was_offered = snapshots.saved.take_if(|saved| saved.id == snapshot).is_some();
+                // During a change, no peer asks a node that reports no snapshot for a new one.
+                let is_changing = self.next_members.is_some() || self.config.members().is_joint();
+                snapshots.is_wanted |= was_offered && is_changing;
             }
             Report::Fetched { to, snapshot, part, bytes: Some(bytes) } => {
                 if let Some(to) = self.config.rank(to) {
@@ -180,6 +215,7 @@ impl State {
             && checkpoint.index >= snapshots.base.index
         {
             self.adopt(checkpoint, saved, out);
+            self.answer_trials(true, out);
         } else if is_file_of_base {
             snapshots.saved = Some(saved);
         } else {
@@ -206,8 +242,13 @@ impl State {
         self.persist_base(out);
     }
 
-    fn persist_base(&mut self, out: &mut Out) {
-        let fact = Fact::Snapshot(self.snapshots.base.clone(), self.instances.floor);
+    pub(super) fn persist_base(&mut self, out: &mut Out) {
+        let base = self.snapshots.base.clone();
+        let floor = self.instances.floor;
+        let fact = match self.config.epoch.number {
+            0 => Fact::Snapshot(base, floor),
+            _ => Fact::SnapshotInEpoch(self.config.epoch.clone(), base, floor),
+        };
         self.snapshots.record = Some(self.persist(fact, out));
     }
 
@@ -247,13 +288,13 @@ impl State {
         sending.values().map(|transfer| transfer.executed).fold(*previous, Vector::intersection)
     }
 
-    /// Tells the host to delete the records and snapshots that no restart needs any more, once the
-    /// record of the present snapshot is durable.
-    pub(super) fn release_records(&mut self, out: &mut Out) {
-        let Some(base_record) = self.snapshots.record.take_if(|record| *record <= self.durable)
-        else {
+    /// Tells the host to delete the records and snapshots that no restart needs any more, now that
+    /// `base_record`, the record of the present snapshot, is durable.
+    pub(super) fn release_records(&mut self, base_record: Token, out: &mut Out) {
+        // Without a snapshot, `recover` needs the previous epoch to get a state from this disk.
+        if !self.has_base_in_epoch() {
             return;
-        };
+        }
         // A restart needs the snapshot's record, and all records of the instances not yet dropped.
         let first_records = self.instances.slots.values().map(|slot| slot.token);
         let oldest_needed = first_records.fold(base_record, Token::min);
@@ -277,8 +318,8 @@ impl State {
         let recent_enough = snapshots.saved.as_ref().filter(|saved| saved.id.index >= index);
         let Some(&Saved { id, parts, .. }) = recent_enough else {
             // The peer will ask again, and a new snapshot may be ready by then.
-            if self.index >= index && snapshots.taking.is_none() {
-                snapshots.is_wanted = true;
+            if self.index >= index && !snapshots.is_lost {
+                snapshots.want_unless_taking();
             }
             return;
         };

@@ -5,7 +5,9 @@ use std::{collections::VecDeque, error::Error, time::Duration};
 use super::{
     Control, EPaxos, Message, Record, VOTERS_MAX,
     catching_up::CatchUp,
+    changes::Changes,
     coordinator::Attempts,
+    epochs::{Epoch, EpochProgress},
     executor::Executor,
     instance::{Footprint, Id, IdSet, Instances, Phase, Rank, Slot},
     message::{Body, Fact},
@@ -35,15 +37,16 @@ pub(super) type Out = Effects<EPaxos>;
 #[derive(Clone, Debug)]
 pub struct Config {
     pub(super) log: LogConfig,
-    voters: Vec<NodeId>,
-    /// The rank of this node; the number of voters if this node is not a voter.
+    pub(super) epoch: Epoch,
+    /// The members, in the order of their ranks.
+    ranked: Vec<NodeId>,
+    /// The rank of this node; the number of members if it is not a member.
     pub(super) me: Rank,
     pub(super) bugs: Bugs<Mutant>,
 }
 
 impl Config {
-    /// Checks that EPaxos supports these settings, and finds this node's rank: its position among
-    /// the voters, by which instance ids and dependency vectors name it.
+    /// Checks that EPaxos supports these settings, and returns the configuration of the first epoch.
     pub(super) fn new(log: &LogConfig) -> Result<Self, Box<dyn Error + Send + Sync>> {
         check_timing(log.election_timeout, log.heartbeat)?;
         let voters = Vec::from_iter(log.membership.voters().voters());
@@ -59,26 +62,47 @@ impl Config {
                 "epaxos has no learners; `promote` or `remove` them first, or use raft".into()
             );
         }
-        let me = voters.iter().take_while(|voter| **voter != log.id).count() as Rank;
         // A learner may have joined the cluster just before the group's first members were fixed.
         // The voters begin without it, since that choice cannot be made again.
-        let mut log = log.clone();
         let parts = Parts { learners: Default::default(), ..log.membership.parts().clone() };
-        log.membership = Membership::of(parts);
-        Ok(Self { log, voters, me, bugs: Bugs::default() })
+        let epoch = Epoch { number: 0, start: Index::ZERO, members: Membership::of(parts) };
+        Ok(Self::with_ranks(log, epoch, Bugs::default()))
+    }
+
+    /// Returns the same settings for another epoch.
+    pub(super) fn in_epoch(&self, epoch: Epoch) -> Self {
+        Self::with_ranks(&self.log, epoch, self.bugs)
+    }
+
+    /// Gives each member its rank, by which instance ids and dependency vectors name it.
+    fn with_ranks(log: &LogConfig, epoch: Epoch, bugs: Bugs<Mutant>) -> Self {
+        let voters = epoch.members.voters();
+        let outgoing = epoch.members.outgoing().voters().filter(|node| !voters.is_voter(*node));
+        let ranked = Vec::from_iter(voters.voters().chain(outgoing));
+        let me = ranked.iter().take_while(|member| **member != log.id).count() as Rank;
+        Self { log: log.clone(), epoch, ranked, me, bugs }
+    }
+
+    pub(super) fn members(&self) -> &Membership {
+        &self.epoch.members
+    }
+
+    /// Tells whether this node votes in its epoch.
+    pub(super) fn is_voter(&self) -> bool {
+        self.me < self.count()
     }
 
     /// Returns the number of voters.
     pub(super) fn count(&self) -> Rank {
-        self.voters.len() as Rank
+        self.members().voters().voters().len() as Rank
     }
 
     pub(super) fn node(&self, rank: Rank) -> Option<NodeId> {
-        self.voters.get(usize::from(rank)).copied()
+        self.ranked.get(usize::from(rank)).copied()
     }
 
     pub(super) fn rank(&self, node: NodeId) -> Option<Rank> {
-        let position = self.voters.iter().position(|voter| *voter == node)?;
+        let position = self.ranked.iter().position(|member| *member == node)?;
         Some(position as Rank)
     }
 
@@ -89,13 +113,13 @@ impl Config {
 
     /// Returns a majority: the paper's n - f.
     pub(super) fn quorum(&self) -> usize {
-        self.voters.len() / 2 + 1
+        usize::from(self.count()) / 2 + 1
     }
 
     /// Returns how many nodes the fast path can do without: the largest e up to f with
     /// n >= 2e + f - 1.
     pub(super) fn spared(&self) -> usize {
-        let tolerated_failures = self.voters.len().saturating_sub(self.quorum());
+        let tolerated_failures = usize::from(self.count()).saturating_sub(self.quorum());
         tolerated_failures.min(self.quorum().div_ceil(2))
     }
 
@@ -119,12 +143,16 @@ pub struct State {
     pub(super) confirmed: Option<Confirmed>,
     pub(super) snapshots: Snapshots,
     pub(super) catch_up: CatchUp,
+    pub(super) changes: Changes,
+    pub(super) epoch_progress: EpochProgress,
 
     pub(super) executor: Executor,
     pub(super) executed: IdSet,
     /// The index of the last executed command.
     pub(super) index: Index,
     pub(super) barrier: LastBarrier,
+    /// The members of the next epoch, once this replica has executed the stop.
+    pub(super) next_members: Option<Membership>,
 
     /// The newest record.
     pub(super) persisting: Token,
@@ -145,7 +173,7 @@ pub struct State {
 /// The last barrier that a replica has executed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LastBarrier {
-    /// `None` until the group has executed a barrier.
+    /// `None` until the epoch has executed a barrier.
     pub(super) id: Option<Id>,
     pub(super) index: Index,
 }
@@ -156,7 +184,7 @@ impl State {
     /// Execution is not journaled. It begins again at the last recorded snapshot, so the first step
     /// executes the commits after that snapshot once more.
     pub(super) fn restart(
-        config: Config,
+        mut config: Config,
         now: Time,
         records: &mut dyn Iterator<Item = (Token, Record)>,
     ) -> Result<Self, RecoverError> {
@@ -171,6 +199,17 @@ impl State {
                     snapshots.set_base(base);
                     instances.drop_all(floor);
                 }
+                Fact::SnapshotInEpoch(epoch, base, floor) => {
+                    config = config.in_epoch(epoch);
+                    snapshots.set_base(base);
+                    instances.drop_all(floor);
+                }
+                Fact::Switch(epoch, base) => {
+                    config = config.in_epoch(epoch);
+                    instances = Instances::default();
+                    snapshots = Snapshots::default();
+                    snapshots.set_base(base);
+                }
             }
         }
         // Commands are written no later than the first vote for them, and execution needs them.
@@ -182,8 +221,27 @@ impl State {
             });
         }
         let mut state = Self {
-            now,
             instances,
+            snapshots,
+            persisting: last_token,
+            durable: last_token,
+            ..Self::blank(config, now)
+        };
+        state.snapshots.is_lost = !state.has_base_in_epoch();
+        state.reset_executor();
+        Ok(state)
+    }
+
+    /// Returns a replica that knows no instance and has no snapshot.
+    pub(super) fn blank(config: Config, now: Time) -> Self {
+        let mut epoch_progress = EpochProgress::default();
+        epoch_progress.entered_at = now;
+        let mut snapshots = Snapshots::default();
+        // Only the first epoch begins with the empty state.
+        snapshots.is_lost = config.epoch.number > 0;
+        Self {
+            now,
+            instances: Instances::default(),
             attempts: Attempts::default(),
             proposals: Proposals::default(),
             peers: Peers::default(),
@@ -191,21 +249,22 @@ impl State {
             confirmed: None,
             snapshots,
             catch_up: CatchUp::default(),
+            changes: Changes::default(),
+            epoch_progress,
             executor: Executor::default(),
             executed: IdSet::default(),
             index: Index::ZERO,
             barrier: LastBarrier { id: None, index: Index::ZERO },
-            persisting: last_token,
-            durable: last_token,
+            next_members: None,
+            persisting: Token::default(),
+            durable: Token::default(),
             deciding: VecDeque::new(),
             is_full: false,
             is_behind: false,
             own_commits: 0,
             fast_commits: 0,
             config,
-        };
-        state.reset_executor();
-        Ok(state)
+        }
     }
 
     /// Returns how many of its own instances this process has committed on the fast path, and in
@@ -215,20 +274,20 @@ impl State {
     }
 
     /// Describes this replica in the terms of a log with a leader, which all protocols share. The
-    /// lowest serving node stands in for the leader, and the term is fixed. An instance has no
+    /// lowest serving node stands in for the leader, and each epoch is a term. An instance has no
     /// index until it is executed, so `last` counts one entry for each pending instance.
     pub(super) fn status(&self, role: &'static str) -> Status {
         Status {
             role,
             leader: self.peers.first_serving,
-            term: 1,
+            term: self.config.epoch.number + 1,
             committed: self.index,
             last: Index(self.index.0 + self.executor.len() as u64),
             snapshot: self.snapshots.base.index,
             first: self.snapshots.base.index.next(),
             priority: self.config.log.priority,
             disk_stalls: self.disk_stalls() && !self.is_full,
-            membership: self.config.log.membership.clone(),
+            membership: self.config.members().clone(),
             ..Status::default()
         }
     }
@@ -237,19 +296,12 @@ impl State {
         self.config.bugs.has(mutant)
     }
 
-    /// Handles one input, and then does all work that the input has unblocked. Messages from nodes
-    /// that are not voters, or with impossible ids, are dropped.
+    /// Handles one input, and then does all work that the input has unblocked.
     pub(super) fn step(&mut self, now: Time, input: Input<EPaxos>, out: &mut Out) {
         self.now = now;
         match input {
             Input::Tick => self.on_tick(out),
-            Input::Receive { from, message: Message(body) } => {
-                if let Some(from) = self.config.rank(from)
-                    && body.is_plausible(self.config.count())
-                {
-                    self.on_message(from, *body, out);
-                }
-            }
+            Input::Receive { from, message } => self.on_receive(from, message, out),
             Input::Submit(submissions) => self.on_submit(submissions, out),
             Input::Persisted { upto } => self.on_persisted(upto, out),
             Input::Snapshot(report) => self.on_report(report, out),
@@ -269,7 +321,24 @@ impl State {
         while let Some((_, id)) = self.deciding.pop_front_if(|(token, _)| *token <= upto) {
             self.pass_to_executor(id);
         }
-        self.release_records(out);
+        if let Some(base_record) = self.snapshots.record.take_if(|record| *record <= upto) {
+            self.release_records(base_record, out);
+            self.advance_epoch(out);
+        }
+    }
+
+    /// Drops a message with impossible ids, or one that does not count in this epoch.
+    fn on_receive(&mut self, from: NodeId, message: Message, out: &mut Out) {
+        let is_plausible = message.body.is_plausible(self.config.count());
+        if let Body::Announce(epoch, holds_snapshot) = &*message.body
+            && is_plausible
+        {
+            self.on_announce(from, epoch, *holds_snapshot, out);
+        } else if let Some(sender) = self.check_epoch(from, &message, out)
+            && is_plausible
+        {
+            self.on_message(sender, *message.body, out);
+        }
     }
 
     /// Passes a peer's message to its handler. While the disk is full or too many entries wait to
@@ -296,6 +365,11 @@ impl State {
             Body::FetchPartReply(snapshot, part, bytes) => {
                 self.on_fetch_part_reply(from, snapshot, part, bytes, out)
             }
+            Body::Trial => self.on_trial(from, out),
+            Body::TrialReply(has_saved) => self.on_trial_reply(from, has_saved, out),
+            Body::Sealed => self.on_sealed(from, out),
+            // `on_receive` handles this one, since its sender may have no rank here.
+            Body::Announce(..) => {}
         }
     }
 
@@ -307,6 +381,7 @@ impl State {
             Control::Admin(ticket) => {
                 out.push(Effect::Answer { ticket, error: SubmitError::Unsupported })
             }
+            Control::Change(ticket, change) => self.on_change(ticket, change, out),
             Control::Resign(ticket) => {
                 self.peers.has_resigned = true;
                 out.push(Effect::Done { ticket });
@@ -332,11 +407,16 @@ impl State {
         self.persisting
     }
 
+    pub(super) fn send(&self, to: Rank, body: Body, out: &mut Out) {
+        if let Some(node) = self.config.node(to) {
+            self.send_to_node(node, body, out);
+        }
+    }
+
     /// Sends a message. The host holds back one about instances until all records so far are
     /// durable, so that no peer relies on a vote that a crash could erase (EPX-P03). `FetchReply`
     /// waits too, since it must not overtake the commits whose end it marks.
-    pub(super) fn send(&self, to: Rank, body: Body, out: &mut Out) {
-        let Some(node) = self.config.node(to) else { return };
+    pub(super) fn send_to_node(&self, node: NodeId, body: Body, out: &mut Out) {
         let is_about_instances = matches!(
             body,
             Body::Request(..) | Body::Reply(..) | Body::Commit(..) | Body::FetchReply
@@ -346,7 +426,7 @@ impl State {
             && !self.has_bug(Mutant::VoteNotDurable);
         out.push(Effect::Send {
             to: Address { node, seat: RoleId::ONLY },
-            message: Message(body.into()),
+            message: Message { epoch: self.config.epoch.number, body: body.into() },
             after: must_wait.then_some(self.persisting),
         });
     }
@@ -366,6 +446,7 @@ impl State {
         self.index = base.index;
         self.barrier = LastBarrier { id: base.barrier, index: base.index };
         self.executed = base.executed.clone();
+        self.next_members = base.next_members.clone();
         self.instances.highest = self.instances.highest.union(self.executed.highest());
 
         // This mutant is meant to begin at a restart, so an empty journal turns it off.
@@ -415,13 +496,17 @@ impl State {
     /// Numbers the commands whose dependencies are all committed, and has them applied.
     ///
     /// A component is one instance, or several that depend on each other in a cycle. The state at a
-    /// barrier is used after each component, since the next one would move past it.
+    /// barrier is used after each component, since the next one would move past it. For the same
+    /// reason, an epoch ends after the whole component that has its stop.
     pub(super) fn execute(&mut self, out: &mut Out) {
         // There is no state to apply commands to until a peer's snapshot has arrived.
         if self.snapshots.is_lost {
             return;
         }
         for component in self.executor.take_components() {
+            if self.has_reached_stop() && !self.has_bug(Mutant::ExecutedAfterStop) {
+                return;
+            }
             let mut decided = Vec::new();
             let mut bytes = 0;
             for id in component {
@@ -429,6 +514,9 @@ impl State {
             }
             out.push(Effect::Apply(decided));
             self.schedule_snapshot(bytes);
+            if self.has_reached_stop() {
+                self.on_stop_executed(out);
+            }
             self.use_barrier(out);
         }
     }
@@ -453,6 +541,14 @@ impl State {
         // Snapshots and reads of the whole state are possible only while `index` is at a barrier.
         if batch.footprint == Footprint::All {
             self.barrier = LastBarrier { id: Some(id), index: self.index };
+        }
+        // Of two stops in one component, the first counts. It is the same one on all replicas.
+        let overrides = self.has_bug(Mutant::OwnStopWins) && id.owner == self.config.me;
+        if let Some(next_members) = &batch.next_members
+            && (self.next_members.is_none() || overrides)
+            && Epoch::can_run_with(next_members)
+        {
+            self.next_members = Some(next_members.clone());
         }
         self.executed.insert(id);
         batch.bytes()

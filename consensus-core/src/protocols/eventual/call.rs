@@ -58,7 +58,8 @@ pub struct Request {
     pub level: Level,
     /// The changes that the replica must have first.
     pub after: Option<Context>,
-    /// A command with the same key does not run again on a replica that has seen this one.
+    /// A command with the same key does not run again on a replica that has seen this one. For a
+    /// query, see [`Self::unless_reply_is`].
     pub idempotency_key: Option<Bytes>,
     /// How long the call may take.
     pub timeout: Duration,

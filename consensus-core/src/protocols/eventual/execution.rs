@@ -158,6 +158,7 @@ impl Replica {
             Some(_) | None => self.config.machine.answer(&record, query),
         };
         match answer {
+            Ok(reply) if self.must_hold(&call, &reply) => self.hold(call, out),
             Ok(reply) => self.answer_when_durable(&call, self.answered(&call, reply, record), out),
             Err(failure) => self.answer(call.ticket, Err(failure), out),
         }

@@ -55,6 +55,7 @@ mod sweep;
 mod token;
 mod versions;
 mod view;
+mod watching;
 mod writing;
 
 pub use call::{

@@ -21,6 +21,7 @@ use super::{
     store::{STATE, Store, key_of},
     sweep::Sweep,
     view::View,
+    watching::Watches,
     writing::Writes,
 };
 use crate::{
@@ -66,6 +67,7 @@ pub struct Replica {
     pub(super) behind: Vec<Call>,
     /// The number of calls without an answer.
     pub(super) calls: usize,
+    pub(super) watches: Watches,
     pub(super) writes: Writes,
     pub(super) reads: Reads,
     pub(super) hints: SortedMap<NodeId, BTreeSet<Bytes>>,
@@ -111,6 +113,7 @@ impl Replica {
             seen: VersionVector::default(),
             behind: Vec::new(),
             calls: 0,
+            watches: Watches::default(),
             writes: Writes::default(),
             reads: Reads::default(),
             hints: SortedMap::new(),
@@ -193,6 +196,7 @@ impl Replica {
 
     fn on_tick(&mut self, out: &mut Vec<Effect>) {
         self.tick_behind(out);
+        self.tick_watches(out);
         self.tick_reads(out);
         self.tick_writes(out);
         self.deliver_hints(out);
@@ -385,6 +389,7 @@ impl Replica {
         self.note_attempts(key, record);
         self.update_indexes(key, record);
         let stored = if self.is_obsolete(record) { None } else { Some(stored) };
+        self.watches.on_changed(key);
         self.store.set(key, stored, is_pending);
     }
 

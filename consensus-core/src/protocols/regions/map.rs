@@ -309,7 +309,10 @@ impl RegionMap {
             return Err(format!("{to} is being drained; choose another node"));
         }
         if self.registration(to, family).is_none() {
-            return Err(format!("{to} does not host {family}; start the same program there"));
+            return Err(format!(
+                "{to} does not host {family} yet; try again if it has just joined, or else start \
+                 the same program there"
+            ));
         }
         Ok(())
     }

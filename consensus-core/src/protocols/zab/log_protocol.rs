@@ -35,10 +35,6 @@ impl LogProtocol for Zab {
             Capability::Witnesses,
             "zab has no witnesses, since the node with the latest history must be able to lead; use a voter or a learner",
         ),
-        (
-            Capability::Sharding,
-            "zab elects with messages between all members, which is too many for thousands of regions; use raft or multi_paxos",
-        ),
     ];
 
     fn faults() -> Faults {

@@ -2,8 +2,10 @@
 //!
 //! A release that converts the state takes no snapshots until the group is raised, because the
 //! earlier release could not read them. A lost member would prevent that for ever. Meanwhile the log
-//! grows, a replica with a damaged snapshot cannot catch up, and Multi-Paxos cannot replace the
-//! member. So a node that keeps skipping snapshots asks the leader to raise the group without the
+//! grows, a replica with a damaged snapshot cannot catch up, and Multi-Paxos and EPaxos cannot
+//! replace the member.
+//!
+//! So a node that keeps skipping snapshots asks the leader to raise the group without the
 //! members that are down. The leader agrees if it has long missed these members too.
 //!
 //! If such a member returns with the earlier release, its replica stops at the entry that raises the
@@ -79,6 +81,11 @@ impl Releases {
         if let Some(absence) = &mut self.absence {
             absence.skipped_snapshots = absence.skipped_snapshots.saturating_add(1);
         }
+    }
+
+    /// Returns whether only members that are down keep the group from this node's program.
+    pub(crate) fn awaits_absent(&self) -> bool {
+        self.absence.is_some() && self.own.versions.program <= self.limit
     }
 
     /// Returns whether this node wants the group to be raised without the absent members.

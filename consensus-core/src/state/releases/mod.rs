@@ -67,6 +67,9 @@ const NAMES_MAX: usize = 1 << 16;
 /// The version of the framework that every node with PBFT knows, whatever it reports.
 const BYZANTINE_FROM: u32 = 2;
 
+/// The version of the framework from which an EPaxos group can change its members.
+pub const EPOCHS_FROM: u32 = 6;
+
 /// A key lifetime other than the default is sent as a command of this name, with the milliseconds as
 /// its argument. Earlier releases ignore a command that they lack, but would refuse a new field.
 const KEY_LIFETIME_NAME: &str = "#key lifetime";

@@ -467,11 +467,7 @@ pub(crate) fn lost_disk_remedy(node: NodeId, has_keys: bool, successor: &str) ->
         return "it counts as faulty: see docs/protocols/pbft.md#a-node-has-lost-its-disk"
             .to_owned();
     }
-    let exception = if cfg!(feature = "epaxos") { " (under epaxos, restore a backup)" } else { "" };
-    format!(
-        "start {successor} and --join, and run `replace {} NEW ADDRESS`{exception}",
-        node.number()
-    )
+    format!("start {successor} and --join, and run `replace {} NEW ADDRESS`", node.number())
 }
 
 impl Inner {

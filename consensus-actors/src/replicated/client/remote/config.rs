@@ -52,11 +52,19 @@ impl ClientConfig {
     }
 
     pub(super) fn channel(&self, has_key: bool) -> (Arc<CallSender>, CallReceiver) {
-        CallSender::new(RemoteGroup {
+        CallSender::new(RemoteGroup { has_key, ..self.remote_group() })
+    }
+
+    pub(super) fn eventual_channel(&self) -> (Arc<CallSender>, CallReceiver) {
+        CallSender::new(RemoteGroup { is_eventual: true, ..self.remote_group() })
+    }
+
+    fn remote_group(&self) -> RemoteGroup {
+        RemoteGroup {
             name: self.name.to_string(),
             addresses: self.seeds.clone(),
-            has_key,
-        })
+            ..RemoteGroup::default()
+        }
     }
 
     /// Starts the call `first`, and those that wait in `others`, as far as `pass` returns them.

@@ -304,7 +304,6 @@ impl Search {
     /// Adds a task for each group to `tasks`, and waits until all have found their groups.
     async fn connect(self, tasks: &mut Vec<tokio::task::JoinHandle<()>>) -> Result<Sinks> {
         let Self { mut config, keys, deadline, is_family, is_keyed, is_mergeable } = self;
-        let channel = |config: &ClientConfig| config.channel(keys.is_some());
         let runtime = Handle::current();
         let mut size = 0;
         if is_family || is_mergeable && keys.is_none() {
@@ -323,7 +322,7 @@ impl Search {
             }
             size = host.family_size;
             if host.is_eventual {
-                let (sender, calls) = channel(&config);
+                let (sender, calls) = config.eventual_channel();
                 tasks.push(spawn_on(
                     &runtime,
                     EventualTask::new(config, is_family, (connection, host)).run(calls),
@@ -336,7 +335,7 @@ impl Search {
         for name in first_groups(&config.name, size) {
             let family = &config;
             let config = config.for_group(&name);
-            let (sender, calls) = channel(&config);
+            let (sender, calls) = config.channel(keys.is_some());
             let (found, result) = oneshot::channel();
             tasks.push(match keys.clone() {
                 None => {

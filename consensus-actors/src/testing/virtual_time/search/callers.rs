@@ -16,7 +16,7 @@ use super::{
     model::{Effect, Key},
     operator,
     plan::{COMMAND_BYTES, LONG_KEY_BYTES},
-    program::{Account, AccountClient, Errand, FAMILIES, Handles, Receipt},
+    program::{Account, AccountClient, Errand, FAMILIES, Handles, PageClient, Receipt},
     service::{Host, Service},
 };
 use crate::{
@@ -58,7 +58,7 @@ pub(super) enum Work {
     Scan,
     Saga,
     Decision,
-    /// A command to the eventual family.
+    /// A command to the eventual family, which a watch must see.
     Visit,
     /// Commands, queries, transactions, scans, lookups and watches of a client from `connect`.
     Connect,
@@ -286,12 +286,25 @@ async fn call(
         }
         Work::Visit => {
             let Some(pages) = handles.pages else { return Ok("nothing") };
-            service.model.borrow_mut().visits_attempted += 1;
-            pages.at(service.generation.to_string()).visit().write(Level::Quorum).await?;
-            service.model.borrow_mut().visits_acknowledged += 1;
+            visit(&service, &pages.at(service.generation.to_string())).await?;
             Ok("eventual command")
         }
     }
+}
+
+/// Visits a page. A watch from before must then show this visit, and must never go back.
+async fn visit(service: &Service, page: &PageClient) -> Result {
+    let mut watch = page.visits().watch().await?;
+    service.model.borrow_mut().visits_attempted += 1;
+    let visits = page.visit().write(Level::Quorum).await?;
+    service.model.borrow_mut().visits_acknowledged += 1;
+    let mut seen = None;
+    while seen < Some(visits) {
+        let next = watch.try_next().await?;
+        assert!(next > seen, "a watch shows {next:?} visits after {seen:?}");
+        seen = next;
+    }
+    Ok(())
 }
 
 /// Sends a command with a new id, and checks its result. Returns the id and the reply.

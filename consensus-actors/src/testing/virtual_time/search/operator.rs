@@ -213,7 +213,12 @@ impl Operator {
     async fn begin_change(&mut self, action: Action, node: u64) {
         let service = Rc::clone(&self.service);
         let protocol = service.plan.protocol;
-        let can_change = protocol != Protocol::Pbft && protocol.has(Capability::MemberChanges);
+        let is_updating = service.nodes().iter().any(|other| {
+            let is_about_to_die = *other == node && action == Action::Replace;
+            service.setup(*other).release.is_outdated && !is_about_to_die
+        });
+        // EPaxos refuses a change while a running node has the previous release.
+        let can_change = protocol != Protocol::Pbft && !(protocol.is_leaderless() && is_updating);
         if !can_change || self.change.is_some() || !self.is_uniform() {
             return;
         }
@@ -222,13 +227,13 @@ impl Operator {
         let mut setup = service.setup(node);
         setup.release.is_outdated = false;
         self.change = Some(match action {
-            Action::Add if service.nodes().len() < NODES_MAX => {
+            Action::Add if service.nodes().len() < NODES_MAX.min(protocol.voters_max()) => {
                 let has_witnesses = protocol.has(Capability::Witnesses)
                     && !self.is_sharded()
                     && !service.plan.actions.contains(&Action::Convert);
                 let role = match self.random.between(0, 5) {
                     3.. if has_witnesses && self.non_voters.is_empty() => MemberRole::Witness,
-                    1 | 2 => MemberRole::Learner,
+                    1 | 2 if protocol.has(Capability::Learners) => MemberRole::Learner,
                     _ => MemberRole::Voter,
                 };
                 self.start_joining(setup, role)

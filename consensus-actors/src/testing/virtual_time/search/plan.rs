@@ -50,7 +50,7 @@ pub(super) enum Finale {
 
 impl Finale {
     fn choose(protocol: Protocol, is_sharded: bool, nodes: u64, random: &mut Random) -> Self {
-        let can_grow = protocol != Protocol::Pbft && protocol.has(Capability::MemberChanges);
+        let can_grow = protocol != Protocol::Pbft;
         let mut finales = vec![Self::Frozen; 6];
         finales.extend([Self::RollingRestarts, Self::Absence(Missed::Growth)]);
         if is_sharded && nodes > 3 {
@@ -60,7 +60,7 @@ impl Finale {
         if can_grow && nodes == 3 {
             finales.push(Self::Absence(Missed::NewVoters));
         }
-        if can_grow && nodes < 5 {
+        if can_grow && nodes < 5 && protocol.has(Capability::Learners) {
             finales.push(Self::Absence(Missed::Learner));
         }
         random.pick(&finales)
@@ -202,7 +202,7 @@ impl Plan {
     pub(super) fn new(seed: u64, random: &mut Random) -> Self {
         let protocol = PROTOCOLS[(seed % PROTOCOLS.len() as u64) as usize];
         let sharding = match protocol {
-            Protocol::Raft | Protocol::MultiPaxos => {
+            Protocol::Raft | Protocol::MultiPaxos | Protocol::Zab => {
                 random.pick(&[Sharding::Fixed, Sharding::Hash, Sharding::Range, Sharding::Range])
             }
             _ => Sharding::Fixed,

@@ -4,6 +4,7 @@
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
 use consensus_core::Outcome;
+use consensus_core::replica::FRAMEWORK_VERSION;
 use tokio::time::sleep;
 use tracing::Level;
 
@@ -69,6 +70,14 @@ impl Stage {
 
     async fn remove(&mut self, node: u64) {
         self.operator.change_members(MembershipRequest::Remove { node: node_id(node) }).await;
+    }
+
+    /// Replaces a node that was given up by one like `model`.
+    async fn replace(&mut self, dead: u64, model: u64) {
+        let new = self.service.start_new_node(self.service.setup(model));
+        let address = address(new).to_string();
+        let change = MembershipRequest::Replace { dead: node_id(dead), new: node_id(new), address };
+        self.operator.change_members(change).await;
     }
 
     async fn crash_and_restart_any(&mut self) {
@@ -214,6 +223,54 @@ fn new_node_waits_at_the_address_of_a_dead_one() {
         let address = waiting.get(&node_id(new)).expect("the new node waits").clone();
         let change = MembershipRequest::Replace { dead: node_id(3), new: node_id(new), address };
         stage.operator.change_members(change).await;
+    });
+}
+
+// Goal: under EPaxos, a node that dies during an update can be replaced, although it has the previous
+// release of the framework, and the next release of the program converts the states.
+#[test]
+fn epaxos_replaces_a_node_that_died_during_an_update() {
+    let plan = Plan { protocol: Protocol::EPaxos, begins_outdated: true, ..Plan::calm(3) };
+    play(Plan { work: vec![Work::Note], ..plan }, async |stage| {
+        let service = Rc::clone(&stage.service);
+        sleep(Duration::from_secs(3)).await;
+        service.give_up(3);
+        for node in [1, 2] {
+            let updating = service.reconfigure(node, |setup| {
+                setup.release.is_outdated = false;
+                setup.release.converts_states = true;
+            });
+            updating.await;
+        }
+        stage.replace(3, 1).await;
+        eventually("the new version of the framework", async || {
+            let groups = service.hosts()[0].shared().groups.all().into_values();
+            let versions =
+                Vec::from_iter(groups.map(|group| group.log.status.versions().framework));
+            let are_raised = versions.iter().all(|version| *version == FRAMEWORK_VERSION);
+            are_raised.then_some(()).ok_or_else(|| format!("{versions:?}"))
+        })
+        .await;
+    });
+}
+
+// Goal: a cluster with regions under Zab and a group under EPaxos outlives all its first nodes.
+#[test]
+fn all_founders_of_a_mixed_cluster_are_replaced() {
+    let plan = Plan { protocol: Protocol::Zab, sharding: Sharding::Hash, ..Plan::calm(3) };
+    play(plan, async |stage| {
+        let service = Rc::clone(&stage.service);
+        for node in service.nodes() {
+            service.reconfigure(node, |setup| setup.release.has_epaxos_group = true).await;
+        }
+        for dead in 1..=3 {
+            sleep(Duration::from_secs(5)).await;
+            service.give_up(dead);
+            stage.replace(dead, dead + 1).await;
+        }
+        rest::await_service(&service).await;
+        let group = service.hosts()[0].shared().catalog.group(EPAXOS_GROUP).expect("it is hosted");
+        assert_eq!(group.status().membership.describe(), "4 5 6");
     });
 }
 

@@ -124,6 +124,30 @@ pub enum ChangeError {
         /// Its length in bytes.
         bytes: usize,
     },
+    /// The group's protocol has no learners.
+    #[error("the protocol does not support learners: all members of the group vote")]
+    NoLearners,
+    /// There would be more voters than the group's protocol allows.
+    #[error("the protocol allows at most {limit} voters; remove one first")]
+    TooManyVoters {
+        /// The most voters.
+        limit: usize,
+    },
+    /// The change needs a snapshot from a majority, and a member could not save one.
+    #[error(
+        "this change needs a snapshot, which {node} cannot save; run `doctor`, check the log and \
+         the disk of that node, and then try again"
+    )]
+    CannotSave {
+        /// The member.
+        node: NodeId,
+    },
+    /// The change must wait until the group uses the release that its members are updated to.
+    #[error(
+        "the group does not use its latest release yet; first start all nodes with that release and \
+         without `version_max`, and then replace those that are dead"
+    )]
+    Updating,
 }
 
 impl ChangeError {
@@ -148,6 +172,10 @@ impl ChangeError {
             | Self::SameNode { .. }
             | Self::NoVoter
             | Self::NoWitnesses
+            | Self::NoLearners
+            | Self::TooManyVoters { .. }
+            | Self::CannotSave { .. }
+            | Self::Updating
             | Self::QuorumSizes { .. }
             | Self::TooManyWitnesses { .. }
             | Self::WitnessLeads { .. }

@@ -111,6 +111,10 @@ impl Encode for ChangeError {
             Self::QuorumSizes { voters, prepare, accept } => {
                 put(17, &[*voters as u64, *prepare as u64, *accept as u64]);
             }
+            Self::NoLearners => put(18, &[]),
+            Self::TooManyVoters { limit } => put(19, &[*limit as u64]),
+            Self::CannotSave { node } => put(20, &[node.number()]),
+            Self::Updating => put(21, &[]),
         }
     }
 }
@@ -145,6 +149,10 @@ impl Decode for ChangeError {
                 prepare: count(input)?,
                 accept: count(input)?,
             },
+            18 => Self::NoLearners,
+            19 => Self::TooManyVoters { limit: count(input)? },
+            20 => Self::CannotSave { node: take_node(input)? },
+            21 => Self::Updating,
             tag => return Err(DecodeError::UnknownTag { what: "refusal of a change", tag }),
         })
     }
