@@ -170,6 +170,9 @@ pub(crate) struct Comparison {
 #[serde(default)]
 pub(crate) struct PbftStatus {
     pub(crate) epoch: u64,
+    /// The next epoch, if the node's owner has approved one that is not in force yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) approved_epoch: Option<u64>,
     pub(crate) faulty_max: usize,
     pub(crate) signed: u64,
     pub(crate) verified: u64,
@@ -206,6 +209,9 @@ pub(crate) struct Diagnosis {
     pub(crate) refused_callers: Vec<String>,
     pub(crate) join_refusal: Option<String>,
     pub(crate) has_keys: bool,
+    /// The latest epoch in the node's `public.json`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) key_epoch: Option<u64>,
     pub(crate) clock_error_max_ms: u64,
     pub(crate) program_release: Option<String>,
 }

@@ -231,6 +231,7 @@ async fn probe(feature: &str, cluster: &mut Cluster) -> Result {
         "Adding witnesses" => add_node(cluster, "witness").await?,
         "Removing nodes" => {
             cluster.tallies().await?;
+            cluster.approve(["--remove", "2"]).await?;
             cluster.change_members("DELETE /v1/members/2").await?;
         }
         "Leadership transfer" => transfer_leadership(cluster).await?,
@@ -330,6 +331,7 @@ async fn run_singleton(cluster: &Cluster) -> Result {
 async fn add_node(cluster: &mut Cluster, role: &str) -> Result {
     cluster.tallies().await?;
     let id = cluster.nodes.len() as u64 + 1;
+    cluster.approve(["--add", &id.to_string()]).await?;
     let address = free_address();
     let node =
         cluster.start_node(id, cluster.builder.clone().join(&cluster.peers).listen(&address))?;
@@ -371,6 +373,7 @@ impl Cluster {
     fn new(protocol: Protocol, setup: Setup) -> Self {
         let data = tempfile::tempdir().unwrap();
         let size = match setup {
+            Setup::Members { feature: "Removing nodes", .. } if protocol.is_byzantine() => 5,
             _ if protocol.is_byzantine() => 4,
             Setup::Members { size, .. } => size,
             Setup::Plain | Setup::Leases => 1,
@@ -403,9 +406,8 @@ impl Cluster {
         for (id, address) in (1..).zip(&self.peers) {
             builder = builder.peer(id, address);
         }
-        self.start_node(1, builder.clone().http("127.0.0.1:0"))?;
-        for id in 2..=self.size {
-            self.start_node(id, builder.clone())?;
+        for id in 1..=self.size {
+            self.start_node(id, builder.clone().http("127.0.0.1:0"))?;
         }
         Ok(())
     }
@@ -474,6 +476,20 @@ impl Cluster {
         connecting
     }
 
+    /// Under PBFT, runs `keys change` with these options, and approves that on each node.
+    async fn approve(&self, options: [&str; 2]) -> Result {
+        if !self.protocol.is_byzantine() {
+            return Ok(());
+        }
+        let mut keys_change = std::process::Command::new(env!("CARGO_BIN_EXE_consensus"));
+        keys_change.args(["keys", "change"]).arg(self.data.path().join("keys")).args(options);
+        assert!(keys_change.output().unwrap().status.success());
+        for node in &self.nodes {
+            self.request_at(node, "POST /v1/keys/approve").await?;
+        }
+        Ok(())
+    }
+
     /// Asks for a change until it is done. The node waits for the change before each answer.
     async fn change_members(&self, request: &str) -> Result {
         while self.request(request).await?["done"] != true {}
@@ -482,7 +498,11 @@ impl Cluster {
 
     /// Sends an operator's request to the first node. A refusal becomes an error with its code.
     async fn request(&self, request: &str) -> Result<Value> {
-        let mut socket = TcpStream::connect(self.nodes[0].http().unwrap()).await.unwrap();
+        self.request_at(&self.nodes[0], request).await
+    }
+
+    async fn request_at(&self, node: &Node, request: &str) -> Result<Value> {
+        let mut socket = TcpStream::connect(node.http().unwrap()).await.unwrap();
         let headers = "Host: localhost\r\nConnection: close\r\nContent-Length: 0";
         socket
             .write_all(format!("{request} HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes())

@@ -19,10 +19,9 @@ def await_unready(node, text):
 
 
 class Doctor(Case):
-    def pbft_cluster(self, seed=None):
-        if not seed:
-            cli("keys", "generate", "keys")
-        return start(self.cluster(4, seed, program="counter", protocol="pbft", keys=Path("keys").resolve()))
+    def pbft_cluster(self):
+        cli("keys", "generate", "keys")
+        return start(self.cluster(4, program="counter", protocol="pbft", keys=Path("keys").resolve()))
 
     def test_clocks_that_stop_pbft(self):
         first, _, *wrong = self.pbft_cluster()
@@ -40,20 +39,26 @@ class Doctor(Case):
         self.assertEqual(first.status("hits")["applied"], applied)
 
     def test_the_runbook_for_a_pbft_node_without_its_disk(self):
-        first, *_, lost = nodes = self.pbft_cluster()
+        first, second, third, lost = self.pbft_cluster()
         await_finding(first, "no findings")
         first.call("add", "hits", by=5)
         lost.kill()
         shutil.rmtree(lost.data)
         lost.start()
         for node in first, lost:
-            said = await_finding(node, "counts as faulty: see docs/protocols/pbft.md#a-node-has-lost-its-disk")
-            self.assertNotRegex(said, "`replace|`recover")
-        section = (OPS.parent / "docs/protocols/pbft.md").read_text().split("### A node has lost its disk")[1]
-        script = re.search(r"```sh\n(.*?)```", section, re.DOTALL)[1].replace("n1:4701", first.http)
-        run("bash", "-ec", script, env={"PATH": f"{EXAMPLES}:{os.environ['PATH']}"})
-        kill(nodes)
-        first, second, *_ = self.pbft_cluster("restored")
+            self.assertNotIn("`recover", await_finding(node, "docs/protocols/pbft.md#members"))
+        lost.kill()
+        section = (OPS.parent / "docs/protocols/pbft.md").read_text().split("### Replacing a node")[1]
+        change_keys, replace = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)[:2]
+        environment = {"PATH": f"{EXAMPLES}:{os.environ['PATH']}"}
+        for node in first, second, third:
+            replace = replace.replace(f"n{node.id}:4701", node.http)
+        run("bash", "-ec", change_keys, env=environment)
+        self.assertIn("1 of the 3 necessary approvals", first.cli("keys", "approve", "--yes"))
+        await_finding(first, "node 1 has approved epoch 2, which is not in force yet")
+        new = self.node(5, "counter", protocol="pbft", keys=Path("keys").resolve())
+        new.start(join=first.peer, listen=new.peer)
+        run("bash", "-ec", replace, env=environment)
         await_finding(first, "no findings")
         second.kill()
         self.assertEqual(first.call("add", "hits", by=1), 6)
@@ -101,15 +106,12 @@ class Doctor(Case):
         shutil.rmtree(node.data / "journal")
         self.assertIn("is missing", run(*check, code=None))
 
-    def test_no_advice_needs_new_members_where_they_are_fixed(self):
-        self.assertIn("no node can join", run(*self.node(5, protocol="pbft", join="127.0.0.1:1", listen="127.0.0.1:2").command(), code=2))
+    def test_advice_for_a_lost_journal_mentions_the_keys(self):
         first, *_ = nodes = self.pbft_cluster()
         first.call("add", "hits", by=1)
         kill(nodes)
         shutil.rmtree(first.data / "journal")
-        said = run(*first.command(), code=None)
-        self.assertIn("pbft.md#a-node-has-lost-its-disk", said)
-        self.assertNotIn("replace", said)
+        self.assertIn("a new key and --join, as in docs/protocols/pbft.md#members", run(*first.command(), code=None))
 
     def test_one_group_with_too_few_voters(self):
         first = start(self.cluster())[0]

@@ -4,16 +4,17 @@ Beside the groups of each test's protocol, the program has a family under Raft a
 """
 
 import shutil
+from pathlib import Path
 
-from cluster import Case, Writer, eventually, kill, start
+from cluster import Case, Writer, cli, eventually, kill, start
 
 CART = "/v1/groups/carts/keys/ann"
 
 
 class Replace(Case):
-    def replace_all_founders(self, **settings):
-        founders = start(self.cluster(program="mixed", **settings))
-        successors = [self.node(number, "mixed", **settings) for number in (4, 5, 6)]
+    def replace_all_founders(self, size=3, **settings):
+        founders = start(self.cluster(size, program="mixed", **settings))
+        successors = [self.node(size + founder.id, "mixed", **settings) for founder in founders]
         addresses = [node.http for node in founders + successors]
         writers = {
             "diary": Writer(addresses, "diary", command=("write", {"name": "a"})),
@@ -26,6 +27,10 @@ class Replace(Case):
             dead.kill()
             shutil.rmtree(dead.data)
             members = [*members[1:], new]
+            if "keys" in settings:
+                cli("keys", "change", settings["keys"], "--remove", dead.id, "--add", new.id)
+                for member in members[:-1]:
+                    member.cli("keys", "approve", "--yes")
             new.start(join=members[0].peer, listen=new.peer)
             eventually(lambda asked=members[0]: asked.get("/v1/members")["waiting"])
             members[0].cli("replace", dead.id, new.id, "--yes")
@@ -37,12 +42,12 @@ class Replace(Case):
         kill(members)
         start(members)
         for state, count in counts.items():
-            self.assertEqual([len(node.query("names", state)) for node in members], [count] * 3)
+            self.assertEqual([len(node.query("names", state)) for node in members], [count] * size)
         last = members[-1]
-        self.assertEqual(last.status("diary")["members"], [4, 5, 6])
-        self.assertEqual(last.get(f"{CART}/queries/show")["reply"][0], ["1", "2", "3"])
+        self.assertEqual(last.status("diary")["members"], [node.id for node in successors])
+        self.assertEqual(last.get(f"{CART}/queries/show")["reply"][0], [str(node.id) for node in founders])
         self.assertEqual(last.get("/v1/decisions/color")["value"], 7)
-        self.assertEqual(last.tell("paxos_commit", 4, 5), "0 0")
+        self.assertEqual(last.tell("paxos_commit", successors[0].id, successors[1].id), "0 0")
 
     def test_raft(self):
         self.replace_all_founders(protocol="raft")
@@ -55,3 +60,7 @@ class Replace(Case):
 
     def test_epaxos(self):
         self.replace_all_founders(protocol="epaxos")
+
+    def test_pbft(self):
+        cli("keys", "generate", "keys")
+        self.replace_all_founders(size=4, protocol="pbft", keys=Path("keys").resolve())

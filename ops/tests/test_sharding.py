@@ -214,7 +214,7 @@ class Pages(Sharded):
         cli("keys", "generate", "keys")
         for program, settings, reason in [
             ("cart", {}, "an eventual family"),
-            ("pages", {"protocol": "pbft", "keys": "keys"}, "members never change"),
+            ("pages", {"protocol": "pbft", "keys": "keys"}, "each node stores all groups"),
             ("pages", {"priority": 1}, "chooses its leaders"),
         ]:
             node = self.cluster(4, program=program, sharding="hash", **settings)[0]

@@ -91,6 +91,8 @@ pub(crate) enum KnownBug {
     LateJobCounts,
     /// A damaged file of rows is opened again.
     DamagedFileKept,
+    /// A peer is accepted with a key that was rotated.
+    RetiredKeyConnects,
     /// A bug in `consensus-core`.
     #[cfg(test)]
     OfCore(NodeMutant),

@@ -104,9 +104,6 @@ impl Settings {
                  HOST:PORT",
             ));
         }
-        if !join.is_empty() && !has_joined(&surroundings.path(&data)) {
-            check_can_join(&layers, selector)?;
-        }
         let http = http_address(&layers, selector, listen)?;
         let public_http = public_address(&layers, selector, [listen, http])?;
         let settings = Self {
@@ -206,7 +203,7 @@ impl Settings {
         Ok(())
     }
 
-    /// Returns whether the cluster has signing keys, which fix its members.
+    /// Returns whether the cluster has signing keys.
     pub(crate) fn has_keys(&self) -> bool {
         self.find(&KEYS).is_some()
     }
@@ -308,19 +305,6 @@ fn find<T: Typed>(
     let Sourced { value, origin } = layers.find(&setting.key, selector)?;
     let value = T::from_value(value).expect("a value is of its setting's kind");
     Some(Sourced { value, origin })
-}
-
-/// Checks that the protocols of a new node let it join a cluster.
-fn check_can_join(layers: &Layers, selector: Selector<'_>) -> Result {
-    for protocol in layers.protocols() {
-        if protocol.is_byzantine() || find(layers, &KEYS, selector).is_some() {
-            return Err(config_error(
-                "no node can join a cluster with pbft or `keys`, since its members never change; \
-                 see docs/protocols/pbft.md#members",
-            ));
-        }
-    }
-    Ok(())
 }
 
 fn require<T: Typed>(

@@ -110,7 +110,7 @@ settings! {
     /// The directory with the signing keys that pbft needs. It contains `public.json` and this
     /// node's secret key, which `keys generate` creates. A node with keys accepts only the nodes in
     /// `public.json` as peers. So either all nodes of a cluster have keys or none has, and a
-    /// cluster with keys cannot change its members.
+    /// change of the members needs a new `public.json`, which `keys change` writes.
     KEYS: PathBuf = Key::node("keys").check(not_empty);
 
     /// How long a replica waits for a message from the leader before it starts an election. Each

@@ -15,9 +15,22 @@ use consensus_core::{
     snapshot::Order,
 };
 
-use super::role::{EffectSink, HostedLog};
+use super::{
+    role::{EffectSink, HostedLog},
+    status::EpochKeys,
+};
+
+#[cfg(test)]
+thread_local! {
+    /// The simulated node that lies at present. All simulated nodes of a run share one thread.
+    pub(crate) static SIMULATED_LIAR: std::cell::Cell<Option<u64>> = const { std::cell::Cell::new(None) };
+}
 
 fn is_faulty(node: NodeId) -> bool {
+    #[cfg(test)]
+    if SIMULATED_LIAR.get() == Some(node.number()) {
+        return true;
+    }
     env::var("FAULTY_NODE").is_ok_and(|id| id.parse() == Ok(node.number()))
 }
 
@@ -36,8 +49,10 @@ pub(crate) fn wrap_sink<P: HostedLog>(
     };
     let liar = is_faulty(node).then(|| P::faulty_replica(config, &[node], lies())).flatten();
     let Some(liar) = liar else { return sink };
-    tracing::warn!(%node, "this node lies, because FAULTY_NODE is set");
-    Box::new(FaultySink { sink, liar })
+    if !cfg!(test) {
+        tracing::warn!(%node, "this node lies, because FAULTY_NODE is set");
+    }
+    Box::new(FaultySink { node, sink, liar })
 }
 
 /// Returns the reply that a faulty node sends before any other node can: each answer is -1.
@@ -55,12 +70,16 @@ pub(crate) fn false_reply(
 }
 
 struct FaultySink<P: HostedLog> {
+    node: NodeId,
     sink: Box<dyn EffectSink<P>>,
     liar: Box<dyn FaultyReplica<P::Message>>,
 }
 
 impl<P: HostedLog> EffectSink<P> for FaultySink<P> {
     fn send(&mut self, messages: Drain<'_, (Address, P::Message)>) {
+        if !is_faulty(self.node) {
+            return self.sink.send(messages);
+        }
         for (Address { node, seat }, message) in messages {
             let mut told = Vec::new();
             self.liar.send(node, message, &mut told);
@@ -87,5 +106,10 @@ impl<P: HostedLog> EffectSink<P> for FaultySink<P> {
 
     fn publish(&mut self, status: Status) {
         self.sink.publish(status);
+    }
+
+    fn publish_keys(&mut self, keys: EpochKeys) {
+        self.liar.sign_with(&keys.signer);
+        self.sink.publish_keys(keys);
     }
 }

@@ -1,12 +1,17 @@
 //! PBFT's roles as actors.
 
+use std::sync::Arc;
+
 use consensus_core::{
     Input,
-    pbft::{self, Config, Control, Pbft, Request, Role, Signer, State},
+    pbft::{self, Control, Pbft, Request, Role, State},
     server::ProtocolOutput,
 };
 
-use crate::group::role::{Hosted, HostedLog, RoleActor, RoleContext};
+use crate::group::{
+    role::{Hosted, HostedLog, RoleActor, RoleContext},
+    status::EpochKeys,
+};
 
 /// The actor of the replica that proposes.
 pub(crate) type Primary = RoleActor<Pbft, pbft::Primary>;
@@ -33,13 +38,17 @@ impl Hosted for Pbft {
             .map(|notice| ProtocolOutput::Notice(Box::new(notice)))
             .collect()
     }
+
+    fn take_new_keys(state: &mut State) -> Option<EpochKeys> {
+        state.take_has_new_keys().then(|| EpochKeys {
+            signer: state.config().signer().clone(),
+            proofs: Arc::clone(state.config().proofs()),
+            approved: state.approved().cloned(),
+        })
+    }
 }
 
 impl HostedLog for Pbft {
-    fn signer(config: &Config) -> Option<Signer> {
-        Some(config.signer().clone())
-    }
-
     fn signed_request(request: Request) -> Input<Self> {
         Input::Control(Control::Request(request))
     }

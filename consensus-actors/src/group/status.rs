@@ -4,14 +4,19 @@
 use std::{
     path::PathBuf,
     sync::{
-        Mutex, OnceLock,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
 };
 
 use consensus_core::{
-    Index, Membership, NodeId, Status, Time, WallTime, divergence::Verdict, pbft::Verifier,
-    replica::Versions, server::TransactionStatus, snapshot::Manifest, sorted::SortedMap,
+    Index, Membership, NodeId, Status, Time, WallTime,
+    divergence::Verdict,
+    pbft::{EpochProof, Keyring, Signer},
+    replica::Versions,
+    server::TransactionStatus,
+    snapshot::Manifest,
+    sorted::SortedMap,
 };
 use tokio::sync::broadcast;
 
@@ -73,9 +78,25 @@ pub(crate) struct GroupStatus {
 /// The state of a group whose replicas do not trust each other.
 #[derive(Clone, Debug)]
 pub(crate) struct ByzantineStatus {
-    pub(crate) verifier: Verifier,
+    pub(crate) keys: Arc<EpochKeys>,
     /// The evidence against each faulty replica, with its file.
     pub(crate) evidence: Vec<(EvidenceFile, Option<PathBuf>)>,
+}
+
+/// The keys of a group under PBFT in its present epoch.
+#[derive(Debug)]
+pub(crate) struct EpochKeys {
+    pub(crate) signer: Signer,
+    /// The proofs of the changes that have led to this epoch.
+    pub(crate) proofs: Arc<[EpochProof]>,
+    /// The keyring that this node's owner approves as the next one.
+    pub(crate) approved: Option<Arc<Keyring>>,
+}
+
+impl EpochKeys {
+    pub(crate) fn keyring(&self) -> &Keyring {
+        self.signer.verifier().keyring()
+    }
 }
 
 /// The releases of a group's members, as far as this node knows them.
@@ -167,8 +188,17 @@ impl GroupStatus {
         self.is_added_later.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set_verifier(&self, verifier: Verifier) {
-        *lock(&self.byzantine) = Some(ByzantineStatus { verifier, evidence: Vec::new() });
+    /// Stores the keys of a group under PBFT. The evidence of an earlier epoch is no longer shown.
+    pub(crate) fn set_epoch_keys(&self, keys: EpochKeys) {
+        let mut status = lock(&self.byzantine);
+        let epoch = keys.keyring().epoch();
+        let same_epoch = status.take().filter(|former| former.keys.keyring().epoch() == epoch);
+        let evidence = same_epoch.map(|former| former.evidence).unwrap_or_default();
+        *status = Some(ByzantineStatus { keys: Arc::new(keys), evidence });
+    }
+
+    pub(crate) fn epoch_keys(&self) -> Option<Arc<EpochKeys>> {
+        lock(&self.byzantine).as_ref().map(|status| Arc::clone(&status.keys))
     }
 
     pub(crate) fn add_evidence(&self, evidence: EvidenceFile, path: Option<PathBuf>) {

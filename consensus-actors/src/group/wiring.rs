@@ -13,6 +13,7 @@ use consensus_core::{
     client::{Attempted, Response},
     codec::{Decode, DecodeError, Encode, take_u64},
     msgpack::read_value,
+    pbft::KeyHistory,
     releases::Release,
     server::{self, ProtocolInput, ProtocolOutput},
     snapshot::{Order, Report},
@@ -30,9 +31,9 @@ use crate::{
         replica::{Mail, Origin, ProtocolHandle, ReplicaHandle},
         role::{EffectSink, Hosted, HostedLog},
         role_slot::{InputSink, RoleSlot},
-        status::GroupStatus,
+        status::{EpochKeys, GroupStatus},
     },
-    net::transport::{Arena, GroupReceiver, Item, Kind, Links, PeerTable, send_all},
+    net::transport::{Arena, GroupReceiver, Item, Kind, Links, PeerAuth, PeerTable, send_all},
     storage::{
         journal::{Durability, Records},
         snapshots::{Archive, Reports, SnapshotJob},
@@ -58,6 +59,10 @@ impl<C: InputSink<Process: HostedLog>> ProtocolHandle for C {
 
     fn take_snapshot(&self) {
         self.send([C::Process::take_snapshot()]);
+    }
+
+    fn set_keys(&self, history: KeyHistory) {
+        self.send([C::Process::keys(history)]);
     }
 }
 
@@ -123,6 +128,7 @@ pub(crate) struct StatusPublisher {
     pub(crate) group: GroupId,
     pub(crate) group_status: Arc<GroupStatus>,
     pub(crate) peer_table: PeerTable,
+    pub(crate) auth: Option<Arc<PeerAuth>>,
     /// The membership that the peer table knows.
     pub(crate) membership: Option<Membership>,
     pub(crate) region: Option<Arc<RegionReplica>>,
@@ -182,6 +188,14 @@ impl<P: Hosted> EffectSink<P> for GroupEffectSink {
 
     fn publish(&mut self, status: Status) {
         self.publisher.publish(status);
+    }
+
+    fn publish_keys(&mut self, keys: EpochKeys) {
+        if let Some(auth) = &self.publisher.auth {
+            auth.record_keyring(self.channels.group, keys.keyring());
+        }
+        self.publisher.group_status.set_epoch_keys(keys);
+        self.channels.replica.run(|host| host.on_new_keys());
     }
 
     fn publish_paths(&mut self, paths: [u64; 2]) {

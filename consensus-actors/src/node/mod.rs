@@ -132,7 +132,7 @@ pub(crate) struct Shared {
     pub(crate) routes: RouteRegistry,
     actor: Addr<NodeActor>,
     acceptors: Arc<AcceptorSets>,
-    /// `None` if the members cannot change.
+    /// `None` in a cluster in memory, whose members cannot change.
     pub(crate) directory: Option<Arc<directory::LocalDirectory>>,
     questions: Requests,
     pub(crate) surroundings: Surroundings,

@@ -28,6 +28,9 @@ pub(crate) enum Question {
     Directory,
     /// Answered with the last error of each saga. Only for peers with [`Feature::SagaErrors`].
     SagaErrors { group: String, sagas: Vec<SagaId> },
+    /// Answered with whether the peer's owner has approved the keyring with this digest. Only for
+    /// peers with [`Feature::Epochs`].
+    HasApproved([u8; 32]),
 }
 
 /// Returns the id under which the questions are sent. No group has this name.

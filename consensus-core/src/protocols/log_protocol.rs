@@ -22,7 +22,7 @@ use crate::{
     },
     protocols::{
         leadership::PRIORITY_DEFAULT,
-        pbft::ByzantineConfig,
+        pbft::{ByzantineConfig, KeyHistory, Signer},
         sim_hooks::{
             fault::{Faults, Profile},
             log::{FaultyReplica, Judge},
@@ -107,6 +107,17 @@ pub trait LogProtocol: Process<Message: Encode + Decode, Record: Encode + Decode
 
     /// Creates the input for a request of an operator.
     fn admin(ticket: Ticket, admin: Admin) -> Input<Self>;
+
+    /// Creates the input that the node's owner has given it other keys.
+    fn keys(history: KeyHistory) -> Input<Self> {
+        let _ = history;
+        Input::Tick
+    }
+
+    /// Returns the signer of the present epoch, if the protocol signs.
+    fn signer(&self) -> Option<&Signer> {
+        None
+    }
 
     /// Creates the input that the node will shut down.
     fn resign(ticket: Ticket) -> Input<Self>;
@@ -231,8 +242,8 @@ pub struct StoredLog {
     pub is_witness: bool,
     /// Under Multi-Paxos: the latest vote for each index, with its ballot in a sortable form.
     pub(crate) votes: BTreeMap<u64, ([u64; 3], Option<Bytes>)>,
-    /// Under PBFT: the last view that the replica has entered.
-    pub(crate) view: u64,
+    /// Under PBFT: the last epoch and view that the replica has entered.
+    pub(crate) view: (u64, u64),
     /// Under PBFT: the entries after `entries` that are prepared in that view.
     pub(crate) prepared: Vec<Option<Bytes>>,
     /// Under EPaxos: the replica in each of its epochs, before it has executed the entries.

@@ -14,6 +14,12 @@ impl<C, R> Server<C, R> {
         self.signed_replies.find(request)
     }
 
+    /// Notes that the group has other keys, or that the node's owner has approved others.
+    pub fn on_new_keys(&mut self, faulty_max: usize) {
+        self.config.faulty_max = Some(faulty_max);
+        self.releases.set_faulty_max(faulty_max);
+    }
+
     /// Returns false under PBFT, where replicas may lie.
     pub(super) fn trusts_peers(&self) -> bool {
         self.config.faulty_max.is_none()

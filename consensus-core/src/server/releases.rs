@@ -51,6 +51,11 @@ impl MemberReleases {
         &self.known
     }
 
+    pub(super) fn set_faulty_max(&mut self, faulty_max: usize) {
+        self.known = self.known.clone().tolerating(faulty_max);
+        self.review_soon();
+    }
+
     /// Notes the release of a peer. Returns whether it is new.
     pub(super) fn hear(&mut self, peer: NodeId, release: Release) -> bool {
         self.known.check_absence(|member| member == peer);

@@ -2,11 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{plan::Plan, script::Environment};
+use super::{key_changes::KeyChange, plan::Plan, script::Environment};
 use crate::{
+    base::sorted::SortedMap,
     contract::{membership::voters::NodeId, process::GroupId},
     protocols::{
-        pbft::{ByzantineConfig, Keyring, SecretKey, Signer, Verifier},
+        pbft::{ByzantineConfig, KeyHistory, Keyring, SecretKey, Signer, Verifier},
         sim_hooks::{
             fault::{DISK_LOSSES, Faults},
             random::Random,
@@ -23,6 +24,12 @@ const CLOCK_OFFSET_MAX: Duration = Duration::from_secs(25 * 60);
 /// The bytes that a position takes in a new view, for each pair of replicas of a quorum.
 const PROOF_BYTES: usize = 180;
 
+/// The greatest number of epochs in a run.
+const EPOCHS_MAX: usize = 8;
+
+/// The bytes that the proofs of all epochs and a checkpoint take, for each replica of a quorum.
+const SUCCESSION_BYTES: usize = 400 * (EPOCHS_MAX + 1);
+
 #[derive(Clone, Debug)]
 pub(super) struct ByzantineScript {
     /// The replicas that lie. They do not stop when the other faults are repaired.
@@ -30,13 +37,22 @@ pub(super) struct ByzantineScript {
     pub(super) lies: Faults,
     /// Whether nodes tell their processes which peers are silent.
     pub(super) reports_presence: bool,
+    /// The keyrings on which the owners have agreed, one for each epoch from 1.
+    keyrings: Vec<Arc<Keyring>>,
+    /// How many of them each node has, if it has more than the first.
+    known_counts: SortedMap<NodeId, usize>,
+    /// The change that has led to the last keyring.
+    pub(super) last_change: Option<KeyChange>,
     verifier: Verifier,
     watermark_every: u64,
     clock_error_max: Duration,
 }
 
-fn key(node: NodeId) -> SecretKey {
-    SecretKey::from_bytes(&[node.number() as u8; 32])
+/// Returns the key that a node gets in an epoch, if it gets a new one.
+pub(super) fn key(node: NodeId, epoch: u64) -> SecretKey {
+    let mut bytes = [node.number() as u8; 32];
+    bytes[0] ^= (epoch - 1) as u8;
+    SecretKey::from_bytes(&bytes)
 }
 
 impl ByzantineScript {
@@ -45,9 +61,9 @@ impl ByzantineScript {
     pub(super) fn draw(plan: &Plan, environment: &mut Environment) -> Self {
         let mut random = Random::new(plan.seed(), FAULTY_REPLICAS);
         let mut faulty: Vec<NodeId> = (1..=plan.nodes()).filter_map(NodeId::new).collect();
-        let keyring =
-            Keyring::new(1, faulty.iter().map(|node| (*node, key(*node).public())).collect(), &[]);
-        let keyring = keyring.expect("a plan has few nodes, each with its own key");
+        let replicas = faulty.iter().map(|node| (*node, key(*node, 1).public())).collect();
+        let keyring = Keyring::new(1, replicas, &[]);
+        let keyring = Arc::new(keyring.expect("a plan has few nodes, each with its own key"));
 
         let all = plan.faults().within(Faults::lies());
         let some = all
@@ -65,8 +81,12 @@ impl ByzantineScript {
         faulty.truncate(if all == Faults::NONE { 0 } else { count });
 
         let watermark_every = 1 + random.below(4);
-        let new_view = PROOF_BYTES * keyring.quorum().pow(2) * (4 * watermark_every as usize + 1);
-        environment.segment_bytes = environment.segment_bytes.max(new_view.next_multiple_of(512));
+        // A group may grow by one node, and its quorum with it.
+        let quorum = keyring.quorum() + 1;
+        let new_view = PROOF_BYTES * quorum.pow(2) * (4 * watermark_every as usize + 1);
+        let succession = SUCCESSION_BYTES * quorum;
+        let longest_record = new_view.max(succession).next_multiple_of(512);
+        environment.segment_bytes = environment.segment_bytes.max(longest_record);
         environment.losses_max = keyring.faulty_max();
         // A replica whose clock is off by days is faulty.
         environment.sessions_expire = false;
@@ -74,7 +94,10 @@ impl ByzantineScript {
             faulty,
             lies: if some == Faults::NONE { all } else { some },
             reports_presence: random.happens(300_000) && plan.faults() != Faults::NONE,
-            verifier: Verifier::new(Arc::new(keyring), "simulated", GroupId(0)).with_cache(),
+            keyrings: vec![Arc::clone(&keyring)],
+            known_counts: SortedMap::new(),
+            last_change: None,
+            verifier: Verifier::new(keyring, "simulated", GroupId(0)).with_cache(),
             watermark_every,
             clock_error_max: CLOCK_OFFSET_MAX + plan.duration(),
         }
@@ -84,10 +107,36 @@ impl ByzantineScript {
         self.verifier.keyring().faulty_max()
     }
 
+    pub(super) fn latest(&self) -> &Keyring {
+        self.keyrings.last().expect("a run begins with a keyring")
+    }
+
+    pub(super) fn has_room_for_epoch(&self) -> bool {
+        self.keyrings.len() < EPOCHS_MAX
+    }
+
+    pub(super) fn add_keyring(&mut self, keyring: Keyring, change: KeyChange) {
+        self.keyrings.push(Arc::new(keyring));
+        self.last_change = Some(change);
+    }
+
+    /// Lets a node have all keyrings from its next start on.
+    pub(super) fn give_keys_to(&mut self, node: NodeId) {
+        self.known_counts.insert(node, self.keyrings.len());
+    }
+
+    /// Returns the keys that a node's owner has given it.
+    pub(super) fn history(&self, node: NodeId) -> KeyHistory {
+        let known = &self.keyrings[..self.known_counts.get(&node).copied().unwrap_or(1)];
+        let secrets = known.iter().map(|keyring| key(node, keyring.epoch())).collect();
+        KeyHistory::new(known.to_vec(), secrets).expect("the epochs ascend")
+    }
+
     /// Returns the keys and checks of a node.
     pub(super) fn config(&self, state: &StateType, node: NodeId) -> ByzantineConfig {
         let mut config =
-            ByzantineConfig::of_type(state, Signer::new(key(node), self.verifier.clone()));
+            ByzantineConfig::of_type(state, Signer::new(key(node, 1), self.verifier.clone()));
+        config.history = self.history(node);
         config.watermark_every = self.watermark_every;
         config.clock_error_max = self.clock_error_max;
         config

@@ -131,7 +131,12 @@ impl<P: LogProtocol> World<'_, P> {
         let is_lost = |member: &NodeId| {
             self.hosts.get(member).is_some_and(|host| !host.is_healthy() || host.may_lose_disk)
         };
-        let lost = self.judge.membership().members().filter(is_lost).count();
+        // Where replicas lie, a slow replica may still need those of any earlier epoch.
+        let lost = if P::BYZANTINE {
+            self.hosts.keys().copied().filter(is_lost).count()
+        } else {
+            self.judge.membership().members().filter(is_lost).count()
+        };
         lost < self.script.environment.losses_max
             && self
                 .possible_memberships()
@@ -145,6 +150,9 @@ impl<P: LogProtocol> World<'_, P> {
         fault_event: FaultEvent,
         node: NodeId,
     ) -> Result<(), Failure> {
+        if P::BYZANTINE {
+            return self.ask_for_key_change(fault_event, node);
+        }
         let now = self.engine.now;
         self.requested_changes.retain(|requested| now < requested.until);
         // Sometimes another change is requested while one is in progress.
@@ -236,13 +244,19 @@ impl<P: LogProtocol> World<'_, P> {
             else {
                 continue;
             };
-            if !self.hosts.contains_key(node) {
-                self.engine.network.connect(*node, self.hosts.keys().copied());
-                self.add_host(*node, None);
-                self.start(*node)?;
-            }
+            self.start_new_member(*node)?;
         }
         Ok(())
+    }
+
+    /// Starts a node, unless it has run before.
+    pub(super) fn start_new_member(&mut self, node: NodeId) -> Result<(), Failure> {
+        if self.hosts.contains_key(&node) {
+            return Ok(());
+        }
+        self.engine.network.connect(node, self.hosts.keys().copied());
+        self.add_host(node, None);
+        self.start(node)
     }
 
     fn draw_change(&self, fault_event: FaultEvent) -> Option<Change> {
@@ -285,7 +299,7 @@ impl<P: LogProtocol> World<'_, P> {
     }
 
     /// Returns the id of a new node, if the run may have another.
-    fn newcomer(&self) -> Option<NodeId> {
+    pub(super) fn newcomer(&self) -> Option<NodeId> {
         let last = self.hosts.keys().next_back().map_or(0, |node| node.number());
         let has_room = last < self.plan.nodes() + NEWCOMERS_MAX;
         if has_room { NodeId::new(last + 1) } else { None }

@@ -38,7 +38,7 @@
 //!   leases; changes of membership.
 //! * `rollout.rs`, `releases.rs`, `disks.rs`, `clocks.rs`: several releases of the program in one
 //!   group; disks that are replaced by older copies; wall clocks that run ahead.
-//! * `byzantine.rs`: keys, and which replicas lie.
+//! * `byzantine.rs`: keys, and which replicas lie. `key_changes.rs` changes the keys.
 //! * `log_checker.rs`: whether what callers were told agrees with the log.
 //! * `effects.rs`, `effect_model.rs`: subscribers and the receivers of messages; which timers,
 //!   events and messages the log must give.
@@ -205,6 +205,7 @@ mod fault_events;
 mod group;
 mod host;
 mod journal_disk;
+mod key_changes;
 mod lease_faults;
 mod leases;
 mod log_checker;

@@ -207,6 +207,9 @@ impl<P: LogProtocol> World<'_, P> {
         let planned_crash = host.machine.planned_crash;
         let Some(process) = host.process.as_mut() else { return Ok(()) };
         process.step(local, input, &mut out);
+        if let Some((liar, signer)) = host.liar.as_mut().zip(process.signer()) {
+            liar.sign_with(signer);
+        }
         if is_checked {
             let process = self.hosts.get(&node).and_then(|host| host.process.as_ref());
             let verdict = match process {

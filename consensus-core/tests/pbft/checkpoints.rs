@@ -32,7 +32,7 @@ fn has_ordered(replica: &Replica, is_it: impl Fn(&Order) -> bool) -> bool {
 }
 
 /// Reads parts for as long as the replica orders that.
-fn read_parts(replica: &mut Replica) {
+pub(crate) fn read_parts(replica: &mut Replica) {
     while let Some(Effect::Snapshot(Order::Fetch { to, snapshot, part })) =
         replica.effects.first().cloned()
     {

@@ -12,8 +12,8 @@ use consensus_core::{
     mutants::Bug,
     pbft::{
         Batch, ByzantineConfig, ClientId, Commit, CommitProof, Config, Decision, Digest, Executed,
-        Keyring, PrePrepare, Prepare, PreparedProof, Request, RequestBody, SecretKey, Sequence,
-        Signed, Signer, Verifier, View, ViewChange, Watermark,
+        KeyHistory, Keyring, PrePrepare, Prepare, PreparedProof, Request, RequestBody, SecretKey,
+        Sequence, Signed, Signer, Verifier, View, ViewChange, Watermark,
     },
     replica::{Body, Envelope},
 };
@@ -62,9 +62,23 @@ impl StateMachine for Texts {
 }
 
 pub(crate) fn verifier(replicas: u64, epoch: u64, cluster: &str, group: &str) -> Verifier {
-    let replicas = (1..=replicas).map(|number| (id(number), key(number).public())).collect();
-    let keyring = Keyring::new(epoch, replicas, &[key(CLIENT).public()]).expect("it is valid");
-    Verifier::new(Arc::new(keyring), cluster, GroupId::named(group))
+    Verifier::new(keyring(epoch, &Vec::from_iter(1..=replicas)), cluster, GroupId::named(group))
+}
+
+pub(crate) fn keyring(epoch: u64, replicas: &[u64]) -> Arc<Keyring> {
+    let replicas = replicas.iter().map(|number| (id(*number), key(*number).public())).collect();
+    Arc::new(Keyring::new(epoch, replicas, &[key(CLIENT).public()]).expect("it is valid"))
+}
+
+pub(crate) fn history(number: u64, keyrings: &[Arc<Keyring>]) -> KeyHistory {
+    KeyHistory::new(keyrings.to_vec(), vec![key(number)]).expect("the epochs ascend")
+}
+
+/// Returns the configuration of a node that is no founder.
+pub(crate) fn config_with_history(number: u64, keyrings: &[Arc<Keyring>]) -> Config {
+    let mut byzantine = ByzantineConfig::new::<Texts>(signer(number));
+    byzantine.history = history(number, keyrings);
+    configure(number, Members::default(), byzantine)
 }
 
 static FOUR: LazyLock<Verifier> = LazyLock::new(|| verifier(4, 1, "tests", "map").with_cache());
@@ -82,7 +96,10 @@ pub(crate) fn config(number: u64) -> Config {
 /// Returns a configuration whose watermarks move after four batches.
 pub(crate) fn config_in(number: u64, verifier: Verifier) -> Config {
     let members: Members = verifier.keyring().replicas().collect();
-    let mut byzantine = ByzantineConfig::new::<Texts>(Signer::new(key(number), verifier));
+    configure(number, members, ByzantineConfig::new::<Texts>(Signer::new(key(number), verifier)))
+}
+
+fn configure(number: u64, members: Members, mut byzantine: ByzantineConfig) -> Config {
     byzantine.watermark_every = 4;
     let mut config = LogConfig::new(id(number), GroupId::named("map"), members);
     config.election_timeout = TIMEOUT;

@@ -1,6 +1,7 @@
 //! Tests of PBFT, with real keys.
 //!
-//! * `agreement.rs`, `views.rs`, `checkpoints.rs` and `clients.rs` have a test for each rule.
+//! * `agreement.rs`, `views.rs`, `checkpoints.rs`, `clients.rs` and `epochs.rs` have a test for
+//!   each rule.
 //! * `random.rs` simulates clusters in which some replicas lie.
 //! * `exhaustive.rs` visits every state of a small cluster.
 //! * `mutants.rs` puts known bugs back, and expects that the tests find them.
@@ -9,6 +10,7 @@ mod agreement;
 mod bug;
 mod checkpoints;
 mod clients;
+mod epochs;
 mod exhaustive;
 mod group;
 mod mutants;

@@ -20,7 +20,7 @@ fn report(plan: Builder, seed: u64, recording: bool) -> Report {
 }
 
 // Goal: up to a third of the replicas can tell every kind of lie. The others agree, serve their
-// callers, fetch snapshots, and accuse only liars.
+// callers, fetch snapshots, change their members, and accuse only liars.
 #[test]
 fn liars_change_nothing() {
     let mut counts = Counts::default();
@@ -31,6 +31,7 @@ fn liars_change_nothing() {
     }
     assert_eq!(counts.missing_incidents(Faults::lies(), 40), []);
     assert!(counts.of(Fault::SnapshotInstalled) > 0);
+    assert!(counts.of(Fault::MembershipChange) > 0);
 }
 
 // Goal: without liars no replica is accused, whatever the network and the disks do. A seed always

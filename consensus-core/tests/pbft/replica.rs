@@ -1,15 +1,17 @@
 //! A replica whose host and peers are played by a test.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use consensus_core::{
     Effect, Effects, Input, Process, Time, Token,
     codec::Decode,
-    pbft::{Batch, Control, Message, Pbft, PrePrepare, Record, Suspect, View},
+    pbft::{Batch, Config, Control, Keyring, Message, Pbft, PrePrepare, Record, Suspect, View},
     replica::{Body, Envelope},
 };
 
-use crate::group::{NOW, commit, config, decision, id, prepare, proposal, propose};
+use crate::group::{
+    NOW, commit, config, config_with_history, decision, id, prepare, proposal, propose,
+};
 
 /// One replica of a group of four. The test plays the others.
 #[derive(Clone)]
@@ -25,7 +27,17 @@ pub(crate) struct Replica {
 
 impl Replica {
     pub(crate) fn new(number: u64) -> Self {
-        let process = Pbft::recover(config(number), Time::ZERO, []).expect("it is new");
+        Self::with_config(config(number))
+    }
+
+    /// Returns a new node whose owner has given it these keyrings.
+    pub(crate) fn joining(number: u64, keyrings: &[Arc<Keyring>]) -> Self {
+        Self::with_config(config_with_history(number, keyrings))
+    }
+
+    fn with_config(config: Config) -> Self {
+        let number = config.id().number();
+        let process = Pbft::recover(config, Time::ZERO, []).expect("it is new");
         let mut replica =
             Self { number, records: Vec::new(), process, now: Time::ZERO, effects: Vec::new() };
         replica.input(Input::Control(Control::Clock(NOW)));

@@ -30,7 +30,7 @@ fn messages() -> Vec<Message> {
     let pre_prepares = vec![propose(proposal)];
     let sequence = Sequence(4);
     let view = View(1);
-    vec![
+    let mut messages = vec![
         Message::Request(request(1, "a")),
         Message::PrePrepare(propose(proposal), Some(batch.clone())),
         Message::PrePrepare(propose(proposal), None),
@@ -61,7 +61,9 @@ fn messages() -> Vec<Message> {
         }),
         Message::Batch(sequence, batch),
         Message::Evidence(Evidence::Commits(commit(1, proposal), commit(2, proposal))),
-    ]
+    ];
+    messages.extend(crate::epochs::messages());
+    messages
 }
 
 fn records() -> Vec<Record> {
@@ -75,6 +77,8 @@ fn records() -> Vec<Record> {
         Message::ViewChange(own) => Some(Record::ViewChange(own)),
         Message::NewView(new_view) => Some(Record::NewView(new_view)),
         Message::Evidence(evidence) => Some(Record::Evidence(evidence)),
+        Message::Stop(stop) => Some(Record::Stop(stop)),
+        Message::Succession(succession) => Some(Record::Succession(succession)),
         _ => None,
     });
     let proof = prepared(proposal(0, 1, Batch::null()));

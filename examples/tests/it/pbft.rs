@@ -137,6 +137,64 @@ fn equivocation_leaves_evidence() {
     assert_ne!(verify(&keys(&cluster)).code, Some(0));
 }
 
+// Goal: a client keeps working with its first list of keys and addresses, while a key is rotated and
+// most of the nodes that it knows are replaced. Each of its calls is applied once.
+#[test]
+fn client_follows_changes_of_the_members() {
+    let mut cluster = start(&[], &[]);
+    let client_keys = cluster.dir().join("client");
+    fs::create_dir(&client_keys).expect("it is new");
+    for file in ["public.json", "client-shop.key"] {
+        fs::copy(keys(&cluster).join(file), client_keys.join(file)).expect("it was generated");
+    }
+    let peers = Vec::from_iter(cluster.ids().map(|id| cluster.peer(id).to_string()));
+    let connect = || {
+        let key = client_keys.join("client-shop.key");
+        CounterClient::connect(peers.clone(), "hits").key_file(key).deadline(TIME_LIMIT)
+    };
+    let runtime = runtime();
+    let hits = runtime.block_on(connect().into_future()).expect("the nodes know this client");
+    let add = |hits: &CounterClient| {
+        runtime.block_on(hits.add(1).deadline(TIME_LIMIT).into_future()).expect("it is added")
+    };
+    assert_eq!(add(&hits), 1);
+
+    change_keys(&cluster, &["--rotate", "4"], &[4, 1, 2, 3]);
+    let mut total = 1;
+    eventually("the key is rotated", TIME_LIMIT, || {
+        total += 1;
+        assert_eq!(add(&hits), total);
+        ask(&cluster, 4, &["doctor"]).out.contains("no findings").then_some(())
+    });
+    let late = runtime.block_on(connect().into_future()).expect("the nodes know its epoch");
+    assert_eq!(add(&late), total + 1);
+
+    for dead in 1..=3 {
+        cluster.kill(dead);
+        let new = cluster.spare();
+        let [dead_id, new_id] = [dead, new].map(|id| id.to_string());
+        change_keys(
+            &cluster,
+            &["--remove", &dead_id, "--add", &new_id],
+            &Vec::from_iter(dead + 1..new),
+        );
+        cluster.run(new, command(&cluster, new, &[]));
+        let replaced = ask(&cluster, 4, &["replace", &dead_id, &new_id, "--yes"]);
+        assert_eq!(replaced.code, Some(0), "{replaced:?}");
+        assert_eq!(add(&hits), total + 1 + dead as i64);
+    }
+}
+
+/// Runs `keys change` with these options, and approves the result on these nodes.
+fn change_keys(cluster: &Cluster, options: &[&str], approvers: &[u64]) {
+    let changed = run(counter_command().args(["keys", "change"]).arg(keys(cluster)).args(options));
+    assert_eq!(changed.code, Some(0), "{changed:?}");
+    for id in approvers {
+        let approved = ask(cluster, *id, &["keys", "approve", "--yes"]);
+        assert_eq!(approved.code, Some(0), "{approved:?}");
+    }
+}
+
 // Goal: each mistake with keys ends the node with advice. No output contains a secret key.
 #[test]
 fn mistakes_with_keys_are_explained() {
@@ -165,7 +223,8 @@ fn mistakes_with_keys_are_explained() {
     refuses("keys generate");
 }
 
-// Goal: without a listed key, a process is neither a client nor a node. Members cannot be changed.
+// Goal: without a listed key, a process is neither a client nor a node. Members cannot be changed
+// without new keys.
 #[test]
 fn unlisted_keys_are_refused() {
     let mut cluster = start(&[], &[]);
@@ -182,7 +241,7 @@ fn unlisted_keys_are_refused() {
         }
     });
     let removed = ask(&cluster, 2, &["remove", "4"]);
-    assert!(removed.code != Some(0) && removed.err.contains("pbft"), "{removed:?}");
+    assert!(removed.code != Some(0) && removed.err.contains("keys approve"), "{removed:?}");
 
     cluster.kill(4);
     let other_keys = other_keys.display().to_string();

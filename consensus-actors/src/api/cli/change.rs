@@ -87,7 +87,16 @@ pub(super) fn replace(options: &Replace) -> Result<ExitCode> {
 
 /// Replaces the acceptors of decisions and Paxos Commit, although too few of them are left.
 pub(super) fn accept_loss(AcceptLoss { yes, target }: AcceptLoss) -> Result<ExitCode> {
-    let path = "/v1/acceptors/accept-loss".to_owned();
+    post_confirmed("/v1/acceptors/accept-loss", yes, target)
+}
+
+/// Shows the effect of a request that is done at once, and sends it after a confirmation.
+pub(super) fn post_confirmed(
+    path: &str,
+    yes: bool,
+    target: super::options::Target,
+) -> Result<ExitCode> {
+    let path = path.to_owned();
     let request = Request { method: "POST", path, arguments: Vec::new(), new_node: None };
     change(request, &Changing { group: None, yes, wait: Duration::ZERO, target })
 }

@@ -1,16 +1,20 @@
-//! `keys generate` and `evidence verify`. Both work on files, without a running node.
+//! `keys` and `evidence verify`. Only `keys approve` needs a running node. The others work on files.
 
-use std::{path::PathBuf, process::ExitCode};
+use std::{
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
 
 use clap::Subcommand;
 
-use super::{say, warn};
+use super::{change::post_confirmed, options::Target, say, warn};
 use crate::{
     base::error::Result,
     config::constants::NODES_MIN,
     net::keys::{
+        change::{ChangedKeys, KeyChange, change_keys},
         evidence::EvidenceFile,
-        files::{PUBLIC_FILE, generate_keys, read_keyring},
+        files::{PUBLIC_FILE, generate_keys, read_keyrings},
     },
 };
 
@@ -33,6 +37,30 @@ pub(super) enum KeysVerb {
         #[arg(long, value_name = "NAME")]
         client: Vec<String>,
     },
+    /// Writes the next epoch into DIR/public.json, to change a node or its key in a running cluster.
+    #[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
+    Change {
+        /// The directory with the cluster's present public.json.
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+        /// Generates the key of this new node. Together with --remove, it replaces a node.
+        #[arg(long, value_name = "ID", group = "change")]
+        add: Option<u64>,
+        /// Removes this node.
+        #[arg(long, value_name = "ID", group = "change")]
+        remove: Option<u64>,
+        /// Generates a new key for this node.
+        #[arg(long, value_name = "ID", group = "change", conflicts_with_all = ["add", "remove"])]
+        rotate: Option<u64>,
+    },
+    /// Makes a node read its keys again, and so approves the change in its public.json.
+    Approve {
+        /// Does not ask for confirmation.
+        #[arg(long, short)]
+        yes: bool,
+        #[command(flatten)]
+        target: Target,
+    },
 }
 
 #[derive(Debug, Subcommand)]
@@ -47,12 +75,55 @@ pub(super) enum EvidenceVerb {
     },
 }
 
-pub(super) fn keys(
-    KeysVerb::Generate { directory, nodes, node, client }: KeysVerb,
+pub(super) fn keys(verb: KeysVerb) -> Result<ExitCode> {
+    match verb {
+        KeysVerb::Generate { directory, nodes, node, client } => {
+            generate(&directory, nodes, node, &client)
+        }
+        KeysVerb::Change { directory, add, remove, rotate } => {
+            let key_change = match (add, remove, rotate) {
+                (Some(new), Some(old), _) => KeyChange::Replace { old, new },
+                (Some(new), None, _) => KeyChange::Add(new),
+                (None, Some(old), _) => KeyChange::Remove(old),
+                (None, None, node) => KeyChange::Rotate(node.expect("one option is required")),
+            };
+            change(&directory, key_change)
+        }
+        KeysVerb::Approve { yes, target } => post_confirmed("/v1/keys/approve", yes, target),
+    }
+}
+
+fn change(directory: &Path, key_change: KeyChange) -> Result<ExitCode> {
+    let ChangedKeys { epoch, secret_file } = change_keys(directory, key_change)?;
+    if let Some(file) = secret_file {
+        say(format_args!("secret  {}", file.display()));
+    }
+    say(format_args!("public  {} (epoch {epoch})\n", directory.join(PUBLIC_FILE).display()));
+    let last_step = match key_change {
+        KeyChange::Add(new) => {
+            format!("Start node {new} with --join before that, and run `add {new}` afterwards.")
+        }
+        KeyChange::Remove(old) => format!("Then run `remove {old}`."),
+        KeyChange::Replace { old, new } => {
+            format!(
+                "Start node {new} with --join before that, and run `replace {old} {new}` afterwards."
+            )
+        }
+        KeyChange::Rotate(node) => format!("Begin with node {node}, which needs both of its keys."),
+    };
+    say(format_args!("Give each node {PUBLIC_FILE}, and run `keys approve` there. {last_step}"));
+    Ok(ExitCode::SUCCESS)
+}
+
+fn generate(
+    directory: &Path,
+    nodes: Option<u64>,
+    node: Vec<u64>,
+    client: &[String],
 ) -> Result<ExitCode> {
     let default = if node.is_empty() && client.is_empty() { NODES_MIN } else { 0 };
     let clients: Vec<&str> = client.iter().map(String::as_str).collect();
-    for file in generate_keys(&directory, (1..=nodes.unwrap_or(default)).chain(node), &clients)? {
+    for file in generate_keys(directory, (1..=nodes.unwrap_or(default)).chain(node), &clients)? {
         say(format_args!("secret  {}", file.display()));
     }
     say(format_args!(
@@ -65,7 +136,7 @@ pub(super) fn keys(
 
 pub(super) fn evidence(EvidenceVerb::Verify { file, keys }: EvidenceVerb) -> Result<ExitCode> {
     let evidence = EvidenceFile::read(&file)?;
-    if let Err(reason) = evidence.verify(read_keyring(&keys)?) {
+    if let Err(reason) = evidence.verify(&read_keyrings(&keys)?) {
         warn(format_args!("{} is not valid: {reason}", file.display()));
         return Ok(ExitCode::FAILURE);
     }

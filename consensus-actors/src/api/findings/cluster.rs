@@ -29,13 +29,35 @@ pub(crate) struct Cluster<'a> {
     nodes: Vec<&'a NodeStatus>,
     unfit_to_join: &'a SortedMap<u64, String>,
     placement: &'a crate::answers::RegionList,
-    /// If the members are fixed: the page that says why.
-    fixed_by: Option<&'static str>,
+    /// Whether a change of members needs the approval of the nodes' owners.
+    has_keys: bool,
 }
 
 fn diagnosis(node: &NodeStatus) -> &Diagnosis {
     static EMPTY: LazyLock<Diagnosis> = LazyLock::new(Diagnosis::default);
     node.diagnosis.as_ref().unwrap_or(&EMPTY)
+}
+
+/// Reports a change of the keys that is unfinished on a node.
+fn check_epochs(node: &NodeStatus, out: &mut Findings) {
+    let id = node.node;
+    let statuses = || node.groups.iter().filter_map(|group| group.pbft.as_ref());
+    let Some(listed) = diagnosis(node).key_epoch.filter(|_| node.standing == "member") else {
+        return;
+    };
+    if let Some(epoch) = statuses().map(|pbft| pbft.epoch).max().filter(|epoch| *epoch > listed) {
+        out.add(
+            format!("the public.json of node {id} has epoch {listed}, but its groups use {epoch}"),
+            "give it the present public.json, and run `keys approve` there",
+        );
+    }
+    if let Some(approved) = statuses().find_map(|pbft| pbft.approved_epoch) {
+        out.add(
+            format!("node {id} has approved epoch {approved}, which is not in force yet"),
+            "run `keys approve` on the other nodes, and then `add`, `remove` or `replace`; a \
+             rotation needs only the approvals",
+        );
+    }
 }
 
 fn members(node: &NodeStatus) -> impl Iterator<Item = &Member> + Clone {
@@ -189,7 +211,6 @@ impl<'a> Cluster<'a> {
         let called = &answer.nodes[0];
         let uses = |protocol| called.groups.iter().any(|group| group.protocol == protocol);
         let has_keys = diagnosis(called).has_keys || uses("pbft");
-        let fixed_by = has_keys.then_some("docs/protocols/pbft.md");
         // A removed node answers for a few more seconds.
         let peers = answer.nodes[1..]
             .iter()
@@ -198,7 +219,7 @@ impl<'a> Cluster<'a> {
             nodes: [called].into_iter().chain(peers).collect(),
             unfit_to_join: &answer.unfit_to_join,
             placement: &answer.placement,
-            fixed_by,
+            has_keys,
         }
     }
 
@@ -206,6 +227,7 @@ impl<'a> Cluster<'a> {
         for node in &self.nodes {
             self.check_node(node, out);
             check_storage(node, out);
+            check_epochs(node, out);
             // A node that is no member has no current view of the groups.
             if node.standing != "member" {
                 continue;
@@ -279,20 +301,16 @@ impl<'a> Cluster<'a> {
             || names.all(|name| self.has_leader(name) || is_pending(called, name))
     }
 
-    fn stop_joining(&self) -> String {
-        format!("stop it, and see {}#members", self.fixed_by.unwrap_or_default())
-    }
-
     /// Says how to get rid of a node.
     fn replace(&self, node: &u64) -> String {
-        if let Some(page) = self.fixed_by {
-            return format!(
-                "`backup save` on another node and `backup restore`, as in \
-                 {page}#a-node-has-lost-its-disk"
-            );
-        }
         if !self.can_change_members() {
             return "first give all groups a leader".to_owned();
+        }
+        if self.has_keys {
+            return format!(
+                "run `keys change DIR --remove {node} --add NEW_ID`, and follow \
+                 docs/protocols/pbft.md#members"
+            );
         }
         let at = if self.nodes[0].standing == "member" { "" } else { " --addr MEMBER" };
         format!("start a new node with --join, and run `replace {node} NEW_ID ADDRESS{at}`")
@@ -308,10 +326,6 @@ impl<'a> Cluster<'a> {
                     "correct it, and restart the node",
                 );
             }
-            ("waiting", None) if self.fixed_by.is_some() => out.add(
-                format!("node {node} cannot join a cluster with fixed members"),
-                self.stop_joining(),
-            ),
             ("waiting", None) => out.add(
                 format!("node {node} is not a member yet"),
                 format!("`add {node} --addr MEMBER`"),
@@ -426,9 +440,10 @@ impl<'a> Cluster<'a> {
             && matches!(members(node).filter(votes).count(), 1 | 2)
             && self.can_change_members()
         {
-            let fix = match self.fixed_by {
-                Some(page) => format!("see {page}#members"),
-                None => "start another node with --join, and run `add ID ADDRESS`".to_owned(),
+            let fix = if self.has_keys {
+                "add another node, as in docs/protocols/pbft.md#members"
+            } else {
+                "start another node with --join, and run `add ID ADDRESS`"
             };
             out.add("with fewer than three voters, one failure stops the cluster", fix);
         } else if node.standing == "member" && self.can_change_members() {
@@ -447,7 +462,6 @@ impl<'a> Cluster<'a> {
         for waiting in &diagnosis(node).members.waiting {
             let id = &waiting.id;
             let fix = match self.unfit_to_join.get(id) {
-                _ if self.fixed_by.is_some() => self.stop_joining(),
                 Some(reason) => reason.to_owned(),
                 None if !self.can_change_members() => "first give all groups a leader".to_owned(),
                 None => format!("`add {id} {}`", waiting.address),
@@ -558,9 +572,6 @@ impl<'a> Cluster<'a> {
         match (group.stopped.as_deref(), compared) {
             (Some(reason), result) => {
                 let fix = match result {
-                    Some("diverged") if self.fixed_by.is_some() => {
-                        "see docs/monitoring.md#divergence".into()
-                    }
                     Some("diverged") if find_group(self.nodes[0], name).is_none() => {
                         format!("`regions move {name} {node} OTHER_NODE`")
                     }

@@ -14,7 +14,7 @@ use crate::{
     node::{
         Shared,
         membership::{
-            changes, list,
+            approvals, changes, list,
             request::{MemberRole, MembershipRequest},
         },
     },
@@ -152,6 +152,14 @@ pub(super) async fn accept_loss(request: Request) -> Result<HttpResponse> {
     let Request { node, http, .. } = request;
     let is_preview = ChangeArguments::read(&http, &[])?.preview == Some(true);
     ok(&changes::accept_loss(&node, is_preview).await?)
+}
+
+/// Approves the change in the node's directory of keys.
+pub(super) async fn approve_keys(request: Request) -> Result<HttpResponse> {
+    let Request { node, http, .. } = request;
+    let is_preview = ChangeArguments::read(&http, &[])?.preview == Some(true);
+    let keys = approvals::read_keys(&node)?;
+    ok(&approvals::approve(&node, keys, is_preview).await?)
 }
 
 /// Makes a change, or returns only its effect.

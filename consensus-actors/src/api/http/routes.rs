@@ -95,6 +95,8 @@ routes! {
     /// Replaces the member in the path with the new node that the parameter `id` names.
     replace_member("id", "address", "group", "preview"):
         POST "/v1/members/{id}/replace", Some(Operate) => changes::replace;
+    /// Makes the node read its keys again, and so approves the change in its `public.json`.
+    approve_keys("preview"): POST "/v1/keys/approve", Some(Operate) => changes::approve_keys;
     /// Moves all replicas of regions off a node.
     drain_member("preview"): POST "/v1/members/{id}/drain", Some(Operate) => regions::drain;
     /// Lets a drained node take replicas again.

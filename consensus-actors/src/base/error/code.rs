@@ -141,7 +141,7 @@ pub enum Code {
     /// `config check` validates settings without starting a node.
     Config,
     /// CX406: The journal (the node's write-ahead log) is damaged or missing. Check that its disk
-    /// is mounted. If the data is lost, replace the node, or under pbft restore a backup.
+    /// is mounted. If the data is lost, replace the node.
     JournalCorrupt,
     /// CX407: An address is reachable from other machines, but does not require TLS. Run `tls init`
     /// and set `tls.dir`, or use a loopback address.

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use actix::Addr;
 use consensus_core::{
     GroupId, Index, Membership, NodeId, Time,
-    pbft::Signer,
+    pbft::KeyHistory,
     replica::ClockReading,
     server::{NodeView, ProtocolInput},
     transaction::Action,
@@ -36,6 +36,9 @@ pub(crate) trait ProtocolHandle: Send + Sync {
 
     /// Requests a snapshot of the committed state.
     fn take_snapshot(&self);
+
+    /// Passes on the keys that the node's owner has given it. Only PBFT has a use for them.
+    fn set_keys(&self, _: KeyHistory) {}
 
     /// Requests how far the log of each follower is known to match.
     fn request_follower_progress(&self, answer: oneshot::Sender<Vec<(NodeId, Index)>>);
@@ -83,8 +86,21 @@ pub(crate) struct ReplicaContext {
 
 /// The parts of its node that a replica uses if it does not trust the others.
 pub(crate) struct ByzantineContext {
-    pub(crate) signer: Signer,
     pub(crate) cluster: String,
+}
+
+impl ReplicaContext {
+    /// Returns the members under PBFT, without those whose removal this node's owner has approved.
+    ///
+    /// Such a member must not hold back an update that converts the state. The group could take no
+    /// snapshot then, and so could never remove it.
+    fn members_that_stay(&self) -> Membership {
+        let members = self.membership();
+        match self.group_status.epoch_keys().and_then(|keys| keys.approved.clone()) {
+            Some(next) => members.with_only_voters(|voter| next.replica(voter).is_some()),
+            None => members.after_joint(),
+        }
+    }
 }
 
 impl NodeView for ReplicaContext {
@@ -104,6 +120,7 @@ impl NodeView for ReplicaContext {
     fn possible_members(&self) -> Membership {
         match self.family {
             Some(_) => self.membership().with_learners(self.peer_table.peer_ids()),
+            None if self.byzantine.is_some() => self.members_that_stay(),
             None => self.membership(),
         }
     }

@@ -338,6 +338,13 @@ impl ReplicaHost {
         self.new_calls = calls;
     }
 
+    /// Follows a change of the keys under PBFT.
+    pub(crate) fn on_new_keys(&mut self) {
+        let Some(keys) = self.context.group_status.epoch_keys() else { return };
+        self.server.on_new_keys(keys.keyring().faulty_max());
+        self.signed_replies.on_new_keys(&keys);
+    }
+
     fn on_requests(&mut self, now: Time, from: &Origin, requests: Vec<Attempted>) {
         for request in requests {
             let input = match (from, &self.context.byzantine) {

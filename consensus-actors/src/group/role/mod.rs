@@ -19,7 +19,7 @@ use actix::{Actor, ActorFuture, AsyncContext, Context};
 use consensus_core::{
     Address, Effect, Effects, Input, LogProtocol, Status, Time, Token,
     codec::{Decode, Encode},
-    pbft::{Request, Signer},
+    pbft::Request,
     role::{Role, Seated, advance},
     server::ProtocolOutput,
     snapshot::Order,
@@ -29,7 +29,10 @@ use tracing::Span;
 use super::output_queue::OutputQueue;
 use crate::{
     base::{abort::AbortOnPanic, clock::NodeClock, runtime},
-    group::role_slot::{RoleSlot, SlotRequest},
+    group::{
+        role_slot::{RoleSlot, SlotRequest},
+        status::EpochKeys,
+    },
 };
 
 /// A process whose roles run as actors.
@@ -49,15 +52,15 @@ pub(crate) trait Hosted: Seated<Message: Encode + Decode, Record: Encode + Decod
     fn take_notices(_: &mut Self::State) -> Vec<ProtocolOutput> {
         Vec::new()
     }
+
+    /// Returns the replica's keys, if it has any, and they have changed since the last call.
+    fn take_new_keys(_: &mut Self::State) -> Option<EpochKeys> {
+        None
+    }
 }
 
 /// A protocol that replicates groups, with roles that run as actors.
 pub(crate) trait HostedLog: LogProtocol<Config: Clone + Send> + Hosted {
-    /// Returns the replica's key, if replicas do not trust each other.
-    fn signer(_: &Self::Config) -> Option<Signer> {
-        None
-    }
-
     /// Creates the input for the signed request of a remote client.
     fn signed_request(_: Request) -> Input<Self> {
         Input::Tick
@@ -82,6 +85,8 @@ pub(crate) trait EffectSink<P: Seated>: 'static {
     fn publish(&mut self, status: Status);
     /// Publishes [`Hosted::paths`].
     fn publish_paths(&mut self, _: [u64; 2]) {}
+    /// Publishes [`Hosted::take_new_keys`].
+    fn publish_keys(&mut self, _: EpochKeys) {}
     fn is_replica_on_disk(&self) -> bool {
         false
     }
@@ -157,6 +162,9 @@ impl<P: Hosted> RoleContext<P> {
 
     /// Publishes the status, and whether ticks are needed.
     fn publish(&mut self, status: Status) {
+        if let Some(keys) = P::take_new_keys(&mut self.state) {
+            self.sink.publish_keys(keys);
+        }
         self.sink.publish(status);
         if let Some(paths) = P::paths(&self.state) {
             self.sink.publish_paths(paths);

@@ -64,19 +64,19 @@ impl EvidenceFile {
     }
 
     /// Checks the signatures, and that all other fields say what the signed messages say.
-    pub(crate) fn verify(&self, keyring: Keyring) -> Result<(), String> {
-        if self.epoch != keyring.epoch() {
+    pub(crate) fn verify(&self, keyrings: &[Arc<Keyring>]) -> Result<(), String> {
+        let Some(keyring) = keyrings.iter().find(|keyring| keyring.epoch() == self.epoch) else {
+            let latest = keyrings.last().map_or(0, |keyring| keyring.epoch());
             return Err(format!(
-                "it is of epoch {}, and the keys are of epoch {}",
-                self.epoch,
-                keyring.epoch()
+                "it is of epoch {}, and the keys are of epoch {latest}",
+                self.epoch
             ));
-        }
+        };
         let evidence =
             hex::decode(&self.proof).ok().and_then(|bytes| Evidence::decode_all(bytes.into()).ok());
         let evidence = evidence.ok_or("the proof is damaged")?;
         if !evidence.is_valid(&Verifier::new(
-            Arc::new(keyring),
+            Arc::clone(keyring),
             &self.cluster,
             GroupId::named(&self.group),
         )) {

@@ -6,6 +6,7 @@ use std::{
     io::Write,
     os::unix::fs::{MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use consensus_core::{
@@ -28,41 +29,58 @@ pub(crate) const PUBLIC_FILE: &str = "public.json";
 /// The content of [`PUBLIC_FILE`]. Keys are hexadecimal.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct PublicKeys {
-    epoch: u64,
-    nodes: SortedMap<u64, String>,
+pub(super) struct PublicKeys {
+    pub(super) epoch: u64,
+    pub(super) nodes: SortedMap<u64, String>,
     #[serde(default)]
     clients: SortedMap<String, String>,
+    /// The epochs before this one, from the first to the last.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) earlier: Vec<EarlierKeys>,
+}
+
+/// The nodes of an earlier epoch.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct EarlierKeys {
+    pub(super) epoch: u64,
+    pub(super) nodes: SortedMap<u64, String>,
 }
 
 fn key_bytes(text: &str) -> Option<[u8; 32]> {
     hex::decode(text).ok()?.try_into().ok()
 }
 
-fn read_public(path: &Path) -> Result<PublicKeys> {
+pub(super) fn read_public(path: &Path) -> Result<PublicKeys> {
     let text = read_text(path, "copy it from another node, or run `keys generate DIR`")?;
     serde_json::from_str(&text).map_err(|error| {
         Error::of_file(path, format!("{error}; this is not a list of public keys"))
     })
 }
 
-/// Reads the public keys in a directory.
-pub(crate) fn read_keyring(directory: &Path) -> Result<Keyring> {
+/// Reads the public keys in a directory, from the first epoch to the latest.
+pub(crate) fn read_keyrings(directory: &Path) -> Result<Vec<Arc<Keyring>>> {
     let path = directory.join(PUBLIC_FILE);
-    let PublicKeys { epoch, nodes, clients } = read_public(&path)?;
+    let PublicKeys { epoch, nodes, clients, earlier } = read_public(&path)?;
     let key = |owner: String, text: &str| {
         let key = key_bytes(text).and_then(|bytes| PublicKey::from_bytes(&bytes));
         key.ok_or_else(|| {
             Error::of_file(&path, format!("{owner} has no valid key; copy its 64 digits again"))
         })
     };
-    let nodes = nodes.iter().map(|(id, text)| {
+    let replica = |(id, text): (&u64, &String)| {
         let node = NodeId::new(*id).ok_or_else(|| Error::of_file(&path, "node ids start at 1"))?;
         Ok((node, key(format!("node {id}"), text)?))
-    });
+    };
+    let keyring = |epoch, nodes: &SortedMap<u64, String>, clients: &[PublicKey]| {
+        let replicas = nodes.iter().map(replica).collect::<Result<_>>()?;
+        let keyring = Keyring::new(epoch, replicas, clients);
+        keyring.map(Arc::new).map_err(|error| Error::of_file(&path, error))
+    };
     let clients = clients.iter().map(|(name, text)| key(format!("client {name:?}"), text));
-    Keyring::new(epoch, nodes.collect::<Result<_>>()?, &clients.collect::<Result<Vec<_>>>()?)
-        .map_err(|error| Error::of_file(&path, error))
+    let latest = keyring(epoch, &nodes, &clients.collect::<Result<Vec<_>>>()?);
+    let earlier = earlier.iter().map(|keys| keyring(keys.epoch, &keys.nodes, &[]));
+    earlier.chain([latest]).collect()
 }
 
 /// Reads a secret key. No error shows the file's content.
@@ -100,6 +118,19 @@ pub(super) fn node_file(directory: &Path, node: u64) -> PathBuf {
     directory.join(format!("node-{node}.key"))
 }
 
+/// Returns the file of the key that a node has got by a rotation in this epoch.
+pub(super) fn rotated_file(directory: &Path, node: u64, epoch: u64) -> PathBuf {
+    directory.join(format!("node-{node}.epoch-{epoch}.key"))
+}
+
+/// Returns the texts of a new secret key and of its public key.
+pub(super) fn draw_key() -> Result<(String, String)> {
+    let mut bytes = [0; 32];
+    getrandom::fill(&mut bytes).map_err(Error::application)?;
+    let public = SecretKey::from_bytes(&bytes).public();
+    Ok((hex::encode(bytes), hex::encode(public.to_bytes())))
+}
+
 /// Generates keys for PBFT, as `keys generate` does. Returns the files with the secret keys.
 ///
 /// It writes `node-ID.key` for each node and `client-NAME.key` for each client into `directory`,
@@ -118,7 +149,12 @@ pub fn generate_keys(
     let mut public = if path.exists() {
         read_public(&path)?
     } else {
-        PublicKeys { epoch: 1, nodes: SortedMap::new(), clients: SortedMap::new() }
+        PublicKeys {
+            epoch: 1,
+            nodes: SortedMap::new(),
+            clients: SortedMap::new(),
+            earlier: Vec::new(),
+        }
     };
     let mut secrets = Vec::new();
     let mut draw = |file: PathBuf, is_listed: bool| {
@@ -128,10 +164,9 @@ pub fn generate_keys(
                 "this key was generated before; use it, or choose another directory",
             ));
         }
-        let mut bytes = [0; 32];
-        getrandom::fill(&mut bytes).map_err(Error::application)?;
-        secrets.push((file, hex::encode(bytes)));
-        Ok(hex::encode(SecretKey::from_bytes(&bytes).public().to_bytes()))
+        let (secret_text, public_text) = draw_key()?;
+        secrets.push((file, secret_text));
+        Ok(public_text)
     };
     for node in nodes {
         if node == 0 || public.nodes.len() >= REPLICAS_MAX {
@@ -165,7 +200,7 @@ fn is_client_name(name: &str) -> bool {
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
 }
 
-fn write_keys(
+pub(super) fn write_keys(
     directory: &Path,
     secrets: &[(PathBuf, String)],
     public: &PublicKeys,

@@ -1,7 +1,9 @@
 //! The keys of nodes and clients under PBFT, and the evidence that their signatures leave.
 
+pub(crate) mod change;
 pub(crate) mod evidence;
 pub(crate) mod files;
+pub(crate) mod signed_calls;
 
 use std::{
     path::{Path, PathBuf},
@@ -10,38 +12,64 @@ use std::{
 
 use consensus_core::{
     GroupId, NodeId,
-    pbft::{Keyring, SecretKey, Signer, Verifier},
+    pbft::{KeyHistory, Keyring, SecretKey, Signer, Verifier},
 };
 
-use self::files::{PUBLIC_FILE, node_file, read_keyring, read_secret};
+use self::files::{PUBLIC_FILE, node_file, read_keyrings, read_secret, rotated_file};
 use crate::base::error::{Error, Result};
 
 /// The secret key of a node or a client, and the public keys of all.
 #[derive(Clone, Debug)]
 pub(crate) struct Keys {
+    /// The latest keyring.
     pub(crate) keyring: Arc<Keyring>,
+    /// The latest secret key.
     pub(crate) secret: SecretKey,
+    pub(crate) history: KeyHistory,
 }
 
 impl Keys {
     /// Reads the keys of a node.
     pub(crate) fn of_node(directory: &Path, node: NodeId) -> Result<Self> {
-        let file = node_file(directory, node.number());
-        let keys = Self::read(directory, &file)?;
-        if keys.keyring.replica(node) != Some(&keys.secret.public()) {
-            return Err(Error::of_file(
-                &file,
-                format!(
-                    "{PUBLIC_FILE} does not list this key for {node}; use the files of one cluster"
-                ),
-            ));
+        let keyrings = read_keyrings(directory)?;
+        let first_file = node_file(directory, node.number());
+        let rotated_files =
+            keyrings.iter().map(|keyring| rotated_file(directory, node.number(), keyring.epoch()));
+        let mut files = Vec::from_iter(rotated_files.filter(|file| file.exists()));
+        // The first key may be deleted after a rotation.
+        if files.is_empty() || first_file.exists() {
+            files.insert(0, first_file);
         }
-        Ok(keys)
+        let secrets = files.iter().map(|file| read_secret(file)).collect::<Result<_>>()?;
+        let history = KeyHistory::new(keyrings, secrets)
+            .map_err(|error| Error::of_file(&directory.join(PUBLIC_FILE), error))?;
+        Self::of_history(history, node).ok_or_else(|| {
+            Error::of_file(
+                &files[files.len() - 1],
+                format!(
+                    "{PUBLIC_FILE} does not list this key for {node}; use the files of one \
+                     cluster, and the node's newest key"
+                ),
+            )
+        })
+    }
+
+    /// Returns the keys of a node; `None` if the history lacks the node's latest secret key.
+    pub(crate) fn of_history(history: KeyHistory, node: NodeId) -> Option<Self> {
+        let secret = history.latest_secret(node)?.clone();
+        Some(Self { keyring: Arc::clone(history.latest()), secret, history })
+    }
+
+    fn of_one(keyring: Arc<Keyring>, secret: SecretKey) -> Self {
+        Self { history: KeyHistory::of_one(Arc::clone(&keyring), secret.clone()), keyring, secret }
     }
 
     /// Reads the key of a client, and the public keys beside it.
     pub(crate) fn of_client(file: &Path) -> Result<Self> {
-        let keys = Self::read(&file.parent().map(PathBuf::from).unwrap_or_default(), file)?;
+        let directory = file.parent().map(PathBuf::from).unwrap_or_default();
+        // A client does not trust the keys of earlier epochs.
+        let latest = read_keyrings(&directory)?.pop().expect("the file has a latest keyring");
+        let keys = Self::of_one(latest, read_secret(file)?);
         let id = keys.secret.public().id();
         if keys.keyring.client(id).is_none() || keys.keyring.is_replica(id) {
             return Err(Error::of_file(
@@ -55,36 +83,33 @@ impl Keys {
         Ok(keys)
     }
 
-    fn read(directory: &Path, secret: &Path) -> Result<Self> {
-        Ok(Self { keyring: Arc::new(read_keyring(directory)?), secret: read_secret(secret)? })
-    }
-
     /// Returns the keys of a node in a cluster within this process. They are not secret.
     pub(crate) fn in_process(node: NodeId, nodes: &[NodeId]) -> Self {
-        Self::of_epoch_in_process(node, nodes, 1)
+        let replicas =
+            nodes.iter().map(|node| (*node, key_in_process(*node, 1).public())).collect();
+        let keyring = Keyring::new(1, replicas, &[]).expect("there are few nodes, with small ids");
+        Self::of_one(Arc::new(keyring), key_in_process(node, 1))
     }
 
-    /// Returns such keys for a later epoch, as a restored cluster needs them.
-    pub(crate) fn of_epoch_in_process(node: NodeId, nodes: &[NodeId], epoch: u64) -> Self {
-        let key = |node: NodeId| SecretKey::from_bytes(&[node.number() as u8; 32]);
-        let keyring = Keyring::new(
-            epoch,
-            nodes.iter().map(|node| (*node, key(*node).public())).collect(),
-            &[],
-        );
-        Self {
-            keyring: Arc::new(keyring.expect("there are few nodes, with small ids")),
-            secret: key(node),
-        }
-    }
-
-    /// Returns the signer for a group.
+    /// Returns the signer for a group, under the latest keyring.
     pub(crate) fn signer(&self, cluster: &str, group: GroupId) -> Signer {
-        let verifier = Verifier::new(Arc::clone(&self.keyring), cluster, group);
-        #[cfg(feature = "simulation")]
-        let verifier = with_cache_of_thread(verifier);
-        Signer::new(self.secret.clone(), verifier)
+        Signer::new(self.secret.clone(), verifier(&self.keyring, cluster, group))
     }
+}
+
+/// Returns the key that a node within this process gets in an epoch. It is not secret.
+pub(crate) fn key_in_process(node: NodeId, epoch: u64) -> SecretKey {
+    let mut bytes = [node.number() as u8; 32];
+    bytes[..8].copy_from_slice(&epoch.to_le_bytes());
+    SecretKey::from_bytes(&bytes)
+}
+
+/// Returns the verifier for a group.
+pub(crate) fn verifier(keyring: &Arc<Keyring>, cluster: &str, group: GroupId) -> Verifier {
+    let verifier = Verifier::new(Arc::clone(keyring), cluster, group);
+    #[cfg(feature = "simulation")]
+    let verifier = with_cache_of_thread(verifier);
+    verifier
 }
 
 /// Lets simulated nodes, which share a thread, skip the verification of signatures that one of

@@ -70,6 +70,9 @@ pub(crate) struct Greeting {
 pub(crate) struct NamedKeys {
     pub(crate) client: [u8; 32],
     pub(crate) keyring: [u8; 32],
+    /// Whether the client can follow the proofs of later epochs.
+    #[serde(default)]
+    pub(crate) follows_proofs: bool,
 }
 
 impl Greeting {

@@ -95,6 +95,19 @@ async fn wait_for_unreachable_peers(identity: &Identity, time_limit: &mut Durati
     *time_limit = (*time_limit * 2).min(UNREACHABLE_PAUSE.1);
 }
 
+/// Removes from an answer what a node with keys must not believe: unlisted nodes, and incarnations.
+/// A wrong address does no harm, because each connection is authenticated.
+fn remove_unproven(identity: &Identity, info: &mut NodeInfo) {
+    let Some(auth) = &identity.auth else { return };
+    let known = identity.peer_table.peers();
+    let keyring = auth.keyring_in_force();
+    info.peers
+        .retain(|peer| known.contains_key(&peer.node) || keyring.replica(peer.node).is_some());
+    for peer in &mut info.peers {
+        peer.incarnation = None;
+    }
+}
+
 /// Asks nodes which others they know. Until this node is a member, it asks the nodes at `addresses`
 /// and all nodes that it has learnt of. After that, it asks whenever an unknown node calls, and
 /// while peers are out of reach, since they may have moved.
@@ -103,10 +116,6 @@ pub(crate) async fn discover_peers(
     identity: Identity,
     addresses: Vec<String>,
 ) {
-    // A node with keys does not believe what one peer says about another.
-    if identity.auth.is_some() {
-        return;
-    }
     let peer_table = &identity.peer_table;
     let node = identity.node;
     let mut logged = BTreeSet::new();
@@ -120,7 +129,13 @@ pub(crate) async fn discover_peers(
     loop {
         let standing = peer_table.standing();
         let waits = standing == Standing::Waiting;
+        // With keys, a node finds only addresses here. Its keyrings say which nodes there are.
+        if identity.auth.is_some() && !waits && !peer_table.lacks_address() {
+            sleep(ASK_EVERY).await;
+            continue;
+        }
         let pause = match standing {
+            Standing::Member if identity.auth.is_some() => ASK_EVERY,
             Standing::Waiting => ASK_EVERY,
             Standing::Member => {
                 tokio::select! {
@@ -142,12 +157,18 @@ pub(crate) async fn discover_peers(
                     if !info.is_member {
                         info.peers.retain(|peer| peer.node != info.node);
                     }
+                    remove_unproven(&identity, &mut info);
                     peer_table.record_join_refusal(None);
                     peer_table.add_possible_address(info.node, address.clone());
                     peer_table.add_reported_peers(info.peers);
                 }
                 Err(error) => {
                     let refusal = PeerRejection::find(&error);
+                    // With keys, the node at an unproven address may lie.
+                    let is_doubtful = |refusal: &&PeerRejection| {
+                        identity.auth.is_some() && refusal.cause == Cause::Copy
+                    };
+                    let refusal = refusal.filter(|refusal| !is_doubtful(refusal));
                     refusal.is_some().then(|| peer_table.record_join_refusal(refusal.cloned()));
                     if !waits || !logged.insert((address.clone(), error.to_string())) {
                         continue;

@@ -37,7 +37,7 @@ pub(crate) enum Feature {
     Detours,
     /// The node answers the question for the last errors of sagas.
     SagaErrors,
-    /// The node can join an EPaxos group.
+    /// The node can follow a change of the members under EPaxos and PBFT.
     Epochs,
 }
 

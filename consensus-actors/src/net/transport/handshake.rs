@@ -54,7 +54,7 @@ use super::{
     failure_detector::FailureDetector,
     features::{Feature, Features},
     frame,
-    peer_auth::PeerAuth,
+    peer_auth::{IdProofs, PeerAuth},
     peer_rejection::{Cause, PeerRejection},
     peer_table::{Claim, PeerInfo, PeerTable, Standing, lost_disk_remedy},
     reports::Hearing,
@@ -98,6 +98,9 @@ struct Hello {
     /// The proof of the caller's id, if it has keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     proof: Option<Bytes>,
+    /// Its proofs under later keyrings, each with its epoch.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    later_proofs: Vec<(u64, Bytes)>,
     /// The caller's [`voucher`], if it is a member and knows the incarnation of the node it wants.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     voucher: Option<u128>,
@@ -131,6 +134,8 @@ enum Welcome {
         features: Vec<String>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         proof: Option<Bytes>,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        later_proofs: Vec<(u64, Bytes)>,
     },
     Shown(NodeInfo),
     /// All further bytes go to the node that the caller wants to be connected to.
@@ -206,7 +211,7 @@ impl Identity {
     /// Returns which peers this node hears, if the cluster has keys.
     pub(super) fn hearing(&self) -> Hearing {
         let Some(auth) = &self.auth else { return Hearing::default() };
-        Hearing::new(&auth.keys.keyring, |node| self.failure_detector.is_silent(node))
+        Hearing::new(&auth.keyring_in_force(), |node| self.failure_detector.is_silent(node))
     }
 
     /// Returns the features that this node names: those of its build, the description of its disk,
@@ -245,7 +250,13 @@ impl Identity {
         })
     }
 
+    fn proofs_for(&self, peer: NodeId) -> IdProofs {
+        self.auth.as_ref().map(|auth| auth.proofs(peer)).unwrap_or_default()
+    }
+
     fn greeting(&self, to: Option<NodeId>, wish: Wish) -> Hello {
+        // A caller that only looks may not know the other node, and names itself instead.
+        let proofs = self.proofs_for(to.unwrap_or(self.node));
         Hello {
             magic: MAGIC.to_owned(),
             version: PROTOCOL_VERSION,
@@ -256,7 +267,8 @@ impl Identity {
             address: self.address.as_deref().map(str::to_owned),
             wish,
             features: self.features(),
-            proof: self.auth.as_ref().zip(to).map(|(auth, to)| auth.proof(to)),
+            proof: proofs.first,
+            later_proofs: proofs.later,
             voucher: to.and_then(|to| self.voucher_for(to)),
             relay: None,
         }
@@ -365,9 +377,10 @@ pub(super) async fn call(
     stream.check_node(peer).map_err(PeerRejection::into_io)?;
     send(&mut stream.write, &Hello { relay, ..identity.greeting(Some(peer), Wish::Link) }).await?;
     match parse(&receive(&mut stream.read, HELLO_BYTES_MAX).await?)? {
-        Welcome::Accepted { incarnation, mut peers, features, proof } => {
+        Welcome::Accepted { incarnation, mut peers, features, proof, later_proofs } => {
             if let Some(auth) = &identity.auth {
-                auth.check(peer, proof).map_err(PeerRejection::into_io)?;
+                let proofs = IdProofs { first: proof, later: later_proofs };
+                auth.check(peer, identity.node, &proofs).map_err(PeerRejection::into_io)?;
                 auth.record_accepted(peer);
                 // The peer may lie about other nodes.
                 peers.clear();
@@ -422,6 +435,9 @@ pub(super) async fn query_node(stream: &mut Stream, identity: &Identity) -> io::
             if seed.is_some_and(|id| identity.seed_id.offer(id)) {
                 return Err(io::Error::other("it is of a restored cluster; this node asks again"));
             }
+            // With keys, a single node's word does not take this one out of service.
+            let is_doubtful = identity.auth.is_some() && cause != Cause::Copy;
+            let cause = if is_doubtful { Cause::Mistaken } else { cause };
             Err(PeerRejection::by_peer(cause, reason).into_io())
         }
         Welcome::Accepted { .. } | Welcome::Relaying => Err(unexpected_answer()),
@@ -496,11 +512,13 @@ pub(super) async fn answer(stream: &mut Stream, identity: &Identity) -> io::Resu
         Wish::Link => {
             identity.features.record_features(peer, &named);
             let process = identity.reports.disks().process_of(peer);
+            let proofs = identity.proofs_for(peer);
             let accepted = Welcome::Accepted {
                 incarnation: identity.incarnation,
                 peers: identity.peer_table.peers_to_report(),
                 features: identity.features(),
-                proof: identity.auth.as_ref().map(|auth| auth.proof(peer)),
+                proof: proofs.first,
+                later_proofs: proofs.later,
             };
             send(&mut stream.write, &accepted).await?;
             Ok(Caller::Peer(AcceptedPeer { peer, process, is_relayed }))
@@ -558,7 +576,9 @@ fn check_hello(hello: Hello, identity: &Identity) -> Result<(), PeerRejection> {
         return Err(PeerRejection::new(Cause::Copy, already_running_message(node)));
     }
     if let Some(auth) = &identity.auth {
-        auth.check(hello.from, hello.proof)?;
+        let addressee = if hello.wish == Wish::Look { hello.from } else { node };
+        let proofs = IdProofs { first: hello.proof, later: hello.later_proofs };
+        auth.check(hello.from, addressee, &proofs)?;
     }
     let claim = Claim { node: hello.from, incarnation: hello.incarnation, address: hello.address };
     match hello.wish {
@@ -570,6 +590,11 @@ fn check_hello(hello: Hello, identity: &Identity) -> Result<(), PeerRejection> {
             identity.peer_table.check_member(&claim)?;
             identity.check_disk(claim.node, &hello.features)?;
             identity.peer_table.update_address(&claim);
+            Ok(())
+        }
+        // Any node that has seen the proof of such a call can repeat it. So nothing is stored.
+        Wish::Look if identity.auth.is_some() => {
+            identity.peer_table.note_applicant(&claim);
             Ok(())
         }
         Wish::Look => identity.peer_table.check_applicant(&claim),

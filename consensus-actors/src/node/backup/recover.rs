@@ -280,9 +280,10 @@ impl Survivor {
                 .keys
                 .as_ref()
                 .ok_or_else(|| io::Error::other("it uses pbft; add --keys DIR"))?;
-            config.byzantine = Some(ByzantineConfig::accepting_all(
-                keys.signer(&self.identity.cluster, config.group),
-            ));
+            let signer = keys.signer(&self.identity.cluster, config.group);
+            let mut byzantine = ByzantineConfig::accepting_all(signer);
+            byzantine.history = keys.history.clone();
+            config.byzantine = Some(byzantine);
         }
         let protocol_config = P::configure(&config).map_err(io::Error::other)?;
         P::stored_log(protocol_config, decode(&records)?).map_err(io::Error::other)

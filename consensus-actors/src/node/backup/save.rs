@@ -146,7 +146,7 @@ pub(crate) async fn backup(node: Arc<Shared>, pause_max: Duration) -> Result<Bac
         families: read_families(&node.data())?,
         sharded,
         splits,
-        key_epoch: node.identity.auth.as_ref().map(|auth| auth.keys.keyring.epoch()),
+        key_epoch: node.identity.auth.as_ref().map(|auth| auth.latest_keyring().epoch()),
         warnings,
     };
     Ok(Backup { header, states, decisions })

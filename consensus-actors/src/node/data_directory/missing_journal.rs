@@ -19,13 +19,6 @@ pub(crate) fn is_empty_directory(directory: &DiskPath) -> io::Result<bool> {
     Ok(directory.list()?.iter().all(|name| name == LOST_AND_FOUND))
 }
 
-/// Says what to do about lost data, if the settings show that `replace` would be refused.
-pub(super) fn remedy_with_fixed_members(settings: &Settings) -> Option<String> {
-    let remedy = "run `backup save` on another node and restore the whole cluster, since pbft cannot \
-                  change its members: docs/protocols/pbft.md#a-node-has-lost-its-disk";
-    settings.has_keys().then(|| remedy.to_owned())
-}
-
 /// Returns the error of a node that must not start, since it may have forgotten what it had
 /// acknowledged.
 pub(in crate::node) fn create_error(
@@ -34,13 +27,12 @@ pub(in crate::node) fn create_error(
     what: &str,
 ) -> Error {
     let path = settings.data.join("journal");
-    let instead = match remedy_with_fixed_members(settings) {
-        _ if identity_file.peers.is_empty() => "restore a backup of the data directory".to_owned(),
-        Some(remedy) => remedy,
-        None => {
-            let successor = "another with an empty --data, a new --id";
-            format!("replace the node: {}", lost_disk_remedy(identity_file.node, false, successor))
-        }
+    let instead = if identity_file.peers.is_empty() {
+        "restore a backup of the data directory".to_owned()
+    } else {
+        let successor = "another with an empty --data, a new --id";
+        let remedy = lost_disk_remedy(identity_file.node, settings.has_keys(), successor);
+        format!("replace the node: {remedy}")
     };
     let message = format!(
         "the journal in {} is missing ({what}), with everything that this node had acknowledged; \

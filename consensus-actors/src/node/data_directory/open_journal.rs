@@ -62,10 +62,5 @@ fn journal_error(error: &JournalError, settings: &Settings) -> Error {
         JournalError::Failed { .. } => Code::Disk,
         _ => Code::JournalCorrupt,
     };
-    let mut reason = error.to_string();
-    // The journal does not know the protocols, so its advice may be impossible.
-    if let Some(remedy) = missing_journal::remedy_with_fixed_members(settings) {
-        reason = reason.replace("restore this node from its peers as a new member", &remedy);
-    }
-    Error::new(code, format!("the journal in {}: {reason}", settings.data.display()))
+    Error::new(code, format!("the journal in {}: {error}", settings.data.display()))
 }

@@ -2,7 +2,9 @@
 //!
 //! A group that is new to this node is hosted at once, but its roles start only when its origin is
 //! known: from a peer that runs the group, or from the directory. `upkeep.rs` asks for origins, and
-//! sends this node's commands. A cluster with keys cannot change its members, and has no directory.
+//! sends this node's commands.
+//!
+//! The directory trusts all nodes. So a group under PBFT takes its members from its keys instead.
 
 pub(crate) mod members;
 pub(crate) mod upkeep;
@@ -64,7 +66,7 @@ pub(crate) struct LocalDirectory {
 impl LocalDirectory {
     /// Rebuilds from the data directory the origins (first members) of the groups that this node
     /// already has, so that they start without asking a peer. The replica of the directory is
-    /// started later. Returns `None` in a cluster with keys for PBFT, which has no directory.
+    /// started later.
     pub(super) fn open(
         identity: &Identity,
         store: IdentityStore,
@@ -72,10 +74,7 @@ impl LocalDirectory {
         surroundings: &Surroundings,
         recovered: &Recovered,
         seed: Option<&Seed>,
-    ) -> Result<Option<Arc<Self>>> {
-        if identity.auth.is_some() {
-            return Ok(None);
-        }
+    ) -> Result<Arc<Self>> {
         let seeded = seed.into_iter().flat_map(Seed::unsharded_groups);
         let with_data = Vec::from_iter(recovered.records.keys().copied().chain(seeded));
         let file = store.read();
@@ -86,7 +85,7 @@ impl LocalDirectory {
         for (group, members) in file.first_members {
             origins.insert(group, Origin::Members(members));
         }
-        Ok(Some(Arc::new(Self {
+        Ok(Arc::new(Self {
             identity: identity.clone(),
             regions: Regions::open(settings, surroundings, seed)?,
             store,
@@ -98,7 +97,7 @@ impl LocalDirectory {
             state: Mutex::default(),
             newest: Mutex::default(),
             has_work: Notify::new(),
-        })))
+        }))
     }
 
     /// Returns the state, once this node's replica has caught up.

@@ -84,6 +84,7 @@ pub(in crate::node) async fn of_node(node: &Shared) -> NodeStatus {
         refused_callers: node.identity.peer_table.refused_callers(),
         join_refusal: node.identity.peer_table.join_refusal(),
         has_keys: node.identity.auth.is_some(),
+        key_epoch: node.identity.auth.as_ref().map(|auth| auth.keys().keyring.epoch()),
         clock_error_max_ms: node.settings.current().get(&CLOCK_ERROR_MAX).as_millis() as u64,
         program_release: PROGRAM_RELEASE.get().map(|release| (*release).into()),
     });

@@ -136,7 +136,7 @@ pub(in crate::node) fn obstacle(
         return None;
     }
     let phase2 = || node.settings.lock().group(name).find(&PHASE2).map(|size| size as usize);
-    let quorum = byzantine.as_ref().map(|byzantine| byzantine.verifier.keyring().quorum());
+    let quorum = byzantine.as_ref().map(|byzantine| byzantine.keys.keyring().quorum());
     let quorum = quorum.or_else(phase2).unwrap_or_else(|| voters.majority());
     let is_full = |voter: &NodeId| match peers.get(voter) {
         Some(peer) => peer.is_disk_full,
@@ -153,7 +153,7 @@ pub(in crate::node) fn obstacle(
     let able = able_voters.len();
     if able >= quorum {
         if let Some(byzantine) = &byzantine
-            && !is_quorum_connected(byzantine.verifier.keyring(), &able_voters, peers)
+            && !is_quorum_connected(byzantine.keys.keyring(), &able_voters, peers)
             && !KnownBug::CutOffPeersCount.is_back()
         {
             return Some(format!(
@@ -197,7 +197,7 @@ fn clock_obstacle(
     group: &Group,
     peers: &SortedMap<NodeId, PeerHealth>,
 ) -> Option<String> {
-    let quorum = group.log.status.byzantine()?.verifier.keyring().quorum();
+    let quorum = group.log.status.epoch_keys()?.keyring().quorum();
     let limit = node.settings.lock().group(name).get(&CLOCK_ERROR_MAX);
     let up = peers.iter().filter(|(peer, _)| node.identity.failure_detector.is_present(**peer));
     let offsets: Vec<i64> = up.map(|(_, peer)| peer.clock_offset_ms).chain([0]).collect();

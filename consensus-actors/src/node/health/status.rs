@@ -138,15 +138,16 @@ fn describe_comparison((index, verdict): (Index, Verdict)) -> Comparison {
     Comparison { index: index.0, result: result.into(), fields }
 }
 
-fn describe_byzantine(ByzantineStatus { verifier, evidence }: &ByzantineStatus) -> PbftStatus {
+fn describe_byzantine(ByzantineStatus { keys, evidence }: &ByzantineStatus) -> PbftStatus {
     let evidence = evidence.iter().map(|(evidence, path)| Evidence {
         content: evidence.clone(),
         file: path.as_ref().map(|path| path.display().to_string()),
     });
-    let keyring = verifier.keyring();
-    let counters = verifier.counters();
+    let keyring = keys.keyring();
+    let counters = keys.signer.verifier().counters();
     PbftStatus {
         epoch: keyring.epoch(),
+        approved_epoch: keys.approved.as_ref().map(|next| next.epoch()),
         faulty_max: keyring.faulty_max(),
         signed: counters.signed.load(Relaxed),
         verified: counters.verified.load(Relaxed),

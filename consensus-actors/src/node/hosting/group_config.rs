@@ -102,7 +102,7 @@ pub(in crate::node) fn check_sharding(
     }
     if protocol.is_byzantine() || has_keys {
         return Err(
-            "with pbft or `keys`, members never change; use raft, multi_paxos or zab without keys",
+            "with pbft or `keys`, each node stores all groups; use raft, multi_paxos or zab without keys",
         );
     }
     protocol.check(Capability::Sharding)?;

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use actix::{Actor, Addr, Context, Handler, Message};
 use consensus_core::{
-    GroupId, Index, LogConfig, LogProtocol, Membership, NodeId, journal::Recovered,
+    GroupId, Index, LogConfig, LogProtocol, Members, Membership, NodeId, journal::Recovered,
     pbft::ByzantineConfig,
 };
 use tokio::sync::oneshot;
@@ -18,6 +18,7 @@ use crate::{
     },
     config::{
         Layers, Settings,
+        constants::DIRECTORY,
         protocols::{Protocol, with_protocol},
         table::{CLOCK_ERROR_MAX, IDEMPOTENCY_KEY_LIFETIME, PLACEMENT, PROTOCOL},
     },
@@ -29,9 +30,8 @@ use crate::{
         threads::GroupThreads,
         write_pause::WritePause,
     },
-    net::{
-        keys::Keys,
-        transport::{Dialer, Dispatch, FailureDetector, Features, Links, PeerTable, Reports},
+    net::transport::{
+        Dialer, Dispatch, FailureDetector, Features, Links, PeerAuth, PeerTable, Reports, Standing,
     },
     node::{
         Shared,
@@ -49,7 +49,7 @@ use crate::{
 pub(crate) struct NodeActor {
     pub(in crate::node) settings: Settings,
     pub(in crate::node) founders: BTreeMap<NodeId, String>,
-    pub(in crate::node) keys: Option<Keys>,
+    pub(in crate::node) auth: Option<Arc<PeerAuth>>,
     pub(in crate::node) seed: Option<Arc<Seed>>,
     pub(in crate::node) data: Option<DiskPath>,
     pub(in crate::node) surroundings: Surroundings,
@@ -157,7 +157,7 @@ impl Handler<Host> for NodeActor {
         let mut config = self.log_config(
             &name,
             self.settings.id,
-            self.first_members(group).unwrap_or_default(),
+            self.first_members(&name).unwrap_or_default(),
         )?;
         let invalid =
             |reason: String| Error::new(Code::Config, format!("group {name:?}: {reason}"));
@@ -220,11 +220,23 @@ impl NodeActor {
     }
 
     /// Returns the membership with which this node starts a group; `None` if it must wait for it.
-    pub(in crate::node) fn first_members(&self, group: GroupId) -> Option<Membership> {
-        match &self.directory {
-            Some(directory) => directory.first_members(group),
-            None => Some(first_membership(&self.founders)),
+    pub(in crate::node) fn first_members(&self, name: &str) -> Option<Membership> {
+        let is_under_pbft =
+            name != DIRECTORY && self.settings.group(name).get(&PROTOCOL).is_byzantine();
+        match (&self.directory, &self.auth) {
+            (_, Some(auth)) if is_under_pbft => Some(self.first_members_under_pbft(auth)),
+            (Some(directory), _) => directory.first_members(GroupId::named(name)),
+            (None, _) => Some(first_membership(&self.founders)),
         }
+    }
+
+    /// Under PBFT, the keys say who the members are. The protocol only checks them against the
+    /// founders. A node that waits to be added has none, until its peers prove the change.
+    fn first_members_under_pbft(&self, auth: &PeerAuth) -> Membership {
+        if self.founders.is_empty() && self.peer_table.standing() == Standing::Member {
+            return Members::from_iter(auth.keys().keyring.replicas()).into();
+        }
+        first_membership(&self.founders)
     }
 
     /// Returns the configuration of this node's part of a group.
@@ -257,10 +269,13 @@ impl NodeActor {
         if !protocol.is_byzantine() {
             return Ok(None);
         }
-        let keys = self.keys.as_ref().ok_or(group_config::KEYS_MISSING)?;
-        protocol.check_group(self.founders.len() as u64, kind.trusted_field)?;
+        let auth = self.auth.as_ref().ok_or(group_config::KEYS_MISSING)?;
+        let keys = auth.keys();
+        protocol.check_group(keys.keyring.replicas().len() as u64, kind.trusted_field)?;
         let mut config =
             ByzantineConfig::of_type(kind.state, keys.signer(&self.settings.cluster, group));
+        config.history = keys.history;
+        config.epoch_in_force = Some(auth.keyring_in_force().epoch());
         config.clock_error_max = settings.get(&CLOCK_ERROR_MAX);
         config.key_lifetime = settings.get(&IDEMPOTENCY_KEY_LIFETIME);
         Ok(Some(config))
@@ -280,8 +295,8 @@ impl NodeActor {
     ) -> Result<(), String> {
         let Some(seed) = &self.seed else { return Ok(()) };
         if P::BYZANTINE
-            && let Some((keys, old)) = self.keys.as_ref().zip(seed.key_epoch)
-            && keys.keyring.epoch() <= old
+            && let Some((auth, old)) = self.auth.as_ref().zip(seed.key_epoch)
+            && auth.keys().keyring.epoch() <= old
         {
             return Err(format!(
                 "signatures of the old cluster would still be valid here; set \"epoch\" in \

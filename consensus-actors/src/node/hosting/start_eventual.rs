@@ -168,7 +168,7 @@ impl NodeActor {
     ) -> Result<(Replica, Vec<Effect>)> {
         let mut config = Config::new(self.settings.id, group, Writer(self.draw()?), machine);
         let settings = self.settings.group(name);
-        config.founders = Members::from(&self.first_members(group).unwrap_or_default()).voters;
+        config.founders = Members::from(&self.first_members(name).unwrap_or_default()).voters;
         config.retry_after = settings.get(&ELECTION_TIMEOUT) / 4;
         config.sync_every = settings.get(&ELECTION_TIMEOUT);
         config.clock_error_max = settings.get(&CLOCK_ERROR_MAX);

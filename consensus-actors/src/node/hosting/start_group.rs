@@ -15,7 +15,7 @@ use crate::{
     base::error::{Code, Error, Result},
     config::{
         choices::Interference,
-        constants::directory_id,
+        constants::{DIRECTORY, directory_id},
         placement::Part,
         protocols::Protocol,
         sharding::{is_split_off, root_id},
@@ -34,7 +34,7 @@ use crate::{
         role::{Hosted, HostedLog, Labels, RoleContext},
         role_slot::{InputSink, RoleSlot},
         split_roles::{RecoveredParts, SplitRoles},
-        status::GroupStatus,
+        status::{EpochKeys, GroupStatus},
         threads::start_on,
         wiring::{Channels, GroupEffectSink, GroupInput, StatusPublisher},
     },
@@ -87,7 +87,7 @@ fn has_digest(kind: &HostedType) -> bool {
 pub(super) fn damaged_journal_error(group: &str, reason: impl std::fmt::Display) -> Error {
     let message = format!(
         "the journal's records of group {group:?} are damaged: {reason}; keep the data directory, \
-         and replace this node with a new one (under pbft, restore a backup)"
+         and replace this node with a new one"
     );
     Error::new(Code::JournalCorrupt, message)
 }
@@ -128,8 +128,8 @@ fn recover_error(group: &str, error: &RecoverError) -> Error {
         return damaged_journal_error(group, error);
     }
     let message = format!(
-        "group {group:?}: {error}; restore the previous public.json, since a group keeps its nodes \
-         and its epoch (docs/protocols/pbft.md)"
+        "group {group:?}: {error}; restore the previous public.json, and make the next one from it \
+         with `keys change` (docs/protocols/pbft.md#members)"
     );
     Error::new(Code::Config, message)
 }
@@ -197,10 +197,10 @@ impl NodeActor {
         let group = new.storage();
         let config = configure::<P>(&log_config, &name)?;
         self.check_protocol::<P>(&name, group)?;
-        let signer = P::signer(&config);
         #[cfg(feature = "mutants")]
         let faulty_config = config.clone();
         let (process, durable) = self.rebuild::<P>(config, &name, group)?;
+        let signer = process.signer().cloned();
         let slot = Arc::new(RoleSlot::<P>::empty());
         let cut = process.snapshot();
         let records = self.records.clone();
@@ -259,8 +259,9 @@ impl NodeActor {
     }
 
     fn byzantine_context(&self, signer: Signer, status: &GroupStatus) -> ByzantineContext {
-        status.set_verifier(signer.verifier().clone());
-        ByzantineContext { signer, cluster: self.settings.cluster.clone() }
+        // The roles publish the rest as soon as they run.
+        status.set_epoch_keys(EpochKeys { signer, proofs: Arc::default(), approved: None });
+        ByzantineContext { cluster: self.settings.cluster.clone() }
     }
 
     /// Returns the seed, if the replica begins with its state.
@@ -299,7 +300,8 @@ impl NodeActor {
                 usize::try_from(settings.get(&IDEMPOTENCY_KEYS_MAX)).unwrap_or(usize::MAX);
         }
         config.heuristic = settings.get(&HEURISTIC_DECISION).after(settings.get(&HEURISTIC_AFTER));
-        config.is_leaderless = settings.get(&PROTOCOL).is_leaderless();
+        // The directory runs under Raft, whatever the protocol of the other groups is.
+        config.is_leaderless = new.name != DIRECTORY && settings.get(&PROTOCOL).is_leaderless();
         config.interferes_by_key = config.is_leaderless
             && new.kind.has_keys
             && settings.get(&INTERFERENCE) == Interference::Key;
@@ -418,7 +420,7 @@ impl NodeActor {
         let group = GroupId::named(name);
         let status = Arc::clone(status);
         let first =
-            if status.is_region { Some(Membership::default()) } else { self.first_members(group) };
+            if status.is_region { Some(Membership::default()) } else { self.first_members(name) };
         if first.is_none()
             || !self.earlier_groups.is_empty() && !self.earlier_groups.contains(&group)
         {
@@ -500,6 +502,7 @@ impl NodeActor {
             group,
             group_status: status(),
             peer_table: self.peer_table.clone(),
+            auth: self.auth.clone(),
             membership: None,
             region: region.clone(),
         };

@@ -52,7 +52,7 @@ pub(crate) struct NodeDeps {
     pub(crate) founders: BTreeMap<NodeId, String>,
     /// The nodes to ask for the cluster's nodes, until this one is a member.
     pub(crate) join: Vec<String>,
-    /// `None` if the members cannot change.
+    /// `None` in a cluster in memory, whose members cannot change.
     pub(crate) directory: Option<Arc<LocalDirectory>>,
     /// The groups of which the node has records.
     pub(crate) earlier_groups: Vec<GroupId>,
@@ -103,7 +103,7 @@ pub(crate) fn assemble(
     let mut actor = NodeActor {
         settings: settings.clone(),
         founders,
-        keys: identity.auth.as_ref().map(|auth| auth.keys.clone()),
+        auth: identity.auth.clone(),
         peer_table: identity.peer_table.clone(),
         recovered,
         records: records.clone(),

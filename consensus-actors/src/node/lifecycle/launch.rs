@@ -193,7 +193,7 @@ struct Opened {
     /// Where peers reached the node in its former life, if that was elsewhere.
     previous_address: Option<String>,
     seed: Option<Arc<Seed>>,
-    directory: Option<Arc<LocalDirectory>>,
+    directory: Arc<LocalDirectory>,
     journal: JournalActor,
     recovered: Recovered,
     earlier_groups: Vec<GroupId>,
@@ -238,6 +238,9 @@ impl Opened {
             keys,
             was_member,
         );
+        if let Some(auth) = &identity.auth {
+            auth.read_journal(&recovered);
+        }
         let directory = LocalDirectory::open(
             &identity,
             store,
@@ -323,7 +326,7 @@ impl Start {
             data: Some(data),
             founders: opened.identity_file.founders,
             join: opened.identity_file.join,
-            directory: opened.directory,
+            directory: Some(opened.directory),
             earlier_groups: opened.earlier_groups,
             identity: opened.identity,
             recovered: opened.recovered,

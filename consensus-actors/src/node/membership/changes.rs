@@ -3,13 +3,15 @@
 use std::{sync::Arc, time::Duration};
 
 use consensus_core::{
-    Capability, ChangeError, GroupId, NodeId, client::Admin, releases::EPOCHS_FROM,
+    Capability, ChangeError, GroupId, Membership, NodeId, client::Admin, releases::EPOCHS_FROM,
     replica::Versions,
 };
-use serde_json::Value;
 use tokio::time::Instant;
 
-use super::request::{Effect, MemberRole, MembershipRequest};
+use super::{
+    approvals::check_approved,
+    request::{Effect, MemberRole, MembershipRequest},
+};
 use crate::{
     answers::{Change, GroupChange},
     base::{
@@ -17,7 +19,7 @@ use crate::{
         known_bugs::KnownBug,
         runtime,
     },
-    config::constants::DIRECTORY,
+    config::{constants::DIRECTORY, protocols::Protocol},
     group::hosted::Group,
     net::transport::{Feature, NodeInfo, PeerRejection, Standing, query_address},
     node::{
@@ -50,6 +52,7 @@ enum Scope<'a> {
     All,
     /// The groups whose protocols let a new node catch up before it votes.
     WithLearners,
+    UnderPbft,
     Only(&'a str),
 }
 
@@ -95,8 +98,15 @@ pub(crate) async fn carry_out(
     if let Some(done) = own_removal(node, change_request) {
         return Ok(done);
     }
+    let is_pbft_first = awaits_pbft(node, change_request);
     let affected = check_request(node, change_request, only).await?;
     let effect = describe(change_request, &affected) + &warn_of_loss(change_request, &affected);
+    if is_pbft_first {
+        // The next request goes on with the other groups and the directory.
+        let signing = affected.into_iter().filter(AffectedGroup::is_under_pbft).collect();
+        let parts = change_each(change_request, signing, timeout).await?;
+        return Ok(Change { done: false, effect, groups: Some(parts) });
+    }
     if let Some(leaving) = member_to_drain(node, change_request) {
         // A removed node is cut off, so its successor joins and its replicas leave before that.
         if let Some((new, address)) = change_request.new_node() {
@@ -146,16 +156,24 @@ async fn check_request(
     only: Option<&str>,
 ) -> Result<Vec<AffectedGroup>> {
     node.check_membership()?;
-    if node.identity.auth.is_some() {
-        let message = "the members of a cluster with keys are those in its public.json, and cannot \
-                       change; see docs/protocols/pbft.md";
-        return Err(Error::new(Code::BadChange, message));
+    if let Some(auth) = &node.identity.auth {
+        check_approved(node, auth, change_request, only).await?;
     }
     await_directory(node, Instant::now() + FOUNDING_TIMEOUT).await;
     if change_request.removed_member().is_some() && !KnownBug::RemovalSkipsDrain.is_back() {
         check_regions_are_known(node).await?;
     }
-    check_change(node, change_request, only.map_or(Scope::All, Scope::Only)).await
+    // The other groups trust all nodes. A faulty one must not be able to use them to prevent the
+    // change, so they are not even checked before the groups under PBFT have made it.
+    let scope = if awaits_pbft(node, change_request) { Scope::UnderPbft } else { Scope::All };
+    check_change(node, change_request, only.map_or(scope, Scope::Only)).await
+}
+
+/// Returns whether a group under PBFT has yet to make a change.
+fn awaits_pbft(node: &Shared, change_request: &MembershipRequest) -> bool {
+    let change = change_request.change();
+    let lacks_change = |group: &Arc<Group>| !change.is_done(&group.status().membership);
+    node.groups.all().values().filter(|group| group.protocol.is_byzantine()).any(lacks_change)
 }
 
 /// Refuses a removal if the cluster may have regions of which this node has not learned yet, as on
@@ -184,30 +202,8 @@ async fn change_groups(
     timeout: Duration,
 ) -> Result<Change> {
     let until = Instant::now() + crate::base::duration::bounded(timeout);
-    let begin = |affected: AffectedGroup| {
-        Some((affected.name.clone(), runtime::spawn(affected.change(change_request, timeout)?)))
-    };
-    let begun: Vec<_> = affected.into_iter().filter_map(begin).collect();
-    let mut parts = Vec::new();
-    let mut refused = None;
-    let mut all_done = true;
-    for (name, answer) in begun {
-        let done = match answer.await.map_err(Error::application)? {
-            Ok(_) => true,
-            // The change is in progress, or waits for another change.
-            Err(error) if error.code() == Code::Deadline => false,
-            Err(error) => {
-                let place = format!("in group {name:?}: ");
-                refused = refused.or_else(|| Some(error.with_prefix(&place)));
-                false
-            }
-        };
-        all_done &= done;
-        parts.push(GroupChange { group: name, done });
-    }
-    if let Some(error) = refused {
-        return Err(error);
-    }
+    let parts = change_each(change_request, affected, timeout).await?;
+    let mut all_done = parts.iter().all(|part| part.done);
     if all_done && !matches!(scope, Scope::Only(_)) {
         all_done = change_directory(node, &change_request.change(), until).await;
         // A group may have begun meanwhile, with the former members. The next request changes it.
@@ -222,13 +218,68 @@ async fn change_groups(
     Ok(Change { done: all_done, effect: String::new(), groups: Some(parts) })
 }
 
+/// Makes a change in these groups at the same time. Returns for each whether it is done.
+async fn change_each(
+    change_request: &MembershipRequest,
+    affected: Vec<AffectedGroup>,
+    timeout: Duration,
+) -> Result<Vec<GroupChange>> {
+    let begin = |affected: AffectedGroup| {
+        Some((affected.name.clone(), runtime::spawn(affected.change(change_request, timeout)?)))
+    };
+    let begun: Vec<_> = affected.into_iter().filter_map(begin).collect();
+    let mut parts = Vec::new();
+    let mut refused = None;
+    for (name, answer) in begun {
+        let done = answer.await.map_err(Error::application)?.unwrap_or_else(|error| {
+            // After a deadline, the change is in progress, or waits for another change.
+            if error.code() != Code::Deadline && refused.is_none() {
+                refused = Some(error.with_prefix(&format!("in group {name:?}: ")));
+            }
+            false
+        });
+        parts.push(GroupChange { group: name, done });
+    }
+    refused.map_or(Ok(parts), Err)
+}
+
+/// Makes a change in a group under PBFT. Returns whether it is done.
+///
+/// A replica that has lost its vote takes no more requests. But the members that a replica reports
+/// are proven, so they show when the change is done.
+async fn change_under_pbft(
+    group: &Group,
+    change: consensus_core::Change,
+    timeout: Duration,
+) -> Result<bool> {
+    let until = Instant::now() + crate::base::duration::bounded(timeout);
+    let has_switched = || change.is_done(&group.status().membership.after_joint());
+    if !has_switched()
+        && let Err(error) = group.admin(Admin::Change(change.clone()), Some(timeout)).await
+        && !has_switched()
+    {
+        return Err(error);
+    }
+    loop {
+        let is_done = change.is_done(&group.status().membership);
+        if is_done || Instant::now() >= until {
+            return Ok(is_done);
+        }
+        tokio::time::sleep(CATCH_UP_POLL).await;
+    }
+}
+
 impl AffectedGroup {
-    /// Makes the change in the group.
+    fn is_under_pbft(&self) -> bool {
+        self.group.as_ref().is_some_and(|group| group.protocol.is_byzantine())
+    }
+
+    /// Makes the change in the group. The future returns whether it is done.
     fn change(
         self,
         change_request: &MembershipRequest,
         timeout: Duration,
-    ) -> Option<impl Future<Output = Result<Value>> + use<>> {
+    ) -> Option<impl Future<Output = Result<bool>> + use<>> {
         let group = self.group?;
         let effect = self.effect;
         let leader = group.status().leader;
@@ -237,8 +288,12 @@ impl AffectedGroup {
             && !group.protocol.is_leaderless()
             && leader.is_some()
             && leader == outgoing_member;
-        let change = Admin::Change(change_request.change());
+        let change = change_request.change();
         Some(async move {
+            if group.protocol.is_byzantine() {
+                return change_under_pbft(&group, change, timeout).await;
+            }
+            let change = Admin::Change(change);
             // If the leader is to be removed, it first transfers leadership. Otherwise its
             // followers would have to detect that it is gone, and calls would fail. If no node can
             // take over, the leader steps down when the change is committed.
@@ -253,7 +308,7 @@ impl AffectedGroup {
                     Err(error) if error.code() == Code::CatchingUp && Instant::now() < until => {
                         tokio::time::sleep(CATCH_UP_POLL).await;
                     }
-                    answer => return Ok(answer?.reply),
+                    answer => return answer.map(|_| true),
                 }
             }
         })
@@ -303,7 +358,11 @@ async fn check_change(
     let affect = |(name, members, group): (String, _, Option<Arc<Group>>)| {
         let effect = change_request.effect(&members, is_up);
         let place = format!("{change_request}: ");
-        let effect = effect.map_err(|error| Error::of_change(&error, &name).with_prefix(&place))?;
+        let mut effect =
+            effect.map_err(|error| Error::of_change(&error, &name).with_prefix(&place))?;
+        if group.as_ref().is_some_and(|group| group.protocol.is_byzantine()) {
+            effect = effect_under_pbft(node, change_request, &members)?;
+        }
         if let Some(data) = group.as_ref().and_then(|group| group.eventual())
             && let Some(removed) = change_request.removed_member()
             && effect.is_some()
@@ -318,6 +377,32 @@ async fn check_change(
         Ok(AffectedGroup { name, group, effect })
     };
     groups.into_iter().map(affect).collect()
+}
+
+/// Returns the effect of a change on a group under PBFT, unless it would leave no quorum.
+///
+/// A node whose release cannot follow the change counts as down. It is not a reason to refuse,
+/// since a faulty node could claim such a release.
+fn effect_under_pbft(
+    node: &Shared,
+    change_request: &MembershipRequest,
+    members: &Membership,
+) -> Result<Option<Effect>> {
+    let can_follow = |member| {
+        node.identity.is_up(member)
+            && node.identity.features.has(member, Feature::Epochs) != Some(false)
+    };
+    let refusal =
+        |reason: String| Error::new(Code::BadChange, format!("{change_request}: {reason}"));
+    let too_few = "too few of the new members would be up with this release for a quorum of pbft; \
+                   start or update the others first";
+    let effect = change_request.effect(members, can_follow).map_err(|_| refusal(too_few.into()))?;
+    let Some(effect) = effect.map(Effect::under_pbft) else { return Ok(None) };
+    Protocol::Pbft.check_group(effect.after.voters as u64, None).map_err(refusal)?;
+    if effect.after.failures_tolerated().is_none() {
+        return Err(refusal(too_few.into()));
+    }
+    Ok(Some(effect))
 }
 
 /// Checks that a group's protocol allows a change. The group would refuse it too, but other groups
@@ -370,9 +455,11 @@ fn affected_groups(
         }
     }
     all.retain(|(name, _)| !is_waiting(node, name));
-    if let Scope::WithLearners = scope {
-        all.retain(|(_, group)| group.protocol.has(Capability::Learners));
-    }
+    all.retain(|(_, group)| match scope {
+        Scope::WithLearners => group.protocol.has(Capability::Learners),
+        Scope::UnderPbft => group.protocol.is_byzantine(),
+        Scope::All | Scope::Only(_) => true,
+    });
     let removed = change_request.removed_member();
     let has_removed =
         |group: &Arc<Group>| removed.is_some_and(|node| group.status().membership.is_member(node));
@@ -505,7 +592,8 @@ async fn check_new_node(
              rules that this cluster uses; start a later release there, then call again"
         ));
     }
-    let needs_epochs = node.groups.all().values().any(|group| group.protocol.is_leaderless());
+    let needs_epochs = node.identity.auth.is_some()
+        || node.groups.all().values().any(|group| group.protocol.is_leaderless());
     if (has_directory && !info.has(Feature::Directory))
         || (needs_epochs && !info.has(Feature::Epochs))
     {
@@ -515,6 +603,13 @@ async fn check_new_node(
         ));
     }
     check_hosted(node, &info, address)?;
+    // An answer is not signed. But a node that has called this one has proven its id.
+    if node.identity.auth.is_some() && await_address(node, id).await.is_none() {
+        return refused(format!(
+            "{id} at {address} has not proven its id here; give it this node's public.json and the \
+             key that is listed there, and start it with --keys and --join"
+        ));
+    }
     let ours = node.identity.peer_table.protocols();
     let mut both = info.protocols.iter().filter_map(|(id, theirs)| Some((ours.get(id)?, theirs)));
     if let Some((ours, theirs)) = both.find(|(ours, theirs)| ours != theirs) {

@@ -1,5 +1,6 @@
 //! Lists the cluster's members, and checks and makes an operator's changes to them.
 
+pub(crate) mod approvals;
 pub(crate) mod changes;
 pub(crate) mod list;
 pub(crate) mod request;

@@ -9,7 +9,7 @@
 
 use std::{collections::BTreeSet, fmt};
 
-use consensus_core::{Capability, Change, ChangeError, Membership, NodeId};
+use consensus_core::{Capability, Change, ChangeError, Membership, NodeId, pbft::Keyring};
 
 /// A request of an operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -158,9 +158,18 @@ pub(crate) struct Effect {
     pub(crate) after: Quorum,
 }
 
+impl Effect {
+    /// Returns the effect on a group under PBFT, whose quorum is more than a majority.
+    pub(crate) fn under_pbft(self) -> Self {
+        let with_size =
+            |quorum: Quorum| Quorum { size: Keyring::quorum_of(quorum.voters), ..quorum };
+        Self { before: with_size(self.before), after: with_size(self.after) }
+    }
+}
+
 impl fmt::Display for Effect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Quorum { voters, up } = self.after;
+        let Quorum { voters, up, .. } = self.after;
         let verb = if voters > self.before.voters { "makes" } else { "leaves" };
         write!(f, "{verb} {up} of {voters}: ")?;
         match self.after.failures_tolerated() {
@@ -177,18 +186,20 @@ impl fmt::Display for Effect {
 pub(crate) struct Quorum {
     pub(crate) voters: usize,
     pub(crate) up: usize,
+    /// How many voters a write needs.
+    size: usize,
 }
 
 impl Quorum {
     fn of(voters: &BTreeSet<NodeId>, is_up: impl Fn(NodeId) -> bool) -> Self {
         let up = voters.iter().filter(|node| is_up(**node)).count();
-        Self { voters: voters.len(), up }
+        Self { voters: voters.len(), up, size: voters.len() / 2 + 1 }
     }
 
     /// Returns how many more nodes may fail before writes stop. Returns `None` if they have stopped
     /// already.
     pub(crate) fn failures_tolerated(self) -> Option<usize> {
-        self.up.checked_sub(self.voters / 2 + 1)
+        self.up.checked_sub(self.size)
     }
 }
 

@@ -14,7 +14,7 @@ use tokio::sync::broadcast;
 use super::client_requests;
 use crate::{
     base::{error::Code, suggest::listed},
-    group::{calls::node_request::NodeRequest, eventual::inbox, hosted::Group},
+    group::{calls::node_request::NodeRequest, eventual::inbox, hosted::Group, status::EpochKeys},
     net::{
         access::Principal,
         tls::{PeerCertificate, Tls},
@@ -63,10 +63,8 @@ impl ClientAcceptor for Shared {
             Refusal { ground, reason: error.message().to_owned() }
         })?;
         if family_size == 0
-            && let Some(reason) = find_key_mismatch(
-                greeting,
-                group.log.status.byzantine().as_ref().map(|byzantine| byzantine.verifier.keyring()),
-            )
+            && let Some(reason) =
+                find_key_mismatch(greeting, group.log.status.epoch_keys().as_deref())
         {
             return Err(Refusal { ground: Ground::OtherType, reason: reason.to_owned() });
         }
@@ -161,20 +159,24 @@ impl ClientEndpoint for AuthorizedEndpoint {
 }
 
 /// Returns why the client's keys do not fit the group, if they do not.
-fn find_key_mismatch(greeting: &Greeting, keyring: Option<&Keyring>) -> Option<&'static str> {
-    match (&greeting.keys, keyring) {
+fn find_key_mismatch(greeting: &Greeting, keys: Option<&EpochKeys>) -> Option<&'static str> {
+    match (&greeting.keys, keys) {
         (None, None) => None,
         (Some(_), None) => Some("the group does not use pbft; connect without a key"),
         (None, Some(_)) => Some(
             "the group uses pbft, so the client needs a key; run `keys generate DIR --client \
              NAME`, and name the file in CONSENSUS_CLIENT_KEY or with `.key_file(..)`",
         ),
-        (Some(named), Some(keyring)) => {
+        (Some(named), Some(keys)) => {
+            let keyring = keys.keyring();
+            let is_named = |keyring: &Keyring| named.keyring == *keyring.digest().as_bytes();
+            let can_follow =
+                named.follows_proofs && keys.proofs.iter().any(|proof| is_named(&proof.previous));
             let client =
                 PublicKey::from_bytes(&named.client).and_then(|key| keyring.client(key.id()));
-            (client.is_none() || named.keyring != *keyring.digest().as_bytes()).then_some(
-                "the node has another public.json than the client; give all the same one, and \
-                 restart the nodes",
+            (client.is_none() || !is_named(keyring) && !can_follow).then_some(
+                "the node has another public.json than the client; give the client the one that is in \
+                 force, and run `keys approve` on the nodes if theirs has changed",
             )
         }
     }

@@ -111,6 +111,13 @@ impl Membership {
         Self::of(parts)
     }
 
+    /// Returns the voters of this membership that `stays` accepts, as a membership of its own.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_only_voters(&self, stays: impl Fn(NodeId) -> bool) -> Self {
+        Members::from_iter(self.voters().voters().filter(|voter| stays(*voter))).into()
+    }
+
     /// Returns the same membership, in which the ids `removed` can never be used.
     #[must_use]
     pub fn with_retired(self, removed: impl IntoIterator<Item = NodeId>) -> Self {

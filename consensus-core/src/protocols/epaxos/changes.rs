@@ -69,17 +69,9 @@ impl Changes {
     }
 }
 
-/// Returns the members after a change. A new node votes from the start of its epoch.
+/// Returns the members after a change.
 fn members_after(change: &Change, present: &Membership) -> Result<Membership, ChangeError> {
-    if change.makes_witness() {
-        return Err(ChangeError::NoWitnesses);
-    }
-    let with_joining = change.apply(present)?;
-    let joining = with_joining.joining().map(|(node, _)| node).collect();
-    let next = with_joining.with_promoted(&joining)?;
-    if next.learners().next().is_some() {
-        return Err(ChangeError::NoLearners);
-    }
+    let next = change.apply_at_once(present)?;
     if next.voters().voters().len() > VOTERS_MAX {
         return Err(ChangeError::TooManyVoters { limit: VOTERS_MAX });
     }

@@ -35,11 +35,13 @@ impl State {
                 return;
             }
         }
-        let Some(batch) = batch else { return };
-        if batch.digest() != digest || !self.is_valid_batch(&batch) {
-            return;
+        if !self.changes.stops.contains_key(&digest) {
+            let Some(batch) = batch else { return };
+            if batch.digest() != digest || !self.is_valid_batch(&batch) {
+                return;
+            }
+            self.store_batch(sequence, digest, batch, out);
         }
-        self.store_batch(sequence, digest, batch, out);
         self.persist(Record::Accepted(proposed.clone()), out);
         self.accept(&proposed, out);
         // The decision may have arrived before the batch.

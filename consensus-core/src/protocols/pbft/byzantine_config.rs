@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::signing::Signer;
+use super::{key_history::KeyHistory, signing::Signer};
 use crate::state::{replica::StateType, state_machine::StateMachine};
 
 /// The keys and checks of a replica that does not trust the others.
@@ -13,6 +13,11 @@ use crate::state::{replica::StateType, state_machine::StateMachine};
 pub struct ByzantineConfig {
     /// The replica's key.
     pub signer: Signer,
+    /// The keys that the node's owner has given it. By default, they are those of `signer`.
+    pub history: KeyHistory,
+    /// The epoch that the node's other groups are known to use. A new group begins in it, because a
+    /// later one may be approved on this node only. By default, it begins in the latest listed one.
+    pub epoch_in_force: Option<u64>,
     /// How far the time of a proposal may be from a backup's clock.
     pub clock_error_max: Duration,
     /// The only lifetime of idempotency keys that this replica votes for.
@@ -40,6 +45,8 @@ impl ByzantineConfig {
     /// Returns the defaults for a tool that reads a log and votes for nothing.
     pub fn accepting_all(signer: Signer) -> Self {
         Self {
+            history: signer.history(),
+            epoch_in_force: None,
             signer,
             clock_error_max: Duration::from_secs(10),
             key_lifetime: crate::state::replica::KEY_LIFETIME,

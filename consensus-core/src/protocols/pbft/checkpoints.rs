@@ -3,6 +3,8 @@
 //! A replica whose log has grown requests a checkpoint through the log, so all replicas take their
 //! snapshots at the same position. Each reads its snapshot back, and signs the digest.
 
+use std::time::Duration;
+
 use super::{
     Pbft,
     client_table::ClientTable,
@@ -53,6 +55,8 @@ pub(super) struct Checkpoints {
     /// Whether the host has requested a checkpoint.
     pub(super) is_wanted: bool,
     next_request: Time,
+    /// The last checkpoint that this process has signed, and when.
+    pub(super) last_signed: Option<(Sequence, Time)>,
 }
 
 /// Whether the host has the state on which the next batch is executed.
@@ -80,6 +84,19 @@ impl Checkpoints {
 
     pub(super) fn votes_of(&self, replica: NodeId) -> impl Iterator<Item = &Signed<Checkpoint>> {
         self.votes.get(&replica).into_iter().flat_map(SortedMap::values)
+    }
+
+    /// Returns whether a checkpoint is under way, and has not taken longer than `timeout` since this
+    /// replica has signed it.
+    pub(super) fn awaits_votes(&self, now: Time, timeout: Duration) -> bool {
+        let is_open = |(sequence, signed_at): (Sequence, Time)| {
+            sequence > self.stable.sequence() && now.since(signed_at) < timeout
+        };
+        !self.saving.is_empty() || self.last_signed.is_some_and(is_open)
+    }
+
+    pub(super) fn forget_tables_before(&mut self, first: Sequence) {
+        self.tables = self.tables.split_off(&first);
     }
 
     pub(super) fn keep_vote(&mut self, vote: Signed<Checkpoint>) {
@@ -140,9 +157,26 @@ impl State {
         })));
     }
 
+    /// Takes the checkpoint at the stop again if it has failed, or was skipped. The group cannot
+    /// continue without it.
+    pub(super) fn retry_stop_checkpoint(&mut self, out: &mut Effects<Pbft>) {
+        let checkpoints = &self.checkpoints;
+        let mut own_votes = checkpoints.votes_of(self.config.id());
+        let is_missing = self.has_executed_stop()
+            && checkpoints.has_state()
+            && !checkpoints.saving.contains(&self.executed)
+            && own_votes.all(|vote| vote.body.sequence() != self.executed);
+        drop(own_votes);
+        if is_missing && self.now >= self.checkpoints.next_request {
+            self.checkpoints.next_request = self.now + self.config.request_timeout();
+            self.take_checkpoint(out);
+        }
+    }
+
     /// Handles that the digest of a snapshot is known. The replica signs it if it has taken it.
     pub(super) fn on_snapshot_hashed(&mut self, snapshot: SnapshotId, out: &mut Effects<Pbft>) {
         let sequence = Sequence(snapshot.term);
+        let is_voter = self.is_voter();
         let checkpoints = &mut self.checkpoints;
         let is_own = checkpoints.saving.contains(&sequence);
         checkpoints.saving.retain(|saving| *saving != sequence);
@@ -151,10 +185,13 @@ impl State {
             checkpoints.votes_of(self.config.id()).all(|vote| vote.body.sequence() < sequence);
         if is_own
             && is_new
+            && is_voter
             && let Some(state) = checkpoints.snapshots.get(&snapshot).and_then(PartDigests::root)
             && let Some(clients) = checkpoints.tables.get(&sequence).map(ClientTable::digest)
         {
+            let clients = self.signed_clients_digest(sequence, clients);
             let vote = self.config.sign(Checkpoint { snapshot, state, clients });
+            self.checkpoints.last_signed = Some((sequence, self.now));
             self.persist(Record::Checkpoint(vote.clone()), out);
             self.send_all(&Message::Checkpoint(vote.clone()), out);
             self.checkpoints.keep_vote(vote);
@@ -181,25 +218,42 @@ impl State {
     }
 
     fn count_checkpoints(&mut self, sequence: Sequence, out: &mut Effects<Pbft>) {
-        let needed =
-            if self.config.has_bug(Mutant::CheckpointOfOne) { 1 } else { self.config.quorum() };
-        let Checkpoints { votes, tables, latest, .. } = &mut self.checkpoints;
-        let votes = || votes.values().filter_map(|votes| votes.get(&sequence));
-        let equal = |body: Checkpoint| votes().filter(move |vote| vote.body == body).take(needed);
-        if sequence > latest.sequence()
-            && let Some(vote) = votes().find(|vote| equal(vote.body).count() == needed)
-            && let Some(clients) =
-                tables.get(&sequence).filter(|table| table.digest() == vote.body.clients)
-        {
-            *latest = StableCheckpoint {
-                checkpoints: equal(vote.body).cloned().collect(),
-                clients: clients.clone(),
-            };
+        if let Some(proof) = self.prove_checkpoint(sequence) {
+            match self.changes.successor.clone() {
+                Some(next) if sequence == self.executed => return self.on_sealed(next, proof, out),
+                Some(_) | None => self.checkpoints.latest = proof,
+            }
         }
         self.adopt_latest(out);
     }
 
+    /// Returns the proof for a new checkpoint, if a quorum has signed the same one.
+    fn prove_checkpoint(&self, sequence: Sequence) -> Option<StableCheckpoint> {
+        let Checkpoints { votes, tables, latest, .. } = &self.checkpoints;
+        if sequence <= latest.sequence() {
+            return None;
+        }
+        let needed =
+            if self.config.has_bug(Mutant::CheckpointOfOne) { 1 } else { self.config.quorum() };
+        let votes = || votes.values().filter_map(|votes| votes.get(&sequence));
+        let equal = |body: Checkpoint| votes().filter(move |vote| vote.body == body).take(needed);
+        let agreed = votes().find(|vote| equal(vote.body).count() == needed)?.body;
+        let clients = tables.get(&sequence)?;
+        let has_table = self.signed_clients_digest(sequence, clients.digest()) == agreed.clients;
+        has_table.then(|| StableCheckpoint {
+            checkpoints: equal(agreed).cloned().collect(),
+            clients: clients.clone(),
+        })
+    }
+
+    /// Returns whether this replica has signed another state for the position of a proven one.
+    pub(super) fn has_signed_other_than(&self, proven: &Checkpoint) -> bool {
+        let mut own_votes = self.checkpoints.votes_of(self.config.id());
+        own_votes.any(|own| own.body.sequence() == proven.sequence() && own.body != *proven)
+    }
+
     pub(super) fn on_stable(&mut self, proof: StableCheckpoint, out: &mut Effects<Pbft>) {
+        self.correct_first_keyring(&proof, out);
         if proof.sequence() > self.checkpoints.latest.sequence()
             && (self.config.proves_checkpoint(&proof)
                 || self.config.has_bug(Mutant::CheckpointUnproven))
@@ -219,9 +273,7 @@ impl State {
         if digest != Some(proven.state) || sequence == checkpoints.stable.sequence() && !is_lost {
             return;
         }
-        let is_other =
-            |own: &Signed<Checkpoint>| own.body.sequence() == sequence && own.body != proven;
-        let differs = checkpoints.votes_of(self.config.id()).any(is_other);
+        let differs = self.has_signed_other_than(&proven);
         if differs {
             tracing::warn!(
                 position = sequence.0,
@@ -239,6 +291,7 @@ impl State {
         }
         self.write_retained(out);
         self.execute(out);
+        self.review_change(out);
     }
 
     /// Forgets what is before a checkpoint. The last decisions are kept for slow replicas.
@@ -260,6 +313,7 @@ impl State {
             .map_or(self.config.log.restored_index, |checkpoint| checkpoint.snapshot.index);
         self.executed = stable.sequence();
         self.clients = stable.clients.clone();
+        self.changes.successor = None;
     }
 
     /// Removes old snapshots, unless the durable records may still begin at one of them.

@@ -7,6 +7,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::{
+    keyring::Keyring,
     keys::{Digest, KeyId},
     request::{ClientId, RequestBody},
 };
@@ -105,6 +106,24 @@ impl ClientTable {
         let digest = Digest::of("raise", &[command]);
         self.raises.insert(replica, digest);
         self.raises.values().filter(|vote| **vote == digest).count()
+    }
+
+    /// Prepares the table for the next epoch. A replica whose key is rotated keeps its sessions, so
+    /// that its callers' commands are still applied once.
+    pub(super) fn change_keys(&mut self, previous: &Keyring, next: &Keyring) {
+        // A replica that leaves must not count any more.
+        self.raises.clear();
+        for replica in previous.replicas() {
+            let keys = previous.replica(replica).zip(next.replica(replica));
+            let Some((old, new)) = keys.filter(|(old, new)| old != new) else { continue };
+            let Some(mut entry) = self.keys.remove(&old.id()) else { continue };
+            // A thief of the old key could have claimed times that would lock the new key out.
+            entry.evicted = entry.evicted.min(self.time);
+            for instance in entry.instances.values_mut() {
+                instance.time = instance.time.min(self.time);
+            }
+            self.keys.insert(new.id(), entry);
+        }
     }
 
     /// Returns whether a batch of this time may have a checkpoint.

@@ -1,11 +1,13 @@
 //! The configuration of a replica.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use super::{
     byzantine_config::{ByzantineConfig, WATERMARK_EVERY},
+    epoch_proof::EpochProof,
+    key_history::KeyHistory,
     keyring::Keyring,
-    message::{Signable, Signed, View},
+    message::{Sequence, Signable, Signed, View, Watermark},
     mutant::Mutant,
     request::{ClientId, REQUEST_BYTES_MAX},
     signing::{Signer, Verifier},
@@ -19,11 +21,13 @@ use crate::{
     protocols::log_protocol::LogConfig,
 };
 
-/// The configuration of one replica. Every `Config` is valid.
+/// The configuration of one replica in its present epoch. Every `Config` is valid.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub(super) log: LogConfig,
     pub(super) byzantine: ByzantineConfig,
+    /// The proofs of the changes that have led to this epoch, from the earliest to the latest.
+    proofs: Arc<[EpochProof]>,
     bugs: Bugs<Mutant>,
 }
 
@@ -53,21 +57,70 @@ impl Config {
     pub fn new(log: &LogConfig) -> Result<Self, ConfigError> {
         let mut log = log.clone();
         let byzantine = log.byzantine.take().ok_or(ConfigError::NoKeys)?;
-        let keyring = byzantine.signer.verifier().keyring();
-        if !keyring.replicas().eq(log.membership.members()) {
+        let has_members = |keyring: &Arc<Keyring>| keyring.replicas().eq(log.membership.members());
+        if !log.membership.is_empty() && !byzantine.history.keyrings().iter().any(has_members) {
             return Err(ConfigError::OtherMembers);
         }
-        if keyring.replica(log.id) != Some(&byzantine.signer.public()) {
+        if byzantine.history.latest_secret(log.id).is_none() {
             return Err(ConfigError::WrongKey);
         }
         if !(1..=WATERMARK_EVERY).contains(&byzantine.watermark_every) {
             return Err(ConfigError::WatermarkInterval);
         }
+        let mut listed = byzantine.history.keyrings().iter();
+        let in_force = listed.find(|keyring| Some(keyring.epoch()) == byzantine.epoch_in_force);
+        let first = Arc::clone(in_force.unwrap_or_else(|| byzantine.history.latest()));
+        let mut config = Self { log, byzantine, proofs: Arc::default(), bugs: Bugs::default() };
+        config.set_keyring(&first);
         #[cfg(feature = "mutants")]
-        if let Some(crate::protocols::mutants::Bug::Pbft(mutant)) = log.bug {
-            return Ok(Self { log, byzantine, bugs: Bugs::only(mutant) });
+        if let Some(crate::protocols::mutants::Bug::Pbft(mutant)) = config.log.bug {
+            config.bugs = Bugs::only(mutant);
         }
-        Ok(Self { log, byzantine, bugs: Bugs::default() })
+        Ok(config)
+    }
+
+    /// Signs and verifies under these replicas from now on. Without a secret key for them, the
+    /// replica keeps its former key, and is no voter.
+    pub(super) fn set_keyring(&mut self, keyring: &Keyring) {
+        let history = self.history();
+        let verifier = self.verifier().with_keyring(keyring.with_clients_of(history.latest()));
+        self.byzantine.signer = match history.secret_for(keyring, self.id()) {
+            Some(secret) => Signer::new(secret.clone(), verifier),
+            None => self.signer().with_verifier(verifier),
+        };
+    }
+
+    /// Moves to the epoch that the last of these proofs begins.
+    pub(super) fn enter_epoch(&mut self, proofs: &[EpochProof]) {
+        if let Some(last) = proofs.last() {
+            self.set_keyring(&last.next);
+        }
+        self.proofs = proofs.into();
+    }
+
+    pub(super) fn set_history(&mut self, history: KeyHistory) {
+        self.byzantine.history = history;
+        let present = self.keyring().clone();
+        self.set_keyring(&present);
+    }
+
+    pub(super) fn history(&self) -> &KeyHistory {
+        &self.byzantine.history
+    }
+
+    /// Returns the proofs of the last changes, from the earliest to the latest.
+    pub fn proofs(&self) -> &Arc<[EpochProof]> {
+        &self.proofs
+    }
+
+    /// Returns the position at which the previous epoch has stopped.
+    pub(super) fn start(&self) -> Sequence {
+        self.proofs.last().map(EpochProof::sequence).unwrap_or_default()
+    }
+
+    /// Returns the position after which replicas vote, if they have this watermark.
+    pub(super) fn low_position(&self, watermark: &Watermark) -> Sequence {
+        watermark.sequence().max(self.start())
     }
 
     /// Returns the replica.

@@ -1,6 +1,7 @@
 //! Messages and records in a line each, for traces.
 
 use super::{
+    epoch_proof::Succession,
     evidence::Evidence,
     message::{CommitProof, Message, NewView, PrePrepare, Progress, ViewChange},
     record::Record,
@@ -49,6 +50,9 @@ pub(super) fn message(message: &Message) -> String {
         Message::FetchState(snapshot, part) => format!("FetchState {snapshot}, part {part}"),
         Message::StatePart(sent) => format!("StatePart {}", sent.part),
         Message::Evidence(evidence) => format!("Evidence: {evidence}"),
+        Message::Approval(approval) => format!("Approval of {:?}", approval.body.0),
+        Message::Stop(stop) => format!("Stop {:?} for epoch {}", stop.digest(), stop.next.epoch()),
+        Message::Succession(offered) => format!("Succession {}", succession(offered)),
     }
 }
 
@@ -65,7 +69,14 @@ pub(super) fn record(record: &Record) -> String {
         Record::Watermark(proof) => format!("watermark {}", proof.sequence().0),
         Record::Stable(proof) => format!("stable checkpoint {}", proof.sequence().0),
         Record::Evidence(evidence) => format!("evidence: {evidence}"),
+        Record::Stop(stop) => format!("stop {:?} for epoch {}", stop.digest(), stop.next.epoch()),
+        Record::Succession(adopted) => format!("succession {}", succession(adopted)),
     }
+}
+
+fn succession(Succession { proofs, checkpoint }: &Succession) -> String {
+    let epoch = proofs.last().map_or(0, |last| last.next.epoch());
+    format!("to epoch {epoch}, checkpoint {}", checkpoint.sequence().0)
 }
 
 pub(super) fn proposal(PrePrepare { view, sequence, digest }: &PrePrepare) -> String {

@@ -26,15 +26,19 @@ impl State {
     pub(super) fn execute(&mut self, out: &mut Effects<Pbft>) {
         let before = self.executed;
         while self.checkpoints.has_state()
+            && (!self.has_executed_stop() || self.config.has_bug(Mutant::ExecutedAfterStop))
             && let Some(digest) = self.decided(self.executed.next())
         {
             let batch = self.batch(self.executed.next(), digest).cloned();
-            if batch.is_none() && digest != Batch::null() {
+            let next_keyring = self.changes.stops.get(&digest).map(|stop| stop.next.clone());
+            if batch.is_none() && next_keyring.is_none() && digest != Batch::null() {
                 break;
             }
             self.executed = self.executed.next();
             if let Some(batch) = batch {
                 self.execute_batch(&batch, out);
+            } else if let Some(next_keyring) = next_keyring {
+                self.execute_stop(next_keyring, out);
             }
         }
         if self.executed > before {
@@ -58,15 +62,15 @@ impl State {
         }
         if wants_checkpoint && self.clients.allows_checkpoint(batch.time) {
             self.clients.record_checkpoint(batch.time);
-            // With an entry of its own, each snapshot has another index.
-            self.index = self.index.next();
-            out.push(Effect::Apply(vec![Decided {
-                index: self.index,
-                command: None,
-                ticket: None,
-            }]));
+            self.apply_empty_entry(out);
             self.take_checkpoint(out);
         }
+    }
+
+    /// Adds the entry that precedes a checkpoint. With it, each snapshot has another index.
+    pub(super) fn apply_empty_entry(&mut self, out: &mut Effects<Pbft>) {
+        self.index = self.index.next();
+        out.push(Effect::Apply(vec![Decided { index: self.index, command: None, ticket: None }]));
     }
 
     fn execute_request(&mut self, request: &Request, out: &mut Effects<Pbft>) {

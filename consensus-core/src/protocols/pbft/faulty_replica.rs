@@ -12,6 +12,7 @@ use super::{
     keys::Digest,
     message::{Commit, Message, PrePrepare, Prepare},
     request::{Batch, Request},
+    signing::Signer,
 };
 use crate::{
     contract::membership::voters::NodeId,
@@ -142,6 +143,10 @@ impl Liar {
 }
 
 impl FaultyReplica<Message> for Liar {
+    fn sign_with(&mut self, signer: &Signer) {
+        self.config.byzantine.signer = signer.clone();
+    }
+
     fn observe(&mut self, message: &Message) {
         if self.random.happens(100_000) {
             keep(&mut self.messages, message.clone(), &mut self.random);

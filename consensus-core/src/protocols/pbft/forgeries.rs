@@ -6,11 +6,13 @@ use bytes::Bytes;
 
 use super::{
     config::Config,
+    epoch_proof::{EpochProof, Stop, Succession, final_clients_digest},
     evidence::Evidence,
+    keyring::Keyring,
     keys::Digest,
     message::{
-        Checkpoint, Commit, CommitProof, Decision, Executed, Message, PrePrepare, Prepare,
-        Progress, Sequence, Signable, Signed, Suspect, View, Watermark,
+        Approval, Checkpoint, Commit, CommitProof, Decision, Executed, Message, PrePrepare,
+        Prepare, Progress, Sequence, Signable, Signed, StableCheckpoint, Suspect, View, Watermark,
     },
     request::{Batch, ClientId, Request, RequestBody},
 };
@@ -54,6 +56,9 @@ impl Forger<'_> {
             Arc::make_mut(&mut batch.requests.first_mut()?.body).number += 1;
             return Some(vec![self.propose(proposed.body, batch)]);
         }
+        if let Message::Checkpoint(vote) = message {
+            return self.forge_change(vote.body);
+        }
         let Message::Commit(vote) = message else { return None };
         let null = PrePrepare {
             digest: Batch::null(),
@@ -77,6 +82,26 @@ impl Forger<'_> {
                 vec![Message::Evidence(Evidence::Commits(commits.pop()?, other))]
             }
         })
+    }
+
+    /// Claims that the group changes to a keyring with only this replica.
+    fn forge_change(&self, own: Checkpoint) -> Option<Vec<Message>> {
+        let previous = self.config.keyring().without_clients();
+        let alone = [(self.config.id(), self.config.signer().public())].into();
+        let next = Keyring::new(previous.epoch() + 1, alone, &[]).ok()?;
+        let approval = Approval(next.digest());
+        let stop = |approvals| Message::Stop(Stop { next: next.clone(), approvals });
+        let mut checkpoint = StableCheckpoint::default();
+        let clients = checkpoint.clients.digest();
+        let last = Checkpoint { clients: final_clients_digest(clients, &next), ..own };
+        checkpoint.checkpoints = self.impersonate(last);
+        let checkpoints = checkpoint.checkpoints.clone();
+        let proof = EpochProof { previous, next: next.clone(), checkpoints, clients };
+        Some(vec![
+            stop(vec![self.config.sign(approval)]),
+            stop(self.impersonate(approval)),
+            Message::Succession(Succession { proofs: vec![proof], checkpoint }),
+        ])
     }
 
     fn near(&mut self, number: u64) -> u64 {
@@ -139,6 +164,16 @@ impl Forger<'_> {
             Message::ViewChange(_) | Message::NewView(_) => self.change_view_message(message)?,
             Message::Checkpoint(_) | Message::Stable(_) | Message::StatePart(_) => {
                 self.corrupt_state(message)?
+            }
+            Message::Approval(_) => Message::Approval(config.sign(Approval(Batch::null()))),
+            Message::Stop(mut stop) => {
+                stop.approvals.pop();
+                Message::Stop(stop)
+            }
+            Message::Succession(mut succession) => {
+                let at = self.random.place(succession.proofs.len());
+                succession.proofs.truncate(at);
+                Message::Succession(succession)
             }
             Message::Request(_) | Message::FetchBatch(..) | Message::Evidence(_) => return None,
         })

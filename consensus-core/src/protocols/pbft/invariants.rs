@@ -22,13 +22,25 @@ use crate::{
 /// Watches the correct replicas of a group.
 #[derive(Clone, Debug, Default)]
 pub struct Observer {
+    /// The members of the latest epoch that a correct replica has entered.
     membership: Membership,
+    epochs: BTreeMap<u64, EpochObserver>,
+    /// The checkpoints of correct replicas, in all epochs.
+    checkpoints: BTreeMap<Sequence, Checkpoint>,
+    /// The keyring of each epoch that has begun by a change.
+    keyrings: BTreeMap<u64, Digest>,
+}
+
+/// Watches the votes of one epoch. The next epoch uses the positions after the stop again.
+#[derive(Clone, Debug, Default)]
+struct EpochObserver {
+    /// The position of the previous epoch's stop. A new replica may not know it yet.
+    start: Sequence,
     replicas: SortedMap<NodeId, DiskMirror>,
     /// The decision at each position, in the earliest view that has made it.
     decided: BTreeMap<Sequence, PrePrepare>,
     /// The commits in the proofs of these decisions.
     commits: BTreeMap<Sequence, Vec<Signed<Commit>>>,
-    checkpoints: BTreeMap<Sequence, Checkpoint>,
 }
 
 /// What a replica has made durable, even if it was compacted since.
@@ -39,6 +51,7 @@ struct DiskMirror {
     accepted: BTreeMap<(Sequence, View), Digest>,
     prepared: BTreeMap<Sequence, View>,
     last_decided: Sequence,
+    has_durable_facts: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -54,6 +67,42 @@ fn require(holds: bool, what: impl FnOnce() -> String) -> Result<(), Broken> {
 }
 
 impl Observer {
+    /// Checks what a new record says across epochs: there is one state at each position, and one
+    /// keyring in each epoch.
+    #[cfg_attr(not(feature = "mutants"), inline)]
+    fn check_across_epochs(&mut self, state: &State, record: &Record) -> Result<(), Broken> {
+        let node = state.config.id();
+        if let Record::Checkpoint(own) = record {
+            let known = self.checkpoints.entry(own.body.sequence()).or_insert(own.body);
+            require(*known == own.body, || {
+                format!("the state of {node} at {} differs from another's", own.body.snapshot)
+            })?;
+        }
+        let Record::Succession(succession) = record else { return Ok(()) };
+        for proof in &succession.proofs {
+            let epoch = proof.next.epoch();
+            let keyring = *self.keyrings.entry(epoch).or_insert_with(|| proof.next.digest());
+            let signed = self.checkpoints.get(&proof.sequence());
+            let is_signed = proof.checkpoints.iter().all(|vote| Some(&vote.body) == signed);
+            require(is_signed && keyring == proof.next.digest(), || {
+                format!("{node} enters epoch {epoch} with a proof that no correct replica signed")
+            })?;
+        }
+        if self.keyrings.keys().next_back() == Some(&state.config.keyring().epoch()) {
+            self.membership = state.membership().after_joint();
+        }
+        Ok(())
+    }
+
+    /// Returns the observer of a replica's epoch.
+    fn epoch_of(&mut self, state: &State) -> &mut EpochObserver {
+        let epoch = self.epochs.entry(state.config.keyring().epoch()).or_default();
+        epoch.start = epoch.start.max(state.config.start());
+        epoch
+    }
+}
+
+impl EpochObserver {
     /// Checks a new record. Returns the facts in it.
     #[cfg_attr(not(feature = "mutants"), inline)]
     fn check_record(&mut self, state: &State, record: &Record) -> Result<Vec<Fact>, Broken> {
@@ -81,24 +130,39 @@ impl Observer {
                     format!("{node} accepts a request that no client has signed")
                 })?;
             }
-            Record::Checkpoint(own) => {
-                let known = self.checkpoints.entry(own.body.sequence()).or_insert(own.body);
-                require(*known == own.body, || {
-                    format!("the state of {node} at {} differs from another's", own.body.snapshot)
-                })?;
-            }
             Record::Watermark(proof) => {
                 let is_decided =
-                    proof.votes.is_empty() || self.decided.contains_key(&proof.sequence());
+                    proof.sequence() <= self.start || self.decided.contains_key(&proof.sequence());
                 require(is_decided, || format!("the watermark of {node} is beyond all decisions"))?;
             }
             Record::Evidence(evidence) => {
                 let is_faulty = !self.replicas.contains_key(&evidence.replica());
                 require(is_faulty, || format!("a correct replica is accused: {evidence}"))?;
             }
-            Record::Keyring(_) => {}
+            Record::Keyring(_)
+            | Record::Checkpoint(_)
+            | Record::Stop(_)
+            | Record::Succession(_) => {}
         }
         Ok(Vec::new())
+    }
+
+    #[cfg_attr(not(feature = "mutants"), inline)]
+    fn durable(&mut self, node: NodeId, upto: Token) -> Result<(), Broken> {
+        let Some(disk) = self.replicas.get_mut(&node) else { return Ok(()) };
+        while let Some((_, fact)) = disk.unsynced.pop_front_if(|(token, _)| *token <= upto) {
+            disk.add(node, fact)?;
+            if let Fact::Accepted(new) = fact
+                && let Some(old) = self.decided.get(&new.sequence)
+            {
+                require(new.view <= old.view || new.digest == old.digest, || {
+                    let new = describe::proposal(&new);
+                    let old = describe::proposal(old);
+                    format!("{node} accepts {new}, although {old} was decided")
+                })?;
+            }
+        }
+        Ok(())
     }
 
     /// Checks agreement. If it is broken, the two proofs show which replicas have lied.
@@ -130,6 +194,7 @@ impl Observer {
 impl DiskMirror {
     #[cfg_attr(not(feature = "mutants"), inline)]
     fn add(&mut self, node: NodeId, fact: Fact) -> Result<(), Broken> {
+        self.has_durable_facts = true;
         match fact {
             Fact::View(view) => self.view = self.view.max(view),
             Fact::Decided(sequence) => self.last_decided = self.last_decided.max(sequence),
@@ -152,6 +217,37 @@ impl DiskMirror {
         Ok(())
     }
 
+    /// Returns whether all that a message of this replica promises is durable.
+    #[cfg_attr(not(feature = "mutants"), inline)]
+    fn allows(&self, from: NodeId, message: &Message) -> bool {
+        match message {
+            Message::PrePrepare(proposed, _) => self.has_accepted(proposed.body),
+            Message::Prepare(vote) => self.has_accepted(vote.body.0),
+            Message::Commit(vote) => {
+                self.prepared.get(&vote.body.0.sequence) >= Some(&vote.body.0.view)
+            }
+            Message::Executed(vote) => self.last_decided >= vote.body.0,
+            Message::ViewChange(change) => change.signer != from || self.view >= change.body.view,
+            Message::NewView(begun) => self.view >= begun.body.view,
+            Message::Request(_)
+            | Message::Checkpoint(_)
+            | Message::Stable(_)
+            | Message::Progress(_)
+            | Message::Watermark(_)
+            | Message::Suspect(_)
+            | Message::FetchDecisions(_)
+            | Message::Decisions(_)
+            | Message::FetchBatch(..)
+            | Message::Batch(..)
+            | Message::FetchState(..)
+            | Message::StatePart(_)
+            | Message::Evidence(_)
+            | Message::Approval(_)
+            | Message::Stop(_)
+            | Message::Succession(_) => true,
+        }
+    }
+
     fn has_accepted(&self, proposal: PrePrepare) -> bool {
         self.accepted.get(&(proposal.sequence, proposal.view)) == Some(&proposal.digest)
     }
@@ -161,11 +257,19 @@ impl Judge<Pbft> for Observer {
     #[cfg_attr(not(feature = "mutants"), inline)]
     fn recovered(&mut self, Pbft { state, .. }: &Pbft) -> Result<(), Broken> {
         let node = state.config.id();
-        self.membership = state.config.log.membership.clone();
+        if self.membership.is_empty() {
+            self.membership = state.config.log.membership.clone();
+        }
         self.durable(node, state.records.last)?;
-        let disk = self.replicas.entry(node).or_default();
-        disk.unsynced.clear();
-        let mut prepared = disk.prepared.range(state.watermark.sequence().next()..);
+        for (epoch, observer) in &mut self.epochs {
+            let Some(disk) = observer.replicas.get_mut(&node) else { continue };
+            disk.unsynced.clear();
+            require(*epoch <= state.config.keyring().epoch() || !disk.has_durable_facts, || {
+                format!("{node} has forgotten that it has voted in epoch {epoch}")
+            })?;
+        }
+        let disk = self.epoch_of(state).replicas.entry(node).or_default();
+        let mut prepared = disk.prepared.range(state.low_position().next()..);
         let has_votes = prepared.all(|(sequence, view)| {
             state.slots.get(sequence).is_some_and(|slot| slot.prepared_in() == Some(*view))
         });
@@ -182,8 +286,10 @@ impl Judge<Pbft> for Observer {
     ) -> Result<(), Broken> {
         for effect in effects {
             if let Effect::Persist { token, record } = effect {
-                let facts = self.check_record(state, record)?;
-                let disk = self.replicas.entry(state.config.id()).or_default();
+                self.check_across_epochs(state, record)?;
+                let epoch = self.epoch_of(state);
+                let facts = epoch.check_record(state, record)?;
+                let disk = epoch.replicas.entry(state.config.id()).or_default();
                 disk.unsynced.extend(facts.into_iter().map(|fact| (*token, fact)));
             }
         }
@@ -202,51 +308,15 @@ impl Judge<Pbft> for Observer {
         Vec::new()
     }
 
-    #[cfg_attr(not(feature = "mutants"), inline)]
     fn durable(&mut self, node: NodeId, upto: Token) -> Result<(), Broken> {
-        let disk = self.replicas.entry(node).or_default();
-        while let Some((_, fact)) = disk.unsynced.pop_front_if(|(token, _)| *token <= upto) {
-            disk.add(node, fact)?;
-            if let Fact::Accepted(new) = fact
-                && let Some(old) = self.decided.get(&new.sequence)
-            {
-                require(new.view <= old.view || new.digest == old.digest, || {
-                    let new = describe::proposal(&new);
-                    let old = describe::proposal(old);
-                    format!("{node} accepts {new}, although {old} was decided")
-                })?;
-            }
-        }
-        Ok(())
+        self.epochs.values_mut().try_for_each(|epoch| epoch.durable(node, upto))
     }
 
+    /// A message does not name its epoch, and may have waited for the disk across a change.
     #[cfg_attr(not(feature = "mutants"), inline)]
     fn sent(&mut self, from: NodeId, _: NodeId, message: &Message) -> Result<(), Broken> {
-        let disk = self.replicas.entry(from).or_default();
-        let is_durable = match message {
-            Message::PrePrepare(proposed, _) => disk.has_accepted(proposed.body),
-            Message::Prepare(vote) => disk.has_accepted(vote.body.0),
-            Message::Commit(vote) => {
-                disk.prepared.get(&vote.body.0.sequence) >= Some(&vote.body.0.view)
-            }
-            Message::Executed(vote) => disk.last_decided >= vote.body.0,
-            Message::ViewChange(change) => change.signer != from || disk.view >= change.body.view,
-            Message::NewView(begun) => disk.view >= begun.body.view,
-            Message::Request(_)
-            | Message::Checkpoint(_)
-            | Message::Stable(_)
-            | Message::Progress(_)
-            | Message::Watermark(_)
-            | Message::Suspect(_)
-            | Message::FetchDecisions(_)
-            | Message::Decisions(_)
-            | Message::FetchBatch(..)
-            | Message::Batch(..)
-            | Message::FetchState(..)
-            | Message::StatePart(_)
-            | Message::Evidence(_) => true,
-        };
-        require(is_durable, || {
+        let mut disks = self.epochs.values().filter_map(|epoch| epoch.replicas.get(&from));
+        require(disks.any(|disk| disk.allows(from, message)), || {
             format!("{from} sends {} before it is durable", describe::message(message))
         })
     }

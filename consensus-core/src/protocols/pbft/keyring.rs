@@ -16,10 +16,10 @@ pub const REPLICAS_MAX: usize = 16;
 pub const CLIENTS_MAX: usize = 64;
 
 /// The public keys of the replicas and clients. All of them use the same keyring.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Keyring {
     epoch: u64,
-    replicas: BTreeMap<NodeId, PublicKey>,
+    pub(super) replicas: BTreeMap<NodeId, PublicKey>,
     /// All keys. Each replica is also the client for its own callers.
     clients: SortedMap<KeyId, PublicKey>,
 }
@@ -37,6 +37,9 @@ pub enum KeyringError {
     /// A key is listed twice.
     #[error("a key is listed twice; each replica and client needs its own")]
     SharedKey,
+    /// The epochs of a list of keyrings do not ascend.
+    #[error("each epoch must be higher than the earlier ones")]
+    Epochs,
 }
 
 impl Keyring {
@@ -61,6 +64,37 @@ impl Keyring {
             return Err(KeyringError::SharedKey);
         }
         Ok(Self { epoch, replicas, clients: all })
+    }
+
+    /// Returns the keyring as messages carry it. Each node has its own list of clients.
+    #[must_use]
+    pub fn without_clients(&self) -> Self {
+        let clients = self.replicas.values().map(|key| (key.id(), *key)).collect();
+        Self { epoch: self.epoch, replicas: self.replicas.clone(), clients }
+    }
+
+    /// Returns this keyring's replicas with the clients of `other`. The replicas of `other` do not
+    /// become clients.
+    pub(super) fn with_clients_of(&self, other: &Self) -> Self {
+        let mut keyring = self.without_clients();
+        for key in other.remote_clients() {
+            keyring.clients.insert(key.id(), *key);
+        }
+        keyring
+    }
+
+    /// Returns whether `next` adds, removes or replaces at most one replica or key. The replicas that
+    /// continue then include a correct one that has the state.
+    pub fn is_one_step_from(&self, next: &Self) -> bool {
+        let count_only_in = |one: &Self, other: &Self| {
+            one.replicas.iter().filter(|(id, key)| other.replica(**id) != Some(key)).count()
+        };
+        count_only_in(self, next) <= 1 && count_only_in(next, self) <= 1
+    }
+
+    /// Returns the keys of the clients that are no replicas.
+    pub fn remote_clients(&self) -> impl Iterator<Item = &PublicKey> {
+        self.clients.values().filter(|key| !self.is_replica(key.id()))
     }
 
     /// Returns the epoch.
@@ -95,7 +129,13 @@ impl Keyring {
 
     /// Returns how many replicas are a quorum. Any two quorums share a correct replica (PBFT-P01).
     pub fn quorum(&self) -> usize {
-        (self.replicas.len() + self.faulty_max()) / 2 + 1
+        Self::quorum_of(self.replicas.len())
+    }
+
+    /// Returns how many of so many replicas are a quorum.
+    pub fn quorum_of(replica_count: usize) -> usize {
+        let faulty_max = replica_count.saturating_sub(1) / 3;
+        (replica_count + faulty_max) / 2 + 1
     }
 
     /// Returns how many replicas always include a correct one.

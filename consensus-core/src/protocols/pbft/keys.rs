@@ -12,7 +12,7 @@ use ed25519_dalek::{Signature as DalekSignature, Signer, SigningKey, VerifyingKe
 use crate::base::codec::{Decode, DecodeError, Encode};
 
 /// The secret key of a replica or a client. Its debug output shows only the public key.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct SecretKey(SigningKey);
 
 /// The public key of a replica or a client.
@@ -148,6 +148,18 @@ macro_rules! encode_arrays {
 }
 
 encode_arrays!(KeyId, Signature, Digest);
+
+impl Encode for PublicKey {
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.to_bytes());
+    }
+}
+
+impl Decode for PublicKey {
+    fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
+        Self::from_bytes(&take_array(input)?).ok_or(DecodeError::Invalid("public key"))
+    }
+}
 
 #[cfg(test)]
 mod tests {

@@ -66,6 +66,9 @@ impl State {
         {
             return Some(SubmitError::Unsupported);
         }
+        if !self.is_voter() {
+            return Some(SubmitError::NotLeader { leader: None });
+        }
         if waiting >= limits.proposals_max || self.calls.bytes >= limits.proposals_bytes_max {
             return Some(SubmitError::Busy { limit: waiting });
         }
@@ -81,7 +84,7 @@ impl State {
                 SubmitError::TooStale { age: confirmed.map(|(age, _)| age) },
             ),
             ReadLevel::Linearizable | ReadLevel::Lease => (
-                self.config.has_bug(Mutant::ReadNotOrdered).then_some(self.index),
+                self.skips_ordering_of_reads().then_some(self.index),
                 SubmitError::NotLeader { leader: None },
             ),
         };
@@ -97,6 +100,11 @@ impl State {
         }
     }
 
+    fn skips_ordering_of_reads(&self) -> bool {
+        self.config.has_bug(Mutant::ReadNotOrdered)
+            || self.has_executed_stop() && self.config.has_bug(Mutant::ReadAfterStop)
+    }
+
     /// Lets the host send calls to this replica while a quorum is reachable. Otherwise the host
     /// keeps them, and can tell its callers that nothing was applied.
     pub(super) fn update_route(&mut self, out: &mut Effects<Pbft>) {
@@ -109,7 +117,7 @@ impl State {
     /// Sends the waiting calls to the primary, unless a request is in flight.
     pub(super) fn send_own_request(&mut self, out: &mut Effects<Pbft>) {
         let Some(time) = self.wall_time() else { return };
-        if self.calls.in_flight.is_some() {
+        if self.calls.in_flight.is_some() || !self.is_voter() {
             return;
         }
         let wants_checkpoint = self.request_checkpoint_if_due();
@@ -139,6 +147,35 @@ impl State {
         } else {
             // This replica may have left its view alone. The others then keep their primary.
             self.send_all(&Message::Request(request), out);
+        }
+    }
+
+    /// Repeats the request in flight in a new epoch. It keeps its number, so the client table shows
+    /// whether the previous epoch has executed it. A replica without a vote gives its calls up.
+    pub(super) fn sign_own_request_again(&mut self, out: &mut Effects<Pbft>) {
+        if !self.is_voter() {
+            return self.give_up_calls(out);
+        }
+        let Some(sent) = &mut self.calls.in_flight else { return };
+        let body = RequestBody { client: self.config.client(), ..(*sent.request.body).clone() };
+        let request = self.config.signer().sign_request(body);
+        sent.request = request.clone();
+        self.on_request(request.clone());
+        self.send_to_primary(&request, out);
+    }
+
+    fn give_up_calls(&mut self, out: &mut Effects<Pbft>) {
+        let calls = &mut self.calls;
+        if let Some(OwnRequest { commands, reads, .. }) = calls.in_flight.take() {
+            for ticket in commands {
+                out.push(Effect::Answer { ticket, error: SubmitError::LeadershipLost });
+            }
+            calls.reads.extend(reads);
+        }
+        calls.bytes = 0;
+        let unsent = calls.commands.drain(..).map(|call| call.ticket);
+        for ticket in unsent.chain(calls.reads.drain(..)) {
+            out.push(Effect::Answer { ticket, error: SubmitError::NotLeader { leader: None } });
         }
     }
 

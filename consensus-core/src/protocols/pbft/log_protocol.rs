@@ -3,16 +3,9 @@
 use std::error::Error;
 
 use super::{
-    Control, Pbft,
-    checkpoints::HostState,
-    config::Config,
-    describe,
-    faulty_replica::Liar,
-    invariants::Observer,
-    message::{Message, View},
-    record::Record,
-    state::State,
-    wire::FIRST_TAG,
+    Control, Pbft, checkpoints::HostState, config::Config, describe, faulty_replica::Liar,
+    invariants::Observer, key_history::KeyHistory, keyring::REPLICAS_MAX, message::Message,
+    record::Record, signing::Signer, state::State, wire::FIRST_TAG,
 };
 use crate::{
     base::time::{Time, WallTime},
@@ -25,7 +18,7 @@ use crate::{
         role::{Seated, Step},
     },
     protocols::{
-        log_protocol::{LogConfig, LogProtocol, StoredLog},
+        log_protocol::{Capability, LogConfig, LogProtocol, StoredLog},
         sim_hooks::{
             fault::{Fault, Faults, Profile},
             incident::Incident,
@@ -35,13 +28,31 @@ use crate::{
     storage::snapshot::Cut,
 };
 
+/// Removes the records of the epochs for which the replica has no snapshot yet. The log of the epoch
+/// before them still leads to a state.
+fn drop_epochs_without_state(records: &mut Vec<(Token, Record)>) {
+    let last_stable = records.iter().rposition(|(_, record)| matches!(record, Record::Stable(_)));
+    let first = last_stable.unwrap_or_default();
+    let is_switch = |(_, record): &(Token, Record)| matches!(record, Record::Succession(_));
+    if let Some(switch) = records[first..].iter().position(is_switch) {
+        records.truncate(first + switch);
+    }
+}
+
 impl LogProtocol for Pbft {
     type Judge = Observer;
 
     const BYZANTINE: bool = true;
 
+    const VOTERS_MAX: usize = REPLICAS_MAX;
+
+    const LACKS: &'static [(Capability, &'static str)] = &[
+        (Capability::Learners, "pbft has no learners, because each node with a key votes"),
+        (Capability::Witnesses, "pbft has no witnesses, because each node checks each command"),
+    ];
+
     fn faults() -> Faults {
-        // PBFT has no leases, witnesses, idle groups, priorities, transfers or changes of members.
+        // PBFT has no leases, witnesses, idle groups, priorities or transfers.
         let lacks = [
             Fault::Temptation,
             Fault::WitnessLetGo,
@@ -50,7 +61,6 @@ impl LogProtocol for Pbft {
             Fault::Takeover,
             Fault::DiskStall,
             Fault::Transfer,
-            Fault::MembershipChange,
         ];
         let faults: Faults =
             Profile::All.faults().iter().filter(|fault| !lacks.contains(fault)).collect();
@@ -85,8 +95,17 @@ impl LogProtocol for Pbft {
         Input::Control(Control::Read(reads))
     }
 
-    fn admin(ticket: Ticket, _: Admin) -> Input<Self> {
-        Input::Control(Control::Admin(ticket))
+    fn admin(ticket: Ticket, admin: Admin) -> Input<Self> {
+        let Admin::Change(change) = admin else { return Input::Control(Control::Admin(ticket)) };
+        Input::Control(Control::Change(ticket, change))
+    }
+
+    fn keys(history: KeyHistory) -> Input<Self> {
+        Input::Control(Control::Keys(history))
+    }
+
+    fn signer(&self) -> Option<&Signer> {
+        Some(self.state.config.signer())
     }
 
     fn resign(ticket: Ticket) -> Input<Self> {
@@ -127,8 +146,9 @@ impl LogProtocol for Pbft {
 
     fn stored_log(
         config: Config,
-        records: Vec<(Token, Record)>,
+        mut records: Vec<(Token, Record)>,
     ) -> Result<StoredLog, RecoverError> {
+        drop_epochs_without_state(&mut records);
         let mut state = State::recover(config, Time::ZERO, records)?;
         let mut log = StoredLog {
             after: state.index,
@@ -138,8 +158,9 @@ impl LogProtocol for Pbft {
         state.checkpoints.host_state = HostState::Present;
         log.entries = state.execute_stored();
         log.unusable = state.decisions.range(state.executed.next()..).count();
-        log.view = state.new_view.as_ref().map_or(0, |begun| begun.body.view.0);
-        state.take_prepared_as_decided(View(log.view));
+        let view = state.new_view.as_ref().map(|begun| begun.body.view).unwrap_or_default();
+        log.view = (state.config.keyring().epoch(), view.0);
+        state.take_prepared_as_decided(view);
         log.prepared = state.execute_stored();
         Ok(log)
     }

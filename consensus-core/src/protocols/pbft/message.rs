@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::{
     client_table::ClientTable,
+    epoch_proof::{Stop, Succession},
     evidence::Evidence,
     keys::{Digest, Signature},
     request::{Batch, Request},
@@ -61,7 +62,7 @@ pub struct PrePrepare {
     pub view: View,
     /// The position.
     pub sequence: Sequence,
-    /// The batch, or [`Batch::null`].
+    /// The batch, a [`Stop`], or [`Batch::null`].
     pub digest: Digest,
 }
 
@@ -137,6 +138,10 @@ pub struct Suspect(pub View);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Connect(pub NodeId);
 
+/// A replica's owner approves the keyring with this digest as the next one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Approval(pub Digest);
+
 /// A replica leaves its view, and tells what the next one must keep.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ViewChange {
@@ -190,7 +195,7 @@ pub struct StatePart {
 pub enum Message {
     /// A client's request, for the primary or for all.
     Request(Request),
-    /// A proposal. Without its batch, it only shows what the primary has signed.
+    /// A proposal. Without a batch, it proposes a stop, or only shows what the primary has signed.
     PrePrepare(Signed<PrePrepare>, Option<Batch>),
     /// A vote for a proposal.
     Prepare(Signed<Prepare>),
@@ -226,6 +231,15 @@ pub enum Message {
     StatePart(StatePart),
     /// The proof that a replica is faulty.
     Evidence(Evidence),
+    /// A replica is ready for a change of the members.
+    #[doc(hidden)]
+    Approval(Signed<Approval>),
+    /// A quorum is ready for it.
+    #[doc(hidden)]
+    Stop(Stop),
+    /// The receiver's epoch has ended.
+    #[doc(hidden)]
+    Succession(Succession),
 }
 
 /// A replica's answers to the request of a remote client.
@@ -256,6 +270,7 @@ signable! {
     Suspect = 9,
     Reply = 10,
     Connect = 11,
+    Approval = 12,
 }
 
 impl Watermark {

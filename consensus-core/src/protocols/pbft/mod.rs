@@ -23,20 +23,25 @@
 //!   compare replies (`remote_client.rs`).
 //! * A batch has a time, which backups compare with their clocks. Commands see that time.
 //! * A primary uses half of the window that backups accept (PBFT-P08).
+//! * The replicas and their keys can change (`changes.rs`, `epochs.rs`).
 
 mod admission;
 mod agreement;
 mod backup;
 mod byzantine_config;
+mod changes;
 mod checkpoints;
 mod client_table;
 mod config;
 mod describe;
+mod epoch_proof;
+mod epochs;
 mod evidence;
 mod executing;
 mod faulty_replica;
 mod forgeries;
 mod invariants;
+mod key_history;
 mod keyring;
 mod keys;
 mod local_calls;
@@ -67,19 +72,22 @@ pub use backup::Backup;
 pub use byzantine_config::ByzantineConfig;
 pub use client_table::{ClientTable, INSTANCES_MAX, REQUEST_LIFETIME};
 pub use config::{Config, ConfigError};
+pub use epoch_proof::{EpochProof, EpochProofs, PROOFS_MAX, Stop, Succession};
 pub use evidence::Evidence;
 pub use invariants::Observer;
+pub use key_history::KeyHistory;
 pub use keyring::{CLIENTS_MAX, Keyring, KeyringError, REPLICAS_MAX};
 pub use keys::{Digest, KeyId, PublicKey, SecretKey, Signature};
 pub use message::{
-    Checkpoint, Commit, CommitProof, Connect, Decision, Executed, Message, NewView, PrePrepare,
-    Prepare, PreparedProof, Progress, Reply, Sequence, Signable, Signed, StableCheckpoint,
-    StatePart, Suspect, View, ViewChange, Watermark,
+    Approval, Checkpoint, Commit, CommitProof, Connect, Decision, Executed, Message, NewView,
+    PrePrepare, Prepare, PreparedProof, Progress, Reply, Sequence, Signable, Signed,
+    StableCheckpoint, StatePart, Suspect, View, ViewChange, Watermark,
 };
 #[cfg(feature = "mutants")]
 pub use mutant::Mutant;
 pub use primary::Primary;
 pub use record::Record;
+pub use recovery::keyring_in_record;
 pub use remote_client::RemoteClient;
 pub use replies::Replies;
 pub use request::{Batch, ClientId, REQUEST_BYTES_MAX, Request, RequestBody};
@@ -91,7 +99,7 @@ use crate::{
     base::time::{Time, WallTime},
     contract::{
         error::{RecoverError, SubmitError},
-        membership::voters::NodeId,
+        membership::{change::Change, voters::NodeId},
         process::{Effect, Effects, Input, Process, Status, Ticket, Token},
         read::Read,
         role,
@@ -109,7 +117,7 @@ pub enum Control {
     Read(Vec<Read>),
     /// The request of a remote client.
     Request(Request),
-    /// An operator's request to move the primary or to change the members. It is refused.
+    /// An operator's request to move the primary. It is refused.
     Admin(Ticket),
     /// The node shuts down. A primary ends its view.
     Resign(Ticket),
@@ -121,6 +129,10 @@ pub enum Control {
     Presence(NodeId, bool),
     /// The host wants a checkpoint.
     Checkpoint,
+    /// An operator's request to make the change of members that the owners have approved.
+    Change(Ticket, Change),
+    /// The node's owner has given it other keys.
+    Keys(KeyHistory),
 }
 
 /// A replica: the state that all roles share, and the current role.
@@ -205,7 +217,7 @@ impl Seated for Pbft {
             last: state.index,
             snapshot,
             first: snapshot.next(),
-            membership: state.config.log.membership.clone(),
+            membership: state.membership(),
             ..Status::default()
         }
     }
@@ -214,7 +226,7 @@ impl Seated for Pbft {
 role::exclusive_roles!(Pbft, Role { Backup, Primary, ViewChanging });
 
 impl State {
-    /// Handles what is the same in all roles. Returns the next role if a view begins.
+    /// Handles what is the same in all roles. Returns the next role if a view or an epoch begins.
     fn step_any_role(&mut self, input: Input<Pbft>, out: &mut Effects<Pbft>) -> Option<Next<Pbft>> {
         match input {
             Input::Tick => self.on_tick(out),
@@ -222,13 +234,20 @@ impl State {
             Input::Persisted { upto } => self.on_persisted(upto, out),
             Input::Snapshot(report) => self.on_snapshot_report(report, out),
             Input::Control(control) => self.on_control(control, out),
-            Input::Receive { from, .. }
-                if self.is_paused() || self.config.keyring().replica(from).is_none() => {}
+            Input::Receive { .. } if self.is_storage_full || self.is_behind => {}
+            Input::Receive { from, message }
+                if !self.is_voter() || self.config.keyring().replica(from).is_none() =>
+            {
+                self.on_message_without_vote(from, message, out)
+            }
             Input::Receive { from, message } => {
                 if let Some(next) = self.on_message(from, message, out) {
                     return Some(next);
                 }
             }
+        }
+        if std::mem::take(&mut self.epochs.has_switched) {
+            return Some(Next::Redeliver(self.role(), Input::Tick));
         }
         self.update_route(out);
         self.send_own_request(out);
@@ -255,6 +274,8 @@ impl State {
             Control::Behind(behind) => self.is_behind = behind,
             Control::Presence(peer, present) => self.on_presence(peer, present),
             Control::Checkpoint => self.checkpoints.is_wanted = true,
+            Control::Change(ticket, change) => self.on_change(ticket, change, out),
+            Control::Keys(history) => self.on_keys(history),
         }
     }
 
@@ -287,6 +308,9 @@ impl State {
             Message::FetchState(snapshot, part) => self.on_fetch_state(from, snapshot, part, out),
             Message::StatePart(part) => self.on_state_part(from, part, out),
             Message::Evidence(evidence) => self.on_evidence(evidence, out),
+            Message::Approval(approval) => self.on_approval(approval, out),
+            Message::Stop(stop) => self.on_stop(stop, out),
+            Message::Succession(succession) => self.on_succession(succession, out),
         }
         None
     }

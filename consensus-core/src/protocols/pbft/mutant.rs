@@ -4,7 +4,9 @@ crate::base::bug_switch::mutants! {
     pinned by test, "the test",
     seldom QuorumOfThreeFPlusOne | EarliestViewWins | StateUnchecked | BatchUnchecked
         | CheckpointUnproven | PrunedEarly | RequestReplayed | KeyDigestTrusted | RaiseOfOne
-        | ReplyOfOne | EntryShared;
+        | ReplyOfOne | EntryShared | StopOfOne | LeapApproved | StopWithoutTrial | OwnKeyringWins
+        | ExecutedAfterStop | ReadAfterStop | SwitchNotRecorded | OtherEpochCounts
+        | EpochProofUnchecked | RetiredKeysTrusted | JointPhaseSkipped | ClientTrustsProof;
 
     /// A quorum has 2f + 1 replicas, however many there are.
     QuorumOfThreeFPlusOne = "pbft-quorum-of-3f-plus-1", "quorums_share_a_correct_replica",
@@ -116,4 +118,52 @@ crate::base::bug_switch::mutants! {
     #[doc(hidden)]
     EntryShared = "pbft-entry-shared", "commands_share_no_entry",
         "each command has an entry of its own";
+    /// The approval of one replica is enough for a stop.
+    #[doc(hidden)]
+    StopOfOne = "pbft-stop-of-one", "stop_needs_a_quorum_of_approvals",
+        "the members change only if the owners of a quorum approve";
+    /// A replica approves a change of several members at once.
+    #[doc(hidden)]
+    LeapApproved = "pbft-leap-approved", "one_member_changes_at_a_time",
+        "one member or key changes at a time";
+    /// A replica approves a change without having saved a snapshot.
+    #[doc(hidden)]
+    StopWithoutTrial = "pbft-stop-without-trial", "approval_follows_a_trial",
+        "a replica approves a change only after a quorum has saved one snapshot";
+    /// At a stop, a replica takes the keyring of its own owner.
+    #[doc(hidden)]
+    OwnKeyringWins = "pbft-own-keyring-wins", "first_stop_ends_the_epoch",
+        "all correct replicas stop with one successor";
+    /// Batches after a stop are executed.
+    #[doc(hidden)]
+    ExecutedAfterStop = "pbft-executed-after-stop", "first_stop_ends_the_epoch",
+        "nothing is executed after a stop";
+    /// A stopped replica answers reads from its last state.
+    #[doc(hidden)]
+    ReadAfterStop = "pbft-read-after-stop", "calls_wait_for_the_next_epoch",
+        "a stopped epoch answers no linearizable read";
+    /// A replica does not record that it has entered an epoch.
+    #[doc(hidden)]
+    SwitchNotRecorded = "pbft-switch-not-recorded", "epoch_survives_a_restart",
+        "the proof of an epoch is durable before a replica votes in it";
+    /// Decisions after a stop count in the next epoch.
+    #[doc(hidden)]
+    OtherEpochCounts = "pbft-other-epoch-counts", "votes_count_only_in_their_epoch",
+        "votes count only in their own epoch";
+    /// The proof that an epoch has ended is not verified.
+    #[doc(hidden)]
+    EpochProofUnchecked = "pbft-epoch-proof-unchecked", "forged_proofs_are_refused",
+        "a proof is verified with the keys of the epoch that it ends";
+    /// A replica accepts another proof for an epoch that has ended.
+    #[doc(hidden)]
+    RetiredKeysTrusted = "pbft-retired-keys-trusted", "retired_keys_prove_nothing",
+        "a replica with a state trusts only the keys of its present epoch";
+    /// The outgoing replica leaves as soon as the epoch changes.
+    #[doc(hidden)]
+    JointPhaseSkipped = "pbft-joint-phase-skipped", "outgoing_replica_stays_for_the_joint_phase",
+        "the outgoing replica stays until a quorum of the new ones has the state";
+    /// A remote client does not verify the proof of a change.
+    #[doc(hidden)]
+    ClientTrustsProof = "pbft-client-trusts-proof", "client_follows_the_proofs",
+        "a client changes its keys only for a proof that it has verified";
 }

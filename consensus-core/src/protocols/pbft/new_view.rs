@@ -45,7 +45,7 @@ impl Beginning {
             }
         }
         let last = latest.keys().next_back().copied().unwrap_or_default();
-        let open = watermark.sequence().next().0..=last.0;
+        let open = config.low_position(&watermark).next().0..=last.0;
         let proposals = open.map(Sequence).map(|sequence| {
             let forgets = config.has_bug(Mutant::PreparedForgotten);
             let known = if forgets { None } else { latest.get(&sequence) };

@@ -2,6 +2,7 @@
 
 use super::{
     Control, Pbft,
+    keys::Digest,
     message::{Message, PrePrepare, Sequence},
     record::Record,
     request::{Batch, Request},
@@ -27,39 +28,58 @@ pub struct Primary {
     last: Sequence,
     /// The arrival of the last request that was proposed.
     proposed: u64,
+    /// Whether a stop was proposed. No later batch would be executed.
+    has_proposed_stop: bool,
 }
 
 impl Primary {
     /// Makes the role of the primary of a view that has begun.
     pub(super) fn new(state: &State) -> Self {
         let last = state.slots.iter().rfind(|(_, slot)| slot.accepted.is_some());
-        Self { last: last.map(|(sequence, _)| *sequence).unwrap_or_default(), proposed: 0 }
+        let last = last.map(|(sequence, _)| *sequence).unwrap_or_default();
+        Self { last, proposed: 0, has_proposed_stop: false }
     }
 
     /// Proposes the requests that wait, as long as there is room.
     fn propose(&mut self, state: &mut State, out: &mut Effects<Pbft>) {
         let Some(time) = state.wall_time() else { return };
-        if state.is_paused() {
+        if state.is_paused() || state.has_executed_stop() {
             return;
         }
-        let low = state.watermark.sequence();
+        let low = state.low_position();
         self.last = self.last.max(low);
         let end =
             (low.0 + state.config.proposal_window()).min(state.executed.max(low).0 + PIPELINE_MAX);
-        while self.last.0 < end {
+        while self.last.0 < end && !self.has_proposed_stop {
+            if let Some(stop) = state.due_stop() {
+                self.has_proposed_stop = true;
+                return self.propose_next(state, stop, None, out);
+            }
             let batch = Batch { time, requests: self.next_requests(state) };
             if batch.requests.is_empty() {
                 return;
             }
-            self.last = self.last.next();
-            let sequence = self.last;
-            let digest = batch.digest();
-            let proposed = state.config.sign(PrePrepare { view: state.view, sequence, digest });
-            state.store_batch(sequence, digest, batch.clone(), out);
-            state.persist(Record::Accepted(proposed.clone()), out);
-            state.send_all(&Message::PrePrepare(proposed.clone(), Some(batch)), out);
-            state.accept(&proposed, out);
+            self.propose_next(state, batch.digest(), Some(batch), out);
         }
+    }
+
+    /// Proposes a batch or a stop for the next position.
+    fn propose_next(
+        &mut self,
+        state: &mut State,
+        digest: Digest,
+        batch: Option<Batch>,
+        out: &mut Effects<Pbft>,
+    ) {
+        self.last = self.last.next();
+        let sequence = self.last;
+        let proposed = state.config.sign(PrePrepare { view: state.view, sequence, digest });
+        if let Some(batch) = &batch {
+            state.store_batch(sequence, digest, batch.clone(), out);
+        }
+        state.persist(Record::Accepted(proposed.clone()), out);
+        state.send_all(&Message::PrePrepare(proposed.clone(), batch), out);
+        state.accept(&proposed, out);
     }
 
     /// Returns the requests of the next batch.

@@ -1,28 +1,35 @@
 //! Checks of proofs: statements of enough replicas that anyone can verify.
 
-use std::collections::BTreeSet;
-
 use super::{
     config::Config,
+    epoch_proof::Stop,
     message::{
         CommitProof, PrePrepare, PreparedProof, Signable, Signed, StableCheckpoint, ViewChange,
         Watermark,
     },
     mutant::Mutant,
+    signing::has_signers,
 };
 
 impl Config {
-    /// Returns whether exactly `needed` replicas have signed one statement each. Replicas pass
-    /// proofs on, so a padded one could make their messages too long.
+    /// Returns whether exactly `needed` replicas have signed one statement each.
     fn are_signed_by<T: Signable>(&self, signed: &[Signed<T>], needed: usize) -> bool {
-        let signers: BTreeSet<_> = signed.iter().map(|statement| statement.signer).collect();
-        signers.len() == needed
-            && signed.len() == needed
-            && signed.iter().all(|statement| self.is_signed(statement))
+        has_signers(signed, needed) && signed.iter().all(|statement| self.is_signed(statement))
+    }
+
+    /// Returns whether the owners of a quorum have approved the next keyring of a stop.
+    pub(super) fn proves_stop(&self, Stop { next, approvals }: &Stop) -> bool {
+        let needed = if self.has_bug(Mutant::StopOfOne) { approvals.len() } else { self.quorum() };
+        next.epoch() > self.keyring().epoch()
+            && approvals.iter().all(|approval| approval.body.0 == next.digest())
+            && self.are_signed_by(approvals, needed)
     }
 
     /// Returns whether a quorum has the checkpoint that a proof claims.
     pub(super) fn proves_checkpoint(&self, proof: &StableCheckpoint) -> bool {
+        if self.proofs().last().is_some_and(|last| last.has_checkpoint(proof)) {
+            return true;
+        }
         let Some(first) = proof.checkpoint() else { return false };
         proof.checkpoints.iter().all(|vote| vote.body == *first)
             && first.clients == proof.clients.digest()
@@ -60,8 +67,8 @@ impl Config {
     /// Returns whether a view change is signed, and proves what it claims.
     pub(super) fn is_valid_view_change(&self, signed: &Signed<ViewChange>) -> bool {
         let ViewChange { view, watermark, prepared } = &signed.body;
-        let low = watermark.sequence();
-        let mut last = watermark.sequence();
+        let low = self.low_position(watermark);
+        let mut last = low;
         let in_order = prepared.iter().all(|proof| {
             let PrePrepare { view: prepared_in, sequence, .. } = proof.pre_prepare.body;
             let follows = sequence > last && prepared_in < *view;

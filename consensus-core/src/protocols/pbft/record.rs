@@ -1,6 +1,7 @@
 //! The durable records of a replica.
 
 use super::{
+    epoch_proof::{Stop, Succession},
     evidence::Evidence,
     keys::Digest,
     message::{
@@ -36,4 +37,10 @@ pub enum Record {
     Stable(StableCheckpoint),
     /// A replica is faulty.
     Evidence(Evidence),
+    /// A stop that may be proposed.
+    #[doc(hidden)]
+    Stop(Stop),
+    /// The replica has entered the epoch that the last of these proofs begins.
+    #[doc(hidden)]
+    Succession(Succession),
 }

@@ -6,18 +6,36 @@ use super::{
     Pbft,
     checkpoints::HostState,
     config::Config,
+    epoch_proof::EpochProof,
+    key_history::KeyHistory,
+    keyring::Keyring,
     message::{Commit, CommitProof, PrePrepare, Prepare, Sequence, Signed, View},
     mutant::Mutant,
     record::Record,
     state::State,
+    wire::KEYRING_TAGS,
 };
 use crate::{
-    base::time::Time,
+    base::{codec::Decode, time::Time},
     contract::{
         error::RecoverError,
         process::{Effect, Effects, Token},
     },
 };
+
+/// Returns the keyring that an encoded record names as its replica's, if it is such a record.
+pub fn keyring_in_record(history: &KeyHistory, record: &Bytes) -> Option<Keyring> {
+    // Most records are batches, which are not worth decoding.
+    if !KEYRING_TAGS.contains(record.first()?) {
+        return None;
+    }
+    let record = Record::decode_all(record.clone()).ok()?;
+    if let Record::Keyring(digest) = record {
+        return history.find(digest).map(|keyring| keyring.without_clients());
+    }
+    let Record::Succession(mut succession) = record else { return None };
+    Some(succession.proofs.pop()?.next)
+}
 
 impl State {
     /// Restores the state. The decisions after the stable checkpoint are executed again later.
@@ -27,12 +45,23 @@ impl State {
         records: impl IntoIterator<Item = (Token, Record)>,
     ) -> Result<Self, RecoverError> {
         let mut state = Self::blank(config, now);
-        for (token, record) in records {
+        let records = Vec::from_iter(records);
+        // Records before the first one that names a keyring are left over from a compaction. They
+        // may be of an earlier epoch.
+        let names_keyring = |(_, record): &(Token, Record)| {
+            matches!(record, Record::Keyring(_) | Record::Succession(_))
+        };
+        let leftover_count = records.iter().position(names_keyring).unwrap_or(0);
+        for (token, record) in records.into_iter().skip(leftover_count) {
             state.records.last = token;
             state.restore(record)?;
         }
         state.records.durable = state.records.last;
         state.reset_to_stable();
+        state.on_keys_changed();
+        if !state.is_voter() {
+            return Ok(state);
+        }
         // Signatures are deterministic, so these are the votes that the replica has sent.
         let config = &state.config;
         for slot in state.slots.values_mut() {
@@ -52,7 +81,25 @@ impl State {
     fn restore(&mut self, record: Record) -> Result<(), RecoverError> {
         match record {
             Record::Keyring(digest) if digest == self.config.keyring().digest() => {}
-            Record::Keyring(_) => return Err(RecoverError::OtherKeys),
+            Record::Keyring(digest) => {
+                let keyring = self.config.history().find(digest).cloned();
+                self.set_keyring(keyring.as_deref().ok_or(RecoverError::OtherKeys)?);
+            }
+            Record::Succession(succession) => {
+                let is_listed = |proof: &EpochProof| {
+                    let history = self.config.history();
+                    history.find(proof.previous.digest()).is_some()
+                        || history.find(proof.next.digest()).is_some()
+                };
+                if !succession.proofs.iter().any(is_listed) {
+                    return Err(RecoverError::OtherKeys);
+                }
+                self.set_epoch(succession);
+            }
+            Record::Stop(stop) => {
+                self.changes.stops.insert(stop.digest(), stop);
+                self.changes.restart_timer(self.now);
+            }
             Record::Batch(sequence, batch) => {
                 self.batches.entry(sequence).or_default().insert(batch.digest(), batch);
             }
@@ -99,8 +146,9 @@ impl State {
 
     /// Does what the restored records allow without any message.
     pub(super) fn resume_after_restart(&mut self, out: &mut Effects<Pbft>) {
+        let is_voter = self.is_voter();
         let open: Vec<Sequence> = self.slots.keys().copied().collect();
-        for sequence in open {
+        for sequence in open.into_iter().filter(|_| is_voter) {
             self.check_prepared(sequence, out);
             self.check_decided(sequence, out);
         }
@@ -146,6 +194,7 @@ impl State {
             records.extend(self.view_changes.get(&id).cloned().map(Record::ViewChange));
         }
         records.extend(self.checkpoints.votes_of(id).last().cloned().map(Record::Checkpoint));
+        records.extend(self.changes.stops.values().cloned().map(Record::Stop));
         records.extend(self.evidence().cloned().map(Record::Evidence));
         for (sequence, batches) in self.batches.range(after..) {
             records.extend(batches.values().map(|batch| Record::Batch(*sequence, batch.clone())));
@@ -159,7 +208,10 @@ impl State {
         for (_, proof) in self.decisions.range(after..) {
             records.push(Record::Decided(proof.clone()));
         }
-        let first = self.persist(Record::Keyring(self.config.keyring().digest()), out);
+        let succession =
+            self.succession().filter(|_| !self.config.has_bug(Mutant::SwitchNotRecorded));
+        let keyring = Record::Keyring(self.config.keyring().digest());
+        let first = self.persist(succession.map_or(keyring, Record::Succession), out);
         for record in records {
             self.persist(record, out);
         }

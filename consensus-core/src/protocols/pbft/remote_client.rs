@@ -6,6 +6,8 @@
 use std::{collections::VecDeque, time::Duration};
 
 use super::{
+    epoch_proof::{EpochProof, proofs_after},
+    keyring::Keyring,
     keys::Digest,
     message::{Reply, Signed},
     mutant::Mutant,
@@ -74,6 +76,27 @@ impl RemoteClient {
     #[must_use]
     pub fn with_mutant(self, mutant: Mutant) -> Self {
         Self { bugs: Bugs::only(mutant), ..self }
+    }
+
+    /// Returns the keys of the latest epoch that the client knows of.
+    pub fn keyring(&self) -> &Keyring {
+        self.signer.verifier().keyring()
+    }
+
+    /// Moves to a later epoch, as far as these proofs lead on from the client's keyring. The request
+    /// in flight is then signed again, and is due at once.
+    pub fn follow(&mut self, proofs: &[EpochProof]) {
+        let verifier = self.signer.verifier();
+        let is_unchecked = self.bugs.has(Mutant::ClientTrustsProof);
+        let valid = if is_unchecked { proofs } else { proofs_after(verifier, proofs) };
+        let Some(last) = valid.last() else { return };
+        self.signer = self.signer.with_verifier(verifier.with_replicas_of(&last.next));
+        if let Some(pending) = &mut self.in_flight {
+            pending.request = self.signer.sign_request((*pending.request.body).clone());
+            pending.replies.clear();
+            pending.sent = 0;
+            pending.due = Time::ZERO;
+        }
     }
 
     /// Returns whether all attempts are answered.

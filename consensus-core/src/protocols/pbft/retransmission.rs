@@ -39,6 +39,14 @@ pub(super) struct RetryTimer {
     pub(super) patience: Patience,
 }
 
+impl RetryTimer {
+    /// Makes a retry due now.
+    pub(super) fn restart(&mut self, now: Time) {
+        self.due = now;
+        self.patience = Patience::default();
+    }
+}
+
 impl State {
     /// Repeats what may have been lost, if a retry is due (PBFT-P10).
     pub(super) fn on_tick(&mut self, out: &mut Effects<Pbft>) {
@@ -53,7 +61,9 @@ impl State {
         let next = self.executed.next();
         let waits = !self.pool.is_empty()
             || self.slots.range(next..).any(|(_, slot)| slot.accepted.is_some());
-        let lags = !self.has_begun() || self.executed < self.watermark.sequence();
+        let is_changing =
+            !self.changes.stops.is_empty() || self.is_in_joint_phase() || self.waits_to_join();
+        let lags = !self.has_begun() || self.executed < self.low_position() || is_changing;
         if !self.awaits_slow_answers() {
             self.retry.asked_at = self.now;
             self.retry.asked_after = self.executed;
@@ -66,6 +76,8 @@ impl State {
         }
         self.retry.count += 1;
         self.repeat_requests(out);
+        self.retry_stop_checkpoint(out);
+        self.review_change(out);
     }
 
     /// Returns the pause between two retries. It grows with the timeout, because each retry makes all
@@ -101,7 +113,10 @@ impl State {
 
     /// Returns the digest of the batch that is decided at a position, if this replica lacks it.
     fn missing_batch(&self, sequence: Sequence) -> Option<Digest> {
-        self.decided(sequence).filter(|digest| self.batch(sequence, *digest).is_none())
+        let digest = self.decided(sequence)?;
+        let is_known =
+            self.batch(sequence, digest).is_some() || self.changes.stops.contains_key(&digest);
+        (!is_known).then_some(digest)
     }
 
     fn progress(&self) -> Progress {
@@ -140,9 +155,8 @@ impl State {
     /// Sends a replica what it lacks.
     pub(super) fn on_progress(&self, to: NodeId, theirs: Progress, out: &mut Effects<Pbft>) {
         let id = self.config.id();
-        if theirs.watermark < self.watermark.sequence() {
-            self.send(to, Message::Watermark(self.watermark.clone()), out);
-        }
+        self.send_epoch(to, theirs, out);
+        self.send_change(to, out);
         if let Some(vote) = self.executed_votes.get(&id)
             && vote.body.0 > theirs.watermark
         {
@@ -152,7 +166,7 @@ impl State {
         if lacks_view {
             self.send_view(to, theirs, out);
         }
-        if theirs.stable < self.stable().sequence() {
+        if theirs.stable < self.stable().sequence() && theirs.stable >= self.config.start() {
             self.send(to, Message::Stable(self.stable().clone()), out);
         }
         let checkpoint_votes = self.checkpoints.votes_of(id);

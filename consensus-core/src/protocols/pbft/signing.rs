@@ -2,6 +2,7 @@
 //! and the type of the statement, so it is valid nowhere else.
 
 use std::{
+    collections::BTreeSet,
     fmt,
     sync::{
         Arc,
@@ -10,6 +11,7 @@ use std::{
 };
 
 use super::{
+    key_history::KeyHistory,
     keyring::Keyring,
     keys::{Digest, PublicKey, SecretKey, Signature},
     message::{Signable, Signed},
@@ -42,20 +44,43 @@ pub struct Counters {
 #[derive(Clone)]
 pub struct Verifier {
     keyring: Arc<Keyring>,
+    cluster: Arc<str>,
+    group: GroupId,
     domain: Digest,
     counters: Arc<Counters>,
     /// Hashes of the signatures that clones have made. Empty outside of simulations.
     cache: Arc<[AtomicU64]>,
 }
 
+/// Returns the digest with which all signed bytes of a group begin in one epoch.
+fn domain(cluster: &str, group: GroupId, keyring: &Keyring) -> Digest {
+    let group = group.0.to_le_bytes();
+    Digest::of("consensus pbft 1", &[cluster.as_bytes(), &group, keyring.digest().as_bytes()])
+}
+
 impl Verifier {
     /// Creates the verifier for a group of a cluster.
     pub fn new(keyring: Arc<Keyring>, cluster: &str, group: GroupId) -> Self {
-        let group = group.0.to_le_bytes();
-        let members = keyring.digest();
-        let domain =
-            Digest::of("consensus pbft 1", &[cluster.as_bytes(), &group, members.as_bytes()]);
-        Self { keyring, domain, counters: Arc::default(), cache: Arc::default() }
+        Self {
+            domain: domain(cluster, group, &keyring),
+            keyring,
+            cluster: cluster.into(),
+            group,
+            counters: Arc::default(),
+            cache: Arc::default(),
+        }
+    }
+
+    /// Returns the verifier of the same group and clients for the epoch of `keyring`.
+    #[must_use]
+    pub fn with_replicas_of(&self, keyring: &Keyring) -> Self {
+        self.with_keyring(keyring.with_clients_of(&self.keyring))
+    }
+
+    /// Returns the verifier of the same group for other keys.
+    pub(super) fn with_keyring(&self, keyring: Keyring) -> Self {
+        let domain = domain(&self.cluster, self.group, &keyring);
+        Self { keyring: Arc::new(keyring), domain, ..self.clone() }
     }
 
     /// Accepts a signature that a clone has made without verifying it. All other signatures are
@@ -88,6 +113,12 @@ impl Verifier {
         let Signed { signer, body, signature } = signed;
         let key = self.keyring.replica(*signer);
         key.is_some_and(|key| self.verify(key, &self.statement_bytes(*signer, body), signature))
+    }
+
+    /// Returns whether exactly a quorum of the replicas has signed one statement each.
+    pub(super) fn are_signed_by_quorum<T: Signable>(&self, signed: &[Signed<T>]) -> bool {
+        has_signers(signed, self.keyring.quorum())
+            && signed.iter().all(|statement| self.is_signed(statement))
     }
 
     /// Returns whether a request is signed by the client that it names.
@@ -132,6 +163,13 @@ impl Verifier {
     }
 }
 
+/// Returns whether exactly `count` replicas have one statement each. Replicas pass proofs on, so a
+/// padded one could make their messages too long.
+pub(super) fn has_signers<T>(signed: &[Signed<T>], count: usize) -> bool {
+    let signers: BTreeSet<_> = signed.iter().map(|statement| statement.signer).collect();
+    signers.len() == count && signed.len() == count
+}
+
 impl fmt::Debug for Verifier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Verifier").field(&self.domain).finish()
@@ -149,6 +187,16 @@ impl Signer {
     /// Creates the signer for the verifier's group.
     pub fn new(key: SecretKey, verifier: Verifier) -> Self {
         Self { key: Arc::new(key), verifier }
+    }
+
+    /// Returns a signer with the same key for another epoch.
+    pub(super) fn with_verifier(&self, verifier: Verifier) -> Self {
+        Self { key: Arc::clone(&self.key), verifier }
+    }
+
+    /// Returns the history of a node that knows only this signer's keys.
+    pub(super) fn history(&self) -> KeyHistory {
+        KeyHistory::of_one(Arc::clone(&self.verifier.keyring), SecretKey::clone(&self.key))
     }
 
     /// Returns the verifier of the group.

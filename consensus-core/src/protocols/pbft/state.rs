@@ -4,9 +4,11 @@ use std::{collections::VecDeque, sync::atomic::Ordering::Relaxed};
 
 use super::{
     Pbft,
+    changes::Changes,
     checkpoints::Checkpoints,
     client_table::ClientTable,
     config::Config,
+    epochs::Epochs,
     evidence::Evidence,
     keys::Digest,
     local_calls::LocalCalls,
@@ -69,6 +71,8 @@ pub struct State {
     pub(super) clients: ClientTable,
     pub(super) checkpoints: Checkpoints,
     pub(super) transfer: StateTransfer,
+    pub(super) changes: Changes,
+    pub(super) epochs: Epochs,
 
     pub(super) records: Records,
     pub(super) is_storage_full: bool,
@@ -124,6 +128,8 @@ impl State {
             clients: ClientTable::default(),
             checkpoints: Checkpoints::default(),
             transfer: StateTransfer::default(),
+            changes: Changes::default(),
+            epochs: Epochs::default(),
             records: Records::default(),
             is_storage_full: false,
             is_behind: false,
@@ -178,9 +184,15 @@ impl State {
         self.view == self.new_view.as_ref().map(|begun| begun.body.view).unwrap_or_default()
     }
 
-    /// Returns whether the replica takes no part, because its host cannot keep up.
+    /// Returns whether the replica takes no part, because its host cannot keep up, or because it has
+    /// no vote.
     pub(super) fn is_paused(&self) -> bool {
-        self.is_storage_full || self.is_behind
+        self.is_storage_full || self.is_behind || !self.is_voter()
+    }
+
+    /// Returns the position after which this replica votes.
+    pub(super) fn low_position(&self) -> Sequence {
+        self.config.low_position(&self.watermark)
     }
 
     /// Returns the wall clock; `None` if the host has not told it.
@@ -190,7 +202,7 @@ impl State {
 
     /// Returns whether a position is between the watermarks.
     pub(super) fn is_in_window(&self, sequence: Sequence) -> bool {
-        let ahead = sequence.0.saturating_sub(self.watermark.sequence().0);
+        let ahead = sequence.0.saturating_sub(self.low_position().0);
         (1..=self.config.window()).contains(&ahead)
     }
 
@@ -259,7 +271,10 @@ impl State {
             | Message::Batch(..)
             | Message::FetchState(..)
             | Message::StatePart(_)
-            | Message::Evidence(_) => false,
+            | Message::Evidence(_)
+            | Message::Approval(_)
+            | Message::Stop(_)
+            | Message::Succession(_) => false,
         }
     }
 
@@ -306,6 +321,12 @@ impl State {
         for slot in self.slots.values_mut() {
             slot.accepted = None;
         }
+        self.restart_timers();
+    }
+
+    /// Gives the primary the full time again for all that it must propose.
+    pub(super) fn restart_timers(&mut self) {
         self.pool.restart_timer(self.now);
+        self.changes.restart_timer(self.now);
     }
 }

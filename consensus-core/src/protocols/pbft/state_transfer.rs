@@ -56,9 +56,9 @@ impl State {
             transfer.digests = vec![target.state];
         }
         transfer.attempts += 1;
-        let at = transfer.attempts % self.config.peers().count().max(1);
-        if let Some(peer) = self.config.peers().nth(at) {
-            self.fetch_next_part(peer, out);
+        let sources = self.snapshot_sources();
+        if let Some(peer) = sources.get(self.transfer.attempts % sources.len().max(1)) {
+            self.fetch_next_part(*peer, out);
         }
     }
 

@@ -40,7 +40,7 @@ const FOLLOWED_ONCE_IN: Duration = Duration::from_secs(24 * 3_600);
 pub(super) struct Suspicion {
     /// The latest statement of each replica, and when it was last sent or received.
     suspects: SortedMap<NodeId, (Signed<Suspect>, Time)>,
-    /// The peers that the host does not reach, and since when.
+    /// The peers that the host does not reach, and since when. A later epoch may add any of them.
     absent: SortedMap<NodeId, Time>,
     /// Grows with each view change, and shrinks with each quick decision.
     pub(super) failed_views: u32,
@@ -55,6 +55,11 @@ pub(super) struct Suspicion {
 }
 
 impl Suspicion {
+    /// Forgets the views of an epoch that has ended.
+    pub(super) fn forget_views(&mut self) {
+        *self = Self { absent: std::mem::take(&mut self.absent), ..Self::default() };
+    }
+
     /// Returns the statements that want this view or a later one.
     pub(super) fn wanting(&self, view: View) -> impl Iterator<Item = &Signed<Suspect>> {
         let suspects = self.suspects.values().map(|(suspect, _)| suspect);
@@ -98,28 +103,33 @@ impl State {
     pub(super) fn on_presence(&mut self, peer: NodeId, present: bool) {
         if present {
             self.suspicion.absent.remove(&peer);
-        } else if self.config.keyring().replica(peer).is_some() {
+        } else {
             self.suspicion.absent.entry(peer).or_insert(self.now);
         }
     }
 
     pub(super) fn reaches_quorum(&self) -> bool {
-        self.suspicion.absent.len() + self.config.quorum() <= self.config.keyring().replicas().len()
+        let is_present = |replica: &NodeId| !self.suspicion.absent.contains_key(replica);
+        let present_count = self.config.keyring().replicas().filter(is_present).count();
+        present_count >= self.config.quorum() && self.is_voter() && !self.waits_to_join()
     }
 
     /// Suspects the primary of a view that has begun, if a request has waited too long.
     pub(super) fn watch_requests(&mut self, out: &mut Effects<Pbft>) {
-        // The request may be in a batch that this replica has yet to execute.
+        // The request may be in a batch that this replica has yet to execute. After a stop, it waits
+        // for the next epoch.
         if self.is_paused()
             || !self.checkpoints.has_state()
-            || self.executed < self.watermark.sequence()
+            || self.executed < self.low_position()
+            || self.has_executed_stop()
         {
-            self.pool.restart_timer(self.now);
+            self.restart_timers();
         }
         if self.pool.overdue(self.now, self.view_timeout() / 4).is_some() {
             self.suspicion.slow_at = Some(self.now);
         }
-        let is_late = self.pool.overdue(self.now, self.view_timeout()).is_some();
+        let is_late = self.pool.overdue(self.now, self.view_timeout()).is_some()
+            || self.is_stop_overdue(self.view_timeout());
         let follows_peer = self.follows_lone_peer();
         self.watch_primary(is_late || follows_peer, out);
     }

@@ -12,10 +12,15 @@ use super::{
 use crate::{base::sorted, contract::process::Effects};
 
 impl State {
-    /// Tells the others how far this replica has executed, once in each interval.
+    /// Tells the others how far this replica has executed, once in each interval. The first report
+    /// of an epoch says that the replica has the state of that epoch on its disk.
     pub(super) fn report_executed(&mut self, out: &mut Effects<Pbft>) {
-        let reached =
-            Sequence(self.executed.0 - self.executed.0 % self.config.byzantine.watermark_every);
+        let start = self.config.start();
+        if !self.is_voter() || self.stable().sequence() < start {
+            return;
+        }
+        let interval = self.config.byzantine.watermark_every;
+        let reached = Sequence(self.executed.0 - self.executed.0 % interval).max(start);
         let last_vote = self.executed_votes.get(&self.config.id());
         let is_unreported = last_vote.is_none_or(|vote| reached > vote.body.0);
         if reached > self.watermark.sequence() && is_unreported {
@@ -52,7 +57,11 @@ impl State {
     pub(super) fn raise_watermark(&mut self, proof: Watermark, out: &mut Effects<Pbft>) {
         if proof.sequence() > self.watermark.sequence() {
             self.persist(Record::Watermark(proof.clone()), out);
+            let was_joint = self.is_in_joint_phase();
             self.set_watermark(proof);
+            if was_joint && !self.is_in_joint_phase() {
+                self.end_joint_phase(out);
+            }
         }
     }
 

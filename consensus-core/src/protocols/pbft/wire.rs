@@ -6,11 +6,13 @@ use bytes::Bytes;
 
 use super::{
     client_table::{ClientTable, Instance, KeyEntry},
+    epoch_proof::{EpochProof, EpochProofs, Stop, Succession},
     evidence::Evidence,
+    keyring::Keyring,
     message::{
-        Checkpoint, Commit, CommitProof, Connect, Decision, Executed, Message, NewView, PrePrepare,
-        Prepare, PreparedProof, Progress, Reply, Sequence, Signed, StableCheckpoint, StatePart,
-        Suspect, View, ViewChange, Watermark,
+        Approval, Checkpoint, Commit, CommitProof, Connect, Decision, Executed, Message, NewView,
+        PrePrepare, Prepare, PreparedProof, Progress, Reply, Sequence, Signed, StableCheckpoint,
+        StatePart, Suspect, View, ViewChange, Watermark,
     },
     record::Record,
     request::{Batch, ClientId, Request, RequestBody},
@@ -147,6 +149,27 @@ structs! {
     NewView { view, view_changes, pre_prepares }
     Progress { view, has_begun, executed, watermark, stable }
     StatePart { part, bytes, rest }
+    Approval { 0 }
+    Stop { next, approvals }
+    EpochProof { previous, next, checkpoints, clients }
+    EpochProofs { 0 }
+    Succession { proofs, checkpoint }
+}
+
+/// The clients are left out.
+impl Encode for Keyring {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.epoch().put(out);
+        self.replicas.put(out);
+    }
+}
+
+impl Decode for Keyring {
+    fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
+        let epoch = Field::take(input)?;
+        let replicas = Field::take(input)?;
+        Self::new(epoch, replicas, &[]).map_err(|_| DecodeError::Invalid("keyring"))
+    }
 }
 
 /// Implements the encoding of enums: a tag, and the fields of the variant.
@@ -182,6 +205,9 @@ macro_rules! enums {
 /// The lowest tag of messages and records. The other protocols use lower ones.
 pub(super) const FIRST_TAG: u8 = 0xa0;
 
+/// The tags of the records `Keyring` and `Succession`.
+pub(super) const KEYRING_TAGS: [u8; 2] = [0xa0, 0xac];
+
 enums! {
     Message, "PBFT message" {
         0xa0 => Request(request),
@@ -203,6 +229,9 @@ enums! {
         0xb0 => FetchState(snapshot, part),
         0xb1 => StatePart(part),
         0xb2 => Evidence(evidence),
+        0xb3 => Approval(approval),
+        0xb4 => Stop(stop),
+        0xb5 => Succession(succession),
     }
     Record, "PBFT record" {
         0xa0 => Keyring(digest),
@@ -216,6 +245,8 @@ enums! {
         0xa8 => Watermark(proof),
         0xa9 => Stable(proof),
         0xaa => Evidence(evidence),
+        0xab => Stop(stop),
+        0xac => Succession(succession),
     }
     Evidence, "evidence" {
         1 => PrePrepares(first, second),

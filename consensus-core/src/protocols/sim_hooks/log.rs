@@ -102,6 +102,11 @@ pub trait Adversary<P: LogProtocol> {
 
 /// Changes the messages of a node that runs the protocol, and so makes it a faulty replica.
 pub trait FaultyReplica<M> {
+    /// Notes the signer of the node's present epoch.
+    fn sign_with(&mut self, signer: &crate::protocols::pbft::Signer) {
+        let _ = signer;
+    }
+
     /// Notes a message that the node receives.
     fn observe(&mut self, message: &M);
 

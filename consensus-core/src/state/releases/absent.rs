@@ -55,7 +55,8 @@ impl Releases {
         );
         let is_any_up = outdated.iter().any(|member| is_reached(*member))
             && !replica.bugs().has(Mutant::RunningMemberLeftOut);
-        // Replicas that may lie do not accept one node's word that a member is down.
+        // Replicas that may lie do not accept one node's word that a member is down. They leave
+        // out only the members whose removal their owners have approved.
         if outdated.is_empty() || is_any_up || self.faulty_max > 0 {
             self.forget_absence();
             return;

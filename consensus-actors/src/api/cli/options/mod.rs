@@ -103,7 +103,7 @@ pub(super) enum OperatorVerb {
     /// Creates and manages certificates and access tokens.
     #[command(subcommand)]
     Tls(super::tls::TlsVerb),
-    /// Generates the keys that pbft needs.
+    /// Generates and changes the keys that pbft needs.
     #[command(subcommand)]
     Keys(super::keys::KeysVerb),
     /// Checks the evidence against a faulty replica under pbft.

@@ -126,7 +126,7 @@ struct Inner {
     protocols: BTreeMap<GroupId, String>,
     /// Whether the node counts as a member as long as its groups have no membership yet.
     was_member: bool,
-    /// Whether the members are fixed, because the cluster has keys.
+    /// Whether the cluster has keys, so that some peers may lie.
     has_keys: bool,
     awaits_decision: bool,
     /// The nodes whose greetings this node has refused lately, with the reason.
@@ -267,6 +267,19 @@ impl PeerTable {
         Ok(())
     }
 
+    /// Lists a caller as waiting to be added, unless it is known.
+    pub(super) fn note_applicant(&self, caller: &Claim) {
+        let mut inner = lock(&self.0.inner);
+        if !inner.peers.contains_key(&caller.node) {
+            inner.remember_applicant(self.0.node, caller);
+        }
+    }
+
+    /// Returns whether a peer that was not removed has no known address.
+    pub(super) fn lacks_address(&self) -> bool {
+        lock(&self.0.inner).peers.values().any(|peer| !peer.removed && peer.address.is_empty())
+    }
+
     /// Adds the nodes that another node reports. Existing information is not overwritten: the first
     /// report is kept.
     pub(super) fn add_reported_peers(&self, reported: Vec<PeerInfo>) {
@@ -349,11 +362,19 @@ impl PeerTable {
         let before = inner.peers.clone();
         for node in membership.members().filter(|node| *node != self.0.node) {
             let contact = membership.contact(node).unwrap_or_default();
-            inner.waiting.remove(&node);
+            let applicant = inner.waiting.remove(&node);
+            let has_keys = inner.has_keys;
             let peer = inner.peers.entry(node).or_default();
             if peer.contact != contact && !contact.is_empty() {
                 peer.contact = contact.to_owned();
-                peer.address = contact.to_owned();
+                // With keys, a group that trusts all nodes must not redirect the links of PBFT.
+                if !has_keys || peer.address.is_empty() {
+                    peer.address = contact.to_owned();
+                }
+            }
+            // The members of a group under PBFT have no addresses.
+            if let Some(applicant) = applicant.filter(|_| peer.address.is_empty()) {
+                peer.address = applicant.address;
             }
         }
         inner.update_removed();
@@ -412,7 +433,7 @@ impl PeerTable {
         lock(&self.0.inner).awaits_decision
     }
 
-    /// Records that the members are fixed, because the cluster has keys.
+    /// Records that the cluster has keys.
     pub(crate) fn set_has_keys(&self) {
         lock(&self.0.inner).has_keys = true;
     }
@@ -464,8 +485,9 @@ const RETIRED: &str =
 /// Says what to do about a node whose data is lost. `successor` describes the node to start.
 pub(crate) fn lost_disk_remedy(node: NodeId, has_keys: bool, successor: &str) -> String {
     if has_keys {
-        return "it counts as faulty: see docs/protocols/pbft.md#a-node-has-lost-its-disk"
-            .to_owned();
+        return format!(
+            "start {successor}, a new key and --join, as in docs/protocols/pbft.md#members"
+        );
     }
     format!("start {successor} and --join, and run `replace {} NEW ADDRESS`", node.number())
 }
@@ -540,7 +562,11 @@ impl Inner {
     fn update_removed(&mut self) {
         let groups = || self.memberships.values();
         let members: BTreeSet<NodeId> = groups().flat_map(Membership::members).collect();
-        let retired: BTreeSet<NodeId> = groups().flat_map(Membership::retired).collect();
+        // With keys, a faulty node could use the directory to retire the id of each new node.
+        let doubts_directory = self.has_keys && self.memberships.len() > 1;
+        let trusted =
+            self.memberships.iter().filter(|(id, _)| !doubts_directory || **id != directory_id());
+        let retired: BTreeSet<NodeId> = trusted.flat_map(|(_, group)| group.retired()).collect();
         for node in &retired {
             self.peers.entry(*node).or_default();
         }

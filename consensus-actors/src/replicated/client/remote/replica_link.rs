@@ -5,9 +5,9 @@ use std::{io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
-    client::{Attempt, Attempted, Request, Response},
+    client::{Attempted, ClusterInfo, Response},
     codec::{Decode, DecodeError},
-    pbft::{Reply, Signed},
+    pbft::{EpochProofs, Reply, Signed},
 };
 use tokio::{
     sync::{mpsc, watch},
@@ -18,11 +18,14 @@ use super::{
     config::ClientConfig,
     connection::{ConnectError, connect},
 };
-use crate::net::transport::{
-    Item, Kind,
-    client_handshake::Host,
-    framed_connection::{Event, FramedConnection},
-    put_item,
+use crate::net::{
+    keys::signed_calls::PROOFS_ATTEMPT,
+    transport::{
+        Item, Kind,
+        client_handshake::Host,
+        framed_connection::{Event, FramedConnection},
+        put_item,
+    },
 };
 
 /// The pause before the next attempt to connect.
@@ -35,12 +38,15 @@ pub(super) enum LinkEvent {
     Connected(String, Host),
     Failed(String, ConnectError),
     Reply(Signed<Reply>),
+    Proofs(EpochProofs),
+    /// The node at this address reports the addresses of the members.
+    Members(String, ClusterInfo),
 }
 
 pub(super) struct ReplicaLink {
     pub(super) config: Arc<ClientConfig>,
     pub(super) address: String,
-    pub(super) requests: watch::Receiver<Bytes>,
+    pub(super) requests: watch::Receiver<Option<Attempted>>,
     pub(super) events: mpsc::Sender<LinkEvent>,
 }
 
@@ -74,9 +80,8 @@ impl ReplicaLink {
             tokio::select! {
                 biased;
                 Ok(()) = self.requests.changed(), if !is_writing => {
-                    let request = Request::Propose(self.requests.borrow_and_update().clone());
+                    let Some(item) = self.requests.borrow_and_update().clone() else { continue };
                     let group = self.config.group;
-                    let item = Attempted { attempt: Attempt(0), request };
                     framed.write_frame(|body| put_item(body, group, Kind::Request, &item));
                 }
                 event = framed.next(true) => match event {
@@ -101,16 +106,26 @@ impl ReplicaLink {
         }
     }
 
-    /// Passes on the replies in a frame. All that a single node says without a signature is
-    /// ignored.
+    /// Passes on the replies, proofs and addresses in a frame. A node's refusals are ignored, since
+    /// they have no signature.
     async fn on_frame(&self, mut frame: Bytes) -> Result<(), DecodeError> {
         while !frame.is_empty() {
             let item = Item::decode(&mut frame)?;
-            if item.kind == Kind::Response
-                && let Ok(answered) = Response::decode_all(item.bytes)?.result
+            let event = if item.kind == Kind::ClusterInfo {
+                LinkEvent::Members(self.address.clone(), ClusterInfo::decode_all(item.bytes)?)
+            } else if item.kind == Kind::Response
+                && let Response { attempt, result: Ok(answered) } =
+                    Response::decode_all(item.bytes)?
             {
-                self.events.send(LinkEvent::Reply(Signed::decode_all(answered.reply)?)).await.ok();
-            }
+                if attempt == PROOFS_ATTEMPT {
+                    LinkEvent::Proofs(EpochProofs::decode_all(answered.reply)?)
+                } else {
+                    LinkEvent::Reply(Signed::decode_all(answered.reply)?)
+                }
+            } else {
+                continue;
+            };
+            self.events.send(event).await.ok();
         }
         Ok(())
     }

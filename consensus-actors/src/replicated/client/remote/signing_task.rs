@@ -1,14 +1,16 @@
 //! The task of a remote client under PBFT. It has a connection to every replica, since it needs
 //! replies from several. So it sends each request to all, and a silent primary cannot hide it.
+//!
+//! When the members change, it follows the proofs, and connects to the new replicas too.
 
 use std::{sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use consensus_core::{
-    client::{Attempted, Client, ClientEffect, Response},
+    NodeId,
+    client::{Attempted, Client, ClientEffect, ClusterInfo, Request, Response},
     codec::Encode,
-    pbft::{RemoteClient, Reply, Signed},
-    sorted::SortedMap,
+    pbft::{Keyring, RemoteClient},
+    sorted::{SortedMap, SortedSet},
 };
 use tokio::{
     sync::{mpsc, oneshot, watch},
@@ -25,7 +27,7 @@ use crate::{
     base::error::Result,
     group::calls::{call::Answer, pending_call::CallReceiver},
     net::{
-        keys::Keys,
+        keys::{Keys, signed_calls::attempt_of_epoch},
         transport::client_handshake::{Host, NamedKeys},
     },
 };
@@ -36,10 +38,15 @@ pub(super) struct SigningTask {
     client: Client<Caller>,
     hosts: SortedMap<String, Host>,
     errors: SortedMap<String, ConnectError>,
-    requests: watch::Sender<Bytes>,
+    /// The members' addresses, as the node at each connected address has last reported them.
+    reports: SortedMap<String, ClusterInfo>,
+    /// The replicas that have a link. The caller has given the addresses of the first ones.
+    linked: SortedSet<NodeId>,
+    requests: watch::Sender<Option<Attempted>>,
+    event_sender: mpsc::Sender<LinkEvent>,
     events: mpsc::Receiver<LinkEvent>,
     /// Dropping this ends the links.
-    _links: JoinSet<()>,
+    links: JoinSet<()>,
     responses: Vec<Response>,
     effects: Vec<ClientEffect<Caller>>,
 }
@@ -49,27 +56,53 @@ impl SigningTask {
     pub(super) fn new(mut config: ClientConfig, keys: Keys) -> Self {
         let client = keys.secret.public().to_bytes();
         let keyring = *keys.keyring.digest().as_bytes();
-        config.greeting.keys = Some(NamedKeys { client, keyring });
+        config.greeting.keys = Some(NamedKeys { client, keyring, follows_proofs: true });
         let config = Arc::new(config);
-        let requests = watch::Sender::default();
-        let (sender, events) = mpsc::channel(config.seeds.len());
-        let link = |address: &String| ReplicaLink {
-            config: Arc::clone(&config),
-            address: address.clone(),
-            requests: requests.subscribe(),
-            events: sender.clone(),
-        };
-        Self {
-            _links: config.seeds.iter().map(|address| link(address).run()).collect(),
+        let (event_sender, events) = mpsc::channel(config.seeds.len());
+        let seeds = config.seeds.clone();
+        let mut task = Self {
+            links: JoinSet::new(),
+            linked: keys.keyring.replicas().collect(),
+            reports: SortedMap::new(),
             config,
             keys,
             client: Client::new(TIME_LIMIT),
             hosts: SortedMap::new(),
             errors: SortedMap::new(),
-            requests,
+            requests: watch::Sender::default(),
+            event_sender,
             events,
             responses: Vec::new(),
             effects: Vec::new(),
+        };
+        for address in seeds {
+            task.start_link(address);
+        }
+        task
+    }
+
+    fn start_link(&mut self, address: String) {
+        let mut requests = self.requests.subscribe();
+        // The request in flight goes to a new replica too.
+        requests.mark_changed();
+        let config = Arc::clone(&self.config);
+        let link = ReplicaLink { config, address, requests, events: self.event_sender.clone() };
+        self.links.spawn(link.run());
+    }
+
+    /// Connects to each new replica of `keyring` whose address a correct node is known to report.
+    fn link_new_replicas(&mut self, keyring: &Keyring) {
+        for replica in keyring.replicas() {
+            let reported = || self.reports.values().filter_map(|info| info.members.get(&replica));
+            let is_confirmed = |address: &&String| {
+                reported().filter(|other| other == address).count() >= keyring.one_correct()
+            };
+            let Some(address) = reported().find(is_confirmed).cloned() else { continue };
+            // A new node may listen at the address of the one that it has replaced.
+            let has_link = self.hosts.contains_key(&address) || self.errors.contains_key(&address);
+            if self.linked.insert(replica) && !has_link {
+                self.start_link(address);
+            }
         }
     }
 
@@ -104,8 +137,14 @@ impl SigningTask {
                     }
                 }
                 Some(event) = self.events.recv() => {
-                    if let Some(reply) = self.on_event(event) {
-                        signing.on_reply(&reply, &mut self.responses);
+                    if let LinkEvent::Reply(reply) = &event {
+                        signing.on_reply(reply, &mut self.responses);
+                    } else {
+                        if let LinkEvent::Proofs(proofs) = &event {
+                            signing.follow(&proofs.0);
+                        }
+                        self.record_link(event, signing.keyring());
+                        self.link_new_replicas(signing.keyring());
                     }
                 }
             }
@@ -120,7 +159,7 @@ impl SigningTask {
             < self.config.seeds.len()
         {
             let event = self.events.recv().await?;
-            self.on_event(event);
+            self.record_link(event, &Arc::clone(&self.keys.keyring));
             let names = || self.hosts.values().map(|host| &host.cluster);
             let is_confirmed = |name: &&String| {
                 names().filter(|reported| reported == name).count()
@@ -133,30 +172,32 @@ impl SigningTask {
         None
     }
 
-    /// Records the state of a connection, or returns a reply.
-    fn on_event(&mut self, event: LinkEvent) -> Option<Signed<Reply>> {
+    /// Records the state of a connection, and what its node reports about the members.
+    fn record_link(&mut self, event: LinkEvent, keyring: &Keyring) {
         match event {
-            LinkEvent::Reply(reply) => return Some(reply),
+            LinkEvent::Reply(_) | LinkEvent::Proofs(_) => {}
+            LinkEvent::Members(address, info) => {
+                self.reports.insert(address, info);
+            }
             LinkEvent::Connected(address, host) => {
                 self.errors.remove(&address);
                 self.hosts.insert(address, host);
             }
             LinkEvent::Failed(address, error) => {
                 self.hosts.remove(&address);
+                self.reports.remove(&address);
                 self.errors.insert(address, error);
             }
         }
         // Calls wait while too few replicas could reply. Any replica stands for all as the target.
-        let keyring = &self.keys.keyring;
         let target = if self.hosts.len() >= keyring.one_correct() {
-            keyring.replicas().next()
+            self.keys.keyring.replicas().next()
         } else {
             None
         };
         if target != self.client.leader() {
             self.client.route(target);
         }
-        None
     }
 
     fn flush(&mut self, signing: &mut RemoteClient) {
@@ -179,8 +220,10 @@ impl SigningTask {
                 }
             }
         }
-        if let Some(request) = signing.poll(now, wall, &mut self.responses) {
-            self.requests.send_replace(request.encoded().into());
+        let attempt = attempt_of_epoch(signing.keyring().epoch());
+        if let Some(signed) = signing.poll(now, wall, &mut self.responses) {
+            let request = Request::Propose(signed.encoded().into());
+            self.requests.send_replace(Some(Attempted { attempt, request }));
         }
     }
 }

@@ -141,6 +141,8 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         | KnownBug::LateJobCounts => plan.storage_memory.is_some(),
         // These need an exact order of steps, which `disk_tests.rs` has.
         KnownBug::ExportIncludesSpill | KnownBug::DamagedFileKept => false,
+        // No simulated node is stolen, so a test in `peer_auth.rs` shows this one.
+        KnownBug::RetiredKeyConnects => false,
         KnownBug::OfCore(mutant) => can_show_mutant(mutant, plan),
     }
 }

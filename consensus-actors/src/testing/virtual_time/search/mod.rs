@@ -27,6 +27,7 @@ mod new_cluster;
 mod observer;
 mod on_disk;
 mod operator;
+mod owners;
 mod plan;
 mod program;
 mod progress;
@@ -100,9 +101,15 @@ async fn storm(service: &Rc<Service>, duration: Duration, random: &mut Random) -
     let operator = spawn(Operator::new(service, random.fork()).work_for(duration));
     let mut faults = Faults::new(service, service.plan.faults.clone(), random.fork());
     faults.rage(duration).await;
+    // The checks also call the liar's node, and expect true answers.
+    crate::group::faulty::SIMULATED_LIAR.set(None);
     let mut operator = operator.await.expect("the operator comes to an end");
 
-    if let Finale::Absence(missed) = service.plan.finale {
+    if service.liar().is_some() {
+        // Its peers remember its lies, so it is the one fault that the cluster tolerates.
+        end_all_faults(service).await;
+        service.level_clocks();
+    } else if let Finale::Absence(missed) = service.plan.finale {
         absence::play(service, missed, &mut operator, random).await;
     } else {
         // The last faults strike in the middle of an action.

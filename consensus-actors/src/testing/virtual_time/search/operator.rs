@@ -11,6 +11,7 @@ use tokio::{
 
 use super::{
     model::{Key, Lengths},
+    owners::{approve_everywhere, is_latest_in_force},
     program::{FAMILIES, LEDGER},
     rest::eventually,
     service::{Host, Service, Setup, node_id},
@@ -64,6 +65,8 @@ pub(super) enum Action {
     Inspect,
     /// A node is restarted with the other storage. Only plans with families on disk have this.
     SwitchStorage,
+    /// A node gets a new key. Only plans with PBFT have this.
+    RotateKey,
 }
 
 impl Action {
@@ -112,9 +115,7 @@ impl Operator {
         let actions = self.service.plan.actions.clone();
         while Instant::now() < until && !actions.is_empty() {
             sleep(Duration::from_millis(self.random.between(50, 1_500))).await;
-            if self.change.is_some() {
-                self.continue_change().await.ok();
-            }
+            self.continue_change().await.ok();
             let action = self.random.pick(&actions);
             self.act(action).await;
         }
@@ -151,6 +152,7 @@ impl Operator {
             Action::Update => self.update_next_node().await,
             Action::Backup => drop(self.save_backup().await),
             Action::SwitchStorage => super::on_disk::switch_storage(&self.service, node).await,
+            Action::RotateKey => self.rotate_key(node),
             Action::Inspect => self.inspect(node).await,
         }
     }
@@ -217,12 +219,16 @@ impl Operator {
             let is_about_to_die = *other == node && action == Action::Replace;
             service.setup(*other).release.is_outdated && !is_about_to_die
         });
-        // EPaxos refuses a change while a running node has the previous release.
-        let can_change = protocol != Protocol::Pbft && !(protocol.is_leaderless() && is_updating);
+        // EPaxos refuses a change while a running node has the previous release. PBFT may do so.
+        let has_epochs = protocol.is_leaderless() || service.has_keys();
+        let is_rotating = service.has_keys() && !is_latest_in_force(&service);
+        let can_change = !(has_epochs && is_updating || is_rotating);
         if !can_change || self.change.is_some() || !self.is_uniform() {
             return;
         }
         let voters = service.nodes().len() - self.non_voters.len();
+        // The regions must fit on the nodes that are left, and PBFT needs four nodes.
+        let nodes_min = NODES_MIN + usize::from(service.plan.has_small_node || service.has_keys());
         // A new node gets the current release, since the groups may use that already.
         let mut setup = service.setup(node);
         setup.release.is_outdated = false;
@@ -238,15 +244,17 @@ impl Operator {
                 };
                 self.start_joining(setup, role)
             }
-            // The regions must fit on the nodes that are left.
-            Action::Remove if voters > NODES_MIN + usize::from(service.plan.has_small_node) => {
+            Action::Remove if voters > nodes_min => {
+                if service.has_keys() {
+                    service.owners.borrow_mut().change(Some(node), None);
+                }
                 MembershipRequest::Remove { node: node_id(node) }
             }
             Action::Replace if !self.non_voters.contains(&node) && self.has_spare_voters(node) => {
                 tracing::info!(target: "fault", "the machine of node {node} is lost");
                 service.give_up(node);
                 service.lacks_disk.set(true);
-                let new = service.start_new_node(setup);
+                let new = service.start_successor_of(Some(node), setup);
                 let address = address(new).to_string();
                 MembershipRequest::Replace { dead: node_id(node), new: node_id(new), address }
             }
@@ -254,6 +262,18 @@ impl Operator {
         });
         sleep(Duration::from_millis(500)).await;
         self.continue_change().await.ok();
+    }
+
+    /// Gives a node a new key. The groups change to it once enough owners have approved.
+    pub(super) fn rotate_key(&mut self, node: u64) {
+        let service = &self.service;
+        let is_current = self.first_node_with(|setup| setup.release.is_outdated).is_none();
+        if self.change.is_none() && is_current && self.is_uniform() && is_latest_in_force(service) {
+            tracing::info!(target: "operator", "rotates the key of node {node}");
+            service.machines.count("key rotated");
+            service.owners.borrow_mut().change(None, Some(node));
+            approve_everywhere(service);
+        }
     }
 
     /// Starts a new node, and returns the request that adds it.
@@ -286,7 +306,9 @@ impl Operator {
         let has_witness = |members: &consensus_core::Membership| {
             members.members().any(|member| members.is_witness(member))
         };
-        hosts.len() == self.service.nodes().len()
+        // A liar counts among the faults too.
+        self.service.liar().is_none_or(|liar| liar == lost)
+            && hosts.len() == self.service.nodes().len()
             && memberships.all(|members| {
                 let is_safe = members.voters().voters().len() >= NODES_MIN
                     && !members.is_joint()
@@ -297,7 +319,13 @@ impl Operator {
 
     /// Repeats the change of members. Returns why it is not done.
     async fn continue_change(&mut self) -> Result<(), String> {
-        let Some(change) = self.change.clone() else { return Ok(()) };
+        if self.service.has_keys() {
+            approve_everywhere(&self.service);
+        }
+        let Some(change) = self.change.clone() else {
+            let is_rotating = self.service.has_keys() && !is_latest_in_force(&self.service);
+            return if is_rotating { Err("a key is not rotated yet".to_owned()) } else { Ok(()) };
+        };
         let repeated = change.clone();
         let request = async move |node: Arc<Shared>| {
             changes::carry_out(&node, &repeated, None, Duration::from_secs(2)).await

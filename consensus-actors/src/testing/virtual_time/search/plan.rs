@@ -50,17 +50,16 @@ pub(super) enum Finale {
 
 impl Finale {
     fn choose(protocol: Protocol, is_sharded: bool, nodes: u64, random: &mut Random) -> Self {
-        let can_grow = protocol != Protocol::Pbft;
         let mut finales = vec![Self::Frozen; 6];
         finales.extend([Self::RollingRestarts, Self::Absence(Missed::Growth)]);
         if is_sharded && nodes > 3 {
             finales.extend([Self::Absence(Missed::Split); 2]);
             finales.push(Self::Absence(Missed::Room));
         }
-        if can_grow && nodes == 3 {
+        if nodes == 3 {
             finales.push(Self::Absence(Missed::NewVoters));
         }
-        if can_grow && nodes < 5 && protocol.has(Capability::Learners) {
+        if nodes < 5 && protocol.has(Capability::Learners) {
             finales.push(Self::Absence(Missed::Learner));
         }
         random.pick(&finales)
@@ -93,6 +92,8 @@ pub(super) struct Plan {
     /// If set, most nodes keep the accounts on disk, with so much memory.
     pub(super) storage_memory: Option<u64>,
     pub(super) has_eventual_family: bool,
+    /// The founder that lies in the messages of PBFT, until the progress is checked.
+    pub(super) liar: Option<u64>,
     /// Whether the nodes begin with the previous release of the program and of the framework.
     pub(super) begins_outdated: bool,
 
@@ -180,6 +181,7 @@ impl Plan {
             lacks_memory: false,
             storage_memory: None,
             has_eventual_family: false,
+            liar: None,
             begins_outdated: false,
             keys: 6,
             has_long_keys: false,
@@ -229,6 +231,7 @@ impl Plan {
             lacks_memory: random.chance(150),
             storage_memory,
             has_eventual_family: protocol != Protocol::Pbft && random.chance(200),
+            liar: (protocol == Protocol::Pbft && random.chance(500)).then(|| random.between(1, 4)),
             begins_outdated: random.chance(200),
 
             keys: random.between(6, 10) as usize,
@@ -252,6 +255,7 @@ impl Plan {
                 .into_iter()
                 .filter(|_| random.chance(400))
                 .chain(storage_memory.map(|_| Action::SwitchStorage))
+                .chain((protocol == Protocol::Pbft && seed % 3 == 0).then_some(Action::RotateKey))
                 .collect(),
             finale: Finale::choose(protocol, is_sharded, nodes, random),
             ending: random.pick(&[Ending::None, Ending::None, Ending::Restore, Ending::Recover]),

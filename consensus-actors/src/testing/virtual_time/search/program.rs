@@ -360,6 +360,10 @@ fn account_type(release: Release) -> &'static HostedType {
     fn variant(program: Program, has_outbox: bool) -> HostedType {
         let current = HostedType::of::<Keyed<Account>>();
         let mut state = StateType::clone(current.state);
+        if program.version() > current.state.program.version() {
+            // The check of the real type would refuse the entry that raises a group to this version.
+            state.can_read = |_| true;
+        }
         state.program = program;
         state.effects.outbox.take_if(|_| !has_outbox);
         HostedType { state: Box::leak(Box::new(state)), ..current.clone() }

@@ -272,6 +272,10 @@ async fn check_doctor(service: &Service, host: &Host) -> Result<(), String> {
     let is_true = |problem: &str| {
         TRUE_FINDINGS.iter().any(|words| problem.contains(words))
             || service.plan.has_wrong_clocks() && problem.contains("ahead of the clocks")
+            || service
+                .plan
+                .liar
+                .is_some_and(|liar| problem.contains(&format!("n{liar} signed two")))
             || lacks_zone && problem.contains("the loss of one zone")
             || lacks_room_for_repairs(host) && problem.contains("lack replicas")
             || has_branches_in_doubt && problem.contains("has branches in doubt")

@@ -59,8 +59,9 @@ pub(super) fn run_script(
 ) -> Report {
     let began = processor_time();
     let _recording = panics::record();
+    crate::group::faulty::SIMULATED_LIAR.set(plan.liar);
     let mut report = paused(async {
-        let timeline = Timeline::new(level);
+        let timeline = Timeline::new(level, plan.liar);
         let _subscribed = tracing::subscriber::set_default(timeline.clone());
         let machines = Rc::new(Machines::new(random.fork()));
         let run = spawn({

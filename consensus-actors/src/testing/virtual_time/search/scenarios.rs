@@ -14,7 +14,7 @@ use super::{
     operator::Operator,
     plan::Plan,
     program::EPAXOS_GROUP,
-    program::Ledger,
+    program::{LEDGER, Ledger},
     rest::{self, eventually},
     runner::run_script,
     service::{Service, node_id, zone_of},
@@ -48,7 +48,9 @@ struct Stage {
 
 /// Runs a scenario while callers work, and then makes the checks with which each search ends.
 fn play(plan: Plan, scenario: impl AsyncFnOnce(&mut Stage) + 'static) {
-    let report = run_script(plan, Random::new(0), Level::INFO, async |service, mut random| {
+    let chosen_level = super::tests::chosen_level();
+    let level = chosen_level.unwrap_or(Level::INFO);
+    let report = run_script(plan, Random::new(0), level, async |service, mut random| {
         let callers = Callers::start(&service, random.fork());
         let operator = Operator::new(&service, random.fork());
         let mut stage = Stage { service, operator, random };
@@ -57,7 +59,7 @@ fn play(plan: Plan, scenario: impl AsyncFnOnce(&mut Stage) + 'static) {
         rest::check(&stage.service, &mut stage.random).await;
     });
     if let Some(failure) = &report.failure {
-        panic!("{}{failure}", report.timeline(false));
+        panic!("{}{failure}", report.timeline(chosen_level.is_some()));
     }
 }
 
@@ -74,7 +76,7 @@ impl Stage {
 
     /// Replaces a node that was given up by one like `model`.
     async fn replace(&mut self, dead: u64, model: u64) {
-        let new = self.service.start_new_node(self.service.setup(model));
+        let new = self.service.start_successor_of(Some(dead), self.service.setup(model));
         let address = address(new).to_string();
         let change = MembershipRequest::Replace { dead: node_id(dead), new: node_id(new), address };
         self.operator.change_members(change).await;
@@ -231,26 +233,54 @@ fn new_node_waits_at_the_address_of_a_dead_one() {
 #[test]
 fn epaxos_replaces_a_node_that_died_during_an_update() {
     let plan = Plan { protocol: Protocol::EPaxos, begins_outdated: true, ..Plan::calm(3) };
-    play(Plan { work: vec![Work::Note], ..plan }, async |stage| {
-        let service = Rc::clone(&stage.service);
+    play(Plan { work: vec![Work::Note], ..plan }, replace_during_update);
+}
+
+/// Loses node 3, updates the others to a release that converts the states, and replaces node 3.
+async fn replace_during_update(stage: &mut Stage) {
+    let service = Rc::clone(&stage.service);
+    sleep(Duration::from_secs(3)).await;
+    service.give_up(3);
+    for node in service.nodes() {
+        let updating = service.reconfigure(node, |setup| {
+            setup.release.is_outdated = false;
+            setup.release.converts_states = true;
+        });
+        updating.await;
+    }
+    stage.replace(3, 1).await;
+    eventually("the new version of the framework", async || {
+        let groups = service.hosts()[0].shared().groups.all().into_values();
+        let versions = Vec::from_iter(groups.map(|group| group.log.status.versions().framework));
+        let are_raised = versions.iter().all(|version| *version == FRAMEWORK_VERSION);
+        are_raised.then_some(()).ok_or_else(|| format!("{versions:?}"))
+    })
+    .await;
+}
+
+// Goal: under PBFT, a node that dies during an update can be replaced too.
+#[test]
+fn pbft_replaces_a_node_that_died_during_an_update() {
+    let plan = Plan { protocol: Protocol::Pbft, begins_outdated: true, ..Plan::calm(4) };
+    play(Plan { work: vec![Work::Note], ..plan }, replace_during_update);
+}
+
+// Goal: a cluster under PBFT outlives all its first nodes, with its decisions, although one of them
+// lies until it is replaced. A key can be rotated meanwhile.
+#[test]
+fn all_founders_under_pbft_are_replaced() {
+    let plan = Plan { protocol: Protocol::Pbft, liar: Some(1), ..Plan::calm(4) };
+    play(Plan { work: vec![Work::Note, Work::Decision], ..plan }, async |stage| {
         sleep(Duration::from_secs(3)).await;
-        service.give_up(3);
-        for node in [1, 2] {
-            let updating = service.reconfigure(node, |setup| {
-                setup.release.is_outdated = false;
-                setup.release.converts_states = true;
-            });
-            updating.await;
+        stage.operator.rotate_key(2);
+        stage.operator.finish().await;
+        for dead in 1..=4 {
+            stage.service.give_up(dead);
+            stage.replace(dead, dead + 1).await;
+            sleep(Duration::from_secs(2)).await;
         }
-        stage.replace(3, 1).await;
-        eventually("the new version of the framework", async || {
-            let groups = service.hosts()[0].shared().groups.all().into_values();
-            let versions =
-                Vec::from_iter(groups.map(|group| group.log.status.versions().framework));
-            let are_raised = versions.iter().all(|version| *version == FRAMEWORK_VERSION);
-            are_raised.then_some(()).ok_or_else(|| format!("{versions:?}"))
-        })
-        .await;
+        let group = stage.service.hosts()[0].shared().catalog.group(LEDGER).expect("it is hosted");
+        assert_eq!(group.status().membership.describe(), "5 6 7 8");
     });
 }
 

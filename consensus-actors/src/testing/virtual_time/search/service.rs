@@ -13,6 +13,7 @@ use consensus_core::NodeId;
 use super::{
     model::{Key, Model},
     observer::{self, Observer},
+    owners::Owners,
     plan::{COMMAND_BYTES, LONG_KEY_BYTES, Plan},
     program::{self, FAMILIES, Handles, Release, SharedOutside},
 };
@@ -68,6 +69,8 @@ pub(super) struct Service {
     pub(super) model: Rc<RefCell<Model>>,
     pub(super) outside: SharedOutside,
     pub(super) observer: RefCell<Observer>,
+    /// The keys, which only PBFT uses.
+    pub(super) owners: RefCell<Owners>,
     /// How many clusters have come before this one.
     pub(super) generation: u64,
     founders: Vec<u64>,
@@ -104,12 +107,13 @@ impl Service {
             model: Rc::default(),
             outside: SharedOutside::default(),
             observer: RefCell::default(),
+            owners: RefCell::default(),
             generation: 0,
             lacks_disk: Cell::new(false),
             setups: RefCell::default(),
             hosts: RefCell::default(),
         };
-        first.start_founders(&setup, |_| {})
+        first.start_founders(&setup, &Owners::default(), |_| {})
     }
 
     /// Starts a new cluster with the current release. `prepare` fills the disk of each founder.
@@ -136,15 +140,18 @@ impl Service {
             model: Rc::clone(&self.model),
             outside: Arc::clone(&self.outside),
             observer: RefCell::default(),
+            owners: RefCell::default(),
             generation: self.generation + 1,
             lacks_disk: Cell::new(false),
             setups: RefCell::default(),
             hosts: RefCell::default(),
         };
-        successor.start_founders(&Setup { join: Vec::new(), sharding, release }, prepare)
+        let setup = Setup { join: Vec::new(), sharding, release };
+        successor.start_founders(&setup, &self.owners.borrow(), prepare)
     }
 
-    fn start_founders(self, setup: &Setup, prepare: impl Fn(u64)) -> Rc<Self> {
+    fn start_founders(self, setup: &Setup, earlier: &Owners, prepare: impl Fn(u64)) -> Rc<Self> {
+        self.owners.replace(Owners::new(&self.founders, earlier));
         let service = Rc::new(self);
         for node in service.founders.iter().copied() {
             service.machines.add(node);
@@ -167,7 +174,16 @@ impl Service {
 
     /// Starts a node on a new machine, where it waits to be added. Returns its id.
     pub(super) fn start_new_node(self: &Rc<Self>, setup: Setup) -> u64 {
+        self.start_successor_of(None, setup)
+    }
+
+    /// Starts a new node, which is to replace the member `leaving` if there is one.
+    pub(super) fn start_successor_of(self: &Rc<Self>, leaving: Option<u64>, setup: Setup) -> u64 {
         let node = self.new_id();
+        if self.has_keys() {
+            self.owners.borrow_mut().change(leaving, Some(node));
+            self.owners.borrow_mut().hand_out(node);
+        }
         self.machines.add(node);
         let join = self.nodes();
         self.setups.borrow_mut().insert(node, Setup { join, ..setup });
@@ -199,7 +215,7 @@ impl Service {
 
     fn start(self: &Rc<Self>, id: u64) {
         let setup = self.setup(id);
-        let keys = (self.plan.protocol == Protocol::Pbft).then(|| self.keys_of(id));
+        let keys = self.has_keys().then(|| self.keys_of(id));
         let limits = self.plan.limits(setup.release.is_outdated);
         let Some(process) = self.machines.launch(id, self.configure(id, &setup), limits, keys)
         else {
@@ -231,10 +247,18 @@ impl Service {
         });
     }
 
-    /// Returns the keys for PBFT of a founder. Each new cluster has a higher epoch.
+    /// Returns the node that lies or has lied, as long as it is meant to run.
+    pub(super) fn liar(&self) -> Option<u64> {
+        self.plan.liar.filter(|liar| self.nodes().contains(liar))
+    }
+
+    pub(super) fn has_keys(&self) -> bool {
+        self.plan.protocol == Protocol::Pbft
+    }
+
+    /// Returns the keys for PBFT on the disk of a node.
     pub(super) fn keys_of(&self, node: u64) -> Keys {
-        let founders = Vec::from_iter(self.founders.iter().copied().map(node_id));
-        Keys::of_epoch_in_process(node_id(node), &founders, 1 + self.generation)
+        self.owners.borrow().keys_of(node)
     }
 
     fn configure(&self, node: u64, setup: &Setup) -> NodeBuilder {

@@ -51,6 +51,11 @@ fn chosen_bug() -> Option<KnownBug> {
     Some(bug.expect("NODE_BUG names a known bug"))
 }
 
+/// Returns the level that `NODE_LOG` names.
+pub(super) fn chosen_level() -> Option<Level> {
+    Some(env::var("NODE_LOG").ok()?.parse().expect("a level of the log"))
+}
+
 /// Returns the text of `NODE_PLAN`. Seeds whose printed plan lacks it are skipped.
 fn plan_filter() -> Option<String> {
     env::var("NODE_PLAN").ok()
@@ -62,8 +67,7 @@ fn run_seeds(
     bug: Option<KnownBug>,
     on_report: impl FnMut(u64, Report) -> bool + Send,
 ) {
-    let level = env::var("NODE_LOG")
-        .map_or(Level::INFO, |level| level.parse().expect("a level of the log"));
+    let level = chosen_level().unwrap_or(Level::INFO);
     let next = AtomicU64::new(seeds.start);
     let on_report = Mutex::new(on_report);
     let work = || {

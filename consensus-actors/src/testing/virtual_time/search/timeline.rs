@@ -36,6 +36,8 @@ const LINE_CHARS_MAX: usize = 300;
 pub(super) struct Timeline {
     began: Instant,
     level: Level,
+    /// The only node that may be reported as faulty.
+    liar: Option<u64>,
     lines: Arc<Mutex<Vec<Line>>>,
 }
 
@@ -46,8 +48,8 @@ pub(super) struct Line {
 }
 
 impl Timeline {
-    pub(super) fn new(level: Level) -> Self {
-        Self { began: Instant::now(), level, lines: Arc::default() }
+    pub(super) fn new(level: Level, liar: Option<u64>) -> Self {
+        Self { began: Instant::now(), level, liar, lines: Arc::default() }
     }
 
     fn has_injected_damage(&self) -> bool {
@@ -95,8 +97,10 @@ impl Subscriber for Timeline {
         let has_any = |texts: &[&str]| texts.iter().any(|words| text.contains(words));
         let is_needless_loss =
             text.contains(SNAPSHOT_LOST) || (has_any(&LOSSES) && !self.has_injected_damage());
-        let is_forbidden =
-            has_any(&FORBIDDEN) || (is_needless_loss && !has_current_process_ended());
+        let accuses_liar =
+            self.liar.is_some_and(|liar| text.contains(&format!("is faulty: n{liar} signed")));
+        let is_forbidden = (has_any(&FORBIDDEN) && !accuses_liar)
+            || (is_needless_loss && !has_current_process_ended());
         assert!(!is_forbidden || std::thread::panicking(), "a node logs:{text}");
         let text = text.chars().take(LINE_CHARS_MAX).collect();
         lock(&self.lines).push(Line { is_story, text });

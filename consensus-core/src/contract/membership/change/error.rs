@@ -148,6 +148,12 @@ pub enum ChangeError {
          without `version_max`, and then replace those that are dead"
     )]
     Updating,
+    /// Under PBFT, the keys of the called node do not have the members after the change.
+    #[error(
+        "the owner of this node has not approved this change; put the public.json from `keys \
+         change` on each node, and run `keys approve` there"
+    )]
+    NotApproved,
 }
 
 impl ChangeError {
@@ -176,6 +182,7 @@ impl ChangeError {
             | Self::TooManyVoters { .. }
             | Self::CannotSave { .. }
             | Self::Updating
+            | Self::NotApproved
             | Self::QuorumSizes { .. }
             | Self::TooManyWitnesses { .. }
             | Self::WitnessLeads { .. }

@@ -138,6 +138,21 @@ impl Change {
         Ok(Membership::of(parts))
     }
 
+    /// Returns `membership` after the change, for a protocol without learners. There a new node votes
+    /// from the start of its epoch.
+    pub(crate) fn apply_at_once(&self, membership: &Membership) -> Result<Membership, ChangeError> {
+        if self.makes_witness() {
+            return Err(ChangeError::NoWitnesses);
+        }
+        let with_joining = self.apply(membership)?;
+        let joining = with_joining.joining().map(|(node, _)| node).collect();
+        let next = with_joining.with_promoted(&joining)?;
+        if next.learners().next().is_some() {
+            return Err(ChangeError::NoLearners);
+        }
+        Ok(next)
+    }
+
     /// Returns the node that needs the data after a step, if any.
     fn node_that_needs_data(&self, membership: &Membership) -> Option<NodeId> {
         match self {
@@ -359,7 +374,9 @@ impl Membership {
 
     /// Returns the configuration that follows a joint one. A configuration that is not joint is
     /// returned unchanged.
-    pub(crate) fn after_joint(&self) -> Self {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn after_joint(&self) -> Self {
         if !self.is_joint() {
             return self.clone();
         }

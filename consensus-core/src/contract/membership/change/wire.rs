@@ -115,6 +115,7 @@ impl Encode for ChangeError {
             Self::TooManyVoters { limit } => put(19, &[*limit as u64]),
             Self::CannotSave { node } => put(20, &[node.number()]),
             Self::Updating => put(21, &[]),
+            Self::NotApproved => put(22, &[]),
         }
     }
 }
@@ -153,6 +154,7 @@ impl Decode for ChangeError {
             19 => Self::TooManyVoters { limit: count(input)? },
             20 => Self::CannotSave { node: take_node(input)? },
             21 => Self::Updating,
+            22 => Self::NotApproved,
             tag => return Err(DecodeError::UnknownTag { what: "refusal of a change", tag }),
         })
     }

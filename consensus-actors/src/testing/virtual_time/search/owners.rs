@@ -1,0 +1,99 @@
+//! The owners of the nodes under PBFT: the keyrings on which they agree, and their approvals.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use consensus_core::pbft::{KeyHistory, Keyring};
+
+use super::service::{Host, Service, node_id};
+use crate::{
+    net::keys::{Keys, key_in_process},
+    node::membership::approvals,
+};
+
+#[derive(Default)]
+pub(super) struct Owners {
+    /// The keyrings of this cluster, from the first to the latest.
+    keyrings: Vec<Arc<Keyring>>,
+    /// How many of them each node has on its disk, if it has more than the first.
+    listed_counts: BTreeMap<u64, usize>,
+}
+
+impl Owners {
+    /// Each new cluster begins with a higher epoch than the one before it has reached.
+    pub(super) fn new(founders: &[u64], earlier: &Self) -> Self {
+        let epoch = earlier.keyrings.last().map_or(1, |keyring| keyring.epoch() + 1);
+        let ids = founders.iter().copied().map(node_id);
+        let replicas = ids.map(|node| (node, key_in_process(node, epoch).public())).collect();
+        let keyrings = Keyring::new(epoch, replicas, &[]).into_iter().map(Arc::new).collect();
+        Self { keyrings, listed_counts: BTreeMap::new() }
+    }
+
+    fn latest(&self) -> &Keyring {
+        self.keyrings.last().expect("a cluster under PBFT has a keyring")
+    }
+
+    /// Agrees on the next keyring, which lacks `leaving`, and has a new key for `with_new_key`.
+    pub(super) fn change(&mut self, leaving: Option<u64>, with_new_key: Option<u64>) {
+        let present = self.latest();
+        let epoch = present.epoch() + 1;
+        let staying = present.replicas().filter(|node| Some(node.number()) != leaving);
+        let mut replicas: BTreeMap<_, _> =
+            staying.filter_map(|node| Some((node, *present.replica(node)?))).collect();
+        if let Some(node) = with_new_key.map(node_id) {
+            replicas.insert(node, key_in_process(node, epoch).public());
+        }
+        let next = Keyring::new(epoch, replicas, &[]).expect("there are few nodes");
+        self.keyrings.push(Arc::new(next));
+    }
+
+    /// Puts all keyrings on the disk of a node.
+    pub(super) fn hand_out(&mut self, node: u64) {
+        self.listed_counts.insert(node, self.keyrings.len());
+    }
+
+    /// Returns the keys on the disk of a node.
+    pub(super) fn keys_of(&self, node: u64) -> Keys {
+        let listed = &self.keyrings[..self.listed_counts.get(&node).copied().unwrap_or(1)];
+        let node = node_id(node);
+        let secrets = listed.iter().map(|keyring| key_in_process(node, keyring.epoch())).collect();
+        let history = KeyHistory::new(listed.to_vec(), secrets).expect("the epochs ascend");
+        Keys::of_history(history, node).expect("the node is listed")
+    }
+}
+
+/// Lets the owner of each running node approve the latest keyring.
+pub(super) fn approve_everywhere(service: &Service) {
+    for host in service.hosts() {
+        let latest_epoch = service.owners.borrow().latest().epoch();
+        let shared = host.shared();
+        let Some(auth) = &shared.identity.auth else { continue };
+        // After a restart, a node without records would begin its groups with the new keyring.
+        let has_begun = shared.groups.all().values().any(|group| group.status().last.0 > 0);
+        if auth.keys().keyring.epoch() == latest_epoch || !has_begun {
+            continue;
+        }
+        tracing::info!(target: "operator", "approves epoch {latest_epoch} on node {}", host.id);
+        service.owners.borrow_mut().hand_out(host.id);
+        let keys = service.keys_of(host.id);
+        let approving = async move { approvals::approve(&shared, keys, false).await };
+        // The operator does not wait for the answer, because the node may be paused.
+        let approved = host.process.run(approving);
+        crate::testing::virtual_time::platform::spawn(async move {
+            if let Some(Err(error)) = approved.await {
+                panic!("the keys of the owners are refused: {error}");
+            }
+        });
+    }
+}
+
+/// Returns whether all groups of some node use the latest keyring, so that another may follow it.
+pub(super) fn is_latest_in_force(service: &Service) -> bool {
+    let latest_epoch = service.owners.borrow().latest().epoch();
+    let uses_latest = |host: &Host| {
+        let groups = host.shared().groups.all().into_values();
+        let mut keys = groups.filter_map(|group| group.log.status.epoch_keys());
+        !service.setup(host.id).release.lacks_family
+            && keys.all(|keys| keys.keyring().epoch() == latest_epoch)
+    };
+    service.hosts().iter().any(uses_latest)
+}
