@@ -9,7 +9,8 @@ use consensus_core::{
     client::{Attempt, Attempted, Request as ClientRequest},
     pbft::{
         Approval, Checkpoint, Commit, CommitProof, Config, Control, Decision, Digest, Executed,
-        Keyring, Message, Pbft, Progress, RemoteClient, Sequence, Signed, Stop, Succession, View,
+        Keyring, Message, Pbft, Progress, RemoteClient, Sequence, Signed, Stop, Succession,
+        Transition, View,
     },
     snapshot::{Cut, Order, Report, Saved, SnapshotId},
 };
@@ -50,7 +51,7 @@ fn execute_stop(replica: &mut Replica, next: &Keyring) {
     let stop = stop(next, &[1, 3, 4]);
     let sequence = replica.process.state().executed().0 + 1;
     let decision = decision_of(sequence, stop.digest());
-    replica.receive(1, Message::Stop(stop));
+    replica.receive(1, Transition::Stop(stop).into());
     replica.receive(1, Message::Decisions(vec![decision]));
 }
 
@@ -98,9 +99,11 @@ fn succession_of(replica: &mut Replica) -> Succession {
         stable: start,
     };
     replica.receive(3, Message::Progress(progress));
-    let succession = replica.sent().into_iter().find_map(|(message, _)| match message {
-        Message::Succession(succession) => Some(succession),
-        _ => None,
+    let succession = replica.sent().into_iter().find_map(|(message, _)| {
+        match Transition::in_message(&message)? {
+            Transition::Succession(succession) => Some(succession),
+            _ => None,
+        }
     });
     succession.expect("the replica has changed its epoch")
 }
@@ -123,7 +126,7 @@ fn request_replacement(replica: &mut Replica) {
 }
 
 fn has_approved(replica: &Replica) -> bool {
-    replica.has_sent(|sent| matches!(sent, Message::Approval(_)))
+    replica.has_sent(|sent| matches!(Transition::in_message(sent), Some(Transition::Approval(_))))
 }
 
 // Goal: faulty replicas alone cause no change, and a primary cannot prevent one.
@@ -136,12 +139,12 @@ pub(crate) fn stop_needs_a_quorum_of_approvals() {
     let for_same_epoch = stop(&keyring(1, &[1, 2, 3, 5]), &[1, 3, 4]);
     for invalid in [stop(&next, &[1]), stop(&next, &[1, 1, 1]), for_other_keys, for_same_epoch] {
         let proposed = config(1).sign(proposal(0, 1, invalid.digest()));
-        replica.receive(1, Message::Stop(invalid));
+        replica.receive(1, Transition::Stop(invalid).into());
         replica.receive(1, Message::PrePrepare(proposed, None));
         assert!(!replica.has_voted());
     }
     let valid = stop(&next, &[1, 3, 4]);
-    replica.receive(3, Message::Stop(valid.clone()));
+    replica.receive(3, Transition::Stop(valid.clone()).into());
     let mut ignored = replica.clone();
     ignored.wait(TIMEOUT);
     assert!(ignored.has_suspected());
@@ -167,10 +170,14 @@ pub(crate) fn approval_follows_a_trial() {
     assert!(has_approved(&replica));
 
     for from in [1, 3] {
-        replica
-            .receive(from, Message::Approval(config(from).sign(Approval(next_keyring().digest()))));
+        replica.receive(
+            from,
+            Transition::Approval(config(from).sign(Approval(next_keyring().digest()))).into(),
+        );
     }
-    assert!(replica.has_sent(|sent| matches!(sent, Message::Stop(_))));
+    assert!(
+        replica.has_sent(|sent| matches!(Transition::in_message(sent), Some(Transition::Stop(_))))
+    );
 }
 
 // Goal: a replica approves no keyring that changes several members, even if its owner lists one.
@@ -269,10 +276,10 @@ pub(crate) fn forged_proofs_are_refused() {
     for mut replica in [Replica::new(3), new] {
         let before = members(&replica);
         for forged in forgeries(&valid) {
-            replica.receive(1, Message::Succession(forged));
+            replica.receive(1, Transition::Succession(forged).into());
             assert_eq!(members(&replica), before);
         }
-        replica.receive(1, Message::Succession(valid.clone()));
+        replica.receive(1, Transition::Succession(valid.clone()).into());
         assert_eq!(members(&replica), "1 2 3 5 <- 1 2 3 4");
         assert!(replica.has_sent(|sent| matches!(sent, Message::FetchState(..))));
     }
@@ -289,7 +296,7 @@ pub(crate) fn retired_keys_prove_nothing() {
     let checkpoint = save_snapshot(&mut thief);
     confirm(&mut thief, checkpoint);
     let own = succession_of(&mut replica);
-    replica.receive(1, Message::Succession(succession_of(&mut thief)));
+    replica.receive(1, Transition::Succession(succession_of(&mut thief)).into());
     assert_eq!(succession_of(&mut replica), own);
 }
 
@@ -354,8 +361,8 @@ fn outdated_first_keyring_is_corrected() {
 pub(crate) fn messages() -> Vec<Message> {
     let stop = stop(&next_keyring(), &[1, 3, 4]);
     vec![
-        Message::Approval(stop.approvals[0].clone()),
-        Message::Stop(stop),
-        Message::Succession(succession_of(&mut switched(2, &next_keyring()))),
+        Transition::Approval(stop.approvals[0].clone()).into(),
+        Transition::Stop(stop).into(),
+        Transition::Succession(succession_of(&mut switched(2, &next_keyring()))).into(),
     ]
 }

@@ -77,8 +77,6 @@ fn records() -> Vec<Record> {
         Message::ViewChange(own) => Some(Record::ViewChange(own)),
         Message::NewView(new_view) => Some(Record::NewView(new_view)),
         Message::Evidence(evidence) => Some(Record::Evidence(evidence)),
-        Message::Stop(stop) => Some(Record::Stop(stop)),
-        Message::Succession(succession) => Some(Record::Succession(succession)),
         _ => None,
     });
     let proof = prepared(proposal(0, 1, Batch::null()));
@@ -98,6 +96,21 @@ fn is_read_back<T: Encode + Decode + PartialEq + std::fmt::Debug>(value: &T) {
 fn messages_and_records_are_read_back() {
     messages().iter().for_each(is_read_back);
     records().iter().for_each(is_read_back);
+}
+
+// Goal: a release without epochs refuses a transition, and does not take it for a batch. Nobody can
+// send a transition as a batch either.
+#[test]
+fn transitions_have_tags_of_their_own() {
+    const BATCH_TAG: u8 = 0xaf;
+    const LAST_RELEASED_TAG: u8 = 0xb2;
+    for message in crate::epochs::messages() {
+        let Message::Batch(sequence, batch) = message.clone() else { panic!("{message:?}") };
+        let as_batch = [vec![BATCH_TAG], sequence.encoded(), batch.encoded()].concat();
+        assert!(Message::decode_all(as_batch.into()).is_err());
+        assert!(message.encoded()[0] > LAST_RELEASED_TAG);
+        assert!(Record::Batch(sequence, batch).encoded()[0] > LAST_RELEASED_TAG);
+    }
 }
 
 // Goal: whatever the bytes are, reading and handling them never panics, and what is read has no

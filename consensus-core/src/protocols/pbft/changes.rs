@@ -18,10 +18,10 @@ use super::{
     key_history::KeyHistory,
     keyring::Keyring,
     keys::Digest,
-    message::{Approval, Message, Signed},
+    message::{Approval, Signed},
     mutant::Mutant,
-    record::Record,
     state::State,
+    transition::Transition,
 };
 use crate::{
     base::{sorted::SortedMap, time::Time},
@@ -122,7 +122,7 @@ impl State {
         }
         if self.has_passed_trial() || self.config.has_bug(Mutant::StopWithoutTrial) {
             let approval = self.config.sign(Approval(next.digest()));
-            self.send_all(&Message::Approval(approval.clone()), out);
+            self.send_all(&Transition::Approval(approval.clone()).into(), out);
             self.count_approval(approval, &next, out);
         } else if !self.checkpoints.awaits_votes(self.now, self.config.request_timeout()) {
             self.checkpoints.is_wanted = true;
@@ -175,8 +175,8 @@ impl State {
         if self.changes.stops.is_empty() {
             self.changes.restart_timer(self.now);
         }
-        self.persist(Record::Stop(stop.clone()), out);
-        self.send_all(&Message::Stop(stop.clone()), out);
+        self.persist(Transition::Stop(stop.clone()).into(), out);
+        self.send_all(&Transition::Stop(stop.clone()).into(), out);
         self.changes.stops.insert(stop.digest(), stop);
         // The decision may have arrived before the stop.
         self.execute(out);
@@ -195,10 +195,10 @@ impl State {
     /// Repeats what this replica knows of a change.
     pub(super) fn send_change(&self, to: NodeId, out: &mut Effects<Pbft>) {
         if let Some(own) = self.changes.approvals.get(&self.config.id()) {
-            self.send(to, Message::Approval(own.clone()), out);
+            self.send(to, Transition::Approval(own.clone()).into(), out);
         }
         for stop in self.changes.stops.values() {
-            self.send(to, Message::Stop(stop.clone()), out);
+            self.send(to, Transition::Stop(stop.clone()).into(), out);
         }
     }
 }

@@ -5,6 +5,8 @@ use super::{
     evidence::Evidence,
     message::{CommitProof, Message, NewView, PrePrepare, Progress, ViewChange},
     record::Record,
+    request::Batch,
+    transition::{PACKED, Transition},
 };
 
 pub(super) fn message(message: &Message) -> String {
@@ -46,19 +48,18 @@ pub(super) fn message(message: &Message) -> String {
             format!("Decisions: {} from {first}", all.len())
         }
         Message::FetchBatch(sequence, digest) => format!("FetchBatch {digest:?} at {}", sequence.0),
+        Message::Batch(PACKED, batch) => transition(batch),
         Message::Batch(sequence, batch) => format!("Batch {:?} at {}", batch.digest(), sequence.0),
         Message::FetchState(snapshot, part) => format!("FetchState {snapshot}, part {part}"),
         Message::StatePart(sent) => format!("StatePart {}", sent.part),
         Message::Evidence(evidence) => format!("Evidence: {evidence}"),
-        Message::Approval(approval) => format!("Approval of {:?}", approval.body.0),
-        Message::Stop(stop) => format!("Stop {:?} for epoch {}", stop.digest(), stop.next.epoch()),
-        Message::Succession(offered) => format!("Succession {}", succession(offered)),
     }
 }
 
 pub(super) fn record(record: &Record) -> String {
     match record {
         Record::Keyring(digest) => format!("keyring {digest:?}"),
+        Record::Batch(PACKED, batch) => transition(batch),
         Record::Batch(sequence, batch) => format!("batch {:?} at {}", batch.digest(), sequence.0),
         Record::Accepted(proposed) => format!("accepted {}", proposal(&proposed.body)),
         Record::Prepared(proof) => format!("prepared {}", proposal(&proof.pre_prepare.body)),
@@ -69,8 +70,17 @@ pub(super) fn record(record: &Record) -> String {
         Record::Watermark(proof) => format!("watermark {}", proof.sequence().0),
         Record::Stable(proof) => format!("stable checkpoint {}", proof.sequence().0),
         Record::Evidence(evidence) => format!("evidence: {evidence}"),
-        Record::Stop(stop) => format!("stop {:?} for epoch {}", stop.digest(), stop.next.epoch()),
-        Record::Succession(adopted) => format!("succession {}", succession(adopted)),
+    }
+}
+
+fn transition(packed: &Batch) -> String {
+    match Transition::unpack(packed) {
+        Some(Transition::Approval(approval)) => format!("Approval of {:?}", approval.body.0),
+        Some(Transition::Stop(stop)) => {
+            format!("Stop {:?} for epoch {}", stop.digest(), stop.next.epoch())
+        }
+        Some(Transition::Succession(proven)) => format!("Succession {}", succession(&proven)),
+        None => "Batch at 0".to_owned(),
     }
 }
 

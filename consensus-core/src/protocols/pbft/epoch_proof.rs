@@ -97,6 +97,6 @@ pub(super) fn proofs_after<'a>(verifier: &Verifier, proofs: &'a [EpochProof]) ->
         verifier = verifier.with_replicas_of(&proof.next);
         ends_epoch
     };
-    let valid_count = proofs[first..].iter().take(PROOFS_MAX).take_while(is_valid).count();
-    &proofs[first..first + valid_count]
+    let valid_count = proofs.iter().skip(first).take(PROOFS_MAX).take_while(is_valid).count();
+    proofs.get(first..first + valid_count).unwrap_or_default()
 }

@@ -27,6 +27,7 @@ use super::{
     record::Record,
     request_pool::RequestPool,
     state::State,
+    transition::{PACKED, Transition},
 };
 use crate::{
     base::sorted::SortedMap,
@@ -205,7 +206,7 @@ impl State {
         }
         if !self.config.has_bug(Mutant::SwitchNotRecorded) {
             // All votes of the new epoch follow this record, and wait for the disk.
-            self.persist(Record::Succession(succession.clone()), out);
+            self.persist(Transition::Succession(succession.clone()).into(), out);
         }
         self.set_epoch(succession);
         self.begin_epoch(out);
@@ -326,7 +327,11 @@ impl State {
         let is_member = self.epochs.membership.is_member(from);
         match message {
             Message::Progress(theirs) => self.send_epoch(from, theirs, out),
-            Message::Succession(succession) => self.on_succession(succession, out),
+            Message::Batch(PACKED, batch) => {
+                if let Some(Transition::Succession(succession)) = Transition::unpack(&batch) {
+                    self.on_succession(succession, out);
+                }
+            }
             Message::Watermark(proof) => self.on_watermark(proof, out),
             Message::Stable(proof) => self.correct_first_keyring(&proof, out),
             Message::FetchState(snapshot, part) if is_member => {
@@ -348,9 +353,7 @@ impl State {
             | Message::Batch(..)
             | Message::FetchState(..)
             | Message::StatePart(_)
-            | Message::Evidence(_)
-            | Message::Approval(_)
-            | Message::Stop(_) => {}
+            | Message::Evidence(_) => {}
         }
     }
 
@@ -360,7 +363,7 @@ impl State {
         if theirs.stable < self.config.start()
             && let Some(succession) = self.succession()
         {
-            self.send(to, Message::Succession(succession), out);
+            self.send(to, Transition::Succession(succession).into(), out);
         }
         if theirs.watermark < self.watermark.sequence() {
             self.send(to, Message::Watermark(self.watermark.clone()), out);

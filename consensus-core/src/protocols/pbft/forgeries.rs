@@ -15,6 +15,7 @@ use super::{
         Prepare, Progress, Sequence, Signable, Signed, StableCheckpoint, Suspect, View, Watermark,
     },
     request::{Batch, ClientId, Request, RequestBody},
+    transition::{PACKED, Transition},
 };
 use crate::{
     base::codec::{Decode, Encode},
@@ -90,7 +91,7 @@ impl Forger<'_> {
         let alone = [(self.config.id(), self.config.signer().public())].into();
         let next = Keyring::new(previous.epoch() + 1, alone, &[]).ok()?;
         let approval = Approval(next.digest());
-        let stop = |approvals| Message::Stop(Stop { next: next.clone(), approvals });
+        let stop = |approvals| Transition::Stop(Stop { next: next.clone(), approvals }).into();
         let mut checkpoint = StableCheckpoint::default();
         let clients = checkpoint.clients.digest();
         let last = Checkpoint { clients: final_clients_digest(clients, &next), ..own };
@@ -100,7 +101,7 @@ impl Forger<'_> {
         Some(vec![
             stop(vec![self.config.sign(approval)]),
             stop(self.impersonate(approval)),
-            Message::Succession(Succession { proofs: vec![proof], checkpoint }),
+            Transition::Succession(Succession { proofs: vec![proof], checkpoint }).into(),
         ])
     }
 
@@ -150,6 +151,9 @@ impl Forger<'_> {
             Message::FetchState(snapshot, part) => {
                 Message::FetchState(snapshot, self.near(part.into()) as u32)
             }
+            Message::Batch(PACKED, batch) => {
+                self.mutate_transition(Transition::unpack(&batch)?).into()
+            }
             Message::Batch(sequence, batch) => {
                 Message::Batch(sequence, Batch { requests: Vec::new(), ..batch })
             }
@@ -165,18 +169,23 @@ impl Forger<'_> {
             Message::Checkpoint(_) | Message::Stable(_) | Message::StatePart(_) => {
                 self.corrupt_state(message)?
             }
-            Message::Approval(_) => Message::Approval(config.sign(Approval(Batch::null()))),
-            Message::Stop(mut stop) => {
-                stop.approvals.pop();
-                Message::Stop(stop)
-            }
-            Message::Succession(mut succession) => {
-                let at = self.random.place(succession.proofs.len());
-                succession.proofs.truncate(at);
-                Message::Succession(succession)
-            }
             Message::Request(_) | Message::FetchBatch(..) | Message::Evidence(_) => return None,
         })
+    }
+
+    /// Approves another keyring, or leaves out a part of a proof.
+    fn mutate_transition(&mut self, mut transition: Transition) -> Transition {
+        match &mut transition {
+            Transition::Approval(approval) => *approval = self.config.sign(Approval(Batch::null())),
+            Transition::Stop(stop) => {
+                stop.approvals.pop();
+            }
+            Transition::Succession(succession) => {
+                let kept = self.random.place(succession.proofs.len());
+                succession.proofs.truncate(kept);
+            }
+        }
+        transition
     }
 
     /// Hides or invents prepared batches in a view change or a new view.

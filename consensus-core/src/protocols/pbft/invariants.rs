@@ -9,6 +9,7 @@ use super::{
     message::{Checkpoint, Commit, Message, PrePrepare, Sequence, Signed, View},
     record::Record,
     state::State,
+    transition::{PACKED, Transition},
 };
 use crate::{
     base::{sorted::SortedMap, time::Time},
@@ -78,7 +79,9 @@ impl Observer {
                 format!("the state of {node} at {} differs from another's", own.body.snapshot)
             })?;
         }
-        let Record::Succession(succession) = record else { return Ok(()) };
+        let Some(Transition::Succession(succession)) = Transition::in_record(record) else {
+            return Ok(());
+        };
         for proof in &succession.proofs {
             let epoch = proof.next.epoch();
             let keyring = *self.keyrings.entry(epoch).or_insert_with(|| proof.next.digest());
@@ -122,6 +125,7 @@ impl EpochObserver {
                 self.check_decision(node, *proposal, &proof.commits)?;
                 return Ok(vec![Fact::Decided(proposal.sequence)]);
             }
+            Record::Batch(PACKED, _) => {}
             Record::Batch(_, batch) => {
                 let verifier = state.config.verifier();
                 let is_signed =
@@ -139,10 +143,7 @@ impl EpochObserver {
                 let is_faulty = !self.replicas.contains_key(&evidence.replica());
                 require(is_faulty, || format!("a correct replica is accused: {evidence}"))?;
             }
-            Record::Keyring(_)
-            | Record::Checkpoint(_)
-            | Record::Stop(_)
-            | Record::Succession(_) => {}
+            Record::Keyring(_) | Record::Checkpoint(_) => {}
         }
         Ok(Vec::new())
     }
@@ -241,10 +242,7 @@ impl DiskMirror {
             | Message::Batch(..)
             | Message::FetchState(..)
             | Message::StatePart(_)
-            | Message::Evidence(_)
-            | Message::Approval(_)
-            | Message::Stop(_)
-            | Message::Succession(_) => true,
+            | Message::Evidence(_) => true,
         }
     }
 

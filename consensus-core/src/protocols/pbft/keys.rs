@@ -31,6 +31,16 @@ pub struct Signature([u8; 64]);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Digest([u8; 32]);
 
+impl KeyId {
+    /// The id of no key.
+    pub(super) const NONE: Self = Self([0; 32]);
+}
+
+impl Signature {
+    /// A signature that is valid for no key.
+    pub(super) const NONE: Self = Self([0; 64]);
+}
+
 impl SecretKey {
     /// Returns the key with these secret bytes, which must be random.
     pub fn from_bytes(bytes: &[u8; 32]) -> Self {

@@ -4,7 +4,6 @@ use bytes::Bytes;
 
 use super::{
     client_table::ClientTable,
-    epoch_proof::{Stop, Succession},
     evidence::Evidence,
     keys::{Digest, Signature},
     request::{Batch, Request},
@@ -62,7 +61,7 @@ pub struct PrePrepare {
     pub view: View,
     /// The position.
     pub sequence: Sequence,
-    /// The batch, a [`Stop`], or [`Batch::null`].
+    /// The batch, a [`Stop`](super::Stop), or [`Batch::null`].
     pub digest: Digest,
 }
 
@@ -223,7 +222,7 @@ pub enum Message {
     Decisions(Vec<Decision>),
     /// Asks for the batch with this digest.
     FetchBatch(Sequence, Digest),
-    /// The batch.
+    /// The batch. At position 0, it holds a [`Transition`](super::Transition) instead.
     Batch(Sequence, Batch),
     /// Asks for a part of a snapshot.
     FetchState(SnapshotId, u32),
@@ -231,15 +230,6 @@ pub enum Message {
     StatePart(StatePart),
     /// The proof that a replica is faulty.
     Evidence(Evidence),
-    /// A replica is ready for a change of the members.
-    #[doc(hidden)]
-    Approval(Signed<Approval>),
-    /// A quorum is ready for it.
-    #[doc(hidden)]
-    Stop(Stop),
-    /// The receiver's epoch has ended.
-    #[doc(hidden)]
-    Succession(Succession),
 }
 
 /// A replica's answers to the request of a remote client.

@@ -64,6 +64,7 @@ mod slots;
 mod state;
 mod state_transfer;
 mod suspicion;
+mod transition;
 mod view_changing;
 mod watermarks;
 mod wire;
@@ -93,6 +94,7 @@ pub use replies::Replies;
 pub use request::{Batch, ClientId, REQUEST_BYTES_MAX, Request, RequestBody};
 pub use signing::{Counters, Signer, Verifier};
 pub use state::{Notice, State};
+pub use transition::Transition;
 pub use view_changing::ViewChanging;
 
 use crate::{
@@ -304,13 +306,15 @@ impl State {
             Message::FetchBatch(sequence, digest) => {
                 self.on_fetch_batch(from, sequence, digest, out)
             }
+            Message::Batch(transition::PACKED, batch) => match Transition::unpack(&batch)? {
+                Transition::Approval(approval) => self.on_approval(approval, out),
+                Transition::Stop(stop) => self.on_stop(stop, out),
+                Transition::Succession(succession) => self.on_succession(succession, out),
+            },
             Message::Batch(sequence, batch) => self.on_batch(sequence, batch, out),
             Message::FetchState(snapshot, part) => self.on_fetch_state(from, snapshot, part, out),
             Message::StatePart(part) => self.on_state_part(from, part, out),
             Message::Evidence(evidence) => self.on_evidence(evidence, out),
-            Message::Approval(approval) => self.on_approval(approval, out),
-            Message::Stop(stop) => self.on_stop(stop, out),
-            Message::Succession(succession) => self.on_succession(succession, out),
         }
         None
     }

@@ -141,7 +141,7 @@ crate::base::bug_switch::mutants! {
     /// A stopped replica answers reads from its last state.
     #[doc(hidden)]
     ReadAfterStop = "pbft-read-after-stop", "calls_wait_for_the_next_epoch",
-        "a stopped epoch answers no linearizable read";
+        "after a stop, linearizable reads wait for the next epoch";
     /// A replica does not record that it has entered an epoch.
     #[doc(hidden)]
     SwitchNotRecorded = "pbft-switch-not-recorded", "epoch_survives_a_restart",

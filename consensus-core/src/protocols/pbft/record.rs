@@ -1,7 +1,6 @@
 //! The durable records of a replica.
 
 use super::{
-    epoch_proof::{Stop, Succession},
     evidence::Evidence,
     keys::Digest,
     message::{
@@ -17,7 +16,8 @@ use super::{
 pub enum Record {
     /// The digest of the keyring under which the records are signed.
     Keyring(Digest),
-    /// A batch that was proposed for a position.
+    /// A batch that was proposed for a position. At position 0, it holds a
+    /// [`Transition`](super::Transition) instead.
     Batch(Sequence, Batch),
     /// The replica has proposed or accepted this proposal.
     Accepted(Signed<PrePrepare>),
@@ -37,10 +37,4 @@ pub enum Record {
     Stable(StableCheckpoint),
     /// A replica is faulty.
     Evidence(Evidence),
-    /// A stop that may be proposed.
-    #[doc(hidden)]
-    Stop(Stop),
-    /// The replica has entered the epoch that the last of these proofs begins.
-    #[doc(hidden)]
-    Succession(Succession),
 }

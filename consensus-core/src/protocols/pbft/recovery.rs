@@ -6,13 +6,14 @@ use super::{
     Pbft,
     checkpoints::HostState,
     config::Config,
-    epoch_proof::EpochProof,
+    epoch_proof::{EpochProof, Succession},
     key_history::KeyHistory,
     keyring::Keyring,
     message::{Commit, CommitProof, PrePrepare, Prepare, Sequence, Signed, View},
     mutant::Mutant,
     record::Record,
     state::State,
+    transition::{PACKED, Transition},
     wire::KEYRING_TAGS,
 };
 use crate::{
@@ -33,7 +34,9 @@ pub fn keyring_in_record(history: &KeyHistory, record: &Bytes) -> Option<Keyring
     if let Record::Keyring(digest) = record {
         return history.find(digest).map(|keyring| keyring.without_clients());
     }
-    let Record::Succession(mut succession) = record else { return None };
+    let Transition::Succession(mut succession) = Transition::in_record(&record)? else {
+        return None;
+    };
     Some(succession.proofs.pop()?.next)
 }
 
@@ -49,7 +52,8 @@ impl State {
         // Records before the first one that names a keyring are left over from a compaction. They
         // may be of an earlier epoch.
         let names_keyring = |(_, record): &(Token, Record)| {
-            matches!(record, Record::Keyring(_) | Record::Succession(_))
+            matches!(record, Record::Keyring(_))
+                || matches!(Transition::in_record(record), Some(Transition::Succession(_)))
         };
         let leftover_count = records.iter().position(names_keyring).unwrap_or(0);
         for (token, record) in records.into_iter().skip(leftover_count) {
@@ -77,6 +81,20 @@ impl State {
         Ok(state)
     }
 
+    /// Enters the epoch that the proofs lead to, unless the node's keys know none of their keyrings.
+    fn restore_epoch(&mut self, succession: Succession) -> Result<(), RecoverError> {
+        let history = self.config.history();
+        let is_listed = |proof: &EpochProof| {
+            history.find(proof.previous.digest()).is_some()
+                || history.find(proof.next.digest()).is_some()
+        };
+        if !succession.proofs.iter().any(is_listed) {
+            return Err(RecoverError::OtherKeys);
+        }
+        self.set_epoch(succession);
+        Ok(())
+    }
+
     /// Restores a record. It may repeat an earlier one.
     fn restore(&mut self, record: Record) -> Result<(), RecoverError> {
         match record {
@@ -85,21 +103,14 @@ impl State {
                 let keyring = self.config.history().find(digest).cloned();
                 self.set_keyring(keyring.as_deref().ok_or(RecoverError::OtherKeys)?);
             }
-            Record::Succession(succession) => {
-                let is_listed = |proof: &EpochProof| {
-                    let history = self.config.history();
-                    history.find(proof.previous.digest()).is_some()
-                        || history.find(proof.next.digest()).is_some()
-                };
-                if !succession.proofs.iter().any(is_listed) {
-                    return Err(RecoverError::OtherKeys);
+            Record::Batch(PACKED, batch) => match Transition::unpack(&batch) {
+                Some(Transition::Succession(succession)) => self.restore_epoch(succession)?,
+                Some(Transition::Stop(stop)) => {
+                    self.changes.stops.insert(stop.digest(), stop);
+                    self.changes.restart_timer(self.now);
                 }
-                self.set_epoch(succession);
-            }
-            Record::Stop(stop) => {
-                self.changes.stops.insert(stop.digest(), stop);
-                self.changes.restart_timer(self.now);
-            }
+                Some(Transition::Approval(_)) | None => {}
+            },
             Record::Batch(sequence, batch) => {
                 self.batches.entry(sequence).or_default().insert(batch.digest(), batch);
             }
@@ -194,7 +205,8 @@ impl State {
             records.extend(self.view_changes.get(&id).cloned().map(Record::ViewChange));
         }
         records.extend(self.checkpoints.votes_of(id).last().cloned().map(Record::Checkpoint));
-        records.extend(self.changes.stops.values().cloned().map(Record::Stop));
+        let stops = self.changes.stops.values().cloned();
+        records.extend(stops.map(|stop| Transition::Stop(stop).into()));
         records.extend(self.evidence().cloned().map(Record::Evidence));
         for (sequence, batches) in self.batches.range(after..) {
             records.extend(batches.values().map(|batch| Record::Batch(*sequence, batch.clone())));
@@ -211,7 +223,8 @@ impl State {
         let succession =
             self.succession().filter(|_| !self.config.has_bug(Mutant::SwitchNotRecorded));
         let keyring = Record::Keyring(self.config.keyring().digest());
-        let first = self.persist(succession.map_or(keyring, Record::Succession), out);
+        let epoch = succession.map_or(keyring, |proven| Transition::Succession(proven).into());
+        let first = self.persist(epoch, out);
         for record in records {
             self.persist(record, out);
         }

@@ -271,10 +271,7 @@ impl State {
             | Message::Batch(..)
             | Message::FetchState(..)
             | Message::StatePart(_)
-            | Message::Evidence(_)
-            | Message::Approval(_)
-            | Message::Stop(_)
-            | Message::Succession(_) => false,
+            | Message::Evidence(_) => false,
         }
     }
 

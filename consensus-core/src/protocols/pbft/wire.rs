@@ -16,6 +16,7 @@ use super::{
     },
     record::Record,
     request::{Batch, ClientId, Request, RequestBody},
+    transition::{PACKED, Transition},
 };
 use crate::{
     base::{
@@ -172,13 +173,21 @@ impl Decode for Keyring {
     }
 }
 
-/// Implements the encoding of enums: a tag, and the fields of the variant.
+/// Implements the encoding of enums: a tag, and the fields of the variant. A [`Transition`] that is
+/// packed into a variant is encoded as itself.
 macro_rules! enums {
     ($(
-        $name:ident, $what:literal { $($tag:literal => $variant:ident($($field:ident),+),)+ }
+        $name:ident, $what:literal $(, transitions in $carrier:ident)? {
+            $($tag:literal => $variant:ident($($field:ident),+),)+
+        }
     )+) => {$(
         impl Encode for $name {
             fn encode(&self, out: &mut Vec<u8>) {
+                $(if let Self::$carrier(PACKED, batch) = self
+                    && let Some(transition) = Transition::unpack(batch)
+                {
+                    return transition.encode(out);
+                })?
                 match self {
                     $(Self::$variant($($field),+) => {
                         out.push($tag);
@@ -190,13 +199,21 @@ macro_rules! enums {
 
         impl Decode for $name {
             fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
-                match take_u8(input)? {
+                $(if input.first().is_some_and(|tag| TRANSITION_TAGS.contains(tag)) {
+                    return Ok(Self::$carrier(PACKED, Transition::decode(input)?.pack()));
+                })?
+                let value = match take_u8(input)? {
                     $($tag => {
                         $(let $field = Field::take(input)?;)+
-                        Ok(Self::$variant($($field),+))
+                        Self::$variant($($field),+)
                     })+
-                    tag => Err(DecodeError::UnknownTag { what: $what, tag }),
-                }
+                    tag => return Err(DecodeError::UnknownTag { what: $what, tag }),
+                };
+                // Otherwise, a transition would have a second encoding.
+                $(if let Self::$carrier(PACKED, _) = value {
+                    return Err(DecodeError::Invalid("position of a batch"));
+                })?
+                Ok(value)
             }
         }
     )+};
@@ -205,11 +222,14 @@ macro_rules! enums {
 /// The lowest tag of messages and records. The other protocols use lower ones.
 pub(super) const FIRST_TAG: u8 = 0xa0;
 
-/// The tags of the records `Keyring` and `Succession`.
-pub(super) const KEYRING_TAGS: [u8; 2] = [0xa0, 0xac];
+/// The tags of the record `Keyring`, and of the transition `Succession`.
+pub(super) const KEYRING_TAGS: [u8; 2] = [0xa0, 0xb5];
+
+/// The tags of transitions, which are the same in messages and in records.
+const TRANSITION_TAGS: [u8; 3] = [0xb3, 0xb4, 0xb5];
 
 enums! {
-    Message, "PBFT message" {
+    Message, "PBFT message", transitions in Batch {
         0xa0 => Request(request),
         0xa1 => PrePrepare(proposed, batch),
         0xa2 => Prepare(vote),
@@ -229,11 +249,8 @@ enums! {
         0xb0 => FetchState(snapshot, part),
         0xb1 => StatePart(part),
         0xb2 => Evidence(evidence),
-        0xb3 => Approval(approval),
-        0xb4 => Stop(stop),
-        0xb5 => Succession(succession),
     }
-    Record, "PBFT record" {
+    Record, "PBFT record", transitions in Batch {
         0xa0 => Keyring(digest),
         0xa1 => Batch(sequence, batch),
         0xa2 => Accepted(proposed),
@@ -245,8 +262,11 @@ enums! {
         0xa8 => Watermark(proof),
         0xa9 => Stable(proof),
         0xaa => Evidence(evidence),
-        0xab => Stop(stop),
-        0xac => Succession(succession),
+    }
+    Transition, "PBFT transition" {
+        0xb3 => Approval(approval),
+        0xb4 => Stop(stop),
+        0xb5 => Succession(succession),
     }
     Evidence, "evidence" {
         1 => PrePrepares(first, second),
