@@ -212,6 +212,9 @@ pub(crate) struct Diagnosis {
     /// The latest epoch in the node's `public.json`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) key_epoch: Option<u64>,
+    /// The digest of the nodes' keys in that epoch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) key_digest: Option<String>,
     pub(crate) clock_error_max_ms: u64,
     pub(crate) program_release: Option<String>,
 }

@@ -63,6 +63,23 @@ class Doctor(Case):
         second.kill()
         self.assertEqual(first.call("add", "hits", by=1), 6)
 
+    def test_two_rotations_at_once(self):
+        cli("keys", "generate", "keys")
+        shutil.copytree("keys", "other")
+        nodes = self.cluster(4, program="counter", protocol="pbft", keys=Path("keys").resolve())
+        loser = nodes[3]
+        loser.settings["keys"] = Path("other").resolve()
+        start(nodes)
+        cli("keys", "change", "other", "--rotate", 4)
+        loser.cli("keys", "approve", "--yes")
+        cli("keys", "change", "keys", "--rotate", 1)
+        for node in nodes[:3]:
+            node.cli("keys", "approve", "--yes")
+        await_finding(loser, "nodes 4 and 1 have different public.json files for epoch 2")
+        shutil.copy("keys/public.json", "other")
+        self.assertIn("had approved another file for epoch 2", loser.cli("keys", "approve", "--yes"))
+        await_finding(loser, "no findings")
+
     def test_joiners_that_are_refused(self):
         (member,) = start(self.cluster(1))
         other_cluster, other_protocol = self.node(2), self.node(3)

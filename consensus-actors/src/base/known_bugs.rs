@@ -93,6 +93,8 @@ pub(crate) enum KnownBug {
     DamagedFileKept,
     /// A peer is accepted with a key that was rotated.
     RetiredKeyConnects,
+    /// A node that is being replaced keeps leading the directory.
+    RemovedNodeLeadsDirectory,
     /// A bug in `consensus-core`.
     #[cfg(test)]
     OfCore(NodeMutant),

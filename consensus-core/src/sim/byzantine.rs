@@ -127,9 +127,10 @@ impl ByzantineScript {
 
     /// Returns the keys that a node's owner has given it.
     pub(super) fn history(&self, node: NodeId) -> KeyHistory {
-        let known = &self.keyrings[..self.known_counts.get(&node).copied().unwrap_or(1)];
+        let known_count = self.known_counts.get(&node).copied().unwrap_or(1);
+        let known = Vec::from_iter(self.keyrings.iter().take(known_count).cloned());
         let secrets = known.iter().map(|keyring| key(node, keyring.epoch())).collect();
-        KeyHistory::new(known.to_vec(), secrets).expect("the epochs ascend")
+        KeyHistory::new(known, secrets).expect("the epochs ascend")
     }
 
     /// Returns the keys and checks of a node.

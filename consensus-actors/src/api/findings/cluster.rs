@@ -60,6 +60,25 @@ fn check_epochs(node: &NodeStatus, out: &mut Findings) {
     }
 }
 
+/// Reports a member whose owner has approved other keys for an epoch than the called node's owner.
+/// At most one of the two files can come into force.
+fn check_same_keys(called: &NodeStatus, other: &NodeStatus, out: &mut Findings) {
+    let (ours, theirs) = (diagnosis(called), diagnosis(other));
+    if let Some(epoch) = ours.key_epoch
+        && other.standing == "member"
+        && theirs.key_epoch == Some(epoch)
+        && theirs.key_digest != ours.key_digest
+    {
+        out.add(
+            format!(
+                "nodes {} and {} have different public.json files for epoch {epoch}",
+                called.node, other.node
+            ),
+            "delete no secret key, and follow docs/protocols/pbft.md#two-changes-at-once",
+        );
+    }
+}
+
 fn members(node: &NodeStatus) -> impl Iterator<Item = &Member> + Clone {
     diagnosis(node).members.members.iter()
 }
@@ -228,6 +247,7 @@ impl<'a> Cluster<'a> {
             self.check_node(node, out);
             check_storage(node, out);
             check_epochs(node, out);
+            check_same_keys(self.nodes[0], node, out);
             // A node that is no member has no current view of the groups.
             if node.standing != "member" {
                 continue;
@@ -464,6 +484,10 @@ impl<'a> Cluster<'a> {
             let fix = match self.unfit_to_join.get(id) {
                 Some(reason) => reason.to_owned(),
                 None if !self.can_change_members() => "first give all groups a leader".to_owned(),
+                None if self.has_keys => format!(
+                    "if public.json lists it, run `add {id}`, or `replace OLD_ID {id}` if the file \
+                     also drops a node"
+                ),
                 None => format!("`add {id} {}`", waiting.address),
             };
             out.add(format!("node {id} waits to be added"), fix);

@@ -85,10 +85,13 @@ impl ChangeArguments {
             return Ok((id, address.clone()));
         }
         let address = changes::await_address(node, id).await.ok_or_else(|| {
-            let message = format!(
-                "the address of {id} is unknown; give the address, or start the node first, with \
-                 --join"
-            );
+            let remedy = if node.identity.auth.is_some() {
+                "start the node with --join, and run `keys approve` here with the public.json that \
+                 lists it"
+            } else {
+                "give the address, or start the node first, with --join"
+            };
+            let message = format!("the address of {id} is unknown; {remedy}");
             Error::new(Code::InvalidArgument, message)
         })?;
         Ok((id, address))

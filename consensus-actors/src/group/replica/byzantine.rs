@@ -106,7 +106,7 @@ pub(super) fn report_evidence(context: &ReplicaContext, evidence: &Evidence) {
     let Some(keys) = context.group_status.epoch_keys() else { return };
     // The epoch of the evidence may have ended just now.
     let previous = keys.proofs.last().filter(|_| !evidence.is_valid(keys.signer.verifier()));
-    let epoch = previous.map_or(keys.keyring().epoch(), |proof| proof.previous.epoch());
+    let epoch = previous.map_or_else(|| keys.keyring().epoch(), |proof| proof.previous.epoch());
     let node = context.node;
     let group = context.name.clone();
     tracing::error!(%node, %group, "a replica is faulty: {evidence}");

@@ -17,6 +17,7 @@ use super::{LocalDirectory, members::known_members};
 use crate::{
     base::{
         error::{Code, Error, Result},
+        known_bugs::KnownBug,
         sync::lock,
     },
     config::{
@@ -113,6 +114,12 @@ async fn run_round(node: &Arc<Shared>, directory: &LocalDirectory) -> Result<boo
     // The leader makes the members of the directory's own log follow those of the cluster.
     let (status, _) = log.status.read();
     let is_leader = status.leader == Some(node.id);
+    if is_leader && let Some(successor) = next_leader(node, &state, &status.membership) {
+        let call: Call<Bytes> = log.start(Ask::Admin(Admin::Transfer { to: Some(successor) }));
+        if call.deadline(ANSWER_TIMEOUT).encoded_answer().await.is_ok() {
+            return Ok(true);
+        }
+    }
     let change = if is_leader { state.next_change(&status.membership) } else { None };
     let has_work = !commands.is_empty() || change.is_some();
     if let Some(change) = change {
@@ -120,6 +127,16 @@ async fn run_round(node: &Arc<Shared>, directory: &LocalDirectory) -> Result<boo
         call.deadline(ANSWER_TIMEOUT).encoded_answer().await?;
     }
     Ok(has_work || !lock(&directory.waiting).is_empty())
+}
+
+/// Returns the node to which this one must hand over the directory, because it was removed from the
+/// cluster. A new node refuses a member that its groups have removed, so that member cannot add it.
+fn next_leader(node: &Shared, state: &Directory, log_members: &Membership) -> Option<NodeId> {
+    if !state.members().is_retired(node.id) || KnownBug::RemovedNodeLeadsDirectory.is_back() {
+        return None;
+    }
+    let can_lead = |member: &NodeId| log_members.is_voter(*member) && node.identity.is_up(*member);
+    state.members().members().find(can_lead)
 }
 
 /// Finds the origins (first members) of the waiting groups, and starts those that have one. It

@@ -75,6 +75,7 @@ pub(in crate::node) async fn of_node(node: &Shared) -> NodeStatus {
     });
     let peers = peers.collect();
     let mut status = describe_node(node);
+    let listed_keys = node.identity.auth.as_ref().map(|auth| auth.keys().keyring);
     status.diagnosis = Some(Diagnosis {
         members: describe_members(node).await,
         groups: probes,
@@ -84,7 +85,8 @@ pub(in crate::node) async fn of_node(node: &Shared) -> NodeStatus {
         refused_callers: node.identity.peer_table.refused_callers(),
         join_refusal: node.identity.peer_table.join_refusal(),
         has_keys: node.identity.auth.is_some(),
-        key_epoch: node.identity.auth.as_ref().map(|auth| auth.keys().keyring.epoch()),
+        key_epoch: listed_keys.as_ref().map(|keyring| keyring.epoch()),
+        key_digest: listed_keys.map(|keyring| hex::encode(keyring.digest().as_bytes())),
         clock_error_max_ms: node.settings.current().get(&CLOCK_ERROR_MAX).as_millis() as u64,
         program_release: PROGRAM_RELEASE.get().map(|release| (*release).into()),
     });

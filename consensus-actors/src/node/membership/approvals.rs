@@ -46,9 +46,21 @@ pub(crate) async fn approve(node: &Shared, keys: Keys, is_preview: bool) -> Resu
     check_continues(node, auth, &keys.history)?;
     let present = auth.keyring_in_force();
     let mut effects = describe_epochs(&present, &keys.history)?;
-    effects.extend(describe_clients(&auth.keys().keyring, &keys.keyring));
+    let former = auth.keys().keyring;
+    effects.extend(describe_clients(&former, &keys.keyring));
     if effects.is_empty() {
-        effects.push(format!("public.json changes nothing; epoch {} is in force", present.epoch()));
+        let listed = keys.keyring.epoch();
+        effects.push(format!(
+            "public.json has epoch {listed}, and epoch {} is in force",
+            present.epoch()
+        ));
+    }
+    if keys.history.find(former.digest()).is_none() {
+        effects.push(format!(
+            "this node had approved another file for epoch {}, so read \
+             docs/protocols/pbft.md#two-changes-at-once",
+            former.epoch()
+        ));
     }
     let next = keys.history.after(present.epoch()).cloned();
     if !is_preview {

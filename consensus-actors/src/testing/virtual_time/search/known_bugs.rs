@@ -143,6 +143,8 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::ExportIncludesSpill | KnownBug::DamagedFileKept => false,
         // No simulated node is stolen, so a test in `peer_auth.rs` shows this one.
         KnownBug::RetiredKeyConnects => false,
+        // The random operator replaces only dead nodes, so a scenario shows this one.
+        KnownBug::RemovedNodeLeadsDirectory => false,
         KnownBug::OfCore(mutant) => can_show_mutant(mutant, plan),
     }
 }

@@ -255,7 +255,10 @@ impl Plan {
                 .into_iter()
                 .filter(|_| random.chance(400))
                 .chain(storage_memory.map(|_| Action::SwitchStorage))
-                .chain((protocol == Protocol::Pbft && seed % 3 == 0).then_some(Action::RotateKey))
+                .chain(
+                    (protocol == Protocol::Pbft && seed.is_multiple_of(3))
+                        .then_some(Action::RotateKey),
+                )
                 .collect(),
             finale: Finale::choose(protocol, is_sharded, nodes, random),
             ending: random.pick(&[Ending::None, Ending::None, Ending::Restore, Ending::Recover]),

@@ -21,6 +21,7 @@ use super::{
 };
 use crate::{
     answers::RegionList,
+    base::known_bugs::KnownBug,
     config::{
         protocols::Protocol,
         sharding::{Sharding, group_of},
@@ -74,7 +75,7 @@ impl Stage {
         self.operator.change_members(MembershipRequest::Remove { node: node_id(node) }).await;
     }
 
-    /// Replaces a node that was given up by one like `model`.
+    /// Replaces a node by one like `model`.
     async fn replace(&mut self, dead: u64, model: u64) {
         let new = self.service.start_successor_of(Some(dead), self.service.setup(model));
         let address = address(new).to_string();
@@ -282,6 +283,32 @@ fn all_founders_under_pbft_are_replaced() {
         let group = stage.service.hosts()[0].shared().catalog.group(LEDGER).expect("it is hosted");
         assert_eq!(group.status().membership.describe(), "5 6 7 8");
     });
+}
+
+/// Replaces the node that leads the directory, and keeps it running until the change is done.
+fn replace_leader_of_directory(protocol: Protocol) {
+    play(Plan { protocol, work: vec![Work::Note], ..Plan::calm(4) }, async |stage| {
+        sleep(Duration::from_secs(3)).await;
+        let node = stage.service.hosts()[0].shared();
+        let status = node.directory.as_ref().and_then(|directory| directory.status());
+        let leader = status.and_then(|status| status.leader).expect("the directory has a leader");
+        stage.replace(leader.number(), leader.number()).await;
+    });
+}
+
+// Goal: a running node can be replaced, even if it leads the directory.
+#[test]
+fn running_leader_of_the_directory_is_replaced() {
+    for protocol in [Protocol::Raft, Protocol::EPaxos, Protocol::Pbft] {
+        replace_leader_of_directory(protocol);
+    }
+}
+
+#[test]
+#[should_panic(expected = "a change of members")]
+fn replacement_hangs_if_the_removed_node_keeps_leading() {
+    KnownBug::put_back(Some(KnownBug::RemovedNodeLeadsDirectory));
+    replace_leader_of_directory(Protocol::Pbft);
 }
 
 // Goal: a cluster with regions under Zab and a group under EPaxos outlives all its first nodes.
