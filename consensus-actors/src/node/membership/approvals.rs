@@ -65,9 +65,10 @@ pub(crate) async fn approve(node: &Shared, keys: Keys, is_preview: bool) -> Resu
     let next = keys.history.after(present.epoch()).cloned();
     if !is_preview {
         install(node, auth, keys);
-        if let Some(next) = next {
-            effects.push(describe_approvals(&approvers(node, &present, &next).await, &present));
-        }
+    }
+    if let Some(next) = next {
+        let approvals = describe_approvals(&approvers(node, &present, &next).await, &present);
+        effects.push(format!("with this one, {approvals}"));
     }
     Ok(Change { done: !is_preview, effect: effects.join("; "), groups: None })
 }
