@@ -157,6 +157,23 @@ pub(crate) fn wrong_state_is_not_restored() {
     assert!(has_ordered(&replica, |order| *order == Order::Restore(SNAPSHOT)));
 }
 
+// Goal: a replica that retries seldom, because answers were late, fetches a snapshot as soon as it
+// hears of it. Other replicas wait for their next retry, since decisions may arrive until then.
+#[test]
+fn slow_replica_fetches_a_new_snapshot_at_once() {
+    let stable = with_checkpoint().process.state().stable().clone();
+    for has_late_answer in [false, true] {
+        let mut replica = Replica::new(2);
+        if has_late_answer {
+            let late = StatePart { part: 1, bytes: "late".into(), rest: Batch::null() };
+            replica.receive(3, Message::StatePart(late));
+        }
+        replica.receive(3, Message::Stable(stable.clone()));
+        let has_fetched = replica.has_sent(|sent| *sent == Message::FetchState(SNAPSHOT, 0));
+        assert_eq!(has_fetched, has_late_answer);
+    }
+}
+
 // Goal: a peer cannot make the host read a part that does not exist. The host would take the
 // snapshot for damaged.
 #[test]

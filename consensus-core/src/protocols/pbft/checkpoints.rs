@@ -252,7 +252,12 @@ impl State {
         own_votes.any(|own| own.body.sequence() == proven.sequence() && own.body != *proven)
     }
 
-    pub(super) fn on_stable(&mut self, proof: StableCheckpoint, out: &mut Effects<Pbft>) {
+    pub(super) fn on_stable(
+        &mut self,
+        from: NodeId,
+        proof: StableCheckpoint,
+        out: &mut Effects<Pbft>,
+    ) {
         self.correct_first_keyring(&proof, out);
         if proof.sequence() > self.checkpoints.latest.sequence()
             && (self.config.proves_checkpoint(&proof)
@@ -260,6 +265,7 @@ impl State {
         {
             self.checkpoints.latest = proof;
             self.adopt_latest(out);
+            self.fetch_before_next_retry(from, out);
         }
     }
 

@@ -296,7 +296,7 @@ impl State {
             Message::Executed(vote) => self.on_executed(vote, out),
             Message::Watermark(proof) => self.on_watermark(proof, out),
             Message::Checkpoint(vote) => self.on_checkpoint(vote, out),
-            Message::Stable(proof) => self.on_stable(proof, out),
+            Message::Stable(proof) => self.on_stable(from, proof, out),
             Message::Suspect(suspect) => self.on_suspect(suspect),
             Message::ViewChange(change) => self.on_view_change(change),
             Message::NewView(new_view) => return self.on_new_view(&new_view, out),

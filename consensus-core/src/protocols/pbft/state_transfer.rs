@@ -62,6 +62,17 @@ impl State {
         }
     }
 
+    /// Asks the peer that has announced a new stable checkpoint for its snapshot, if this replica
+    /// retries seldom because of a slow link. By the next retry, a later snapshot may have replaced
+    /// this one, and so the replica could always ask for one that is gone.
+    pub(super) fn fetch_before_next_retry(&mut self, peer: NodeId, out: &mut Effects<Pbft>) {
+        let Some(target) = self.missing_checkpoint() else { return };
+        if self.retry.patience.extra_heartbeats() > 0 && self.executed < target.sequence() {
+            self.transfer.digests = vec![target.state];
+            self.fetch_next_part(peer, out);
+        }
+    }
+
     /// Returns the snapshot that is being fetched, and the number of its next part.
     fn next_part(&self) -> Option<(SnapshotId, u32)> {
         let digests = &self.transfer.digests;
