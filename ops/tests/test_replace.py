@@ -47,7 +47,13 @@ class Replace(Case):
         self.assertEqual(last.status("diary")["members"], [node.id for node in successors])
         self.assertEqual(last.get(f"{CART}/queries/show")["reply"][0], [str(node.id) for node in founders])
         self.assertEqual(last.get("/v1/decisions/color")["value"], 7)
-        self.assertEqual(last.tell("paxos_commit", successors[0].id, successors[1].id), "0 0")
+
+        def commit():
+            # A restarted node is ready before it has read the directory, and until then asks to be called again.
+            answer = last.tell("paxos_commit", successors[0].id, successors[1].id)
+            return "does not know the acceptors yet" not in answer and answer
+
+        self.assertEqual(eventually(commit), "0 0")
 
     def test_raft(self):
         self.replace_all_founders(protocol="raft")
