@@ -98,8 +98,8 @@ fn messages_and_records_are_read_back() {
     records().iter().for_each(is_read_back);
 }
 
-// Goal: a release without epochs refuses a transition, and does not take it for a batch. Nobody can
-// send a transition as a batch either.
+// Goal: a release without epochs refuses a transition, and does not take it for a batch. A
+// transition that is encoded as a batch is refused too.
 #[test]
 fn transitions_have_tags_of_their_own() {
     const BATCH_TAG: u8 = 0xaf;

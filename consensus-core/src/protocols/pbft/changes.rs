@@ -18,10 +18,11 @@ use super::{
     key_history::KeyHistory,
     keyring::Keyring,
     keys::Digest,
-    message::{Approval, Signed},
+    message::{Approval, Message, Signed},
     mutant::Mutant,
+    record::Record,
     state::State,
-    transition::Transition,
+    transition::{PACKED, Transition},
 };
 use crate::{
     base::{sorted::SortedMap, time::Time},
@@ -175,8 +176,9 @@ impl State {
         if self.changes.stops.is_empty() {
             self.changes.restart_timer(self.now);
         }
-        self.persist(Transition::Stop(stop.clone()).into(), out);
-        self.send_all(&Transition::Stop(stop.clone()).into(), out);
+        let packed = Transition::Stop(stop.clone()).pack();
+        self.persist(Record::Batch(PACKED, packed.clone()), out);
+        self.send_all(&Message::Batch(PACKED, packed), out);
         self.changes.stops.insert(stop.digest(), stop);
         // The decision may have arrived before the stop.
         self.execute(out);

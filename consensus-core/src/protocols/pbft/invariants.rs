@@ -9,7 +9,7 @@ use super::{
     message::{Checkpoint, Commit, Message, PrePrepare, Sequence, Signed, View},
     record::Record,
     state::State,
-    transition::{PACKED, Transition},
+    transition::{PACKED, succession_in},
 };
 use crate::{
     base::{sorted::SortedMap, time::Time},
@@ -79,9 +79,7 @@ impl Observer {
                 format!("the state of {node} at {} differs from another's", own.body.snapshot)
             })?;
         }
-        let Some(Transition::Succession(succession)) = Transition::in_record(record) else {
-            return Ok(());
-        };
+        let Some(succession) = succession_in(record) else { return Ok(()) };
         for proof in &succession.proofs {
             let epoch = proof.next.epoch();
             let keyring = *self.keyrings.entry(epoch).or_insert_with(|| proof.next.digest());

@@ -5,7 +5,7 @@ use std::error::Error;
 use super::{
     Control, Pbft, checkpoints::HostState, config::Config, describe, faulty_replica::Liar,
     invariants::Observer, key_history::KeyHistory, keyring::REPLICAS_MAX, message::Message,
-    record::Record, signing::Signer, state::State, transition::Transition, wire::FIRST_TAG,
+    record::Record, signing::Signer, state::State, transition::succession_in, wire::FIRST_TAG,
 };
 use crate::{
     base::time::{Time, WallTime},
@@ -33,9 +33,7 @@ use crate::{
 fn drop_epochs_without_state(records: &mut Vec<(Token, Record)>) {
     let last_stable = records.iter().rposition(|(_, record)| matches!(record, Record::Stable(_)));
     let first = last_stable.unwrap_or_default();
-    let is_switch = |(_, record): &(Token, Record)| {
-        matches!(Transition::in_record(record), Some(Transition::Succession(_)))
-    };
+    let is_switch = |(_, record): &(Token, Record)| succession_in(record).is_some();
     if let Some(switch) = records.iter().skip(first).position(is_switch) {
         records.truncate(first + switch);
     }

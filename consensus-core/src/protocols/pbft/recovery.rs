@@ -13,7 +13,7 @@ use super::{
     mutant::Mutant,
     record::Record,
     state::State,
-    transition::{PACKED, Transition},
+    transition::{PACKED, Transition, succession_in},
     wire::KEYRING_TAGS,
 };
 use crate::{
@@ -34,10 +34,7 @@ pub fn keyring_in_record(history: &KeyHistory, record: &Bytes) -> Option<Keyring
     if let Record::Keyring(digest) = record {
         return history.find(digest).map(|keyring| keyring.without_clients());
     }
-    let Transition::Succession(mut succession) = Transition::in_record(&record)? else {
-        return None;
-    };
-    Some(succession.proofs.pop()?.next)
+    Some(succession_in(&record)?.proofs.pop()?.next)
 }
 
 impl State {
@@ -52,8 +49,7 @@ impl State {
         // Records before the first one that names a keyring are left over from a compaction. They
         // may be of an earlier epoch.
         let names_keyring = |(_, record): &(Token, Record)| {
-            matches!(record, Record::Keyring(_))
-                || matches!(Transition::in_record(record), Some(Transition::Succession(_)))
+            matches!(record, Record::Keyring(_)) || succession_in(record).is_some()
         };
         let leftover_count = records.iter().position(names_keyring).unwrap_or(0);
         for (token, record) in records.into_iter().skip(leftover_count) {

@@ -48,18 +48,34 @@ impl Transition {
         Self::unpack(batch)
     }
 
-    /// Returns a batch whose only command is the encoded transition.
     pub(super) fn pack(&self) -> Batch {
-        let nobody = ClientId { key: KeyId::NONE, instance: 0 };
-        let mut body = RequestBody::new(nobody, 0, WallTime(0));
-        body.commands.push(Bytes::from(self.encoded()));
-        let request = Request { body: Arc::new(body), signature: Signature::NONE };
-        Batch { time: WallTime(0), requests: vec![request] }
+        pack_encoded(Bytes::from(self.encoded()))
     }
 
     pub(super) fn unpack(batch: &Batch) -> Option<Self> {
-        let encoded = batch.requests.first()?.body.commands.first()?;
-        Self::decode_all(encoded.clone()).ok()
+        Self::decode_all(encoded_in(batch)?.clone()).ok()
+    }
+}
+
+/// Returns a batch whose only command is an encoded transition.
+pub(super) fn pack_encoded(transition: Bytes) -> Batch {
+    let no_client = ClientId { key: KeyId::NONE, instance: 0 };
+    let mut body = RequestBody::new(no_client, 0, WallTime(0));
+    body.commands.push(transition);
+    let request = Request { body: Arc::new(body), signature: Signature::NONE };
+    Batch { time: WallTime(0), requests: vec![request] }
+}
+
+/// Returns the encoded transition in a batch at the position [`PACKED`].
+pub(super) fn encoded_in(batch: &Batch) -> Option<&Bytes> {
+    batch.requests.first()?.body.commands.first()
+}
+
+/// Returns the proofs in a record that says that its replica has entered an epoch.
+pub(super) fn succession_in(record: &Record) -> Option<Succession> {
+    match Transition::in_record(record)? {
+        Transition::Succession(succession) => Some(succession),
+        Transition::Approval(_) | Transition::Stop(_) => None,
     }
 }
 

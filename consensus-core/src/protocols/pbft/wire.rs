@@ -16,7 +16,7 @@ use super::{
     },
     record::Record,
     request::{Batch, ClientId, Request, RequestBody},
-    transition::{PACKED, Transition},
+    transition::{PACKED, Transition, encoded_in, pack_encoded},
 };
 use crate::{
     base::{
@@ -184,9 +184,9 @@ macro_rules! enums {
         impl Encode for $name {
             fn encode(&self, out: &mut Vec<u8>) {
                 $(if let Self::$carrier(PACKED, batch) = self
-                    && let Some(transition) = Transition::unpack(batch)
+                    && let Some(transition) = encoded_in(batch)
                 {
-                    return transition.encode(out);
+                    return out.extend_from_slice(transition);
                 })?
                 match self {
                     $(Self::$variant($($field),+) => {
@@ -200,7 +200,7 @@ macro_rules! enums {
         impl Decode for $name {
             fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
                 $(if input.first().is_some_and(|tag| TRANSITION_TAGS.contains(tag)) {
-                    return Ok(Self::$carrier(PACKED, Transition::decode(input)?.pack()));
+                    return Ok(Self::$carrier(PACKED, pack_encoded(take_transition(input)?)));
                 })?
                 let value = match take_u8(input)? {
                     $($tag => {
@@ -217,6 +217,13 @@ macro_rules! enums {
             }
         }
     )+};
+}
+
+/// Takes the bytes of one transition. Only decoding shows where they end.
+fn take_transition(input: &mut Bytes) -> Result<Bytes, DecodeError> {
+    let mut rest = input.clone();
+    Transition::decode(&mut rest)?;
+    Ok(input.split_to(input.len() - rest.len()))
 }
 
 /// The lowest tag of messages and records. The other protocols use lower ones.
