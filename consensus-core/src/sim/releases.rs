@@ -19,7 +19,7 @@ use crate::{
     },
     contract::{log::Decided, membership::voters::NodeId},
     protocols::{
-        log_protocol::LogProtocol,
+        log_protocol::{Capability, LogProtocol},
         sim_hooks::{
             incident::{Incident, PlannedIncident},
             log::Judge,
@@ -181,6 +181,16 @@ impl<P: LogProtocol> World<'_, P> {
             if peer != node && !self.host(node).presence.is_reached(peer, now, timeout) {
                 self.host(peer).snapshots_skipped_without += 1;
             }
+        }
+    }
+
+    /// Without a leader, a change of the members is refused while its snapshot would be skipped. The
+    /// request is repeated, and each refusal counts as a skipped snapshot.
+    pub(super) fn count_refused_change(&mut self, node: NodeId) {
+        let is_leaderless = Capability::Leader.check(P::LACKS).is_err();
+        let is_requested = !self.requested_changes.is_empty();
+        if is_leaderless && is_requested && !self.host(node).server.replica().is_saveable() {
+            self.count_skipped_snapshot(node);
         }
     }
 

@@ -197,6 +197,7 @@ impl<P: LogProtocol> World<'_, P> {
             self.serve(node, Input::DigestTimer)?;
         }
         self.observe_effects(node);
+        self.count_refused_change(node);
         let Host { server, machine, .. } = self.host(node);
         if server.needs_ticks() || server.wake_at().is_some_and(|at| at <= machine.clock.now(now)) {
             self.serve(node, Input::Tick)

@@ -162,7 +162,7 @@ impl State {
         let request = if needs_snapshot {
             // A snapshot that replaces a lost state must not take this node back. Otherwise even an
             // older one helps, since it shows which of the missing instances are Nops.
-            let index_min = if self.snapshots.is_lost { self.index } else { Index::ZERO };
+            let index_min = if self.needs_present_snapshot() { self.index } else { Index::ZERO };
             Body::FindSnapshot(index_min)
         } else {
             Body::Fetch(committed_here, self.catch_up.goal)
@@ -178,6 +178,11 @@ impl State {
         if self.snapshots.is_lost
             && self.config.members().is_joint()
             && let Some(peer) = self.holders().min_by_key(|peer| *peer <= self.catch_up.peer)
+        {
+            return Some(Source { peer, needs_snapshot: true });
+        }
+        if self.needs_seal_of_peer()
+            && let Some(peer) = self.sealed_peers().min_by_key(|peer| *peer <= self.catch_up.peer)
         {
             return Some(Source { peer, needs_snapshot: true });
         }
@@ -238,9 +243,15 @@ impl State {
         }
     }
 
-    /// Tells whether a peer's snapshot is ahead of this node, or replaces the state that it lost.
+    /// Tells whether this node needs a peer's snapshot even of the index that it has reached itself.
+    fn needs_present_snapshot(&self) -> bool {
+        self.snapshots.is_lost || self.needs_seal_of_peer()
+    }
+
+    /// Tells whether a peer's snapshot is ahead of this node, or replaces one that it lacks.
     fn can_use(&self, checkpoint: &Checkpoint) -> bool {
-        checkpoint.index > self.index || (checkpoint.index == self.index && self.snapshots.is_lost)
+        checkpoint.index > self.index
+            || (checkpoint.index == self.index && self.needs_present_snapshot())
     }
 
     /// Begins to download the snapshot that a peer offers, unless a download is running.

@@ -6,7 +6,8 @@
 //!
 //! 1. **Stop.** A barrier names the next members. A replica executes nothing after it, and takes
 //!    no more calls. It still votes, so that its peers can reach the stop too.
-//! 2. **Seal.** Each replica saves a snapshot at the stop, and tells its peers.
+//! 2. **Seal.** Each replica saves a snapshot at the stop, and tells its peers. If it cannot save
+//!    one, it fetches a peer's.
 //! 3. **Switch.** Once a majority has sealed, the instances are no longer needed. The replica
 //!    forgets them, and announces the next epoch. A node that hears of it switches too. If that
 //!    node has not reached the stop, it votes without a state until it has fetched a snapshot.
@@ -84,8 +85,8 @@ impl State {
 
     /// Repeats what may have failed or been lost. It runs once in each heartbeat interval.
     pub(super) fn tick_epoch(&mut self, out: &mut Out) {
-        let lacks_seal = self.has_reached_stop() && self.snapshots.base.next_members.is_none();
-        let needs_snapshot = (lacks_seal || !self.has_base_in_epoch()) && !self.snapshots.is_lost;
+        let needs_snapshot =
+            (self.lacks_seal() || !self.has_base_in_epoch()) && !self.snapshots.is_lost;
         if needs_snapshot && self.now >= self.epoch_progress.save_again_at {
             self.epoch_progress.save_again_at = self.now + self.config.timeout();
             self.snapshots.want_unless_taking();
@@ -110,6 +111,23 @@ impl State {
 
     fn holds_snapshot(&self) -> bool {
         self.has_base_in_epoch() && self.snapshots.is_durable()
+    }
+
+    fn lacks_seal(&self) -> bool {
+        self.has_reached_stop() && self.snapshots.base.next_members.is_none()
+    }
+
+    /// Tells whether this replica must fetch the snapshot at the stop, since its own has failed.
+    ///
+    /// That happens if it has restarted after the trial with a release that converts the state. Such
+    /// a release saves nothing until the group is raised, and a stopped group cannot be raised.
+    pub(super) fn needs_seal_of_peer(&self) -> bool {
+        self.lacks_seal() && self.snapshots.has_failed && !self.has_bug(Mutant::SealNotFetched)
+    }
+
+    /// Returns the peers that are up, and have a snapshot at the stop.
+    pub(super) fn sealed_peers(&self) -> impl Iterator<Item = Rank> {
+        self.epoch_progress.sealed.iter().copied().filter(|peer| self.is_heard(*peer))
     }
 
     fn has_sealed(&self) -> bool {

@@ -100,6 +100,9 @@ crate::base::bug_switch::mutants! {
     /// One snapshot is enough for the switch.
     SealOfOne = "epaxos-seal-of-one", "change_replace.txt",
         "an epoch ends when a majority has a durable snapshot at its stop";
+    /// A replica whose snapshot at the stop fails does not fetch one.
+    SealNotFetched = "epaxos-seal-not-fetched", "change_fetched_seal.txt",
+        "one replica that can save the state at the stop is enough to end the epoch";
     /// A replica votes in a new epoch without a record of it.
     SwitchNotRecorded = "epaxos-switch-not-recorded", "change_joint_phase.txt",
         "a restart never returns to an epoch before the last vote";

@@ -42,6 +42,8 @@ pub(super) struct Snapshots {
     needs_room: bool,
     /// Whether the replica has no state: its snapshot is damaged, or it has none for this epoch.
     pub(super) is_lost: bool,
+    /// Whether a snapshot has failed since the last one was adopted.
+    pub(super) has_failed: bool,
     /// The record of `base`, until it is durable.
     pub(super) record: Option<Token>,
     sending: SortedMap<Rank, Sending>,
@@ -175,6 +177,7 @@ impl State {
             Report::Saved(saved) => self.on_saved(saved, out),
             Report::Failed => {
                 snapshots.taking = None;
+                snapshots.has_failed = true;
                 self.answer_trials(false, out);
             }
             Report::Lost => {
@@ -235,6 +238,7 @@ impl State {
         snapshots.taking.take_if(|taking| taking.index <= checkpoint.index);
         snapshots.set_base(checkpoint);
         snapshots.saved = Some(saved);
+        snapshots.has_failed = false;
         // The journal is short of space, so these instances are not kept for lagging peers.
         if std::mem::take(&mut snapshots.needs_room) {
             snapshots.previous = snapshots.base.executed.prefix;
