@@ -66,7 +66,12 @@ pub(super) fn recover(options: &Recover) -> Result<ExitCode> {
     }
     say(MAY_BE_LOST);
     let Some(into) = &options.into else {
-        say("\nTo create a new cluster from these copies, add --into DIR.");
+        if recovery.losses().is_empty() {
+            say("\nTo create a new cluster from these copies, add --into DIR.");
+        } else {
+            say("\nA group has no usable copy. See the column COPY for the reason.");
+            say("To create a new cluster in which it is empty, add --into DIR --drop-unusable.");
+        }
         return Ok(ExitCode::SUCCESS);
     };
     if !recovery.losses().is_empty() && !options.drop_unusable {
@@ -78,8 +83,9 @@ pub(super) fn recover(options: &Recover) -> Result<ExitCode> {
     if answer.as_deref().map(str::trim) != Some(cluster.trim()) {
         return refuse("the cluster's name was not confirmed: type it, or add --confirm NAME");
     }
+    let key_epoch = recovery.key_epoch();
     recovery.write_seed(&Surroundings::of_this_machine(), &data).map_err(failure(into))?;
-    print_next_steps(into, &cluster);
+    print_next_steps(into, &cluster, key_epoch);
     Ok(ExitCode::SUCCESS)
 }
 

@@ -63,11 +63,10 @@ fn check_epochs(node: &NodeStatus, out: &mut Findings) {
 /// Reports a member whose owner has approved other keys for an epoch than the called node's owner.
 /// At most one of the two files can come into force.
 fn check_same_keys(called: &NodeStatus, other: &NodeStatus, out: &mut Findings) {
-    let (ours, theirs) = (diagnosis(called), diagnosis(other));
-    if let Some(epoch) = ours.key_epoch
+    if let Some(epoch) = diagnosis(called).key_epoch
         && other.standing == "member"
-        && theirs.key_epoch == Some(epoch)
-        && theirs.key_digest != ours.key_digest
+        && diagnosis(other).key_epoch == Some(epoch)
+        && diagnosis(other).key_digest != diagnosis(called).key_digest
     {
         out.add(
             format!(
@@ -549,7 +548,12 @@ impl<'a> Cluster<'a> {
         } else if !self.has_leader(name) {
             out.add(format!("{name} has no leader"), self.leaderless_fix(name, group));
         } else if group.leader.is_none() {
-            out.add(format!("node {id} does not know the leader of {name}"), "check its network");
+            let fix = if group.pbft.is_some() {
+                "check its network; if its key was rotated, run `keys approve` on it"
+            } else {
+                "check its network"
+            };
+            out.add(format!("node {id} does not know the leader of {name}"), fix);
         } else if let Some(obstacle) = obstacle {
             out.add(obstacle, "fix the other findings");
         } else if probe.is_some_and(|probe| probe.answers == Some(false)) && group.stopped.is_none()

@@ -385,6 +385,12 @@ impl Recovery {
         losses
     }
 
+    /// Returns the latest epoch of the nodes' keys, if they have any.
+    pub(crate) fn key_epoch(&self) -> Option<u64> {
+        let keys = self.survivors.iter().filter_map(|survivor| survivor.keys.as_ref());
+        keys.map(|keys| keys.keyring.epoch()).max()
+    }
+
     /// Writes the seed of the new cluster into `data`.
     pub(crate) fn write_seed(self, surroundings: &Surroundings, data: &DiskPath) -> io::Result<()> {
         write_seed(&self.survivors, self.spans, &self.directory, surroundings, data)

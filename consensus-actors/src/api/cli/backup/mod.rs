@@ -97,7 +97,8 @@ pub(super) fn backup(verb: BackupVerb) -> Result<ExitCode> {
                 .and_then(|parts| restore(parts, cluster.clone(), &surroundings, &data));
             let contents = restored.map_err(failure(&file))?;
             print_contents(&contents, Output::Table, say);
-            print_next_steps(&dir, &cluster.unwrap_or(contents.header.cluster));
+            let key_epoch = contents.header.key_epoch;
+            print_next_steps(&dir, &cluster.unwrap_or(contents.header.cluster), key_epoch);
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -252,11 +253,16 @@ fn print_contents(contents: &Contents, output: Output, print: fn(String)) {
     ));
 }
 
-pub(super) fn print_next_steps(dir: &Path, cluster: &str) {
+/// `key_epoch` is the epoch of the old cluster's keys, if it had any.
+pub(super) fn print_next_steps(dir: &Path, cluster: &str, key_epoch: Option<u64>) {
+    let new_epoch = key_epoch.map(|epoch| {
+        format!("\n   Set \"epoch\" in public.json above {epoch}, on all nodes and clients.")
+    });
+    let new_epoch = new_epoch.unwrap_or_default();
     say(format_args!(
         "\n{} is the data directory of a new cluster {cluster:?}.\n\
          1. Stop all nodes of the old cluster.\n\
-         2. Before you start a node, copy the directory to each node in `peers`.\n\
+         2. Before you start a node, copy the directory to each node in `peers`.{new_epoch}\n\
          3. Start the nodes with `serve`, all with the same release.\n\
          4. Run `doctor`. Retry, cancel or abandon the sagas that were in progress.\n\
          5. Unless this is a trial, run `resume`. Timers, sinks and singletons wait for it.",
