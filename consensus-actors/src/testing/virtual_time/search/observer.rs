@@ -188,7 +188,9 @@ impl Observer {
     pub(super) fn quorum_members(&self, service: &Service, group: &str) -> Vec<u64> {
         let Some(newest) = self.members(group) else { return Vec::new() };
         let mut candidates = Vec::new();
-        for host in service.hosts().iter().filter(|host| is_healthy(service, host.id)) {
+        // A liar may withhold its votes, so a quorum that needs it promises no progress.
+        let is_reliable = |node: u64| is_healthy(service, node) && service.liar() != Some(node);
+        for host in service.hosts().iter().filter(|host| is_reliable(host.id)) {
             let replica = host.shared().groups.find(group).filter(|group| group.has_replica());
             let Some(status) = replica.map(|group| group.status()) else { continue };
             // A witness has no state, so it cannot serve when the others lack entries.
