@@ -103,7 +103,10 @@ async fn a_family_serves_on_every_node() {
     alice[1].move_to("there").write(Level::Quorum).await.unwrap();
     assert_eq!(alice[2].address().read(Level::Quorum).await.unwrap().values.len(), 2);
 
-    let foreign = carts[0].at("bob").count("pen").read(Level::One).after(token);
+    let other_key = carts[2].at("bob").count("pen").read(Level::One).after(token.clone());
+    assert_eq!(other_key.await.unwrap(), 0);
+    let lists = cluster.nodes()[0].family::<Cart>("lists").await.unwrap();
+    let foreign = lists.at("alice").count("pen").read(Level::One).after(token);
     assert_eq!(code(foreign.await), Code::ForeignToken);
     assert_eq!(code(alice[0].count("pen").linearizable().await), Code::WrongProtocol);
     assert_eq!(code(alice[0].count("pen").lease().await), Code::WrongProtocol);
@@ -127,6 +130,80 @@ async fn the_protocol_is_a_choice() {
         assert_eq!(refused, (protocol == Protocol::Raft).then_some(Code::WrongProtocol));
         let refused = visits[0].forget().await.err().map(|error| error.code());
         assert_eq!(refused, (protocol == Protocol::Eventual).then_some(Code::FieldReplaced));
+    }
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(merge, keyed = String)]
+struct Tally {
+    count: Counter,
+}
+
+#[replicated]
+impl Tally {
+    #[command]
+    fn add(&mut self, cx: &mut Cx) {
+        self.count.add(cx, 1);
+    }
+
+    #[query]
+    #[index]
+    fn count(&self) -> i64 {
+        self.count.value()
+    }
+}
+
+// Goal: a session sees its own writes across keys, groups and nodes, under both kinds of protocol,
+// also after parallel calls and in scans and lookups.
+#[tokio::test]
+async fn sessions_move_between_nodes() {
+    for protocol in [Protocol::Raft, Protocol::Eventual] {
+        let cluster = MemoryCluster::configured(3, |node| node.protocol(protocol)).unwrap();
+        let mut families = Vec::new();
+        for node in cluster.nodes() {
+            families.push(node.family::<Tally>("tallies").groups(4).await.unwrap());
+        }
+        let mut token = SessionToken::default();
+        for round in 1..=30 {
+            let session = families[round % 3].session_after(token.to_string().parse().unwrap());
+            let count = round as i64 - 1;
+            for key in ["a", "b", "c"] {
+                assert_eq!(session.at(key).count().await.unwrap(), count, "{protocol:?}");
+            }
+            if round % 5 == 0 {
+                assert_eq!(session.by_count().equal(count).count().await.unwrap(), 3);
+                let listed = session.scan().query(|tally| tally.count()).await.unwrap();
+                assert!(listed.items.iter().map(|(_, count)| *count).eq([count; 3]));
+            }
+            let add = |key| session.at(key).add().into_future();
+            tokio::try_join!(add("a"), add("b"), add("c")).unwrap();
+            token = session.token();
+        }
+    }
+}
+
+// Goal: a session passes its token on. Under Raft, only the token's own group waits for it.
+// Method: a token that is far ahead of any state.
+#[tokio::test]
+async fn sessions_wait_for_their_past() {
+    for protocol in [Protocol::Raft, Protocol::Eventual] {
+        let cluster = MemoryCluster::configured(1, |node| node.protocol(protocol)).unwrap();
+        let tallies = cluster.nodes()[0].family::<Tally>("tallies").groups(2).await.unwrap();
+        let session = tallies.session();
+        session.at("a").add().await.unwrap();
+        let token = session.token().to_string();
+        let ahead = match protocol {
+            Protocol::Eventual => token.replacen('.', ".fff", 1),
+            _ => format!("{token}000"),
+        };
+        let ahead: SessionToken = ahead.parse().unwrap();
+        let mut codes = Vec::new();
+        for key in ["a", "b", "c", "d", "e", "f"] {
+            let query = tallies.session_after(ahead.clone()).at(key).count().deadline("200ms");
+            codes.push(query.await.err().map(|error| error.code()));
+        }
+        assert_eq!(codes[0], Some(Code::Behind));
+        assert_eq!(codes.contains(&None), protocol == Protocol::Raft, "{codes:?}");
     }
 }
 
@@ -159,7 +236,10 @@ async fn remote_clients_call_one_node() {
     assert_eq!(code(under_raft.await), Code::Config);
     node.family::<Cart>("carts").await.unwrap();
     assert_eq!(alice.put("pen").key("k").await.unwrap(), 1);
-    assert_eq!(alice.put("pen").await.unwrap(), 2);
+    let session = CartClient::connect([&address], "carts").family().await.unwrap().session();
+    assert_eq!(session.at("alice").put("pen").await.unwrap(), 2);
+    assert_ne!(session.token(), SessionToken::default());
+    assert_eq!(session.scan().keys().await.unwrap().items, ["alice"]);
     node.stop();
 }
 

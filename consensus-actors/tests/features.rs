@@ -205,6 +205,11 @@ async fn probe(feature: &str, cluster: &mut Cluster) -> Result {
         "Families" => assert_eq!(cluster.tallies().await?.at("b").add().await?, 1),
         "Scans" => assert_eq!(cluster.tallies().await?.scan().keys().await?.items, ["a"]),
         "Indexes" => assert_eq!(cluster.tallies().await?.by_count().range(1..).count().await?, 1),
+        "Sessions" => {
+            let session = cluster.tallies().await?.session();
+            session.at("b").add().await?;
+            assert_eq!([session.at("b").count().await?, session.at("a").count().await?], [1, 1]);
+        }
         "Sharding" => shard(cluster).await?,
         "Families on disk" => keep_on_disk(cluster).await?,
         "Transactions" => transact(cluster.bell("a").await?, cluster.bell("b").await?).await?,

@@ -1,5 +1,5 @@
-//! An eventual group on three processes with their disks: its levels beside Raft, and the time
-//! until its replicas agree after a cut.
+//! An eventual group on three processes with their disks: its levels beside Raft, its sessions,
+//! and the time until its replicas agree after a cut.
 
 use std::{
     collections::BTreeSet,
@@ -24,6 +24,9 @@ const NAME: &str = "entries";
 
 /// How long the cut lasts.
 const CUT: Duration = Duration::from_secs(60);
+
+/// How often calls with and without sessions take turns.
+const TURNS: usize = 5;
 
 /// One entry of the map that the other modes measure.
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
@@ -96,6 +99,80 @@ pub(crate) fn levels(setup: &Setup<'_>, report: &mut Report) -> Result {
         }
     }
     Ok(())
+}
+
+/// What the clients do in a comparison of calls with and without sessions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Calls {
+    Puts,
+    Reads,
+    /// Puts and reads in turn, each at another node than the call before.
+    Moving,
+}
+
+/// Measures calls at the level `one` with and without sessions. Each client has its own session.
+pub(crate) fn sessions(setup: &Setup<'_>, report: &mut Report) -> Result {
+    let cluster = start(setup)?;
+    let mut nodes = vec![cluster.hosted.clone()];
+    for address in cluster.members.addresses().into_iter().skip(1) {
+        nodes.push(cluster.runtime.block_on(EntryClient::connect([address], NAME).family())?);
+    }
+    // After these puts, a token names all three nodes, as it does in a cluster that is in use.
+    let mut token = SessionToken::default();
+    for entries in &nodes {
+        let session = entries.session_after(token);
+        cluster.runtime.block_on(session.at("").put("").into_future())?;
+        token = session.token();
+    }
+    for calls in [Calls::Puts, Calls::Reads, Calls::Moving] {
+        let [mut without, mut within] = [0.0; 2];
+        for _ in 0..TURNS {
+            without += rate(setup, &cluster, &nodes, calls, None);
+            within += rate(setup, &cluster, &nodes, calls, Some(&token));
+        }
+        report.add_figures(json!({
+            "mode": format!("sessions-{calls:?}").to_lowercase(),
+            "clients": setup.clients,
+            "without_per_s": (without / TURNS as f64).round(),
+            "in_sessions_per_s": (within / TURNS as f64).round(),
+            "ratio": rounded(within / without),
+        }));
+    }
+    Ok(())
+}
+
+/// Returns the calls per second. With a token, each client continues that session.
+fn rate(
+    setup: &Setup<'_>,
+    cluster: &LeaderCluster<Family<Entry>>,
+    nodes: &[Family<Entry>],
+    calls: Calls,
+    token: Option<&SessionToken>,
+) -> f64 {
+    let load = Load::begin(setup.span.warm_up, setup.span.measured);
+    let tally = run_clients(setup.clients, |number| {
+        let nodes = nodes.to_vec();
+        let mut session = token.map(|token| nodes[0].session_after(token.clone()));
+        let value = "v".repeat(load::VALUE_BYTES);
+        let call = move |operation: u64| {
+            let mut entries = &nodes[0];
+            if calls == Calls::Moving {
+                entries = &nodes[operation as usize % nodes.len()];
+                session = session.as_ref().map(|session| entries.session_after(session.token()));
+            }
+            let entry = session.as_deref().unwrap_or(entries).at(load::key(operation));
+            let is_put = calls == Calls::Puts || (calls == Calls::Moving && operation % 2 == 1);
+            let value = is_put.then(|| value.clone());
+            async move {
+                match value {
+                    Some(value) => entry.put(value).await,
+                    None => entry.length().await.map(drop),
+                }
+            }
+        };
+        (cluster.arbiter(), Arc::clone(&load).client(number, call))
+    });
+    tally.figures(&load).0
 }
 
 /// Cuts node 1 off for a minute, with puts on both sides. Measures the time from the end of the cut

@@ -33,6 +33,8 @@ pub(crate) enum Mode {
     Eventual,
     /// The time until three replicas agree after a cut of a minute, with puts on both sides
     EventualCut,
+    /// Calls to an eventual group in sessions, beside the same calls without
+    Sessions,
     /// Puts without events, with events, and with a thousand subscribers
     Events,
     /// A million timers that are due at once, and five million that wait
@@ -86,7 +88,7 @@ impl Mode {
             Self::Mem => &[1, 64, 256, 1024, 4096],
             Self::Durable | Self::DurableRemote => &[1, 64, 256, 1024],
             Self::Pbft | Self::Eventual | Self::ReadLinearizable | Self::ReadLease => &[1, 256],
-            Self::EventualCut | Self::Payload1K | Self::Payload64K => &[64],
+            Self::EventualCut | Self::Sessions | Self::Payload1K | Self::Payload64K => &[64],
             Self::Groups100 => &[10],
             Self::Threads => &[1024],
             Self::Replica => &[1, 64],
@@ -108,6 +110,7 @@ impl Mode {
         match self {
             Self::Pbft
             | Self::EventualCut
+            | Self::Sessions
             | Self::Decide
             | Self::FloorDurable
             | Self::FloorMpsc
@@ -136,6 +139,7 @@ impl Mode {
                 | Self::Replica
                 | Self::Eventual
                 | Self::EventualCut
+                | Self::Sessions
                 | Self::Threads
                 | Self::SagasAlone
                 | Self::Decide
@@ -161,6 +165,7 @@ impl Mode {
             Self::ReadLease => report.add(durable::reads(setup, "read-lease", Level::Lease)?),
             Self::Eventual => eventual::levels(setup, report)?,
             Self::EventualCut => eventual::cut(setup, report)?,
+            Self::Sessions => eventual::sessions(setup, report)?,
             Self::Payload1K => report.add(durable::puts(setup, "payload-1k", 1 << 10)?),
             Self::Payload64K => report.add(durable::puts(setup, "payload-64k", 64 << 10)?),
             Self::Groups100 => report.add(durable::groups(setup, 100)?),

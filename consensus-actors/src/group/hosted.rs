@@ -56,7 +56,7 @@ use crate::{
 pub(crate) struct Replied {
     pub(crate) reply: Value,
     pub(crate) token: Option<CommitToken>,
-    pub(crate) session: Option<Box<SessionToken>>,
+    pub(crate) session: Option<Arc<SessionToken>>,
     /// The place in the events at which a query was answered.
     pub(crate) cursor: Option<Cursor>,
 }
@@ -202,7 +202,7 @@ impl Group {
         deadline: Option<Duration>,
     ) -> Result<Answer> {
         let Interface { commands, queries } = self.kind.state.interface;
-        let operation = find_operation(&self.name, "command", call.name, commands, queries)?;
+        let operation = find_operation(&self.name, "command", &call, commands, queries)?;
         let options = call.eventual.clone();
         let (command, may_batch) = (self.kind.encode_command)(operation, &call)?;
         let ask = match key {
@@ -218,7 +218,7 @@ impl Group {
 
     pub(crate) fn query_call(&self, call: NamedCall<'_>) -> Result<Call<Bytes>> {
         let Interface { commands, queries } = self.kind.state.interface;
-        let operation = find_operation(&self.name, "query", call.name, queries, commands)?;
+        let operation = find_operation(&self.name, "query", &call, queries, commands)?;
         Ok(Call::new(self.sink(), Ok(self.query_request(operation, call)?)))
     }
 
@@ -292,10 +292,10 @@ impl Group {
         let Interface { commands, queries } = self.kind.state.interface;
 
         if queries.iter().any(|query| query.name == call.name) {
-            let operation = find_operation(&self.name, "query", call.name, queries, commands)?;
+            let operation = find_operation(&self.name, "query", &call, queries, commands)?;
             return self.query_request(operation, call);
         }
-        let operation = find_operation(&self.name, "command", call.name, commands, queries)?;
+        let operation = find_operation(&self.name, "command", &call, commands, queries)?;
         if !(self.kind.state.is_transactional)(operation.name) {
             let can = commands
                 .iter()

@@ -29,16 +29,17 @@ pub(crate) struct NamedCall<'a> {
 pub(super) fn find_operation(
     group: &str,
     kind: &str,
-    name: &str,
+    call: &NamedCall<'_>,
     operations: &'static [Operation],
     others: &'static [Operation],
 ) -> Result<&'static Operation> {
+    let name = call.name;
     if let Some(operation) = operations.iter().find(|operation| operation.name == name) {
         return Ok(operation);
     }
     let message = if others.iter().any(|operation| operation.name == name) {
-        let state = match family_of(group) {
-            Some(family) => format!("/v1/groups/{family}/keys/KEY"),
+        let state = match call.state {
+            Some(_) => format!("/v1/groups/{}/keys/KEY", family_of(group).unwrap_or(group)),
             None => format!("/v1/groups/{group}"),
         };
         let (other, way) = match kind {

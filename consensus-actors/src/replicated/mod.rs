@@ -8,6 +8,7 @@ pub(crate) mod client;
 pub(crate) mod family;
 pub(crate) mod lookup;
 pub(crate) mod scan;
+pub(crate) mod session;
 pub(crate) mod simulate;
 pub(crate) mod streams;
 

@@ -5,6 +5,7 @@ use std::{
     ops::{Bound, RangeBounds},
     pin::Pin,
     sync::Arc,
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -38,7 +39,8 @@ pub(super) const GROUPS_AT_ONCE: usize = 16;
 /// A scan of a family that has not been sent: `bank.scan().prefix("eu/").keys().await?`.
 ///
 /// Keys come in the order of their bytes. Each group answers linearizably, at a moment of its own.
-/// An eventual family lists what the called node has.
+/// An eventual family lists what the called node has. In a [`Session`](crate::eventual::Session), that
+/// node first gets the session's past.
 #[must_use = "a scan does nothing without `keys` or `query`"]
 pub struct Scan<S>(ScanPlan, PhantomData<fn() -> S>);
 
@@ -142,6 +144,8 @@ pub(super) fn usual_share(limit: usize, groups: usize) -> usize {
 pub(crate) struct ScanPlan {
     groups: Vec<Arc<dyn CallSink>>,
     pub(crate) range: KeyRange,
+    /// The deadline of each request to a group.
+    pub(crate) deadline: Option<Duration>,
 }
 
 pub(crate) type EncodedPage = Page<(String, Bytes)>;
@@ -159,7 +163,8 @@ impl EncodedPage {
 
 impl ScanPlan {
     pub(crate) fn new(groups: Vec<Arc<dyn CallSink>>) -> Self {
-        Self { groups, range: KeyRange { limit: PAGE_KEYS_MAX, ..KeyRange::default() } }
+        let range = KeyRange { limit: PAGE_KEYS_MAX, ..KeyRange::default() };
+        Self { groups, range, deadline: None }
     }
 
     /// Moves the start of the range forward, and never back. So `Scan::range` and `Scan::after`
@@ -181,7 +186,7 @@ impl ScanPlan {
     /// The future is boxed here, so that a program does not compile it again.
     #[inline(never)]
     pub(crate) fn run(self) -> Pin<Box<dyn Future<Output = Result<EncodedPage>> + Send>> {
-        let Self { groups, mut range } = self;
+        let Self { groups, mut range, deadline } = self;
         Box::pin(async move {
             check_limit(range.limit)?;
             let mut items = Vec::new();
@@ -189,7 +194,7 @@ impl ScanPlan {
             // One round of queries may not fill the page, for example at the end of a region.
             // `range` is what remains to be read.
             loop {
-                let page = read_page(&groups, &range).await?;
+                let page = read_page(&groups, &range, deadline).await?;
                 for (key, answer) in page.entries {
                     if bytes >= PAGE_BYTES {
                         return Ok(with_next(items));
@@ -212,7 +217,11 @@ impl ScanPlan {
 /// Returns the first keys of a range, merged from all groups that may have them. If a region no
 /// longer owns the keys that it is asked for, `recover` refreshes the routes and the read begins
 /// again.
-async fn read_page(roots: &[Arc<dyn CallSink>], range: &KeyRange) -> Result<KeyPage> {
+async fn read_page(
+    roots: &[Arc<dyn CallSink>],
+    range: &KeyRange,
+    deadline: Option<Duration>,
+) -> Result<KeyPage> {
     // Hashed keys may be in any region. Ordered keys begin in the region of the range's first key,
     // whose whole span is then read.
     let span_for = |layout| match layout {
@@ -227,7 +236,7 @@ async fn read_page(roots: &[Arc<dyn CallSink>], range: &KeyRange) -> Result<KeyP
                 parts.push(if part.layout == Layout::Range { part.widened() } else { part });
             }
         }
-        match read_parts(&parts, range).await {
+        match read_parts(&parts, range, deadline).await {
             Ok(page) => return Ok(page),
             Err((part, error)) => part.recover(error, repeats).await?,
         }
@@ -239,7 +248,11 @@ async fn read_page(roots: &[Arc<dyn CallSink>], range: &KeyRange) -> Result<KeyP
 /// on. It asks a few parts at a time and keeps only one page, so its memory does not depend on
 /// their number. An error comes with the part that has failed, so that the caller can ask that
 /// region where its keys have moved.
-async fn read_parts<'a>(parts: &'a [Part], range: &KeyRange) -> Result<KeyPage, (&'a Part, Error)> {
+async fn read_parts<'a>(
+    parts: &'a [Part],
+    range: &KeyRange,
+    deadline: Option<Duration>,
+) -> Result<KeyPage, (&'a Part, Error)> {
     // If the share is too small, the merged page ends early, and the scan reads on from there.
     let limit = usual_share(range.limit, parts.len());
     let mut merged = KeyPage::default();
@@ -249,7 +262,8 @@ async fn read_parts<'a>(parts: &'a [Part], range: &KeyRange) -> Result<KeyPage, 
         let query = EffectQuery::Scan(KeyRange { limit, end, ..range.clone() });
         let calls = Vec::from_iter(some_parts.iter().map(|part| {
             let query = query.clone().within(&part.span);
-            Call::<KeyPage>::of_effect_query(Arc::clone(&part.sink), &query).into_future()
+            let call = Call::<KeyPage>::of_effect_query(Arc::clone(&part.sink), &query);
+            call.with_deadline(deadline).into_future()
         }));
         let mut pages = vec![merged];
         for (page, part) in join_all(calls.into_iter()).await.into_iter().zip(some_parts) {

@@ -60,6 +60,8 @@ impl<P: Ord> Default for VectorClock<P> {
 }
 
 impl<P: Ord> VectorClock<P> {
+    pub(crate) const EMPTY: Self = Self(BTreeMap::new());
+
     /// Returns the counter of a process.
     pub fn get(&self, process: &P) -> u64 {
         self.0.get(process).copied().unwrap_or_default()

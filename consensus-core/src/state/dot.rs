@@ -68,13 +68,14 @@ impl Context {
         self.vector.iter().map(|(writer, number)| Dot { writer: *writer, number })
     }
 
-    /// Adds the part of `other` that is stable, since every record of this replica has seen it.
-    pub(crate) fn add_stable(&mut self, other: &Self, stable: &Self, closed: &ClosedWriters) {
-        self.folded = self.folded.max(other.folded.min(stable.folded));
+    /// Adds the part of `other` that `known` covers. `known` has dots that every record of this
+    /// replica has seen, such as the stable ones.
+    pub(crate) fn add_covered(&mut self, other: &Self, known: &Self, closed: &ClosedWriters) {
+        self.folded = self.folded.max(other.folded.min(known.folded));
         for Dot { writer, number } in other.dots() {
-            match closed.get(&writer).filter(|round| **round <= stable.folded) {
+            match closed.get(&writer).filter(|round| **round <= known.folded) {
                 Some(round) => self.folded = self.folded.max(*round),
-                None => self.vector.raise(writer, number.min(stable.vector.get(&writer))),
+                None => self.vector.raise(writer, number.min(known.vector.get(&writer))),
             }
         }
     }

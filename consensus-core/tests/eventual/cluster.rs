@@ -206,7 +206,7 @@ impl Cluster {
         }
     }
 
-    fn settle(&mut self) {
+    pub(crate) fn settle(&mut self) {
         while let Some((node, input)) = self.inputs.pop_front() {
             let clocks = self.clocks(node);
             let mut effects = Vec::new();

@@ -4,5 +4,6 @@ mod absences;
 mod cluster;
 mod pitfalls;
 mod rounds;
+mod sessions;
 mod simulated;
 mod watches;

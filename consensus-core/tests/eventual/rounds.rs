@@ -8,6 +8,10 @@ use consensus_core::eventual::{Action, Failure, Level, Machine, Mutant, Request}
 use crate::{
     absences::repeats_count_once_after_a_long_cut,
     cluster::{Cart, Cluster, Command::*, command, id, request},
+    sessions::{
+        pull_needs_one_process, repeat_has_the_token_of_its_reply, scan_has_the_causes_of_its_page,
+        start_names_its_process,
+    },
 };
 
 /// The ticks in which a cluster without faults has ended all rounds that it needs.
@@ -93,7 +97,11 @@ fn scripts_find_bugs() {
         round_needs_its_own_pulls,
         closed_writer_refuses_commands,
         token_outlives_the_mark,
-        repeats_count_once_after_a_long_cut
+        repeats_count_once_after_a_long_cut,
+        pull_needs_one_process,
+        start_names_its_process,
+        scan_has_the_causes_of_its_page,
+        repeat_has_the_token_of_its_reply
     );
     let mut found = BTreeSet::new();
     for (name, script) in scripts {

@@ -15,16 +15,21 @@ pub(crate) struct Answer {
     pub(crate) status: u16,
     /// The content type.
     pub(crate) kind: String,
+    /// The header `Session-Token`, or the empty text.
+    pub(crate) session: String,
     /// The body as text.
     pub(crate) text: String,
 }
 
 impl Answer {
     fn read(mut response: ureq::http::Response<ureq::Body>) -> Result<Self, ureq::Error> {
-        let header = response.headers().get("content-type");
-        let kind = header.and_then(|kind| kind.to_str().ok()).unwrap_or_default().to_owned();
+        let header = |name: &str| {
+            let value = response.headers().get(name).and_then(|value| value.to_str().ok());
+            value.unwrap_or_default().to_owned()
+        };
+        let [kind, session] = ["content-type", "session-token"].map(header);
         let status = response.status().as_u16();
-        Ok(Self { status, kind, text: response.body_mut().read_to_string()? })
+        Ok(Self { status, kind, session, text: response.body_mut().read_to_string()? })
     }
 
     /// Returns the body as JSON.

@@ -138,6 +138,12 @@ pub(crate) fn cart_command() -> Command {
     command_of(PROGRAM.get_or_init(|| example("cart")))
 }
 
+/// Returns a command for the forum, without this process's environment variables for the framework.
+pub(crate) fn forum_command() -> Command {
+    static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
+    command_of(PROGRAM.get_or_init(|| example("forum")))
+}
+
 /// Returns a command for a program, without this process's environment variables for the framework.
 pub(crate) fn command_of(program: &Path) -> Command {
     let mut command = Command::new(program);

@@ -127,15 +127,16 @@ pub(super) fn get_or_post(
     addr: &Endpoint,
     path: &str,
     form: &[(String, String)],
+    headers: &Headers,
 ) -> Result<Answer> {
     if !fits_url(form) {
-        let request = addr.agent(TIME_LIMIT).post(addr.url(path));
+        let request = with_headers(addr.agent(TIME_LIMIT).post(addr.url(path)), headers);
         let answer = answer_to_read(addr, request.send_form(form.iter().cloned()))?;
         if answer.0 != WITHOUT_FORMS {
             return Ok(answer);
         }
     }
-    get(addr, path, form)
+    read(addr, path, form, headers, TIME_LIMIT)
 }
 
 fn answer_to_read(
@@ -184,10 +185,31 @@ pub(super) fn post_within(
     query: &[(String, String)],
     time_limit: Duration,
 ) -> Result<Answer> {
+    post_with_advice(addr, path, query, time_limit, REPEAT_ADVICE)
+}
+
+/// Sends the request for a split or a merge. A repeat of it could begin another one.
+pub(super) fn post_hand_over(
+    addr: &Endpoint,
+    path: &str,
+    query: &[(String, String)],
+) -> Result<Answer> {
+    let advice = "it may go on or be done, so check `regions list` before you repeat the command";
+    post_with_advice(addr, path, query, TIME_LIMIT, advice)
+}
+
+/// `advice` says what to do if the answer is lost.
+fn post_with_advice(
+    addr: &Endpoint,
+    path: &str,
+    query: &[(String, String)],
+    time_limit: Duration,
+    advice: &str,
+) -> Result<Answer> {
     let request = addr.agent(time_limit).post(addr.url(path));
     let request = query.iter().fold(request, |request, (name, value)| request.query(name, value));
     let answer = request.send_empty().and_then(read_answer);
-    answer.map_err(|error| lost_answer(addr, &error, REPEAT_ADVICE))
+    answer.map_err(|error| lost_answer(addr, &error, advice))
 }
 
 /// Sends a PUT request with a value to the node at `addr`.

@@ -54,7 +54,7 @@ pub(super) enum RegionsVerb {
     Split {
         /// The name of the region. With --at, you can name the family instead.
         region: String,
-        /// The first key of the new region. Default: the middle.
+        /// The first key of the new region. Default: the middle, once the leader has measured the region.
         #[arg(long, value_name = "KEY")]
         at: Option<String>,
         #[command(flatten)]
@@ -161,7 +161,7 @@ fn hand_over(
     loop {
         let path = http::path(&["v1", "regions", &region, verb]);
         let (status, body) =
-            http::post(&target.address()?, &path, &http::parameters(&[parameter]))?;
+            http::post_hand_over(&target.address()?, &path, &http::parameters(&[parameter]))?;
         let is_under_way = status == 202;
         if !is_under_way || began.elapsed() >= wait {
             let code =

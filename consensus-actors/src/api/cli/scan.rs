@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use consensus_core::eventual::SessionToken;
 
 use super::{
     call::print_error,
@@ -56,6 +57,10 @@ pub(super) struct Scan {
     /// With --index: prints only the number of keys.
     #[arg(long, requires = "index", conflicts_with_all = ["query", "limit"])]
     count: bool,
+    /// The session token of an earlier call, or `new`. The scan then sees everything that this call
+    /// wrote or read, and the causes of what it lists. With --output json, each page shows its token.
+    #[arg(long, value_name = "TOKEN")]
+    token: Option<SessionToken>,
     #[command(flatten)]
     target: Target,
 }
@@ -88,9 +93,11 @@ pub(super) fn scan(options: Scan) -> Result<ExitCode> {
         ("order", options.descending.then(|| "descending".to_owned())),
     ]);
     for_all_pages.extend(arguments.into_iter().map(|(name, value)| (format!("arg.{name}"), value)));
+    let mut token = options.token.map(|token| token.to_string());
     loop {
+        let headers = Vec::from_iter(token.map(|token| ("Session-Token", token)));
         let parameters = [for_all_pages.clone(), http::parameters(&[("after", after)])].concat();
-        let (status, body) = http::get_or_post(&target.address()?, &path, &parameters)?;
+        let (status, body) = http::get_or_post(&target.address()?, &path, &parameters, &headers)?;
         if status != 200 {
             return Ok(print_error(&body, target.output));
         }
@@ -115,5 +122,7 @@ pub(super) fn scan(options: Scan) -> Result<ExitCode> {
             return Ok(ExitCode::SUCCESS);
         }
         after = Some(next);
+        // A scan without a token must not begin to wait on a later page.
+        token = body["token"].as_str().filter(|_| !headers.is_empty()).map(str::to_owned);
     }
 }

@@ -64,7 +64,7 @@ pub(super) async fn command(request: Request, is_for_key: bool) -> Result<HttpRe
     if let Some(began) = began {
         request.node.metrics.totals.commits.add(began.elapsed());
     }
-    Ok(respond(replied))
+    Ok(respond(replied, is_for_key))
 }
 
 fn json_arguments<'a>(body: &'a [u8], in_url: &[(String, String)]) -> Result<JsonArguments<'a>> {
@@ -91,7 +91,8 @@ pub(super) async fn delete(request: Request, is_for_key: bool) -> Result<HttpRes
     let arguments = Arguments::Text(Vec::new());
     let eventual = levels::of_write(http)?;
     let call = NamedCall { state, name: "delete", arguments, eventual };
-    group.delete(call, key, deadline(http)?)?.await.map(respond)
+    let replied = group.delete(call, key, deadline(http)?)?.await?;
+    Ok(respond(replied, is_for_key))
 }
 
 pub(super) async fn query(request: Request, is_for_key: bool) -> Result<HttpResponse> {
@@ -107,18 +108,18 @@ pub(super) async fn query(request: Request, is_for_key: bool) -> Result<HttpResp
         None => reading::take_read_level(http, operation, &mut arguments)?,
     };
     let call = NamedCall { state, name, arguments: Arguments::Text(arguments), eventual };
-    group.query(call, reading, deadline(http)?)?.await.map(respond)
+    let replied = group.query(call, reading, deadline(http)?)?.await?;
+    Ok(respond(replied, is_for_key))
 }
 
-fn respond(Replied { reply, token, session, cursor }: Replied) -> HttpResponse {
-    let mut response = HttpResponse::Ok();
+fn respond(Replied { reply, token, session, cursor }: Replied, is_for_key: bool) -> HttpResponse {
+    // A family has sessions under every protocol.
+    let of_log = || token.filter(|_| is_for_key).map(|token| Arc::new(token.into()));
+    let mut response = levels::ok_with_token(session.or_else(of_log));
     response.insert_header((CONTENT_TYPE, const { HeaderValue::from_static("application/json") }));
     if let Some(token) = token {
         response
             .insert_header((const { HeaderName::from_static("commit-token") }, token.to_string()));
-    }
-    if let Some(token) = session {
-        response.insert_header((levels::SESSION_TOKEN, token.to_string()));
     }
     if let Some(cursor) = cursor {
         response.insert_header(("Event-Cursor", cursor.to_string()));

@@ -1,12 +1,20 @@
-//! The level and the session token of a call to an eventual group in an HTTP request.
+//! The level of a call to an eventual group in an HTTP request, and session tokens.
 
-use actix_web::HttpRequest;
-use consensus_core::{Operation, eventual::Level};
+use std::sync::Arc;
+
+use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder, http::header::HeaderName};
+use consensus_core::{
+    Operation,
+    eventual::{Level, SessionToken},
+};
 
 use super::header;
 use crate::{
     base::error::{Code, Error, Result},
-    group::eventual::request::EventualOptions,
+    group::{
+        calls::session::Past,
+        eventual::request::{EventualOptions, foreign_token},
+    },
 };
 
 /// The header with a session token, in requests and in answers.
@@ -45,8 +53,37 @@ pub(super) fn of_read(
 }
 
 fn with_token(request: &HttpRequest, level: Option<Level>) -> Result<EventualOptions> {
-    let token = header(request, SESSION_TOKEN, Code::ForeignToken)?;
-    let after = token.map(|token| token.trim().parse().map(Box::new)).transpose();
-    let after = after.map_err(|error| Error::new(Code::ForeignToken, format!("{error}")))?;
-    Ok(EventualOptions { level, after, ..EventualOptions::default() })
+    Ok(EventualOptions { level, after: token(request)?, ..EventualOptions::default() })
+}
+
+/// Returns the session of a request that makes several calls, such as a scan.
+pub(super) fn session(request: &HttpRequest) -> Result<Arc<Past>> {
+    token(request).map(Past::new)
+}
+
+/// Begins a successful response with the token for the session's next request.
+pub(super) fn ok_with_token(token: Option<Arc<SessionToken>>) -> HttpResponseBuilder {
+    let mut response = HttpResponse::Ok();
+    if let Some(token) = token {
+        let name = const { HeaderName::from_static("session-token") };
+        response.insert_header((name, token.to_string()));
+    }
+    response
+}
+
+/// Returns the session token of a request. A caller that has made parallel calls sends all their
+/// tokens, as a list or in several headers.
+fn token(request: &HttpRequest) -> Result<Option<Arc<SessionToken>>> {
+    let headers = request.headers().iter();
+    let lists = headers.filter(|(name, _)| name.as_str().eq_ignore_ascii_case(SESSION_TOKEN));
+    let mut merged: Option<SessionToken> = None;
+    for text in lists.flat_map(|(_, list)| list.as_bytes().split(|byte| *byte == b',')) {
+        let token = String::from_utf8_lossy(text).trim().parse::<SessionToken>();
+        let token = token.map_err(|error| Error::new(Code::ForeignToken, error.to_string()))?;
+        merged = Some(match merged {
+            Some(earlier) => earlier.merge(&token).ok_or_else(foreign_token)?,
+            None => token,
+        });
+    }
+    Ok(merged.map(Arc::new))
 }

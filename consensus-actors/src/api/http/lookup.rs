@@ -1,6 +1,9 @@
 //! Finds the keys of a family by the values of an index.
 
-use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::{
+    ops::Bound::{Excluded, Included, Unbounded},
+    sync::Arc,
+};
 
 use actix_web::HttpResponse;
 use consensus_core::index::{Order, without_text_end};
@@ -8,15 +11,16 @@ use consensus_core::index::{Order, without_text_end};
 use super::{
     Request,
     admin::roots,
-    ok,
+    deadline, levels,
     scan::{answer_with_page, authorized_query},
 };
 use crate::{
-    answers::Count,
+    answers::{Count, to_json},
     base::{
         error::{Code, Error, Result},
         suggest::listed,
     },
+    group::calls::session::Past,
     net::access::Reach,
     replicated::lookup::plan::LookupPlan,
     schema::IndexType,
@@ -28,22 +32,26 @@ pub(super) const PARAMETERS: [&str; 8] =
 
 /// Answers with a page of keys. If the path names a query, each key comes with its reply.
 pub(super) async fn page(request: Request) -> Result<HttpResponse> {
-    let plan = plan(&request)?;
+    let session = levels::session(&request.http)?;
+    let plan = plan(&request, &session)?;
     let has_query = plan.request.query.is_some();
-    answer_with_page(plan.page().await?, has_query)
+    answer_with_page(plan.page().await?, has_query, &session)
 }
 
 pub(super) async fn count(request: Request) -> Result<HttpResponse> {
-    ok(&Count { count: plan(&request)?.count().await? })
+    let session = levels::session(&request.http)?;
+    let count = plan(&request, &session)?.count().await?;
+    Ok(levels::ok_with_token(session.token()).json(to_json(&Count { count })))
 }
 
 /// Returns the lookup that a request describes, if its caller may make it.
-fn plan(request: &Request) -> Result<LookupPlan> {
+fn plan(request: &Request, session: &Arc<Past>) -> Result<LookupPlan> {
     let Request { node, path: [family, index, query], .. } = request;
     let groups = roots(node, family)?;
     let index = find_index(family, groups[0].kind.indexes, index)?;
-    let sinks = groups.iter().map(|group| group.sink()).collect();
+    let sinks = groups.iter().map(|group| session.attach(group.sink())).collect();
     let mut plan = LookupPlan::new(sinks, index.definition);
+    plan.deadline = deadline(&request.http)?;
     let mut arguments = Vec::new();
     for (name, text) in request.parameters()? {
         if PARAMETERS.contains(&&*name) {

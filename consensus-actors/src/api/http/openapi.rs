@@ -124,8 +124,11 @@ impl Document {
                         watch,
                     );
                 }
-                if group.is_eventual() {
-                    add_levels(&mut described, method != "GET");
+                if group.is_eventual() || is_family {
+                    add_session(&mut described);
+                }
+                if group.is_eventual() && method != "GET" {
+                    add_header(&mut described, "Consensus-Write");
                 }
                 if method == "GET" && is_family {
                     for listing in &listings {
@@ -179,8 +182,9 @@ impl Document {
         self.add_with_form(&path, format!("{}_{}_scan", listing.id, query.name), scan);
     }
 
-    /// Adds an operation as a GET, and as a POST that has the parameters in its body.
-    fn add_with_form(&mut self, path: &str, id: String, operation: Value) {
+    /// Adds a listing of keys as a GET, and as a POST that has the parameters in its body.
+    fn add_with_form(&mut self, path: &str, id: String, mut operation: Value) {
+        add_session(&mut operation);
         self.add("POST", path, format!("{id}_by_form"), with_form(operation.clone()));
         self.add("GET", path, id, operation);
     }
@@ -287,12 +291,15 @@ fn stream(data: &Value) -> Value {
     json!({ "description": "Server-sent events.", "content": content(EVENTS, schema) })
 }
 
-/// Adds the headers of a call to an eventual group.
-fn add_levels(described: &mut Value, is_write: bool) {
-    described["responses"]["200"]["headers"] = json!({ SESSION_TOKEN: { "schema": text() } });
-    let headers = is_write.then_some("Consensus-Write").into_iter().chain([SESSION_TOKEN]);
+/// Adds the session token to the request and the response of an operation.
+fn add_session(described: &mut Value) {
+    described["responses"]["200"]["headers"][SESSION_TOKEN] = json!({ "schema": text() });
+    add_header(described, SESSION_TOKEN);
+}
+
+fn add_header(described: &mut Value, name: &str) {
     let parameters = described["parameters"].as_array_mut().expect("each operation has the list");
-    parameters.extend(headers.map(|name| parameter(name, "header")));
+    parameters.push(parameter(name, "header"));
 }
 
 /// Returns the schema of an argument in a URL, where lists and structs are texts of JSON.
@@ -350,17 +357,22 @@ fn describe_route(route: &RouteInfo) -> Value {
     }
     described["parameters"] = parameters.into();
     if route.name.starts_with("delete_") {
-        add_levels(&mut described, true);
+        add_session(&mut described);
+        add_header(&mut described, "Consensus-Write");
     }
     if route.name.ends_with("_by_form") { with_form(described) } else { described }
 }
 
 /// Moves the parameters of an operation from its URL to a form in its body.
 fn with_form(mut operation: Value) -> Value {
-    let parameters = std::mem::replace(&mut operation["parameters"], json!([]));
+    let parameters = operation["parameters"].take();
     let mut form = json!({ "type": "object" });
     let mut required = Vec::new();
-    for parameter in parameters.as_array().into_iter().flatten() {
+    let all = parameters.as_array().into_iter().flatten();
+    let (headers, fields): (Vec<_>, Vec<_>) =
+        all.partition(|parameter| parameter["in"] == "header");
+    operation["parameters"] = json!(headers);
+    for parameter in fields {
         let name = parameter["name"].as_str().unwrap_or_default();
         form["properties"][name] = parameter["schema"].clone();
         if parameter["required"] == true {

@@ -5,14 +5,18 @@ use std::ops::Bound;
 use actix_web::HttpResponse;
 use bytes::Bytes;
 
-use super::{Request, admin::roots, ok};
+use super::{Request, admin::roots, deadline, levels};
 use crate::{
-    answers::Keys,
+    answers::{self, Keys},
     base::{
         arguments::{Arguments, to_json},
         error::{Code, Error, Result},
     },
-    group::{calls::encoding::operation, hosted::Group, named_call::NamedCall},
+    group::{
+        calls::{encoding::operation, session::Past},
+        hosted::Group,
+        named_call::NamedCall,
+    },
     net::access::{Intent, Reach},
     node::access::authorization::authorize,
     replicated::scan::{EncodedPage, ScanPlan},
@@ -32,11 +36,13 @@ pub(super) async fn scan(request: Request) -> Result<HttpResponse> {
             format!("{family:?} has a single state, and no keys; name a family"),
         ));
     }
-    let mut plan = ScanPlan::new(groups.iter().map(|group| group.sink()).collect());
+    let session = levels::session(&request.http)?;
+    let mut plan = ScanPlan::new(groups.iter().map(|group| session.attach(group.sink())).collect());
+    plan.deadline = deadline(&request.http)?;
     let arguments = apply_parameters(&request, has_query, &mut plan)?;
     let reach = Reach::of_scan(&plan.range);
     plan.range.query = authorized_query(&request, &groups[0], reach, query, arguments)?;
-    answer_with_page(plan.run().await?, has_query)
+    answer_with_page(plan.run().await?, has_query, &session)
 }
 
 /// Checks that the caller may list the keys in `reach`, and may call the query `name` on them.
@@ -60,17 +66,19 @@ pub(super) fn authorized_query(
     Ok(Some(Bytes::copy_from_slice(&operation(&ask?)[EMPTY_KEY_BYTES..])))
 }
 
-pub(super) fn answer_with_page(page: EncodedPage, has_query: bool) -> Result<HttpResponse> {
+pub(super) fn answer_with_page(
+    page: EncodedPage,
+    has_query: bool,
+    session: &Past,
+) -> Result<HttpResponse> {
     let replies = if has_query {
         Some(page.items.iter().map(|(_, reply)| to_json(reply)).collect::<Result<_>>()?)
     } else {
         None
     };
-    ok(&Keys {
-        keys: page.items.into_iter().map(|(key, _)| key).collect(),
-        replies,
-        next: page.next,
-    })
+    let keys = page.items.into_iter().map(|(key, _)| key).collect();
+    let answer = answers::to_json(&Keys { keys, replies, next: page.next });
+    Ok(levels::ok_with_token(session.token()).json(answer))
 }
 
 /// Sets the range of a scan from the parameters, and returns the rest as arguments of the query.

@@ -18,12 +18,15 @@ use actix_web::{
     },
 };
 use bytes::Bytes;
-use consensus_core::effects::{Item, Kind, Start};
+use consensus_core::{
+    effects::{Item, Kind, Start},
+    eventual::Level,
+};
 use serde::Deserialize;
 use serde_json::json;
 
 use super::{
-    Request, admin::roots, auth, calls, header, read_parameters, url_arguments, user_routes,
+    Request, admin::roots, auth, calls, header, levels, read_parameters, url_arguments, user_routes,
 };
 use crate::{
     base::{
@@ -31,6 +34,7 @@ use crate::{
         error::{Code, Error, Result},
     },
     group::{
+        calls::session::Past,
         hosted::Group,
         named_call::NamedCall,
         streams::{Plan, Subscription, Topic, without_streams},
@@ -95,7 +99,8 @@ pub async fn server_sent_events<T>(
         Source::Answers(stream) => stream,
     };
     let admitted = request.clone();
-    respond(request, stream, Box::new(move || user_routes::check_role_again(&admitted)))
+    let check = Box::new(move || user_routes::check_role_again(&admitted));
+    respond(request, stream, check, Past::new(None))
 }
 
 pub(super) async fn events(request: Request, is_for_key: bool) -> Result<HttpResponse> {
@@ -108,7 +113,7 @@ pub(super) async fn events(request: Request, is_for_key: bool) -> Result<HttpRes
     };
     let check = authorize_reader(&request, Arc::clone(&groups[0]), "events", key)?;
     if groups[0].is_eventual() {
-        return Err(without_streams());
+        return Err(without_streams(true));
     }
     if groups[0].kind.state.effects.events.is_none() {
         let message = format!("{name:?} has no events; its type needs `#[replica(events = ..)]`");
@@ -126,21 +131,28 @@ pub(super) async fn events(request: Request, is_for_key: bool) -> Result<HttpRes
         Topic::Events(key.map(str::to_owned)),
     );
     begin_after(&mut plan, &request.http, parameters.last().map(|(_, cursor)| &**cursor))?;
-    respond(&request.http, plan.open().await?, check)
+    respond(&request.http, plan.open().await?, check, Past::new(None))
 }
 
 pub(super) async fn watch(request: Request, is_for_key: bool) -> Result<HttpResponse> {
     let (state, name) = calls::target(&request, is_for_key);
-    let call = NamedCall {
-        state,
-        name,
-        arguments: Arguments::Text(url_arguments(&request.http)?),
-        eventual: Default::default(),
-    };
+    let arguments = Arguments::Text(url_arguments(&request.http)?);
     let group = calls::group(&request, state, name, false)?;
-    let plan = watch_plan(group.query_call(call)?)?;
+    let query =
+        group.query_call(NamedCall { state, name, arguments, eventual: Default::default() })?;
+    // Under the other protocols, a watch begins with a linearizable read, which meets any level.
+    if group.is_eventual() {
+        let level = header(&request.http, "Consensus-Read", Code::InvalidArgument)?;
+        if level.is_some_and(|level| level.trim().parse() != Ok(Level::One)) {
+            let message =
+                "a watch of an eventual group reads at the level one; leave the level out";
+            return Err(Error::new(Code::WrongProtocol, message));
+        }
+    }
+    let session = levels::session(&request.http)?;
+    let plan = watch_plan(query.in_session(&session))?;
     let check = authorize_reader(&request, group, name, state)?;
-    respond(&request.http, plan.open().await?, check)
+    respond(&request.http, plan.open().await?, check, session)
 }
 
 /// Checks that the caller may read. Returns the function that does so again.
@@ -185,10 +197,16 @@ fn last_event_id(request: &HttpRequest) -> Result<Option<&str>> {
     Ok(header(request, "Last-Event-ID", Code::ForeignToken)?.filter(|id| !id.is_empty()))
 }
 
-fn respond(request: &HttpRequest, stream: Subscription, check: Check) -> Result<HttpResponse> {
+fn respond(
+    request: &HttpRequest,
+    stream: Subscription,
+    check: Check,
+    session: Arc<Past>,
+) -> Result<HttpResponse> {
     let mut body = EventBody {
         is_watch: stream.is_watch(),
         stream: Some(stream),
+        session,
         check,
         checked_at: Instant::now(),
         chunk: RETRY.to_owned(),
@@ -253,6 +271,8 @@ struct EventBody {
     /// `None` after an error, and in the answer to `HEAD`.
     stream: Option<Subscription>,
     is_watch: bool,
+    /// If a watch belongs to a session, each answer has that session's next token.
+    session: Arc<Past>,
     check: Check,
     checked_at: Instant,
     /// The text that has not been sent yet.
@@ -268,7 +288,13 @@ impl EventBody {
         }
         let (kind, data) = match item {
             None => ("event: progress\n", json!({})),
-            Some(answer) if self.is_watch => ("", json!({ "reply": to_json(answer.value())? })),
+            Some(answer) if self.is_watch => {
+                let mut data = json!({ "reply": to_json(answer.value())? });
+                if let Some(token) = self.session.required_token() {
+                    data["token"] = token.to_string().into();
+                }
+                ("", data)
+            }
             Some(event) if event.kind() == Kind::Deletion => {
                 ("event: deleted\n", json!({ "key": event.key_text(), "time": event.time() }))
             }

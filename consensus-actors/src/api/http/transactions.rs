@@ -5,13 +5,14 @@ use std::{borrow::Cow, collections::BTreeMap, sync::Arc, time::Duration};
 use actix_web::HttpResponse;
 use consensus_core::{
     GroupId,
+    eventual::SessionToken,
     scan::KeyRange,
     transaction::{Decision, TransactionCommand, TransactionId},
 };
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{Request, deadline, header, ok, read_parameters};
+use super::{Request, deadline, header, levels, ok, read_parameters};
 use crate::{
     answers::{Done, OpenTransaction, Replies, Transactions},
     base::{
@@ -110,7 +111,8 @@ pub(super) async fn run(request: Request) -> Result<HttpResponse> {
     let replies = transactions::run(home, planned, key, timeout).await?;
     let replies: Vec<Value> =
         replies.iter().map(|reply| arguments::to_json(reply)).collect::<Result<_>>()?;
-    Ok(HttpResponse::Ok().json(Replies { replies }))
+    let token = Arc::new(SessionToken::of_several_logs());
+    Ok(levels::ok_with_token(Some(token)).json(Replies { replies }))
 }
 
 /// A transaction is usually finished within this time, and not listed before that.

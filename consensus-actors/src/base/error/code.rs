@@ -24,8 +24,8 @@ pub enum Code {
     /// CX113: The node could not confirm that its state is as fresh as the query requires. Allow
     /// more lag, or call a node that can reach the leader.
     TooStale,
-    /// CX114: The node has not yet applied the log entries that the query must see. Allow more
-    /// time, or call another node.
+    /// CX114: The node does not yet have the changes that the call must see because of its token.
+    /// Allow more time, or call another node.
     Behind,
     /// CX115: The query asks for the read level `lease`, but leases are off. Set `lease = true` on
     /// all nodes, or use a linearizable read.
@@ -98,8 +98,8 @@ pub enum Code {
     /// CX161: The idempotency key is invalid, for example empty or too long. Correct it as the
     /// message says.
     InvalidKey,
-    /// CX162: The commit token or cursor belongs to another group, or is invalid. Pass one that the
-    /// same group has returned.
+    /// CX162: The token or cursor belongs to another group, or is invalid. Pass one that the same
+    /// group has returned.
     ForeignToken,
     /// CX163: Another saga has locked a key that this saga needs. Retry when that saga has ended,
     /// or wait for the lock with `LockKeys::waiting`.

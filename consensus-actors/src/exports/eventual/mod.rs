@@ -26,14 +26,14 @@
 //! # fn main() {}
 //! async fn shop(node: Node) -> consensus_actors::Result {
 //!     let carts = node.family::<Cart>("carts").await?;
-//!     let ((), token) = carts.at("alice").put("pen").write(Level::One).token().await?;
-//!     let items = carts.at("alice").items().read(Level::One).after(token).await?;
+//!     carts.at("alice").put("pen").write(Level::Quorum).await?;
+//!     let items = carts.at("alice").items().read(Level::Quorum).await?;
 //!     assert!(items.contains(&"pen".to_owned()));
 //!     carts.at("alice").delete().await
 //! }
 //! ```
 //!
-//! `docs/protocols/eventual.md` says what each level promises.
+//! `docs/protocols/eventual.md` says what each level promises. A [`Session`] adds causal order.
 
 pub use consensus_core::{
     clocks::{HybridClock, HybridTime, LamportClock, TooFarAhead, VectorClock},
@@ -45,7 +45,10 @@ pub use consensus_core::{
 pub use consensus_macros::Mergeable;
 
 use crate::group::calls::call::Call;
-pub use crate::group::eventual::call::{LevelCall, WithSessionToken};
+pub use crate::{
+    group::eventual::call::{LevelCall, WithSessionToken},
+    replicated::session::Session,
+};
 
 /// Gives the typed client of a [deletable](crate::effects::Deletable) state the method `delete`.
 pub trait Delete {

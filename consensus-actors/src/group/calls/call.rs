@@ -30,6 +30,7 @@ use crate::{
         calls::{
             encoding::{command_request, decode, idempotency_key},
             pending_call::{CallSink, PendingCall},
+            session::Past,
         },
         eventual::request::EventualOptions,
     },
@@ -42,7 +43,7 @@ pub(crate) struct Answer {
     pub(crate) reply: Bytes,
     pub(crate) token: Option<CommitToken>,
     /// The token of an eventual group, which has no commit tokens.
-    pub(crate) session: Option<Box<SessionToken>>,
+    pub(crate) session: Option<Arc<SessionToken>>,
 }
 
 impl Answer {
@@ -54,6 +55,11 @@ impl Answer {
     ) -> Result<Self> {
         let Answered { reply, index } = result.map_err(|error| Error::of_call(&error, name))?;
         Ok(Self { reply, token: index.map(|index| CommitToken::new(group, index)), session: None })
+    }
+
+    /// Returns the token for the next call of a session, under any protocol.
+    pub(crate) fn session_token(&self) -> Option<Arc<SessionToken>> {
+        self.session.clone().or_else(|| Some(Arc::new(self.token?.into())))
     }
 }
 
@@ -237,6 +243,11 @@ impl<R, K> Call<R, K> {
         self.with(deadline.into_duration(), |options, deadline| options.deadline = Some(deadline))
     }
 
+    pub(crate) fn with_deadline(mut self, deadline: Option<Duration>) -> Self {
+        self.options.deadline = deadline;
+        self
+    }
+
     pub(crate) fn with_consistency(self, consistency: Option<ReadConsistency>) -> Self {
         self.with(Ok(consistency), |options, consistency| options.consistency = consistency)
     }
@@ -244,6 +255,10 @@ impl<R, K> Call<R, K> {
     pub(crate) fn with_eventual(mut self, set: impl FnOnce(&mut EventualOptions)) -> Self {
         set(&mut self.options.eventual);
         self
+    }
+
+    pub(crate) fn in_session(self, past: &Arc<Past>) -> Self {
+        Self { sink: past.attach(self.sink), ..self }
     }
 
     /// Requests a commit token with the reply. A read [`after`](Call::after) this token, on any

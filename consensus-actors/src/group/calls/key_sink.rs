@@ -45,6 +45,10 @@ impl CallSink for KeySink {
         self.group.group()
     }
 
+    fn name(&self) -> &str {
+        self.group.name()
+    }
+
     fn remote(&self) -> Option<&RemoteGroup> {
         self.group.remote()
     }

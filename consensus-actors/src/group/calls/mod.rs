@@ -6,5 +6,6 @@ pub(crate) mod key_sink;
 pub(crate) mod node_request;
 pub(crate) mod pending_call;
 pub(crate) mod router;
+pub(crate) mod session;
 #[cfg(feature = "simulation")]
 pub(crate) mod simulated;

@@ -5,7 +5,10 @@ use std::{sync::Arc, time::Duration};
 use consensus_core::{CommitToken, GroupId, Outcome, client::Ask};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
-use super::router::{Retry, Router};
+use super::{
+    router::{Retry, Router},
+    session::SessionCall,
+};
 use crate::{
     base::error::{Error, Result},
     group::{calls::call::Answer, eventual::request::EventualOptions, status::GroupStatus},
@@ -32,18 +35,22 @@ pub(crate) struct PendingCall {
 pub(crate) struct Responder {
     pub(crate) channel: oneshot::Sender<Result<Answer>>,
     pub(super) retry: Option<Box<Retry>>,
+    pub(super) session: Option<Box<SessionCall>>,
 }
 
 impl Responder {
     pub(super) fn new(channel: oneshot::Sender<Result<Answer>>) -> Self {
-        Self { channel, retry: None }
+        Self { channel, retry: None, session: None }
     }
 
     #[inline]
     pub(crate) fn send(self, result: Result<Answer>) {
         match (self.retry, result) {
-            (Some(retry), Err(error)) => retry.on_error(error, Self::new(self.channel)),
+            (Some(retry), Err(error)) => retry.on_error(error, Self { retry: None, ..self }),
             (_, result) => {
+                if let (Some(session), Ok(answer)) = (&self.session, &result) {
+                    session.on_answer(answer);
+                }
                 self.channel.send(result).ok();
             }
         }

@@ -307,9 +307,8 @@ impl Router {
     /// owner would refuse that token, and a linearizable query also sees the write that the token
     /// stands for.
     fn linearize_if_token_is_foreign(&self, call: &mut PendingCall, owner: &dyn CallSink) {
-        let token = call.after.or_else(|| call.eventual.after.as_ref()?.commit_token());
         let is_of_other_group =
-            token.is_some_and(|token| token.group() != GroupId::named(owner.name()));
+            call.after.is_some_and(|token| token.group() != GroupId::named(owner.name()));
         if is_of_other_group && self.have_keys_moved() {
             call.after = None;
             call.eventual.after = None;

@@ -1,6 +1,6 @@
 //! Calls with a level, and their session tokens.
 
-use std::{future::IntoFuture, pin::Pin};
+use std::{future::IntoFuture, pin::Pin, sync::Arc};
 
 use consensus_core::eventual::{Level, SessionToken};
 use serde::de::DeserializeOwned;
@@ -11,7 +11,7 @@ use crate::{
         error::{Error, Result},
     },
     group::calls::{
-        call::{Answer, Call, Calling, Changes, Reads, Writes},
+        call::{Call, Calling, Changes, Reads, Writes},
         encoding::decode,
     },
 };
@@ -48,18 +48,19 @@ impl<R, K> LevelCall<R, K> {
         Self(self.0.deadline(deadline))
     }
 
-    /// Runs the call on a state with all changes that the token's call made or saw. The called node
-    /// fetches them if it lacks them.
+    /// Runs the call on a state with all changes that the token's call made or saw, and their causes.
+    /// The called node fetches them if it lacks them. A [`Session`](crate::eventual::Session) passes
+    /// the tokens for you.
     ///
-    /// A token of another key or group is refused, with
+    /// The token of another eventual group is refused, with
     /// [`Code::ForeignToken`](crate::Code::ForeignToken). If the changes do not arrive in time, the
     /// call fails with [`Code::Behind`](crate::Code::Behind).
     pub fn after(self, token: SessionToken) -> Self {
-        Self(self.0.with_eventual(|options| options.after = Some(Box::new(token))))
+        Self(self.0.with_eventual(|options| options.after = Some(Arc::new(token))))
     }
 
     /// Requests a session token with the reply. It includes the token that the call came
-    /// [`after`](Self::after), so a caller keeps only the last token of each key.
+    /// [`after`](Self::after), so a caller keeps only the last token of each family.
     pub fn token(self) -> WithSessionToken<R, K> {
         WithSessionToken(self.0)
     }
@@ -93,9 +94,9 @@ impl<R: DeserializeOwned + Send + 'static, K: 'static> IntoFuture for WithSessio
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let Answer { reply, token, session } = self.0.encoded_answer().await?;
-            let token = session.map(|token| *token).or_else(|| token.map(SessionToken::from));
-            Ok((decode(&reply)?, token.ok_or_else(Error::without_token)?))
+            let answer = self.0.encoded_answer().await?;
+            let token = answer.session_token().ok_or_else(Error::without_token)?;
+            Ok((decode(&answer.reply)?, Arc::unwrap_or_clone(token)))
         })
     }
 }

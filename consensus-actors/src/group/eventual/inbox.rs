@@ -28,10 +28,7 @@ use crate::{
         error::{Error, Result},
         sync::lock,
     },
-    group::calls::{
-        call::Answer,
-        pending_call::{CallSink, PendingCall, WAITING_MAX},
-    },
+    group::calls::pending_call::{CallSink, PendingCall, Responder, WAITING_MAX},
     net::transport::{GroupReceiver, Item, external_client::ExternalClient, fragments::Fragments},
     storage::journal::Durability,
 };
@@ -43,16 +40,14 @@ const SHORT_WATCH_BYTES: usize = 4 << 10;
 /// The receiver of the answer to a request.
 pub(crate) enum Caller {
     /// A caller in this process, and the key of its state.
-    Local(oneshot::Sender<Result<Answer>>, String),
+    Local(Responder, String),
     Remote(ExternalClient, Attempt),
 }
 
 impl Caller {
     pub(crate) fn answer(self, group: &Addressee, result: Result<Answered, Failure>) {
         match self {
-            Self::Local(answer, key) => {
-                answer.send(group.answer(&key, result)).ok();
-            }
+            Self::Local(answer, key) => answer.send(group.answer(&key, result)),
             Self::Remote(client, attempt) => client.answer(response(attempt, result)),
         }
     }
@@ -175,7 +170,7 @@ impl CallSink for Inbox {
         }
         match self.group.request(&call) {
             Ok(request) => {
-                let caller = Caller::Local(call.answer.channel, request.key.clone());
+                let caller = Caller::Local(call.answer, request.key.clone());
                 self.push(request, caller);
             }
             Err(error) => call.refuse(error),

@@ -23,7 +23,7 @@ use crate::{
 #[derive(Clone, Debug, Default)]
 pub(crate) struct EventualOptions {
     pub(crate) level: Option<Level>,
-    pub(crate) after: Option<Box<SessionToken>>,
+    pub(crate) after: Option<Arc<SessionToken>>,
     pub(crate) is_delete: bool,
     /// For the query of a watch: the hash of the reply that its caller has already.
     pub(crate) known_reply: Option<u64>,
@@ -53,22 +53,25 @@ impl EventualOptions {
             *command = EffectCommand::deletion(command).to_request();
         }
         check_token(after, group, name)?;
-        let Some(session) = &self.after else { return Ok(()) };
-        let token = session.commit_token().ok_or_else(|| foreign_token(name))?;
-        if let (Ask::Query { level, .. }, None | Some(Level::One)) = (ask, self.level)
-            && !self.has_read_level
-        {
+        let has_past = |token: &&SessionToken| **token != SessionToken::default();
+        let Some(session) = self.after.as_deref().filter(has_past) else { return Ok(()) };
+        let token = session.commit_token().ok_or_else(foreign_token)?;
+        let Ask::Query { level, .. } = ask else { return Ok(()) };
+        let has_own_level =
+            self.has_read_level || after.is_some() || self.level == Some(Level::Quorum);
+        if token.group() == group && !has_own_level {
             *level = ReadLevel::After { index: token.index() };
+        } else if *level != ReadLevel::Lease {
+            // The query then sees the token's past, wherever that is.
+            *level = ReadLevel::Linearizable;
         }
-        check_token(Some(token), group, name)
+        Ok(())
     }
 }
 
-fn foreign_token(name: &str) -> Error {
-    let message = format!(
-        "the token is not a session token of this key of {name:?}; pass the token that came with \
-         an answer for the same key"
-    );
+pub(crate) fn foreign_token() -> Error {
+    let message = "the token is not a session token of this family, or an earlier release has made \
+                   it for another key; pass the token of an answer from the same family";
     Error::new(Code::ForeignToken, message)
 }
 
@@ -89,7 +92,7 @@ impl Addressee {
         let name = &self.name;
         let options = &call.eventual;
         if call.after.is_some() {
-            return Err(foreign_token(name));
+            return Err(foreign_token());
         }
         let (operation, idempotency_key) = match &call.ask {
             Ask::Query { level, .. } if options.has_read_level => {
@@ -113,8 +116,7 @@ impl Addressee {
             _ => Action::Command(operation),
         };
         let context = |token: &SessionToken| token.context_for(self.id, &key).cloned();
-        let after =
-            options.after.as_deref().map(|token| context(token).ok_or_else(|| foreign_token(name)));
+        let after = options.after.as_deref().map(|token| context(token).ok_or_else(foreign_token));
         let request = Request {
             after: after.transpose()?,
             key,
@@ -154,7 +156,7 @@ impl Addressee {
     /// Returns the answer for the caller of a request to the state of `key`.
     pub(crate) fn answer(&self, key: &str, result: Result<Answered, Failure>) -> Result<Answer> {
         let Answered { reply, context } = result.map_err(|failure| self.error(&failure))?;
-        let session = Some(Box::new(SessionToken::new(self.id, key, context)));
+        let session = Some(Arc::new(SessionToken::new(self.id, key, context)));
         Ok(Answer { reply, token: None, session })
     }
 

@@ -100,7 +100,7 @@ impl Plan {
             sink.group().is_some() || sink.remote().is_some_and(|remote| !remote.has_key)
         };
         if !self.groups.first().is_some_and(has_streams) {
-            return Err(without_streams());
+            return Err(without_streams(self.groups.iter().any(|sink| sink.is_eventual())));
         }
         if self.cursor.as_ref().is_some_and(|cursor| !cursor.fits(&self.groups, key.as_deref())) {
             return Err(cursor::foreign_cursor());
@@ -175,9 +175,12 @@ impl Plan {
     }
 }
 
-pub(crate) fn without_streams() -> Error {
-    let message = "an eventual group has no events, and under pbft streams are read on a node or \
-                   over HTTP; watch or repeat a query instead";
+pub(crate) fn without_streams(is_eventual: bool) -> Error {
+    let message = if is_eventual {
+        "an eventual group has no events; watch a query instead"
+    } else {
+        "under pbft, streams are read on a node or over HTTP; repeat a query instead"
+    };
     Error::new(Code::WrongProtocol, message)
 }
 

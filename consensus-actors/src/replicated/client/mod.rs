@@ -79,6 +79,7 @@ use crate::{
             encoding::{decode, keyed_command_request, query_request},
             key_sink::KeySink,
             pending_call::{CallSink, PendingCall},
+            session::Past,
         },
         hosted::Group,
         replica::{Inbox, Replica, ReplicaHandle},
@@ -178,6 +179,11 @@ impl<S: StateMachine> Client<S> {
     /// Creates the client of one state of a family.
     pub(crate) fn for_key(group: &Client<Keyed<S>>, key: String) -> Self {
         Self::of_sink(Arc::new(KeySink::new(group.sink(), &key)))
+    }
+
+    /// Returns a client whose calls belong to a session.
+    pub(crate) fn in_session(&self, past: &Arc<Past>) -> Self {
+        Self { sink: past.attach(self.sink()), ..self.clone() }
     }
 
     /// Returns the receiver of calls.

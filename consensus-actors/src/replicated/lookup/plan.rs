@@ -6,7 +6,7 @@
 //!
 //! A *part* is a span of keys, together with the group or region that owns it.
 
-use std::{ops::Bound, pin::Pin, sync::Arc};
+use std::{ops::Bound, pin::Pin, sync::Arc, time::Duration};
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use consensus_core::{
@@ -34,6 +34,8 @@ pub(crate) struct LookupPlan {
     pub(crate) limit: usize,
     /// The `next` of the previous page.
     pub(crate) cursor: Option<String>,
+    /// The deadline of each request to a group.
+    pub(crate) deadline: Option<Duration>,
 }
 
 /// An error, with the part that has failed. That region can tell where its keys have moved.
@@ -46,7 +48,7 @@ impl LookupPlan {
     pub(crate) fn new(roots: Vec<Arc<dyn CallSink>>, index: Definition) -> Self {
         let request =
             Lookup { index: index.name.to_owned(), version: index.version, ..Lookup::default() };
-        Self { roots, request, limit: PAGE_KEYS_MAX, cursor: None }
+        Self { roots, request, limit: PAGE_KEYS_MAX, cursor: None, deadline: None }
     }
 
     /// Narrows the lookup to the encoded values between two bounds.
@@ -172,7 +174,9 @@ impl LookupPlan {
             if let Some(resume_after) = &merged.resume_after {
                 request.unread.keep_through(resume_after, request.order);
             }
-            let calls = Vec::from_iter(some_parts.iter().map(|part| ask(part, request.clone())));
+            let calls = Vec::from_iter(
+                some_parts.iter().map(|part| ask(part, request.clone(), self.deadline)),
+            );
             let mut pages = vec![merged];
             for page in join_all(calls.into_iter()).await {
                 pages.push(page?);
@@ -186,8 +190,9 @@ impl LookupPlan {
     async fn count_in<'a>(&self, parts: &'a [Part]) -> Result<EntryPage, PartError<'a>> {
         let mut total = EntryPage::default();
         for some_parts in parts.chunks(GROUPS_AT_ONCE) {
-            let calls =
-                Vec::from_iter(some_parts.iter().map(|part| count(part, self.request.clone())));
+            let calls = Vec::from_iter(
+                some_parts.iter().map(|part| count(part, self.request.clone(), self.deadline)),
+            );
             for count in join_all(calls.into_iter()).await {
                 total.count += count?;
             }
@@ -197,10 +202,14 @@ impl LookupPlan {
 }
 
 /// Counts the keys of one part. It answers in portions, so that its other callers need not wait.
-async fn count(part: &Part, mut request: Lookup) -> Result<u64, PartError<'_>> {
+async fn count(
+    part: &Part,
+    mut request: Lookup,
+    deadline: Option<Duration>,
+) -> Result<u64, PartError<'_>> {
     let mut count = 0;
     loop {
-        let page = ask(part, request.clone()).await?;
+        let page = ask(part, request.clone(), deadline).await?;
         count += page.count;
         let Some(resume_after) = page.resume_after else { return Ok(count) };
         request.unread.keep_after(&resume_after, request.order);
@@ -210,10 +219,15 @@ async fn count(part: &Part, mut request: Lookup) -> Result<u64, PartError<'_>> {
 }
 
 /// Reads one page from one part. That takes a second request if the part has prepared transactions.
-async fn ask(part: &Part, mut request: Lookup) -> Result<EntryPage, PartError<'_>> {
+async fn ask(
+    part: &Part,
+    mut request: Lookup,
+    deadline: Option<Duration>,
+) -> Result<EntryPage, PartError<'_>> {
     let refusal = loop {
         let query = EffectQuery::Lookup(Box::new(request.clone())).within(&part.span);
-        match Call::<LookupAnswer>::of_effect_query(Arc::clone(&part.sink), &query).await {
+        let call = Call::<LookupAnswer>::of_effect_query(Arc::clone(&part.sink), &query);
+        match call.with_deadline(deadline).await {
             Ok(LookupAnswer::Page(page)) => return Ok(page),
             Ok(LookupAnswer::Await(transactions)) => request.awaited = Some(transactions),
             Ok(LookupAnswer::Refused(refusal)) => break refusal,

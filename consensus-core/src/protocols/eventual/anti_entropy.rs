@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::{
+    completeness::Claim,
     host::Effect,
     message::{Body, RequestId},
     mutant::Mutant,
@@ -16,7 +17,7 @@ use super::{
     rounds::Pulled,
     store::{Branch, Subtree},
 };
-use crate::{base::time::Time, contract::membership::voters::NodeId};
+use crate::{base::time::Time, contract::membership::voters::NodeId, state::dot::Writer};
 
 /// The maximum number of branches in a request.
 const BRANCHES_MAX: usize = 64;
@@ -30,6 +31,8 @@ pub(super) struct Pull {
     request: Option<RequestId>,
     /// What the peer's first answer said about it.
     source: Option<Pulled>,
+    /// How complete the peer was then. `None` if another of its processes has answered since.
+    claim: Option<Claim>,
     /// The branches that are left to compare. The request has the last ones.
     branches: Vec<Branch>,
     /// The keys that are left to fetch, before any other branch is compared.
@@ -91,7 +94,40 @@ impl Replica {
         let differing = hashes.into_iter().take(BRANCHES_MAX).filter(differs);
         let differing =
             differing.map(|(branch, _)| (branch, self.store.describe(branch))).collect();
-        self.send(from, Body::CompareReply { id, differing }, out);
+        self.send(from, Body::CompareReply { id, differing, claim: self.claim() }, out);
+    }
+
+    /// Returns the pull that waits for the answer to a request.
+    fn pull_awaiting(&mut self, peer: NodeId, id: RequestId) -> Option<&mut Pull> {
+        self.pulls.get_mut(&peer).filter(|pull| pull.request == Some(id))
+    }
+
+    /// Keeps the claim in a peer's first answer, which counts when the pull ends.
+    pub(super) fn on_pulled_claim(&mut self, from: NodeId, id: RequestId, claim: Option<Claim>) {
+        if self.config.bugs.has(Mutant::ClaimCountsBeforePull)
+            && let Some(claim) = &claim
+        {
+            self.add_complete(claim.complete.clone());
+        }
+        match self.pull_awaiting(from, id) {
+            Some(pull) if pull.source.is_none() => pull.claim = claim,
+            Some(_) => self.check_pulled_process(from, id, claim.map(|claim| claim.process)),
+            None => {}
+        }
+    }
+
+    /// Drops the claim of a pull if the peer has restarted, and so may have lost some of its records.
+    pub(super) fn check_pulled_process(
+        &mut self,
+        from: NodeId,
+        id: RequestId,
+        process: Option<Writer>,
+    ) {
+        if !self.config.bugs.has(Mutant::PullOfTwoProcesses)
+            && let Some(pull) = self.pull_awaiting(from, id)
+        {
+            pull.claim.take_if(|claim| Some(claim.process) != process);
+        }
     }
 
     pub(super) fn on_compare_reply(
@@ -141,9 +177,7 @@ impl Replica {
         count: usize,
         out: &mut Vec<Effect>,
     ) -> bool {
-        let Some(pull) = self.pulls.get_mut(&from).filter(|pull| pull.request == Some(id)) else {
-            return false;
-        };
+        let Some(pull) = self.pull_awaiting(from, id) else { return false };
         pull.keys.truncate(pull.keys.len().saturating_sub(count));
         self.continue_pull(from, out);
         true
@@ -160,7 +194,10 @@ impl Replica {
             (source.view, source.round) == (self.progress.view.number, self.progress.rounds.number);
         // The peer will soon be in the same view and round.
         let pause = if is_current { self.config.sync_every } else { self.config.sync_every / 8 };
-        *pull = Pull { due: self.now + pause, ..Pull::default() };
+        let ended = std::mem::replace(pull, Pull { due: self.now + pause, ..Pull::default() });
+        if let Some(claim) = ended.claim {
+            self.add_pulled_claim(claim, out);
+        }
         self.on_pulled(peer, source, out);
     }
 }

@@ -122,11 +122,14 @@ pub enum Failure {
     /// The replica did not get the changes of the session token in time.
     #[error(
         "this node has not received the changes that the session token names; call again, or call \
-         the node that made the token"
+         the node that made them; if they were lost with a disk or by a restore, begin a new session"
     )]
     Behind,
     /// The node is not a replica.
-    #[error("this node has no replica of the data in use; call a member that is not a witness")]
+    #[error(
+        "this node has no replica of the data in use, because it is a witness, is new or was \
+         removed; call another member"
+    )]
     NoReplica,
     /// Too many calls are in progress.
     #[error("{0} calls are in progress, which is the maximum; wait, then call again")]

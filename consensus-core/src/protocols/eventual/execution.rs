@@ -8,6 +8,7 @@ use super::{
     counting::Repeat,
     field::Edit,
     host::Effect,
+    listing::Basis,
     mutant::Mutant,
     record::{Item, Record},
     repeats::{Attempt, attempts},
@@ -21,7 +22,6 @@ use crate::{
         dot::{Dot, Writer},
         effects::EffectQuery,
         replica::{SCOPED_KEYS_FROM, scoped_to_state, unquoted},
-        scan::KeyRange,
         state_machine::Cx,
     },
 };
@@ -47,7 +47,9 @@ pub(super) struct Call {
     pub(super) key: Bytes,
     pub(super) deadline: Time,
     /// When the peers are asked next for the changes of its session token.
-    ask_at: Time,
+    pub(super) ask_at: Time,
+    /// When it stops waiting for them, so that its caller learns of that before the deadline.
+    pub(super) give_up_at: Time,
     /// Whether it has merged as many replicas as its level says.
     pub(super) has_read: bool,
 }
@@ -67,10 +69,13 @@ impl Replica {
             let key = key_of(STATE, request.key.as_bytes());
             let deadline = self.now + request.timeout;
             let has_read = request.level == Level::One;
-            let call = Call { ticket, request, key, deadline, ask_at: self.now, has_read };
+            let margin = self.config.retry_after.min(request.timeout / 4);
+            let give_up_at = self.now + (request.timeout - margin);
+            let call =
+                Call { ticket, request, key, deadline, ask_at: self.now, give_up_at, has_read };
             match self.admit(&call.request) {
                 Err(failure) => self.answer(ticket, Err(failure), out),
-                Ok(()) if self.is_behind(&call) => self.wait_for_token(call, out),
+                Ok(()) if self.is_behind(&call) => self.wait_for_past(call, out),
                 Ok(()) => self.start(call, out),
             }
         }
@@ -97,41 +102,6 @@ impl Replica {
         !is_closed && self.progress.view.has(self.config.node)
     }
 
-    fn is_behind(&self, call: &Call) -> bool {
-        let Some(after) = &call.request.after else { return false };
-        let mut context = self.store.record(&call.key).context;
-        let known = self.stability();
-        context.add_stable(after, known.stable, known.closed);
-        !context.includes(after, known.closed) && !self.has_bug_in_outage(Mutant::TokenIgnored)
-    }
-
-    fn wait_for_token(&mut self, mut call: Call, out: &mut Vec<Effect>) {
-        if self.now >= call.deadline {
-            return self.answer(call.ticket, Err(Failure::Behind), out);
-        }
-        if self.now >= call.ask_at {
-            call.ask_at = self.now + self.config.retry_after;
-            self.fetch(&call, out);
-        }
-        self.behind.push(call);
-    }
-
-    pub(super) fn tick_behind(&mut self, out: &mut Vec<Effect>) {
-        for call in std::mem::take(&mut self.behind) {
-            self.wait_for_token(call, out);
-        }
-    }
-
-    /// Starts the calls whose session tokens this replica has reached.
-    pub(super) fn start_caught_up(&mut self, out: &mut Vec<Effect>) {
-        if !std::mem::take(&mut self.reads.has_merged) {
-            return;
-        }
-        for call in std::mem::take(&mut self.behind) {
-            if self.is_behind(&call) { self.behind.push(call) } else { self.start(call, out) }
-        }
-    }
-
     /// Runs a call, unless it must merge other replicas first.
     pub(super) fn start(&mut self, call: Call, out: &mut Vec<Effect>) {
         let result = match &call.request.action {
@@ -147,40 +117,28 @@ impl Replica {
         }
     }
 
-    /// Answers a query from this replica's record.
-    fn run_query(&mut self, call: Call, out: &mut Vec<Effect>) {
+    /// Answers a query from this replica's records.
+    fn run_query(&mut self, mut call: Call, out: &mut Vec<Effect>) {
         let Action::Query(query) = &call.request.action else { return };
-        let record = self.store.record(&call.key);
-        out.push(Effect::Ran(call.ticket, None));
-        let answer = match EffectQuery::in_request(query) {
+        let (answer, basis) = match EffectQuery::in_request(query) {
             Some(EffectQuery::Scan(range)) => self.scan(&range),
-            Some(EffectQuery::Lookup(lookup)) => self.look_up(&lookup),
-            Some(_) | None => self.config.machine.answer(&record, query),
+            Some(EffectQuery::Lookup(lookup)) => (self.look_up(&lookup), self.basis_of_lookup()),
+            Some(_) | None => {
+                let (record, durable_at) = self.store.record_with_token(&call.key);
+                let answer = self.config.machine.answer(&record, query);
+                (answer, Basis { context: record.context, durable_at })
+            }
         };
+        if self.may_lack_causes(&call, &basis.context) {
+            call.request.after.get_or_insert_default().merge(&basis.context);
+            return self.wait_for_past(call, out);
+        }
+        out.push(Effect::Ran(call.ticket, None));
         match answer {
             Ok(reply) if self.must_hold(&call, &reply) => self.hold(call, out),
-            Ok(reply) => self.answer_when_durable(&call, self.answered(&call, reply, record), out),
+            Ok(reply) => self.answer_when_durable(&call, reply, basis, out),
             Err(failure) => self.answer(call.ticket, Err(failure), out),
         }
-    }
-
-    /// Lists the keys for which this replica has data.
-    fn scan(&self, range: &KeyRange) -> Result<Bytes, Failure> {
-        let keys = self.store.states.range(key_of(STATE, range.first().as_bytes())..);
-        let answer = |key: &str| {
-            let record = self.store.record(&key_of(STATE, key.as_bytes()));
-            if !record.items.values().any(Item::is_live) {
-                return None;
-            }
-            Some(match &range.query {
-                Some(query) => self.config.machine.answer(&record, query),
-                None => Ok(Bytes::new()),
-            })
-        };
-        // The first byte of a stored key is its kind.
-        let mut names = keys.filter_map(|key| str::from_utf8(key.get(1..)?).ok());
-        let page = range.page(&mut names, &answer)?;
-        Ok(to_compact(&page))
     }
 
     /// Runs a command, or a delete, unless this replica has the change of an earlier attempt.
@@ -212,7 +170,10 @@ impl Replica {
         let in_runs = (!in_runs.is_empty()).then(|| (call.key.clone(), in_runs));
         // A clock that is behind must not make the key expire early.
         let wall = self.agreed_time().map_or(self.wall, |agreed| agreed.max(self.wall));
-        let attempt = to_compact(&Attempt { tag, dot, reply, in_runs });
+        // A change stores what its reply is based on in the context of its record.
+        let needs_basis = dot.is_none() && self.named_process().is_some();
+        let basis = needs_basis.then(|| answered.context.clone());
+        let attempt = Attempt { tag, dot, reply, in_runs, basis }.encode();
         let item = Item::Timed(HybridTime { wall, counter: 0 }, attempt);
         attempts.insert(Bytes::new(), self.last.advance(), item);
         self.write_own(&key, attempts, out);
@@ -245,7 +206,13 @@ impl Replica {
         let has_arrived =
             |attempt: &Attempt| attempt.dot.is_none_or(|dot| self.has_seen(&record, dot));
         let Some(attempt) = same.into_iter().find(has_arrived) else { return Ok(None) };
-        Ok(Some(self.answered(call, attempt.reply.ok_or(Failure::ReplyDropped)?, record)))
+        let mut context = record.context;
+        if let Some(basis) = &attempt.basis
+            && !self.config.bugs.has(Mutant::RepeatWithoutBasis)
+        {
+            context.merge(basis);
+        }
+        Ok(Some(self.answered(call, attempt.reply.ok_or(Failure::ReplyDropped)?, context)))
     }
 
     /// Runs a command, or a delete. Returns `None`, and changes nothing, if the call must merge
@@ -291,28 +258,23 @@ impl Replica {
         }
         if dot.is_some() {
             record.context.add(last);
+            if let Some(past) = &call.request.after
+                && !self.config.bugs.has(Mutant::CausesNotStored)
+            {
+                self.add_complete_part(&mut record.context, past);
+            }
             check_size(&before, &record, last.writer)?;
             if command.is_none() && self.has_bug_in_outage(Mutant::DeleteLeavesNoMark) {
                 record = Record::default();
             }
-            self.write_own(&call.key, record.clone(), out);
+        }
+        let context = record.context.clone();
+        if dot.is_some() {
+            self.write_own(&call.key, record, out);
         }
         out.push(Effect::Ran(call.ticket, dot));
-        let answered = self.answered(call, reply, record);
+        let answered = self.answered(call, reply, context);
         Ok(Some(Ran { answered, dot, in_runs: in_runs.unwrap_or_default() }))
-    }
-
-    /// Returns the answer to a call, with all changes that it is based on.
-    fn answered(&self, call: &Call, reply: Bytes, Record { mut context, .. }: Record) -> Answered {
-        if let Some(after) = &call.request.after {
-            context.merge(after);
-        }
-        // A stable delete has left no dots. Each member has finished the previous round, and so has
-        // that delete. An old disk image, or a removed node, has not.
-        if !self.config.bugs.has(Mutant::TokenWithoutRound) {
-            context.folded = context.folded.max(self.progress.stable.folded.saturating_sub(1));
-        }
-        Answered { reply, context }
     }
 
     fn cx(&self) -> Cx {
@@ -329,6 +291,7 @@ impl Replica {
     pub(super) fn write_own(&mut self, key: &Bytes, record: Record, out: &mut Vec<Effect>) {
         self.seen.raise(self.last.writer, self.last.number);
         self.write(key, record, out);
+        self.complete.dots.add(self.last);
         self.share(key);
     }
 }

@@ -5,7 +5,13 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{host::Effect, message::MESSAGE_BYTES, metadata::Rounds, view::View};
+use super::{
+    completeness::{Claim, DotRange},
+    host::Effect,
+    message::MESSAGE_BYTES,
+    metadata::Rounds,
+    view::View,
+};
 use crate::{
     base::codec::compact_codec,
     contract::{membership::voters::NodeId, process::Token},
@@ -29,6 +35,8 @@ pub(super) enum Fact {
     /// A peer may lack the records of these keys.
     Hints(NodeId, Vec<Bytes>),
     Delivered(NodeId, Vec<Bytes>),
+    /// The records before this one have all changes in the range.
+    Range(DotRange),
 }
 
 /// What a replica knows about its group.
@@ -43,6 +51,9 @@ pub(super) struct Progress {
     /// The version of the framework that the group uses, if it has rules for the data.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(super) framework: u32,
+    /// How complete the records are that precede this one in the journal, if the group tracks that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) claim: Option<Claim>,
 }
 
 fn is_zero(number: &u32) -> bool {
@@ -140,6 +151,7 @@ impl Fact {
             Self::Records(records) => {
                 records.iter().map(|(key, record)| key.len() + record.len()).sum()
             }
+            Self::Range(_) => 64,
             Self::Progress(progress) => 512 + 16 * progress.rounds.closed.len(),
             Self::Hints(_, keys) | Self::Delivered(_, keys) => {
                 64 + keys.iter().map(Bytes::len).sum::<usize>()

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
+    completeness::{Claim, DotRange},
     store::{Branch, Subtree},
     view::View,
 };
@@ -34,12 +35,16 @@ compact_codec!(Message, "message of an eventual group");
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct RequestId(pub(super) Writer, pub(super) u64);
 
+/// The optional fields are left out until the group uses `COMPLETENESS_FROM`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Body {
     /// Merge these records, and answer when they are durable.
     Store {
         id: RequestId,
         records: Vec<(Bytes, Bytes)>,
+        /// The records have all of the sender's changes in this range.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        dots: Option<DotRange>,
     },
     StoreReply {
         id: RequestId,
@@ -55,6 +60,9 @@ pub(crate) enum Body {
         id: RequestId,
         upto: usize,
         records: Vec<(Bytes, Bytes)>,
+        /// The sender's writer, which tells its processes apart.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        process: Option<Writer>,
     },
     /// Describe the subtrees that have another hash.
     Compare {
@@ -64,6 +72,8 @@ pub(crate) enum Body {
     CompareReply {
         id: RequestId,
         differing: Vec<(Branch, Subtree)>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        claim: Option<Claim>,
     },
     Report(Report),
 }
@@ -73,7 +83,8 @@ pub(crate) struct WantedKey {
     pub(super) key: Bytes,
     /// The hash of the reader's record.
     pub(super) digest: u64,
-    /// The dots that the reader has or waits for. The reply says which of them are stable.
+    /// The dots that the reader has or waits for. The reply adds those that its sender has for
+    /// all keys.
     pub(super) context: Context,
 }
 

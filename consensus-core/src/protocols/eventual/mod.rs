@@ -21,6 +21,12 @@
 //! stable and whose process has ended is *closed*. One number then replaces all closed writers in a
 //! version vector. No timeout is involved: while a replica is down, marks stay.
 //!
+//! # Sessions
+//!
+//! A session token is a version vector too. It gives its caller causal order across keys
+//! (`sessions.rs`). For that, each replica tracks up to which dots it has the changes to all keys
+//! (`completeness.rs`).
+//!
 //! # Views
 //!
 //! The same log has the view: the replicas of the data. It follows the log's own membership, one
@@ -30,6 +36,7 @@
 mod anti_entropy;
 mod call;
 mod checkpoint;
+mod completeness;
 mod counter;
 mod counting;
 mod execution;
@@ -39,6 +46,7 @@ mod host;
 mod indexes;
 mod journal;
 mod last_write;
+mod listing;
 mod machine;
 mod map;
 mod message;
@@ -49,6 +57,7 @@ mod record;
 mod repeats;
 mod replica;
 mod rounds;
+mod sessions;
 mod set;
 mod store;
 mod sweep;
@@ -61,6 +70,7 @@ mod writing;
 pub use call::{
     Action, Answered, Failure, KEY_BYTES_MAX, Level, RECORD_BYTES_MAX, RemoteAnswer, Request,
 };
+pub(crate) use completeness::COMPLETENESS_FROM;
 pub use counter::Counter;
 pub use field::{FieldError, FieldReader, FieldWriter, LawCheck, Merge, Mergeable};
 pub use host::{Config, Effect, Input, Status};

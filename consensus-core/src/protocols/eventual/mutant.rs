@@ -3,7 +3,8 @@
 crate::base::bug_switch::mutants! {
     pinned by test, "the test",
         seldom LateMessageTaken | EarlierPullCounts | ClosedWriterWrites | TokenWithoutRound
-            | RepeatInRunCounts;
+            | RepeatInRunCounts | PullOfTwoProcesses | NewProcessNotJournaled
+            | ScanListsEffectWithoutCause | RepeatWithoutBasis;
     /// ABD-P04.
     StoreAnsweredBeforeDurable = "eventual-store-answered-before-durable", "bugs_are_caught",
         "a replica confirms a write only when it is durable";
@@ -89,4 +90,44 @@ crate::base::bug_switch::mutants! {
     /// After many additions under keys, a repeat at a node that was cut off would count again.
     RepeatInRunCounts = "eventual-repeat-in-run-counts", "repeats_count_once_after_a_long_cut",
         "an addition that has run twice under one idempotency key is cancelled once";
+    /// The replica would claim the changes of a batch that was lost.
+    RangeAcrossGap = "eventual-range-across-gap", "bugs_are_caught",
+        "the range of a batch counts only if the replica has all earlier dots of its writer";
+    /// A replica with a full disk would claim changes that it has refused.
+    RefusedBatchCounts = "eventual-refused-batch-counts", "bugs_are_caught",
+        "the range of a batch counts only when all its records are merged";
+    /// The replica would claim, and journal, a peer's changes before it has their records.
+    ClaimCountsBeforePull = "eventual-claim-counts-before-pull", "bugs_are_caught",
+        "a peer's completeness counts only when the pull from it has ended";
+    /// The peer's next process may lack changes that the first one has claimed.
+    PullOfTwoProcesses = "eventual-pull-of-two-processes", "pull_needs_one_process",
+        "a peer's completeness counts only if one process has answered the whole pull";
+    /// The records of peers reach the journal in any order.
+    JournalAssumedComplete = "eventual-journal-assumed-complete", "bugs_are_caught",
+        "after a restart, only the replica's own changes in the journal count as complete";
+    /// A second restart would take changes from peers for the replica's own.
+    NewProcessNotJournaled = "eventual-new-process-not-journaled", "start_names_its_process",
+        "the journal names a new process before it takes that process's first record";
+    /// The reader would drop the items that the peer has not received yet.
+    FetchTrustsToken = "eventual-fetch-trusts-token", "bugs_are_caught",
+        "a token enters a record only as far as the replica has its changes";
+    /// The reader of a reply could miss the post.
+    CausesNotStored = "eventual-causes-not-stored", "bugs_are_caught",
+        "a change stores the past of its caller";
+    /// A scan could miss its caller's own write.
+    ScanIgnoresToken = "eventual-scan-ignores-token", "bugs_are_caught",
+        "a scan waits until the replica has its caller's past for all keys";
+    /// One page could have a reply without its post.
+    ScanListsEffectWithoutCause = "eventual-scan-lists-effect-without-cause",
+        "scan_has_the_causes_of_its_page",
+        "a scan in a session waits for the causes of the changes that it has found";
+    /// A key that a scan has shown as deleted could return.
+    ScanTokenWithoutDeletes = "eventual-scan-token-without-deletes", "bugs_are_caught",
+        "the token of a scan covers the deletes of the keys that it leaves out";
+    /// A crash could take back what a scan has shown.
+    ScanAnsweredBeforeDurable = "eventual-scan-answered-before-durable", "bugs_are_caught",
+        "a scan is answered when the records that it has read are durable";
+    /// The caller could next see a state that is older than the reply.
+    RepeatWithoutBasis = "eventual-repeat-without-basis", "repeat_has_the_token_of_its_reply",
+        "the token of a repeated reply covers the state from which that reply has come";
 }

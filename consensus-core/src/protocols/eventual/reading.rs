@@ -12,6 +12,7 @@ use super::{
     call::{Answered, Failure},
     execution::Call,
     host::Effect,
+    listing::Basis,
     message::{Body, MESSAGE_BYTES, RequestId, WantedKey},
     mutant::Mutant,
     replica::Replica,
@@ -147,17 +148,21 @@ impl Replica {
                 break;
             }
             upto = upto.saturating_add(1);
-            // The reader may have an item whose mark this replica has dropped.
+            // The reader may have an item whose mark this replica has dropped. Its token may also
+            // name changes to other keys. The context tells it that it lacks none for this key.
             let mut record = self.store.record(&key);
-            let known = self.stability();
-            record.context.add_stable(&context, known.stable, known.closed);
+            self.add_complete_part(&mut record.context, &context);
+            if self.config.bugs.has(Mutant::FetchTrustsToken) {
+                record.context.merge(&context);
+            }
             let record = record.encode();
             if digest(&key, &record) != theirs {
                 bytes += key.len() + record.len();
                 records.push((key, record));
             }
         }
-        self.send(from, Body::ReadReply { id, upto, records }, out);
+        let process = self.named_process();
+        self.send(from, Body::ReadReply { id, upto, records, process }, out);
     }
 
     pub(super) fn on_read_reply(
@@ -200,14 +205,16 @@ impl Replica {
         }
     }
 
-    /// Answers a query when its record is durable. A crash must not take back what a caller saw.
+    /// Answers a query when what it has read is durable. A crash must not take back what a caller saw.
     pub(super) fn answer_when_durable(
         &mut self,
         call: &Call,
-        answered: Answered,
+        reply: Bytes,
+        basis: Basis,
         out: &mut Vec<Effect>,
     ) {
-        let token = self.store.get(&call.key).map(|stored| stored.token).unwrap_or_default();
+        let answered = self.answered(call, reply, basis.context);
+        let token = basis.durable_at;
         if token <= self.journal.durable || self.journal.is_full {
             self.answer(call.ticket, Ok(answered), out);
         } else {

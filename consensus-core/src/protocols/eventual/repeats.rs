@@ -22,9 +22,9 @@ use super::{
     store::{ATTEMPT, key_of},
 };
 use crate::{
-    base::codec::from_compact,
+    base::codec::{from_compact, to_compact},
     state::{
-        dot::Dot,
+        dot::{Context, Dot},
         replica::{SCOPED_KEYS_FROM, without_scope},
     },
 };
@@ -40,9 +40,20 @@ pub(super) struct Attempt {
     /// The key of the state, and the additions that went into runs, if there are any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) in_runs: Option<(Bytes, Vec<(Path, Repeat)>)>,
+    /// If the command has changed nothing: the changes that its reply is based on.
+    #[serde(default, skip_serializing)]
+    pub(super) basis: Option<Context>,
 }
 
 impl Attempt {
+    pub(super) fn encode(&self) -> Bytes {
+        match &self.basis {
+            None => to_compact(self),
+            // Fields are known by their positions, so `in_runs` cannot be left out here.
+            Some(basis) => to_compact(&(self.tag, self.dot, &self.reply, &self.in_runs, basis)),
+        }
+    }
+
     /// Of the attempts that count, the one with the lowest rank stays. An attempt whose additions
     /// are items of their own cannot be cancelled.
     fn rank(&self) -> (bool, Option<Dot>) {

@@ -8,9 +8,9 @@ use super::{
     anti_entropy::Pull,
     call::{Answered, Failure},
     checkpoint::Checkpoint,
+    completeness::Completeness,
     counting,
     counting::Stability,
-    execution::Call,
     host::{Config, Effect, Input, Status},
     journal::{Fact, Journal, JournalRecord, Progress},
     message::{Body, Message, RequestId},
@@ -18,6 +18,7 @@ use super::{
     reading::Reads,
     record::Record,
     rounds::{Peer, Round},
+    sessions::Waiting,
     store::{STATE, Store, key_of},
     sweep::Sweep,
     view::View,
@@ -35,7 +36,7 @@ use crate::{
         process::{Ticket, Token},
     },
     state::{
-        dot::{Dot, VersionVector, Writer},
+        dot::{ClosedWriters, Context, Dot, VersionVector, Writer},
         index::Indexes,
         replica::SCOPED_KEYS_FROM,
     },
@@ -63,8 +64,10 @@ pub struct Replica {
     pub(super) progress_token: Token,
     /// The highest dot in any record of each writer that is not closed.
     pub(super) seen: VersionVector,
-    /// The calls that wait for the changes of their session tokens.
-    pub(super) behind: Vec<Call>,
+    /// The latest round whose closed writers the record of a peer, or in the journal, has folded.
+    pub(super) folded_max: u64,
+    pub(super) complete: Completeness,
+    pub(super) waiting: Waiting,
     /// The number of calls without an answer.
     pub(super) calls: usize,
     pub(super) watches: Watches,
@@ -111,7 +114,9 @@ impl Replica {
             view_token: last,
             progress_token: last,
             seen: VersionVector::default(),
-            behind: Vec::new(),
+            folded_max: 0,
+            complete: Completeness::default(),
+            waiting: Waiting::default(),
             calls: 0,
             watches: Watches::default(),
             writes: Writes::default(),
@@ -130,7 +135,7 @@ impl Replica {
             mismatches: 0,
             config,
         };
-        replica.replay(records);
+        replica.replay(records, out);
         if last == Token::default() {
             // The first record shows that the group is an eventual one.
             replica.persist_progress(out);
@@ -138,8 +143,9 @@ impl Replica {
         replica
     }
 
-    fn replay(&mut self, records: Vec<(Token, JournalRecord)>) {
+    fn replay(&mut self, records: Vec<(Token, JournalRecord)>, out: &mut Vec<Effect>) {
         let mut latest = BTreeMap::new();
+        let mut ranges = Vec::new();
         for (token, JournalRecord(fact)) in records {
             match fact {
                 Fact::Records(all) => {
@@ -147,7 +153,11 @@ impl Replica {
                         latest.insert(key, (record, token));
                     }
                 }
-                Fact::Progress(progress) => self.progress = *progress,
+                Fact::Progress(progress) => {
+                    self.progress = *progress;
+                    ranges.clear();
+                }
+                Fact::Range(range) => ranges.push(range),
                 Fact::Hints(peer, keys) => self.hints.entry(peer).or_default().extend(keys),
                 Fact::Delivered(peer, keys) => {
                     let hints = self.hints.entry(peer).or_default();
@@ -164,6 +174,7 @@ impl Replica {
             let is_pending = self.tidy(&mut record);
             self.keep(&key, &record, (record.encode(), token), is_pending);
         }
+        self.recover_completeness(ranges, out);
     }
 
     /// Consumes one input, and appends its effects to `out` in the order in which they must happen.
@@ -191,11 +202,13 @@ impl Replica {
         if framework >= SCOPED_KEYS_FROM && framework > self.progress.framework {
             self.progress.framework = framework;
             self.persist_progress(out);
+            // Earlier batches have named no ranges, so sessions wait for these pulls.
+            self.hasten_pulls();
         }
     }
 
     fn on_tick(&mut self, out: &mut Vec<Effect>) {
-        self.tick_behind(out);
+        self.tick_waiting(out);
         self.tick_watches(out);
         self.tick_reads(out);
         self.tick_writes(out);
@@ -222,14 +235,16 @@ impl Replica {
         }
         let sender = (from, is_counted);
         match body {
-            Body::Store { id, records } => self.on_store(from, id, records, out),
+            Body::Store { id, records, dots } => self.on_store(from, id, records, dots, out),
             Body::StoreReply { id } => self.on_store_reply(sender, id, out),
             Body::Read { id, first, keys } => self.on_read(from, id, first, keys, out),
-            Body::ReadReply { id, upto, records } => {
+            Body::ReadReply { id, upto, records, process } => {
+                self.check_pulled_process(from, id, process);
                 self.on_read_reply(sender, id, upto, records, out);
             }
             Body::Compare { id, hashes } => self.on_compare(from, id, hashes, out),
-            Body::CompareReply { id, differing } => {
+            Body::CompareReply { id, differing, claim } => {
+                self.on_pulled_claim(from, id, claim);
                 self.on_compare_reply(sender, id, sent_in, differing, out);
             }
             Body::Report(report) => self.on_report(from, sent_in, report),
@@ -330,7 +345,7 @@ impl Replica {
         let mut record = self.store.record(key);
         let Stability { stable, closed, bugs } = self.stability();
         if !bugs.has(Mutant::StableDotsForgotten) {
-            record.context.add_stable(&theirs.context, stable, closed);
+            record.context.add_covered(&theirs.context, stable, closed);
         }
         let mismatches = record.merge(theirs, closed);
         if mismatches > 0 {
@@ -348,6 +363,7 @@ impl Replica {
         for dot in open {
             self.seen.raise(dot.writer, dot.number);
         }
+        self.folded_max = self.folded_max.max(record.context.folded);
         for time in record.times() {
             _ = self.clock.receive(self.wall, time);
         }
@@ -400,6 +416,7 @@ impl Replica {
     }
 
     pub(super) fn persist_progress(&mut self, out: &mut Vec<Effect>) -> Token {
+        self.progress.claim = self.claim();
         let progress = Fact::Progress(Box::new(self.progress.clone()));
         self.progress_token = self.journal.persist(progress, out);
         self.progress_token
@@ -447,6 +464,15 @@ impl Replica {
 
     pub(crate) fn has_seen(&self, record: &Record, dot: Dot) -> bool {
         self.stability().has(dot) || record.context.covers(dot, &self.progress.rounds.closed)
+    }
+
+    /// Returns the dots up to which the replica claims to have all changes.
+    pub(crate) fn complete_dots(&self) -> &Context {
+        &self.complete.dots
+    }
+
+    pub(crate) fn closed_writers(&self) -> &ClosedWriters {
+        &self.progress.rounds.closed
     }
 
     pub(crate) fn view(&self) -> &View {

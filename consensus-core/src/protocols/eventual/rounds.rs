@@ -95,8 +95,12 @@ impl Replica {
         self.progress.rounds = rounds;
         // The seed is in the journal before the round, so a crash between them repeats this.
         self.round.has_seed = !seed.is_empty();
+        let mut are_merged = true;
         for (key, record) in &seed {
-            self.merge_regardless_of_room(key, record, out);
+            are_merged &= self.merge_regardless_of_room(key, record, out);
+        }
+        if are_merged {
+            self.add_complete_seed(&seed);
         }
         self.persist_progress(out);
         self.hasten_pulls();
@@ -208,9 +212,9 @@ impl Replica {
         });
         let is_new = |closed: &u64| (before.folded + 1..=stable.folded).contains(closed);
         self.sweep.begin(rounds.closed.values().any(is_new));
+        self.add_complete(self.progress.stable.clone().into());
         self.persist_progress(out);
         self.round.report_at = self.now;
-        self.reads.has_merged = true;
     }
 
     /// Returns whether so many replicas are enough for a round.

@@ -130,8 +130,13 @@ impl Store {
     }
 
     pub(super) fn record(&self, key: &Bytes) -> Record {
-        let decode = |stored: &Stored| Record::decode(&stored.bytes).expect("it was encoded here");
-        self.get(key).map(decode).unwrap_or_default()
+        self.record_with_token(key).0
+    }
+
+    /// Returns the record of a key, and the journal record at which it is durable.
+    pub(super) fn record_with_token(&self, key: &Bytes) -> (Record, Token) {
+        let Some(stored) = self.get(key) else { return Default::default() };
+        (Record::decode(&stored.bytes).expect("it was encoded here"), stored.token)
     }
 
     pub(super) fn digest(&self, key: &Bytes) -> u64 {

@@ -1,4 +1,4 @@
-//! The token with which a caller reads its own writes, and never reads back in time.
+//! The token with which a caller keeps causal order.
 
 use std::{fmt, str::FromStr};
 
@@ -6,48 +6,99 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::versions::{parse_dot, parse_hex};
 use crate::{
-    contract::{process::GroupId, read::CommitToken},
-    state::dot::Context,
+    contract::{log::Index, process::GroupId, read::CommitToken},
+    state::dot::{Context, VersionVector},
 };
 
-/// The changes to one key that a caller has made or seen. A call after this token sees them, on any
-/// replica.
+/// A caller's past in one family: the changes that it has made or seen, and their causes. A call
+/// after this token sees them, for any key and on any replica.
 ///
-/// It is opaque, and valid as long as the group exists. Its text form is that of
-/// [`Display`](fmt::Display) and [`FromStr`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// It is opaque, and valid as long as the family exists. Its size does not depend on the number of
+/// keys. Its text form is that of [`Display`](fmt::Display) and [`FromStr`]. The default
+/// token, whose text is `new`, begins a session in any family.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SessionToken(Position);
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 enum Position {
-    /// `scope` is a hash of the group and the key.
-    Merged { scope: u64, context: Context },
+    #[default]
+    New,
+    Merged(Scope, Context),
     /// The same program runs under a protocol with a log.
     Logged(CommitToken),
 }
 
-/// The text is not a session token.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this is not a session token; use a token from an answer unchanged")]
-pub struct InvalidSessionToken;
-
-fn scope_of(group: GroupId, key: &str) -> u64 {
-    twox_hash::XxHash3_64::oneshot_with_seed(group.0, key.as_bytes())
+/// The calls for which the token of an eventual group is valid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Scope {
+    /// `None` in the token of an earlier release, which is valid only for its key.
+    group: Option<GroupId>,
+    /// A hash of the group and the key that was called. Earlier releases check only this.
+    key_hash: u64,
 }
 
-impl SessionToken {
-    /// Creates the token of a state of `key` in `group`.
-    #[doc(hidden)]
-    pub fn new(group: GroupId, key: &str, context: Context) -> Self {
-        Self(Position::Merged { scope: scope_of(group, key), context })
+impl Scope {
+    fn of(group: GroupId, key: &str) -> Self {
+        let key_hash = twox_hash::XxHash3_64::oneshot_with_seed(group.0, key.as_bytes());
+        Self { group: Some(group), key_hash }
     }
 
-    /// Returns the changes, if the token is of this key and group.
+    /// Tells whether both are known to belong to one group.
+    fn matches(self, other: Self) -> bool {
+        self.key_hash == other.key_hash || (self.group.is_some() && self.group == other.group)
+    }
+}
+
+/// The text is not a session token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("this is not a session token; use a token from an answer unchanged, or \"new\"")]
+pub struct InvalidSessionToken;
+
+impl SessionToken {
+    /// Creates the token of an answer from the state of `key` in `group`.
+    #[doc(hidden)]
+    pub fn new(group: GroupId, key: &str, context: Context) -> Self {
+        Self(Position::Merged(Scope::of(group, key), context))
+    }
+
+    /// Creates the token of a past in several logs. It is that of no group, so the next read is
+    /// linearizable.
+    #[doc(hidden)]
+    pub fn of_several_logs() -> Self {
+        CommitToken::new(GroupId(0), Index::ZERO).into()
+    }
+
+    /// Returns a token with the past of both, such as after two calls that ran at the same time.
+    ///
+    /// Returns `None` unless the tokens can belong to one family.
+    pub fn merge(&self, other: &Self) -> Option<Self> {
+        match (&self.0, &other.0) {
+            (Position::New, _) => Some(other.clone()),
+            (_, Position::New) => Some(self.clone()),
+            (Position::Merged(scope, context), Position::Merged(other_scope, other_context)) => {
+                let mut merged = context.clone();
+                merged.merge(other_context);
+                let group = scope.group.or(other_scope.group);
+                let position = Position::Merged(Scope { group, ..*other_scope }, merged);
+                scope.matches(*other_scope).then_some(Self(position))
+            }
+            (Position::Logged(one), Position::Logged(other)) if one.group() == other.group() => {
+                Some(CommitToken::new(one.group(), one.index().max(other.index())).into())
+            }
+            (Position::Logged(_), Position::Logged(_)) => Some(Self::of_several_logs()),
+            (Position::Merged(..), Position::Logged(_))
+            | (Position::Logged(_), Position::Merged(..)) => None,
+        }
+    }
+
+    /// Returns the changes, if the token is valid for this key and group.
     #[doc(hidden)]
     pub fn context_for(&self, group: GroupId, key: &str) -> Option<&Context> {
+        static NO_CHANGES: Context = Context { vector: VersionVector::EMPTY, folded: 0 };
         match &self.0 {
-            Position::Merged { scope, context } => {
-                (*scope == scope_of(group, key)).then_some(context)
+            Position::New => Some(&NO_CHANGES),
+            Position::Merged(scope, context) => {
+                scope.matches(Scope::of(group, key)).then_some(context)
             }
             Position::Logged(_) => None,
         }
@@ -58,7 +109,7 @@ impl SessionToken {
     pub fn commit_token(&self) -> Option<CommitToken> {
         match self.0 {
             Position::Logged(token) => Some(token),
-            Position::Merged { .. } => None,
+            Position::New | Position::Merged(..) => None,
         }
     }
 }
@@ -72,10 +123,15 @@ impl From<CommitToken> for SessionToken {
 impl fmt::Display for SessionToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
+            Position::New => f.write_str("new"),
             Position::Logged(token) => token.fmt(f),
-            Position::Merged { scope, context } => {
-                write!(f, "s{scope:x}-{:x}", context.folded)?;
-                context.dots().try_for_each(|dot| write!(f, "-{dot}"))
+            Position::Merged(scope, context) => {
+                write!(f, "s{:x}-{:x}", scope.key_hash, context.folded)?;
+                context.dots().try_for_each(|dot| write!(f, "-{dot}"))?;
+                // The group is written like a dot with the number 0, which earlier releases ignore.
+                // So they accept the token for the same key, as during a rolling update. It comes
+                // last, so that a text which was cut short is refused for other keys.
+                scope.group.map_or(Ok(()), |group| write!(f, "-{:x}.0", group.0))
             }
         }
     }
@@ -85,15 +141,21 @@ impl FromStr for SessionToken {
     type Err = InvalidSessionToken;
 
     fn from_str(text: &str) -> Result<Self, InvalidSessionToken> {
+        if text == "new" {
+            return Ok(Self::default());
+        }
         let merged = || {
             let mut parts = text.strip_prefix('s')?.split('-');
-            let scope = parse_hex(parts.next()?)?;
+            let mut scope = Scope { key_hash: parse_hex(parts.next()?)?, group: None };
             let folded = parse_hex(parts.next()?)?;
             let mut context = Context { folded, ..Context::default() };
             for part in parts {
-                context.add(parse_dot(part)?);
+                match parse_dot(part)? {
+                    group if group.number == 0 => scope.group = Some(GroupId(group.writer.0)),
+                    dot => context.add(dot),
+                }
             }
-            Some(Position::Merged { scope, context })
+            Some(Position::Merged(scope, context))
         };
         let logged = || text.parse().ok().map(Position::Logged);
         merged().or_else(logged).map(Self).ok_or(InvalidSessionToken)
@@ -139,5 +201,31 @@ mod tests {
                 assert_eq!((extra, read.to_string().parse()), ('f', Ok(read)), "{text}");
             }
         }
+    }
+
+    // Goal: a token is valid for all keys of its group, and one of an earlier release for its key.
+    #[test]
+    fn tokens_have_a_scope() {
+        let [posts, carts] = [GroupId(1), GroupId(2)];
+        let token = SessionToken::new(posts, "a", Context::default());
+        assert!(token.context_for(posts, "b").is_some() && token.context_for(carts, "a").is_none());
+
+        let text = format!("s{:x}-3-7.2a", Scope::of(posts, "a").key_hash);
+        let released: SessionToken = text.parse().unwrap();
+        assert_eq!(released.to_string(), text);
+        assert!(released.context_for(posts, "a").is_some());
+        assert!(released.context_for(posts, "b").is_none());
+        let merged = token.merge(&released).unwrap();
+        assert_eq!(merged.context_for(posts, "b"), released.context_for(posts, "a"));
+        assert_eq!(token.merge(&SessionToken::new(carts, "a", Context::default())), None);
+    }
+
+    // Goal: the merge of two positions in logs requires both.
+    #[test]
+    fn commit_tokens_merge() {
+        let at = |group, index| SessionToken::from(CommitToken::new(GroupId(group), Index(index)));
+        assert_eq!(at(1, 9).merge(&at(1, 4)), Some(at(1, 9)));
+        assert_eq!(at(1, 9).merge(&at(2, 4)), Some(SessionToken::of_several_logs()));
+        assert_eq!(at(1, 9).merge(&SessionToken::new(GroupId(1), "a", Context::default())), None);
     }
 }

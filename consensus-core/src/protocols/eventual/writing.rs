@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use super::{
     call::{Answered, Failure, Level},
+    completeness::DotRange,
     execution::Call,
     host::Effect,
     message::{Body, MESSAGE_BYTES, RequestId},
@@ -32,6 +33,8 @@ pub(super) struct Writes {
     /// The batch that this step fills.
     open: Batch,
     open_bytes: usize,
+    /// The number of this replica's last dot that was in a batch.
+    pub(super) last_shared: u64,
     pub(super) sent: BTreeMap<RequestId, Batch>,
     /// The sent batches with callers that are not durable here yet, oldest first.
     unsynced: BTreeSet<RequestId>,
@@ -40,6 +43,8 @@ pub(super) struct Writes {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Batch {
     pub(super) keys: BTreeSet<Bytes>,
+    /// The changes of this replica that the keys bring. Hints name none.
+    dots: Option<DotRange>,
     waiters: Vec<Waiter>,
     /// The journal record at which this replica has the keys on disk.
     token: Token,
@@ -97,6 +102,7 @@ impl Replica {
         let mut batch = std::mem::take(&mut self.writes.open);
         self.writes.open_bytes = 0;
         batch.token = self.journal.latest();
+        batch.dots = self.take_unshared_dots();
         // The detector may be wrong, so a caller that needs peers does not rely on it.
         let needs_peers = batch.waiters.iter().any(|waiter| waiter.level > Level::One);
         for peer in self.others() {
@@ -124,7 +130,7 @@ impl Replica {
         let record = |key: &Bytes| Some((key.clone(), self.store.get(key)?.bytes.clone()));
         let records: Vec<_> = batch.keys.iter().filter_map(record).collect();
         for peer in &batch.missing {
-            self.send(*peer, Body::Store { id, records: records.clone() }, out);
+            self.send(*peer, Body::Store { id, records: records.clone(), dots: batch.dots }, out);
         }
     }
 
@@ -133,10 +139,17 @@ impl Replica {
         from: NodeId,
         id: RequestId,
         records: Vec<(Bytes, Bytes)>,
+        dots: Option<DotRange>,
         out: &mut Vec<Effect>,
     ) {
         self.reads.has_merged = true;
-        if !records.iter().all(|(key, record)| self.merge(key, record, out)) {
+        let are_merged = records.iter().all(|(key, record)| self.merge(key, record, out));
+        if let Some(dots) = dots
+            && (are_merged || self.config.bugs.has(Mutant::RefusedBatchCounts))
+        {
+            self.add_complete_range(dots, out);
+        }
+        if !are_merged {
             return;
         }
         // A record that changed nothing may have come before, and still be on its way to the disk.

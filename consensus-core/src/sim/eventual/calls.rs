@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use super::{
     super::{Flaw, plan::Plan, trace::What, workload::Body},
-    history::{Changes, KEYS},
+    Subject,
+    causal::{SESSIONS, Session},
+    history::{Changes, KEYS, PerKey},
     model,
     model::Command,
     world::{Checked, Event, OPERATIONS, World},
@@ -13,15 +15,27 @@ use crate::{
     base::{msgpack::read_value, time::Time},
     contract::{error::Outcome, membership::voters::NodeId, process::Ticket},
     protocols::{
-        eventual::{Action, Answered, Context, Failure, Input, Level, Request},
+        eventual::{Action, Answered, Failure, Input, Level, Request},
         sim_hooks::random::Random,
     },
+    state::{effects::EffectQuery, scan::KeyRange},
 };
 
 const TIMEOUT: Duration = Duration::from_millis(400);
 
 /// One in so many commands has an idempotency key, and is repeated at another node.
 const KEYED: u64 = 4;
+
+/// So many commands go to a node after its removal, besides those that reach it by chance.
+const FOREIGN_CALLS: usize = 3;
+
+/// One in so many calls is a scan of all keys.
+const SCANS: u64 = 16;
+
+/// A caller begins a new session before one in so many of its calls, and after one in so many
+/// failures to get its past.
+const NEW_SESSIONS: u64 = 30;
+const ABANDONED_SESSIONS: u64 = 4;
 
 #[derive(Clone, Debug)]
 pub(super) struct Call {
@@ -30,18 +44,21 @@ pub(super) struct Call {
     pub(super) body: Option<Body>,
     pub(super) level: Level,
     is_keyed: bool,
-    uses_token: bool,
+    pub(super) is_scan: bool,
+    /// The number of its session, if it has one.
+    pub(super) session: Option<usize>,
     /// The first call with the same idempotency key, if this is a repeat.
     pub(super) repeats: Option<usize>,
     pub(super) node: Option<NodeId>,
-    /// The changes that it must see because of its level, and because of its token.
-    pub(super) needs: [Changes; 2],
-    /// The changes that it saw, and the number of the one that it made.
-    pub(super) saw: Changes,
+    /// The changes to its key that it must see because of its level.
+    pub(super) needs: Changes,
+    /// The past of its session when it began.
+    pub(super) past: PerKey,
+    /// The changes that it saw, once it has run, and the number of the one that it made.
+    pub(super) saw: Option<PerKey>,
     pub(super) change: Option<usize>,
     /// Whether a node ran on an old disk image during the call.
     pub(super) meets_image: bool,
-    token: Option<Context>,
     pub(super) is_over: bool,
 }
 
@@ -67,19 +84,26 @@ impl<const LAZY: bool> World<'_, LAZY> {
                 None => Some(model::draw(number, &mut operations)),
             };
             let levels = [Level::One, Level::One, Level::Quorum, Level::Quorum, Level::All];
+            let level = random.pick(&levels).copied().unwrap_or(Level::One);
+            let is_scan = random.below(SCANS) == 0;
             let call = Call {
                 key: random.place(KEYS.len()),
-                body: body.filter(|_| random.below(25) > 0),
-                level: random.pick(&levels).copied().unwrap_or(Level::One),
+                body: if is_scan {
+                    Some(scan_of_all_keys())
+                } else {
+                    body.filter(|_| random.below(25) > 0)
+                },
+                level: if is_scan { Level::One } else { level },
                 is_keyed: random.below(KEYED) == 0,
-                uses_token: random.below(3) == 0,
+                is_scan,
+                session: (random.below(2) == 0).then(|| random.place(SESSIONS)),
                 repeats: None,
                 node: None,
-                needs: Default::default(),
-                saw: Changes::default(),
+                needs: Changes::default(),
+                past: PerKey::default(),
+                saw: None,
                 change: None,
                 meets_image: false,
-                token: None,
                 is_over: false,
             };
             let at = (Time::ZERO + at).min(self.faults_end);
@@ -92,14 +116,14 @@ impl<const LAZY: bool> World<'_, LAZY> {
         // A replica that has lost the first attempt's record runs the command again.
         let has_forgotten = call.repeats.is_some_and(|first| first < self.calls_before_loss);
         let is_fit = |id: &NodeId| {
-            let is_complete = self.nodes.get(id).is_some_and(|node| node.is_complete);
-            self.replica(*id).is_some() && (call.repeats.is_none() || is_complete)
+            let has_finished_round = self.nodes.get(id).is_some_and(|node| node.has_finished_round);
+            self.replica(*id).is_some() && (call.repeats.is_none() || has_finished_round)
         };
         let fit: Vec<NodeId> = self.ids().into_iter().filter(is_fit).collect();
-        let Some(id) = self.random.pick(&fit).copied() else { return Ok(()) };
         if has_forgotten {
             return Ok(());
         }
+        let Some(id) = self.choose_node(&call, &fit) else { return Ok(()) };
         let action = match call.body.clone() {
             Some(Body::Command(command)) => Action::Command(command),
             Some(Body::Query(query)) => Action::Query(query),
@@ -111,48 +135,37 @@ impl<const LAZY: bool> World<'_, LAZY> {
             let pause = self.random.between(Duration::ZERO, 3 * TIMEOUT);
             self.engine.schedule_in(pause, Event::Call(Box::new(repeat)));
         }
-        let has_token =
-            |earlier: &&Call| call.uses_token && earlier.key == call.key && earlier.token.is_some();
-        let earlier = self.calls.iter().skip(self.calls_before_loss).rfind(has_token);
+        self.maybe_begin_new_session(call.session, NEW_SESSIONS);
+        let session = call.session.and_then(|session| self.sessions.get(session));
+        let token = session.map(|session| session.token.clone());
+        call.past = session.map(|session| session.past.clone()).unwrap_or_default();
         let removes = self.subject.is_none()
             && matches!(
                 call.command(),
                 Some(Command::Remove(_) | Command::ResetVisits | Command::RemoveStock(_))
             );
         let reads = is_query || removes || call.body.is_none();
-        let [by_level, by_token] = &mut call.needs;
-        earlier.inspect(|earlier| by_token.add(&earlier.saw));
         if let Some(history) = self.history.get(call.key)
             && reads
             && call.level > Level::One
         {
-            by_level.add(&history.at_quorum);
+            call.needs.add(&history.at_quorum);
         }
         let name = call.repeats.unwrap_or(number).to_string();
         let request = Request {
             key: KEYS.get(call.key).copied().unwrap_or_default().to_owned(),
             action,
             level: call.level,
-            after: earlier.and_then(|earlier| earlier.token.clone()),
+            after: token,
             idempotency_key: (call.is_keyed && !is_query).then(|| name.into()),
             timeout: TIMEOUT,
         };
         let subject = self.subject;
         let operation = number as u64;
-        self.engine.note(Some(id), [5, operation, 0], || {
-            let body = call.body.as_ref().map(|body| match (subject, call.command()) {
-                (Some(subject), _) => subject.describe(body),
-                (None, command) => {
-                    command.map_or_else(|| "read".to_owned(), |command| format!("{command:?}"))
-                }
-            });
-            let text = format!(
-                "{}: {} at {}",
-                request.key,
-                body.as_deref().unwrap_or("delete"),
-                call.level
-            );
-            What::Call { operation, process: id.number(), text }
+        self.engine.note(Some(id), [5, operation, 0], || What::Call {
+            operation,
+            process: id.number(),
+            text: call.describe(subject),
         });
         self.calls.push(Call { node: Some(id), meets_image: self.on_image.is_some(), ..call });
         self.step(id, Input::Calls(vec![(Ticket(operation), request)]))
@@ -175,7 +188,8 @@ impl<const LAZY: bool> World<'_, LAZY> {
         match result {
             Ok(answered) => {
                 self.answered += 1;
-                call.token = Some(answered.context);
+                self.on_token(operation as usize, &answered.context)?;
+                self.check_scan_is_durable(id, operation as usize)?;
                 self.check_acknowledged(id, operation as usize)
             }
             Err(failure) if call.change.is_some() && failure.outcome() == Outcome::NotApplied => {
@@ -184,12 +198,62 @@ impl<const LAZY: bool> World<'_, LAZY> {
             Err(failure @ (Failure::Replaced { .. } | Failure::Unreadable { .. })) => {
                 self.fail(Flaw::Invariant, failure.to_string())
             }
+            Err(Failure::Behind) => {
+                let session = call.session;
+                self.maybe_begin_new_session(session, ABANDONED_SESSIONS);
+                Ok(())
+            }
             Err(_) => Ok(()),
+        }
+    }
+
+    /// Chooses the node for a call. A node that was just removed gets the next commands outside
+    /// sessions, because its messages soon become too old to tempt the members.
+    fn choose_node(&mut self, call: &Call, fit: &[NodeId]) -> Option<NodeId> {
+        let is_plain_command =
+            call.session.is_none() && matches!(call.body, Some(Body::Command(_)));
+        let is_just_removed = |id: &NodeId| {
+            is_plain_command
+                && self.nodes.get(id).is_some_and(|node| node.foreign_calls < FOREIGN_CALLS)
+                && self.is_foreign(*id)
+        };
+        let Some(removed) = fit.iter().copied().find(is_just_removed) else {
+            return self.random.pick(fit).copied();
+        };
+        self.node(removed).foreign_calls += 1;
+        Some(removed)
+    }
+
+    /// Forgets a session's past in one of `odds` cases.
+    fn maybe_begin_new_session(&mut self, session: Option<usize>, odds: u64) {
+        if let Some(session) = session.and_then(|session| self.sessions.get_mut(session))
+            && self.random.below(odds) == 0
+        {
+            *session = Session::default();
         }
     }
 }
 
+fn scan_of_all_keys() -> Body {
+    let range = KeyRange { limit: KEYS.len(), ..KeyRange::default() };
+    Body::Query(EffectQuery::Scan(range).to_request())
+}
+
 impl Call {
+    #[cfg_attr(not(feature = "mutants"), inline)]
+    fn describe(&self, subject: Option<&dyn Subject>) -> String {
+        let key = KEYS.get(self.key).copied().unwrap_or_default();
+        let action = match (&self.body, subject, self.command()) {
+            _ if self.is_scan => "scan".to_owned(),
+            (None, ..) => format!("{key}: delete"),
+            (Some(body), Some(subject), _) => format!("{key}: {}", subject.describe(body)),
+            (Some(_), None, Some(command)) => format!("{key}: {command:?}"),
+            (Some(_), None, None) => format!("{key}: read"),
+        };
+        let session = self.session.map(|session| format!(" in session {session}"));
+        format!("{action} at {}{}", self.level, session.unwrap_or_default())
+    }
+
     /// Returns the command, if it is one of the built-in struct.
     #[cfg_attr(not(feature = "mutants"), inline)]
     pub(super) fn command(&self) -> Option<Command> {

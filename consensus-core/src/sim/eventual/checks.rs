@@ -2,9 +2,9 @@
 
 use super::{
     super::Flaw,
-    history::{Change, Changes, KEYS, KeyHistory},
+    history::{Change, Changes, KEYS, KeyHistory, PerKey},
     model,
-    world::{Checked, PerKey, World},
+    world::{Checked, World},
 };
 use crate::{
     contract::membership::voters::NodeId,
@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// Returns the changes to a key that a replica has seen.
-fn seen_by(replica: &Replica, name: &str, history: &KeyHistory) -> Changes {
+pub(super) fn seen_by(replica: &Replica, name: &str, history: &KeyHistory) -> Changes {
     let record = replica.record_of(name);
     let is_seen = |change: &Change| !change.is_lost && replica.has_seen(&record, change.dot);
     history
@@ -37,11 +37,12 @@ impl<const LAZY: bool> World<'_, LAZY> {
     /// Records the calls that a step has run, and checks the records that it has changed.
     pub(super) fn observe(&mut self, id: NodeId, effects: &[Effect]) -> Checked {
         if self.replica(id).is_some_and(|replica| replica.finished_rounds() > 0) {
-            self.node(id).is_complete = true;
+            self.node(id).has_finished_round = true;
             self.on_image.take_if(|node| *node == id);
         }
         for effect in effects {
             if let Effect::Ran(ticket, dot) = effect {
+                self.check_past(id, ticket.0 as usize)?;
                 self.on_ran(id, ticket.0 as usize, *dot)?;
                 // A removed node may write on after its writer was closed.
                 if !self.members().contains(&id) {
@@ -49,63 +50,59 @@ impl<const LAZY: bool> World<'_, LAZY> {
                 }
             }
         }
-        (0..KEYS.len()).try_for_each(|key| self.check_key(id, key))
+        (0..KEYS.len()).try_for_each(|key| self.check_key(id, key))?;
+        self.check_completeness(id)
     }
 
-    fn on_ran(&mut self, id: NodeId, number: usize, dot: Option<Dot>) -> Checked {
+    /// Tells whether a node was removed, and all members know that.
+    pub(super) fn is_foreign(&self, id: NodeId) -> bool {
         let members = self.members();
         let has_left = |member: &NodeId| {
-            self.nodes.get(member).is_some_and(|node| node.is_complete)
+            self.nodes.get(member).is_some_and(|node| node.has_finished_round)
                 && self
                     .replica(*member)
                     .is_some_and(|replica| replica.finished_rounds() > 0 && !replica.view().has(id))
         };
-        let is_foreign = !members.contains(&id) && members.iter().all(has_left);
+        !members.contains(&id) && members.iter().all(has_left)
+    }
+
+    fn on_ran(&mut self, id: NodeId, number: usize, dot: Option<Dot>) -> Checked {
+        let members = self.members();
+        let is_foreign = self.is_foreign(id);
         let (Some(node), Some(call)) = (self.nodes.get(&id), self.calls.get_mut(number)) else {
             return Ok(());
         };
-        let (Some(replica), Some((name, history))) =
-            (&node.replica, KEYS.iter().zip(&mut self.history).nth(call.key))
-        else {
+        let saw = call.saw.as_mut().and_then(|saw| saw.get_mut(call.key));
+        let (Some(saw), Some(history)) = (saw, self.history.get_mut(call.key)) else {
             return Ok(());
         };
-        call.saw = seen_by(replica, name, history);
         // Until its first round, a replica cannot know of stable changes that have left no mark.
-        let is_unmarked = |number: usize| !node.is_complete && history.settled.has(number);
-        let is_lost = |number: usize| {
-            history.changes.get(number).is_some_and(|change| change.is_lost) || is_unmarked(number)
-        };
-        let missed = call
-            .needs
-            .each_ref()
-            .map(|needed| needed.iter().find(|change| !call.saw.has(*change) && !is_lost(*change)));
-        let call_of = |number: usize| history.changes.get(number).map_or(0, |change| change.call);
-        let missed =
-            if call.meets_image { [None, None] } else { missed.map(|change| change.map(call_of)) };
+        let is_unmarked = |number: usize| !node.has_finished_round && history.settled.has(number);
+        let lacking = call.needs.iter().filter(|number| !saw.has(*number) && !is_unmarked(*number));
+        let missed = lacking
+            .filter_map(|number| history.changes.get(number))
+            .find(|change| !change.is_lost && !call.meets_image)
+            .map(|change| change.call);
         if let Some(dot) = dot {
+            let past = saw.clone();
+            saw.insert(history.changes.len());
             call.change = Some(history.changes.len());
             history.changes.push(Change {
                 call: number,
                 first_call: call.repeats.unwrap_or(number),
                 dot,
                 command: call.command(),
-                past: call.saw.clone(),
-                is_on_image: !node.is_complete || !members.contains(&id),
+                past,
+                causes: call.past.clone(),
+                is_on_image: !node.has_finished_round || !members.contains(&id),
                 is_foreign,
                 is_lost: false,
             });
-            call.saw.insert(history.changes.len() - 1);
         }
-        match missed {
-            [Some(write), _] => self.fail(
-                Flaw::Linearizability,
-                format!("call {number} at a quorum lacks write {write}, which a quorum had before"),
-            ),
-            [_, Some(write)] => {
-                self.fail(Flaw::Session, format!("call {number} lacks write {write} of its token"))
-            }
-            [None, None] => Ok(()),
-        }
+        let Some(write) = missed else { return Ok(()) };
+        let what =
+            format!("call {number} at a quorum lacks write {write}, which a quorum had before");
+        self.fail(Flaw::Linearizability, what)
     }
 
     fn check_key(&mut self, id: NodeId, key: usize) -> Checked {
@@ -125,6 +122,12 @@ impl<const LAZY: bool> World<'_, LAZY> {
         }
         let seen = seen_by(replica, name, history);
         let before = std::mem::replace(before, seen.clone());
+        let context = replica.record_of(name).context;
+        for (number, change) in history.changes.iter().enumerate() {
+            if seen.has(number) && !context.covers(change.dot, replica.closed_writers()) {
+                history.unmarked.insert(number);
+            }
+        }
         let changes = || history.changes.iter().enumerate();
         let forgotten =
             changes().find(|(at, change)| before.has(*at) && !seen.has(*at) && !change.is_lost);
@@ -136,7 +139,7 @@ impl<const LAZY: bool> World<'_, LAZY> {
             (Flaw::Durability, format!("it has forgotten call {}", change.call))
         } else if let Some((_, change)) = foreign {
             (Flaw::Invariant, format!("it has merged call {} of a removed node", change.call))
-        } else if node.is_complete && is_member && self.engine.checks_invariants {
+        } else if node.has_finished_round && is_member && self.engine.checks_invariants {
             match self.check_state(id, key, seen) {
                 Ok(()) => return Ok(()),
                 Err(wrong) => wrong,
@@ -219,6 +222,7 @@ impl<const LAZY: bool> World<'_, LAZY> {
     /// Releases the acknowledged changes that no member's disk has any more.
     pub(super) fn on_disk_loss(&mut self) {
         self.calls_before_loss = self.calls.len();
+        self.may_have_lost_writers = true;
         let is_image = self.on_image.is_some();
         for call in self.calls.iter_mut().filter(|call| !call.is_over) {
             call.meets_image |= is_image;
@@ -279,11 +283,14 @@ impl<const LAZY: bool> World<'_, LAZY> {
             };
             let reason = if !status.voters.iter().eq(voters) || !status.is_replica {
                 "does not know the members"
-            } else if status.is_counted != voters.contains(&id) || !self.nodes.get(&id)?.is_complete
+            } else if status.is_counted != voters.contains(&id)
+                || !self.nodes.get(&id)?.has_finished_round
             {
                 "has not copied the data"
             } else if *digest.get_or_insert_with(|| status.digest.clone()) != status.digest {
                 "differs from another replica"
+            } else if !self.serves_all_tokens(id, &writers) {
+                "lacks the past of a session token"
             } else if !self.engine.checks_invariants {
                 continue;
             } else if status.pending_keys > 0 || !status.hints.is_empty() {

@@ -122,6 +122,8 @@ impl<const LAZY: bool> World<'_, LAZY> {
             self.engine.counts.count(Fault::LostSuffix);
         }
         self.engine.note(Some(id), [4, 0, 0], || What::Down { text: "crashes".to_owned() });
+        // A replica with a full disk answers queries from records that are not durable.
+        self.may_have_lost_writers |= self.node(id).is_disk_full;
         let node = self.node(id);
         let last = kept.checked_sub(1).and_then(|place| node.unsynced.get(place));
         node.sync(last.map_or(Token(0), |(token, _)| *token));
@@ -172,7 +174,7 @@ impl<const LAZY: bool> World<'_, LAZY> {
         self.crash(id);
         let node = self.node(id);
         node.disk = node.image.take().unwrap_or_default();
-        node.is_complete = false;
+        node.has_finished_round = false;
         self.node(id).durable = self.on_disk(id);
         self.on_image = Some(id);
         self.on_disk_loss();

@@ -12,6 +12,9 @@ pub(super) const KEYS: [&str; 3] = ["a", "b", "c"];
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Changes(Vec<u64>);
 
+/// For each key, a set of its changes.
+pub(super) type PerKey = [Changes; KEYS.len()];
+
 impl Changes {
     pub(super) fn has(&self, number: usize) -> bool {
         self.0.get(number / 64).is_some_and(|word| word >> (number % 64) & 1 == 1)
@@ -62,6 +65,8 @@ pub(super) struct Change {
     pub(super) command: Option<Command>,
     /// The changes that its replica had seen.
     pub(super) past: Changes,
+    /// The past of its session, for all keys.
+    pub(super) causes: PerKey,
     /// Whether it ran on an old disk image. It may then have seen only a part of a sum.
     pub(super) is_on_image: bool,
     /// Whether its node was removed, as all members knew.
@@ -78,6 +83,8 @@ pub(super) struct KeyHistory {
     pub(super) at_quorum: Changes,
     /// The changes whose dots are stable.
     pub(super) settled: Changes,
+    /// The stable changes of which some replica has dropped all traces.
+    pub(super) unmarked: Changes,
     /// A hash of the state that each set of changes has given.
     pub(super) states: BTreeMap<Changes, u64>,
 }

@@ -6,14 +6,15 @@
 //!
 //! * replicas that have seen the same changes are equal;
 //! * a replica never forgets a change, so nothing that was deleted returns;
-//! * a write is on as many disks as its level says, and a read sees what its level and its session
-//!   token promise;
+//! * a write is on as many disks as its level says, and a read sees what its level promises;
+//! * a call in a session sees the session's past, across keys, deletes and scans (`causal.rs`);
 //! * for the built-in struct, each state is what the changes seen must give (`model.rs`).
 //!
 //! When the faults are over, all replicas must become equal, have every acknowledged change that a
-//! member's disk still had, and drop all marks.
+//! member's disk still had, serve every session token, and drop all marks.
 
 mod calls;
+mod causal;
 mod checks;
 mod faults;
 mod history;

@@ -14,7 +14,8 @@ use super::{
     },
     Subject,
     calls::Call,
-    history::{Changes, KEYS, KeyHistory},
+    causal::{SESSIONS, Session},
+    history::{KEYS, KeyHistory, PerKey},
     model::Basket,
 };
 use crate::{
@@ -29,15 +30,15 @@ use crate::{
     },
     protocols::{
         eventual::{
-            Config, Effect, Input, JournalRecord, Machine, Members, Message, Metadata,
-            MetadataCommand, Mutant, Replica, RequestId,
+            COMPLETENESS_FROM, Config, Context, Effect, Input, JournalRecord, Machine, Members,
+            Message, Metadata, MetadataCommand, Mutant, Replica, RequestId,
         },
         sim_hooks::{
             fault::{Fault, Faults},
             random::Random,
         },
     },
-    state::dot::Writer,
+    state::{dot::Writer, replica::FRAMEWORK_VERSION},
 };
 
 /// The random stream of the operations. The faults and the network have others.
@@ -49,9 +50,6 @@ const TICK: Duration = Duration::from_millis(20);
 const SETTLE_WITHIN: Duration = Duration::from_secs(20);
 
 pub(super) type Checked = Result<(), Failure>;
-
-/// For each key, a set of its changes.
-pub(super) type PerKey = [Changes; KEYS.len()];
 
 #[derive(Clone, Debug)]
 pub(super) enum Event {
@@ -93,10 +91,15 @@ pub(super) struct Node {
     pub(super) durable: PerKey,
     pub(super) syncing: VecDeque<(Token, PerKey)>,
     pub(super) versions: [Option<(u64, u64)>; KEYS.len()],
+    /// The number of commands that were sent to it because it was removed.
+    pub(super) foreign_calls: usize,
+    /// The completeness that was last checked.
+    pub(super) claimed: Context,
     /// Whether it has finished a round since a disk was last replaced by an image.
-    pub(super) is_complete: bool,
+    pub(super) has_finished_round: bool,
 }
 
+/// The state of a run.
 ///
 /// `LAZY` only makes the code generic, so that programs without a simulation do not compile it.
 pub(super) struct World<'a, const LAZY: bool> {
@@ -113,6 +116,13 @@ pub(super) struct World<'a, const LAZY: bool> {
     pub(super) history: [KeyHistory; KEYS.len()],
     pub(super) calls: Vec<Call>,
     pub(super) answered: usize,
+    pub(super) sessions: [Session; SESSIONS],
+    /// The union of all tokens that callers have got.
+    pub(super) issued: Context,
+    /// Whether a fault may have destroyed every change of a writer, although a caller has seen one.
+    pub(super) may_have_lost_writers: bool,
+    /// In a run that begins with the previous version of the framework: when the group is raised.
+    pub(super) raised_from: Option<Time>,
     /// The node that runs on an old disk image, until it has finished a round.
     pub(super) on_image: Option<NodeId>,
     /// The one node whose clock may be ahead.
@@ -141,7 +151,7 @@ impl<'a, const LAZY: bool> World<'a, LAZY> {
         let mut random = Random::new(plan.seed(), 0);
         let faults = plan.faults();
         let voters: BTreeSet<NodeId> = (1..=plan.nodes()).filter_map(NodeId::new).collect();
-        let founder = || Node { is_founder: true, is_complete: true, ..Node::default() };
+        let founder = || Node { is_founder: true, has_finished_round: true, ..Node::default() };
         let mut world = Self {
             engine: Engine::new(plan),
             subject,
@@ -154,6 +164,11 @@ impl<'a, const LAZY: bool> World<'a, LAZY> {
             history: Default::default(),
             calls: Vec::new(),
             answered: 0,
+            sessions: Default::default(),
+            issued: Context::default(),
+            may_have_lost_writers: false,
+            raised_from: (random.below(8) == 0)
+                .then(|| Time::ZERO + random.between(Duration::ZERO, plan.duration())),
             on_image: None,
             wrong_clock: None,
             calls_before_loss: 0,
@@ -283,13 +298,15 @@ impl<'a, const LAZY: bool> World<'a, LAZY> {
         let writer = Writer(self.random.any());
         let mut out = Vec::new();
         let mut replica = self.recover(id, writer, &mut out);
-        replica.raise(crate::state::replica::FRAMEWORK_VERSION, &mut out);
+        let version =
+            if self.raised_from.is_some() { COMPLETENESS_FROM - 1 } else { FRAMEWORK_VERSION };
+        replica.raise(version, &mut out);
         self.engine.note(Some(id), [3, 0, 0], || What::Up { text: "starts".to_owned() });
         let node = self.node(id);
         node.replica = Some(replica);
         node.writer = writer;
         node.log_read = 0;
-        (node.suspected, node.versions, node.is_disk_full) = Default::default();
+        (node.suspected, node.versions, node.is_disk_full, node.claimed) = Default::default();
         node.seen = node.durable.clone();
         self.carry_out(id, out)?;
         let node = self.node(id);
@@ -385,7 +402,18 @@ impl<'a, const LAZY: bool> World<'a, LAZY> {
             let (metadata, members) = self.latest().clone();
             self.step(id, Input::Metadata(Box::new(metadata), members))?;
         }
+        if self.raised_from.is_some_and(|from| self.engine.now >= from) && self.reaches_log(id) {
+            self.raise(id)?;
+        }
         self.step(id, Input::Tick)
+    }
+
+    fn raise(&mut self, id: NodeId) -> Checked {
+        let mut out = Vec::new();
+        if let Some(replica) = &mut self.node(id).replica {
+            replica.raise(FRAMEWORK_VERSION, &mut out);
+        }
+        self.carry_out(id, out)
     }
 
     /// Returns whether a fault of the network happens that has these odds in a million.

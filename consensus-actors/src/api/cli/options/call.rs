@@ -31,8 +31,8 @@ pub(in crate::api::cli) struct Call {
     /// The maximum age of the state for --read stale, such as 250ms.
     #[arg(long, value_name = "DURATION", required_if_eq("read", "stale"))]
     pub(in crate::api::cli) max_lag: Option<String>,
-    /// The commit token for --read after, or the session token of an eventual group. With --output
-    /// json, each reply shows its token.
+    /// The token of an earlier call: a session token, or the commit token for --read after. With
+    /// --output json, each reply shows its token.
     #[arg(long, value_name = "TOKEN", required_if_eq("read", "after"))]
     pub(in crate::api::cli) token: Option<String>,
     #[command(flatten)]
@@ -50,7 +50,7 @@ pub(in crate::api::cli) struct Delete {
     /// one.
     #[arg(long, value_name = "LEVEL")]
     pub(in crate::api::cli) write: Option<Level>,
-    /// The session token of an earlier call to an eventual group. The deletion then covers
+    /// The session token of an earlier call. The deletion then covers
     /// everything that this earlier call wrote or read.
     #[arg(long, value_name = "TOKEN")]
     pub(in crate::api::cli) token: Option<SessionToken>,
@@ -81,10 +81,11 @@ impl Call {
     /// Returns the HTTP headers for the level and the token.
     ///
     /// # Errors
-    /// If `--max-lag` or a commit token is given without the level that it belongs to.
+    /// If `--max-lag` is given without its level, or the token is invalid.
     pub(in crate::api::cli) fn headers(&self) -> Result<Vec<(&'static str, String)>, String> {
         let token = self.token.as_ref().and_then(|token| token.parse::<SessionToken>().ok());
-        let session = token.filter(|token| token.commit_token().is_none());
+        let session =
+            token.filter(|token| token.commit_token().is_none() || self.read != Some(Read::After));
         let commit_token = if session.is_none() { self.token.as_ref() } else { None };
         let read = match (self.read, &self.max_lag, commit_token) {
             (None | Some(Read::After), None, None) => None,
@@ -95,7 +96,9 @@ impl Call {
             (Some(Read::One), None, None) => Some(Level::One.to_string()),
             (Some(Read::Quorum), None, None) => Some(Level::Quorum.to_string()),
             (Some(Read::All), None, None) => Some(Level::All.to_string()),
-            _ => return Err("--max-lag needs --read stale, and --token needs --read after".into()),
+            _ => {
+                return Err("--max-lag needs --read stale, and --token a token from a reply".into());
+            }
         };
         let read = read.map(|level| ("Consensus-Read", level));
         Ok(read.into_iter().chain(write_headers(self.write, session.as_ref())).collect())

@@ -27,7 +27,7 @@ use super::{
 use crate::{
     base::error::{Code, Error, Result},
     group::{
-        calls::pending_call::{CallReceiver, PendingCall, WAITING_MAX},
+        calls::pending_call::{CallReceiver, PendingCall, Responder, WAITING_MAX},
         eventual::request::Addressee,
     },
     net::transport::{
@@ -52,7 +52,7 @@ const TICK: Duration = Duration::from_millis(50);
 
 struct OpenCall {
     request: Request,
-    caller: tokio::sync::oneshot::Sender<Result<crate::group::calls::call::Answer>>,
+    caller: Responder,
     deadline: Instant,
     /// The node that may have run the command.
     taken_by: Option<NodeId>,
@@ -162,13 +162,8 @@ impl EventualTask {
         };
         let deadline = Instant::now() + crate::base::duration::bounded(request.timeout);
         self.last_call += 1;
-        let call = OpenCall {
-            request,
-            caller: call.answer.channel,
-            deadline,
-            taken_by: None,
-            is_repeated: false,
-        };
+        let call =
+            OpenCall { request, caller: call.answer, deadline, taken_by: None, is_repeated: false };
         self.calls.insert(self.last_call, call);
         self.unsent.push_back(self.last_call);
     }
@@ -199,7 +194,7 @@ impl EventualTask {
                 None => (Outcome::NotApplied, "check that the nodes run, and call again"),
             };
             let message = format!("{:?}: {reason}; {advice}", self.group.name);
-            call.caller.send(Err(Error::new(Code::Deadline, message).with_outcome(outcome))).ok();
+            call.caller.send(Err(Error::new(Code::Deadline, message).with_outcome(outcome)));
         }
     }
 
@@ -262,7 +257,7 @@ impl EventualTask {
             if let Some(call) = self.calls.remove(&attempt.0) {
                 let answer = self.group.answer(&call.request.key, result);
                 let answer = if call.is_repeated { answer.map_err(of_repeat) } else { answer };
-                call.caller.send(answer).ok();
+                call.caller.send(answer);
             }
         }
         Ok(())

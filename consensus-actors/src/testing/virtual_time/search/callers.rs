@@ -18,6 +18,7 @@ use super::{
     plan::{COMMAND_BYTES, LONG_KEY_BYTES},
     program::{Account, AccountClient, Errand, FAMILIES, Handles, PageClient, Receipt},
     service::{Host, Service},
+    sessions,
 };
 use crate::{
     config::protocols::Protocol,
@@ -60,12 +61,14 @@ pub(super) enum Work {
     Decision,
     /// A command to the eventual family, which a watch must see.
     Visit,
+    /// Calls in a session, each on another node.
+    Session,
     /// Commands, queries, transactions, scans, lookups and watches of a client from `connect`.
     Connect,
 }
 
 impl Work {
-    pub(super) const ALL: [Self; 17] = [
+    pub(super) const ALL: [Self; 18] = [
         Self::Note,
         Self::Read,
         Self::NoteOnce,
@@ -82,6 +85,7 @@ impl Work {
         Self::Saga,
         Self::Decision,
         Self::Visit,
+        Self::Session,
         Self::Connect,
     ];
 
@@ -289,6 +293,7 @@ async fn call(
             visit(&service, &pages.at(service.generation.to_string())).await?;
             Ok("eventual command")
         }
+        Work::Session => sessions::call(&service, &handles, &mut random).await,
     }
 }
 

@@ -36,6 +36,7 @@ mod rest;
 mod runner;
 mod scenarios;
 mod service;
+mod sessions;
 mod subscribers;
 mod tests;
 mod timeline;

@@ -31,6 +31,9 @@ const PROTOCOLS: [Protocol; 8] = [
     Protocol::Raft,
 ];
 
+/// The version of the framework in the previous release.
+const RELEASED_FRAMEWORK: u32 = 5;
+
 /// The limit of a command. The other sizes have about the same proportions to it as on a real node.
 pub(super) const COMMAND_BYTES: usize = 6 << 10;
 
@@ -135,7 +138,11 @@ impl Plan {
             upkeep_rows: 2,
             upkeep_pause: Duration::from_millis(400),
             tail_bytes: 4 * COMMAND_BYTES,
-            framework_version: Limits::REAL.framework_version - u32::from(is_outdated),
+            framework_version: if is_outdated {
+                RELEASED_FRAMEWORK
+            } else {
+                Limits::REAL.framework_version
+            },
             ..Limits::REAL
         }
     }

@@ -1,0 +1,78 @@
+//! Queries that read many keys: scans, and lookups in an index.
+
+use std::cell::RefCell;
+
+use bytes::Bytes;
+
+use super::{
+    call::{Action, Failure},
+    execution::Call,
+    mutant::Mutant,
+    record::Item,
+    replica::Replica,
+    store::{STATE, key_of},
+};
+use crate::{
+    base::codec::to_compact,
+    contract::process::Token,
+    state::{dot::Context, effects::EffectQuery, scan::KeyRange},
+};
+
+/// What a query has read.
+#[derive(Debug, Default)]
+pub(super) struct Basis {
+    /// The changes that the reply depends on.
+    pub(super) context: Context,
+    /// The journal record at which they are durable.
+    pub(super) durable_at: Token,
+}
+
+impl Call {
+    pub(super) fn reads_many_keys(&self) -> bool {
+        let Action::Query(query) = &self.request.action else { return false };
+        matches!(
+            EffectQuery::in_request(query),
+            Some(EffectQuery::Scan(_) | EffectQuery::Lookup(_))
+        )
+    }
+}
+
+impl Replica {
+    /// Lists the keys for which this replica has data.
+    pub(super) fn scan(&self, range: &KeyRange) -> (Result<Bytes, Failure>, Basis) {
+        let bugs = self.config.bugs;
+        let basis = RefCell::new(Basis::default());
+        let answer = |name: &str| {
+            let key = key_of(STATE, name.as_bytes());
+            let (record, durable_at) = self.store.record_with_token(&key);
+            let is_deleted = !record.items.values().any(Item::is_live);
+            // Leaving out a deleted key reveals its delete.
+            let basis = &mut *basis.borrow_mut();
+            if !(is_deleted && bugs.has(Mutant::ScanTokenWithoutDeletes)) {
+                basis.context.merge(&record.context);
+            }
+            if !bugs.has(Mutant::ScanAnsweredBeforeDurable) {
+                basis.durable_at = basis.durable_at.max(durable_at);
+            }
+            if is_deleted {
+                return None;
+            }
+            Some(match &range.query {
+                Some(query) => self.config.machine.answer(&record, query),
+                None => Ok(Bytes::new()),
+            })
+        };
+        let keys = self.store.states.range(key_of(STATE, range.first().as_bytes())..);
+        // The first byte of a stored key is its kind.
+        let mut names = keys.filter_map(|key| str::from_utf8(key.get(1..)?).ok());
+        let page = range.page(&mut names, &answer);
+        (page.map(|page| to_compact(&page)), basis.into_inner())
+    }
+
+    /// Returns the basis of a lookup. That is all records, because any change may have taken its key
+    /// out of the result.
+    pub(super) fn basis_of_lookup(&self) -> Basis {
+        let context = Context { vector: self.seen.clone(), folded: self.folded_max };
+        Basis { context, durable_at: self.journal.latest() }
+    }
+}
