@@ -11,6 +11,7 @@ mod monitoring;
 mod protocols;
 mod releases;
 mod sagas;
+mod sessions;
 mod storage;
 mod tls;
 mod transactions;

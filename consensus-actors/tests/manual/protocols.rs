@@ -26,8 +26,30 @@ async fn shop(node: Node) -> consensus_actors::Result {
     carts.at("alice").put("pen").write(Level::Quorum).await?;
     let items = carts.at("alice").items().read(Level::Quorum).await?;
     carts.at("alice").delete().await?;
+    Ok(())
+}
 
-    let ((), token) = carts.at("bob").put("ink").write(Level::One).token().await?;
-    let items = carts.at("bob").items().read(Level::One).after(token).await?;
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(protocol = eventual)]
+struct Visits {
+    count: Counter,
+}
+
+#[replicated]
+impl Visits {
+    #[command]
+    fn add(&mut self, by: i64, cx: &mut Cx) -> i64 {
+        self.count.add(cx, by)
+    }
+
+    #[query]
+    fn get(&self) -> i64 {
+        self.count.value()
+    }
+}
+
+async fn count_own_visit(visits: VisitsClient) -> consensus_actors::Result {
+    let (_, token) = visits.add(1).write(Level::One).token().await?;
+    let count = visits.get().read(Level::One).after(token).await?;
     Ok(())
 }

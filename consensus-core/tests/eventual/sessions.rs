@@ -132,7 +132,7 @@ fn tokens_stay_short() {
 fn invented_token_does_no_harm() {
     let mut cluster = Cluster::with_rounds(None);
     let real = SessionToken::new(GroupId(7), "post", put(&mut cluster, 1, "first", None));
-    let invented: SessionToken = real.to_string().replace(".1-", ".ff-").parse().unwrap();
+    let invented: SessionToken = real.to_string().replacen('.', ".ff", 1).parse().unwrap();
     let after = invented.context_for(GroupId(7), "post").cloned();
     let write = Request { key: "post".into(), after, ..request(command(Put(2)), Level::One) };
     assert_eq!(cluster.call(2, write), Err(Failure::Behind));
