@@ -4,8 +4,8 @@
 //! $ cargo run --release -p examples --example forum -- dev     # three nodes on this machine
 //! ```
 //!
-//! Each post has its own key, so a reader can get a reply before the post that it answers. A session
-//! prevents that. `docs/sessions.md` has the commands that show both cases.
+//! Each post has its own key, so a reader can get a reply before the post that it answers. A
+//! session prevents that. `docs/sessions.md` has the commands that show both cases.
 
 use consensus_actors::{eventual::*, prelude::*};
 

@@ -39,8 +39,8 @@ pub(super) const GROUPS_AT_ONCE: usize = 16;
 /// A scan of a family that has not been sent: `bank.scan().prefix("eu/").keys().await?`.
 ///
 /// Keys come in the order of their bytes. Each group answers linearizably, at a moment of its own.
-/// An eventual family lists what the called node has. In a [`Session`](crate::eventual::Session), that
-/// node first gets the session's past.
+/// An eventual family lists what the called node has. In a [`Session`](crate::eventual::Session),
+/// that node first gets the session's past.
 #[must_use = "a scan does nothing without `keys` or `query`"]
 pub struct Scan<S>(ScanPlan, PhantomData<fn() -> S>);
 

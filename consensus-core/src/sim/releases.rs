@@ -184,8 +184,8 @@ impl<P: LogProtocol> World<'_, P> {
         }
     }
 
-    /// Without a leader, a change of the members is refused while its snapshot would be skipped. The
-    /// request is repeated, and each refusal counts as a skipped snapshot.
+    /// Without a leader, a change of the members is refused while its snapshot would be skipped.
+    /// The request is repeated, and each refusal counts as a skipped snapshot.
     pub(super) fn count_refused_change(&mut self, node: NodeId) {
         let is_leaderless = Capability::Leader.check(P::LACKS).is_err();
         let is_requested = !self.requested_changes.is_empty();

@@ -54,7 +54,8 @@ pub(super) enum RegionsVerb {
     Split {
         /// The name of the region. With --at, you can name the family instead.
         region: String,
-        /// The first key of the new region. Default: the middle, once the leader has measured the region.
+        /// The first key of the new region. Default: the middle, once the leader has measured the
+        /// region.
         #[arg(long, value_name = "KEY")]
         at: Option<String>,
         #[command(flatten)]

@@ -58,7 +58,8 @@ pub(super) struct Scan {
     #[arg(long, requires = "index", conflicts_with_all = ["query", "limit"])]
     count: bool,
     /// The session token of an earlier call, or `new`. The scan then sees everything that this call
-    /// wrote or read, and the causes of what it lists. With --output json, each page shows its token.
+    /// wrote or read, and the causes of what it lists. With --output json, each page shows its
+    /// token.
     #[arg(long, value_name = "TOKEN")]
     token: Option<SessionToken>,
     #[command(flatten)]

@@ -85,8 +85,9 @@ impl SessionSink {
     /// Returns the group to a caller that will use it without this sink, and so makes the session's
     /// queries linearizable from now on.
     ///
-    /// Under a protocol with a log, transactions, streams, scans and lookups all do that. The session
-    /// then cannot know what they have seen. An eventual group gets all its calls through the sink.
+    /// Under a protocol with a log, transactions, streams, scans and lookups all do that. The
+    /// session then cannot know what they have seen. An eventual group gets all its calls through
+    /// the sink.
     fn stop_tracking(&self) -> &dyn CallSink {
         if !self.group.is_eventual() {
             self.past.is_untracked.store(true, SeqCst);

@@ -48,9 +48,9 @@ impl<R, K> LevelCall<R, K> {
         Self(self.0.deadline(deadline))
     }
 
-    /// Runs the call on a state with all changes that the token's call made or saw, and their causes.
-    /// The called node fetches them if it lacks them. A [`Session`](crate::eventual::Session) passes
-    /// the tokens for you.
+    /// Runs the call on a state with all changes that the token's call made or saw, and their
+    /// causes. The called node fetches them if it lacks them. A
+    /// [`Session`](crate::eventual::Session) passes the tokens for you.
     ///
     /// The token of another eventual group is refused, with
     /// [`Code::ForeignToken`](crate::Code::ForeignToken). If the changes do not arrive in time, the

@@ -36,8 +36,8 @@ impl EventualWatch {
     /// Waits for an answer whose hash differs from `last_answer`. If none has come when a notice
     /// of progress is due, the page is empty.
     pub(super) async fn next_page(self: Arc<Self>, last_answer: Option<u64>) -> Result<EventPage> {
-        // After a query that was held, the next one follows at once. So the watch learns that its node
-        // stops before that node has ended.
+        // After a query that was held, the next one follows at once. So the watch learns that its
+        // node stops before that node has ended.
         let next_query_at = *lock(&self.next_query_at);
         if Instant::now() < next_query_at {
             sleep_until(next_query_at).await;

@@ -243,7 +243,8 @@ impl State {
         }
     }
 
-    /// Tells whether this node needs a peer's snapshot even of the index that it has reached itself.
+    /// Tells whether this node needs a peer's snapshot even of the index that it has reached
+    /// itself.
     fn needs_present_snapshot(&self) -> bool {
         self.snapshots.is_lost || self.needs_seal_of_peer()
     }

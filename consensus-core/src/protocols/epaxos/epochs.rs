@@ -119,8 +119,9 @@ impl State {
 
     /// Tells whether this replica must fetch the snapshot at the stop, since its own has failed.
     ///
-    /// That happens if it has restarted after the trial with a release that converts the state. Such
-    /// a release saves nothing until the group is raised, and a stopped group cannot be raised.
+    /// That happens if it has restarted after the trial with a release that converts the state.
+    /// Such a release saves nothing until the group is raised, and a stopped group cannot be
+    /// raised.
     pub(super) fn needs_seal_of_peer(&self) -> bool {
         self.lacks_seal() && self.snapshots.has_failed && !self.has_bug(Mutant::SealNotFetched)
     }

@@ -116,7 +116,8 @@ impl Replica {
         }
     }
 
-    /// Drops the claim of a pull if the peer has restarted, and so may have lost some of its records.
+    /// Drops the claim of a pull if the peer has restarted, and so may have lost some of its
+    /// records.
     pub(super) fn check_pulled_process(
         &mut self,
         from: NodeId,

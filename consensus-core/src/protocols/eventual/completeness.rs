@@ -1,8 +1,8 @@
 //! Which changes a replica has for all keys. A session token that they cover needs no waiting.
 //!
 //! A writer numbers its changes across all keys, but records arrive in any order. So the highest
-//! number that a replica has seen says nothing about the lower ones. A replica is *complete* up to a
-//! dot if it has merged all changes of that writer up to it. It learns this from four sources:
+//! number that a replica has seen says nothing about the lower ones. A replica is *complete* up to
+//! a dot if it has merged all changes of that writer up to it. It learns this from four sources:
 //!
 //! * It has its own changes. After a restart, it has those that its journal still has.
 //! * A peer's batch names the range of dots that it brings. Ranges count while they leave no gap.
@@ -32,9 +32,9 @@ const RANGES_MAX: usize = 256;
 pub(super) struct Completeness {
     /// It has every change that this covers.
     pub(super) dots: Context,
-    /// It also has these ranges, which are sorted and do not touch each other. A pull closes the gaps
-    /// before them, but is outdated when it ends. Without them, a replica under load would never
-    /// catch up.
+    /// It also has these ranges, which are sorted and do not touch each other. A pull closes the
+    /// gaps before them, but is outdated when it ends. Without them, a replica under load would
+    /// never catch up.
     behind_gaps: Vec<DotRange>,
 }
 
@@ -139,7 +139,8 @@ impl Replica {
         self.add_complete(dots.into());
     }
 
-    /// Restores the completeness once the journal has been replayed. `ranges` follow its last claim.
+    /// Restores the completeness once the journal has been replayed. `ranges` follow its last
+    /// claim.
     pub(super) fn recover_completeness(&mut self, ranges: Vec<DotRange>, out: &mut Vec<Effect>) {
         self.complete.dots = self.progress.stable.clone();
         let Some(Claim { process, mut complete }) = self.progress.claim.clone() else { return };
@@ -157,8 +158,8 @@ impl Replica {
         }
     }
 
-    /// Counts the claim of a peer from which a pull has ended. If that adds anything, it is journaled
-    /// after the records of the pull.
+    /// Counts the claim of a peer from which a pull has ended. If that adds anything, it is
+    /// journaled after the records of the pull.
     pub(super) fn add_pulled_claim(&mut self, claim: Claim, out: &mut Vec<Effect>) {
         let before = self.complete.clone();
         self.add_complete(claim.complete);

@@ -69,8 +69,8 @@ impl Replica {
         (page.map(|page| to_compact(&page)), basis.into_inner())
     }
 
-    /// Returns the basis of a lookup. That is all records, because any change may have taken its key
-    /// out of the result.
+    /// Returns the basis of a lookup. That is all records, because any change may have taken its
+    /// key out of the result.
     pub(super) fn basis_of_lookup(&self) -> Basis {
         let context = Context { vector: self.seen.clone(), folded: self.folded_max };
         Basis { context, durable_at: self.journal.latest() }

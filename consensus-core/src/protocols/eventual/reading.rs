@@ -205,7 +205,8 @@ impl Replica {
         }
     }
 
-    /// Answers a query when what it has read is durable. A crash must not take back what a caller saw.
+    /// Answers a query when what it has read is durable. A crash must not take back what a caller
+    /// saw.
     pub(super) fn answer_when_durable(
         &mut self,
         call: &Call,

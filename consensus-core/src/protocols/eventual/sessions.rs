@@ -31,8 +31,8 @@ const WAITING_MAX: usize = 4_096;
 pub(super) struct Waiting {
     /// The calls for which the peers were asked once. Each merge may let them start.
     recent: Vec<Call>,
-    /// The calls whose past did not come then. They are checked only when the peers are asked again,
-    /// so that they do not slow the replica down during a partition.
+    /// The calls whose past did not come then. They are checked only when the peers are asked
+    /// again, so that they do not slow the replica down during a partition.
     stalled: Vec<Call>,
 }
 

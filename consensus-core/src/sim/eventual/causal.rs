@@ -1,8 +1,8 @@
 //! The checks of causal order.
 //!
-//! They do not rely on version vectors. Each session and each change has a *past*, which is a set of
-//! changes for each key. A change inherits the past of its session. A session inherits all changes
-//! that its calls see, together with their pasts.
+//! They do not rely on version vectors. Each session and each change has a *past*, which is a set
+//! of changes for each key. A change inherits the past of its session. A session inherits all
+//! changes that its calls see, together with their pasts.
 
 use super::{
     super::Flaw,
@@ -177,8 +177,8 @@ impl<const LAZY: bool> World<'_, LAZY> {
         Ok(())
     }
 
-    /// Tells whether a replica would serve every token of the run without waiting. `running` are the
-    /// writers of the members.
+    /// Tells whether a replica would serve every token of the run without waiting. `running` are
+    /// the writers of the members.
     pub(super) fn serves_all_tokens(&self, id: NodeId, running: &[Writer]) -> bool {
         let closed = &self.latest().0.rounds.closed;
         // No round can close a writer if all its changes were lost.

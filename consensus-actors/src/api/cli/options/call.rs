@@ -50,8 +50,8 @@ pub(in crate::api::cli) struct Delete {
     /// one.
     #[arg(long, value_name = "LEVEL")]
     pub(in crate::api::cli) write: Option<Level>,
-    /// The session token of an earlier call. The deletion then covers
-    /// everything that this earlier call wrote or read.
+    /// The session token of an earlier call. The deletion then covers everything that this earlier
+    /// call wrote or read.
     #[arg(long, value_name = "TOKEN")]
     pub(in crate::api::cli) token: Option<SessionToken>,
     #[command(flatten)]
