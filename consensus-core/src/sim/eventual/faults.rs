@@ -271,6 +271,11 @@ impl<const LAZY: bool> World<'_, LAZY> {
             }
         })?;
         self.on_disk_loss();
+        // A removed node stops writing once a member tells it of its removal. So often none can.
+        if !self.members().contains(&id) && self.faults.has(Fault::OneWay) {
+            let lasts = self.random.between(Duration::ZERO, Duration::from_secs(2));
+            self.cut_links(Fault::OneWay, self.ids(), id, lasts, |_, to| to == id);
+        }
         Ok(())
     }
 
