@@ -97,6 +97,8 @@ impl Catalog {
 
     /// Returns a hosted group.
     pub(crate) fn group(&self, name: &str) -> Result<Arc<Group>> {
+        // The start may end just after the search, and the group is not unknown then.
+        let was_starting = self.is_starting();
         self.groups.find(name).ok_or_else(|| {
             let groups = self.groups.all();
             let names = groups.iter().map(|(name, group)| {
@@ -107,7 +109,7 @@ impl Catalog {
             let known = crate::base::suggest::listed(names.clone());
             let meant = crate::base::suggest::did_you_mean(name, names);
             let node = self.id.number();
-            if !self.is_starting() {
+            if !was_starting {
                 let message =
                     format!("node {node} hosts no group {name:?}{meant}; it hosts {known}");
                 return Error::new(Code::UnknownGroup, message);
