@@ -26,7 +26,11 @@ use consensus_actors::__private::tools::{finish, say, warn};
 use self::options::{Tool, Tools};
 
 fn main() -> ExitCode {
-    finish(match Tools::parse().tool {
+    let Tools { tool, parse_only } = Tools::parse();
+    if parse_only {
+        return ExitCode::SUCCESS;
+    }
+    finish(match tool {
         Tool::Check(check) => check::check(&check),
         Tool::Sim(sim) => sim::sim(&sim),
         Tool::Operator(verb) => verb.run(),

@@ -17,6 +17,9 @@ use super::protocol::Simulated;
 pub(super) struct Tools {
     #[command(subcommand)]
     pub(super) tool: Tool,
+    /// Checks the command line without running it, for the test of the manual.
+    #[arg(long, hide = true, global = true)]
+    pub(super) parse_only: bool,
 }
 
 #[derive(Debug, Subcommand)]
