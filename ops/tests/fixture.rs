@@ -31,6 +31,17 @@ async fn main(node: Node) -> consensus_actors::Result {
             config.app_data(shop.clone()).route(&path, Role::Operate, web::post().to(add_slowly));
         })?;
     }
+    if node.id() == 2 {
+        match env::var("START_OF_NODE_2").as_deref() {
+            Ok("error") => return Err(Error::application("the price list is missing")),
+            Ok("panic") => panic!("the price list is missing"),
+            Ok("abort") => std::process::abort(),
+            Ok("exit") => std::process::exit(7),
+            Ok("return") => return Ok(()),
+            Ok("hang") => std::future::pending().await,
+            Ok(_) | Err(_) => {}
+        }
+    }
     if let Ok(name) = env::var("EXTRA_GROUP") {
         node.host::<Shop>(name).await?;
     }

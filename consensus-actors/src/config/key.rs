@@ -26,6 +26,8 @@ pub(crate) struct Key {
     pub(crate) default: Option<&'static str>,
     /// The default value for the nodes of `dev`.
     pub(crate) dev: Option<&'static str>,
+    /// If `dev` chooses the value itself: what to do instead of giving it the flag.
+    pub(crate) advice_for_dev: Option<&'static str>,
     /// Whether `serve` fails if no value is set.
     pub(crate) required: bool,
     /// Returns an error if a value of the right kind is invalid.
@@ -42,6 +44,7 @@ impl Key {
             kind: Kind::Text,
             default: None,
             dev: None,
+            advice_for_dev: None,
             required: false,
             check: |_| Ok(()),
             doc: "",
@@ -64,6 +67,10 @@ impl Key {
 
     pub(super) const fn dev(self, text: &'static str) -> Self {
         Self { dev: Some(text), ..self }
+    }
+
+    pub(super) const fn chosen_by_dev(self, advice: &'static str) -> Self {
+        Self { advice_for_dev: Some(advice), ..self }
     }
 
     pub(super) const fn required(self) -> Self {

@@ -253,6 +253,12 @@ impl Layers {
         Some(Sourced { value, origin: Origin::Default })
     }
 
+    /// Returns whether the command line has a value for a setting, for any node or group.
+    pub(crate) fn has_flag(&self, key: &Key) -> bool {
+        let mut values = self.values.iter().filter(|given| given.name.key == key);
+        values.any(|given| matches!(given.origin, Origin::Flag(_)))
+    }
+
     /// Returns the settings that `serve` requires and that have no value.
     pub(crate) fn missing(&self) -> Vec<&'static Key> {
         let selector = Selector { node: self.id(), group: None };

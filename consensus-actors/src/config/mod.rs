@@ -13,7 +13,8 @@
 //!
 //! 1. Add an entry to [`table`]. The doc comment is the help text for users. The type determines
 //!    how values are written. Use `Key::node` or `Key::group`, depending on what the setting
-//!    applies to, and `default`, `dev` and `check` as needed.
+//!    applies to, and `default`, `dev` and `check` as needed. The subcommand `dev` passes the
+//!    setting on to its nodes, unless it is marked with `chosen_by_dev`.
 //! 2. Read the value with `settings.get(&HEARTBEAT)` or `settings.group(name).get(&KEY)`, or with
 //!    `find` if there is no default. A value that is returned has passed its check.
 //! 3. If values must fit together, add a rule to [`rules`].
@@ -46,6 +47,7 @@ pub(crate) mod table;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use environment::PREFIX as VARIABLE_PREFIX;
 pub(crate) use key::{Key, Setting};
 #[cfg(test)]
 pub(crate) use kind::Size;

@@ -72,6 +72,22 @@ impl Sources {
         if problems.is_empty() { Ok(layers) } else { Err(problems) }
     }
 
+    /// Returns the arguments that give `serve` these sources. Each value is attached with `=`,
+    /// because it may begin with a dash.
+    pub(crate) fn arguments(&self) -> Vec<OsString> {
+        let flags = self.flags.iter().map(|flag| match flag {
+            Flag::ForKey(key, text) => format!("--{}={text}", key.flag()),
+            Flag::Set(text) => format!("--set={text}"),
+        });
+        let mut arguments = Vec::from_iter(flags.map(OsString::from));
+        if let Some(file) = &self.file {
+            let mut argument = OsString::from("--config=");
+            argument.push(file);
+            arguments.push(argument);
+        }
+        arguments
+    }
+
     fn config_file(&self) -> ConfigFile {
         if let Some(path) = &self.file {
             return ConfigFile { path: path.clone(), named_by: Some("--config") };

@@ -31,36 +31,41 @@ macro_rules! settings {
     };
 }
 
+const USE_NODES: &str = "give the number of nodes with --nodes";
+const USE_BASE_PORT: &str = "choose other ports with --base-port";
+
 settings! {
     /// The node's id: 1 or higher, unique in the cluster, and never reused.
-    ID: u64 = Key::node("id").required().check(node_id);
+    ID: u64 = Key::node("id").required().check(node_id).chosen_by_dev(USE_NODES);
 
     /// The name of the cluster. A node refuses data directories and connections that belong to a
     /// cluster with another name.
-    CLUSTER: String = Key::node("cluster").required().check(not_empty);
+    CLUSTER: String = Key::node("cluster").required().check(not_empty)
+        .chosen_by_dev("to name a cluster, start its nodes with `serve`");
 
     /// The initial nodes of the cluster, including this node, with the addresses of their peer
     /// ports, on which the nodes talk to each other. You may omit this setting after the first
     /// start. To change the members later, use `add`, `remove` and `replace`. A node with neither
     /// `peers` nor `join` creates a single-node cluster. Lists from several sources are not merged:
     /// the source with the highest precedence wins.
-    PEERS: Peers = Key::node("peers");
+    PEERS: Peers = Key::node("peers").chosen_by_dev(USE_NODES);
 
     /// The peer addresses of an existing cluster that this node should join. The node becomes a
     /// member when you run `add` on that cluster. This setting requires `listen`, and you may omit
     /// it on later starts.
-    JOIN: Addresses = Key::node("join");
+    JOIN: Addresses = Key::node("join")
+        .chosen_by_dev("to join a cluster, start a node with `serve`");
 
     /// The address on which the node accepts connections from peers. Default: the node's address in
     /// `peers`. Without either, the node has no peer port.
-    LISTEN: Address = Key::node("listen");
+    LISTEN: Address = Key::node("listen").chosen_by_dev(USE_BASE_PORT);
 
     /// The address at which peers reach this node. Set it if that address differs from `listen`.
-    ADVERTISE: Address = Key::node("advertise");
+    ADVERTISE: Address = Key::node("advertise").chosen_by_dev(USE_BASE_PORT);
 
     /// The address on which the node serves HTTP: `/v1`, the console, metrics and the program's own
     /// routes. Without it, the node serves HTTP only at `public_http`.
-    HTTP: Address = Key::node("http");
+    HTTP: Address = Key::node("http").chosen_by_dev(USE_BASE_PORT);
 
     /// Additional host names that the `http` address accepts, separated by commas. Over plain HTTP,
     /// a node refuses requests whose `Host` or `Origin` header names another machine, because any
@@ -72,7 +77,7 @@ settings! {
     /// The address on which the node serves only the program's own routes and the health checks. No
     /// caller is trusted there without credentials. Unlike `http`, this address may be reachable
     /// from other machines without TLS.
-    PUBLIC_HTTP: Address = Key::node("public_http");
+    PUBLIC_HTTP: Address = Key::node("public_http").chosen_by_dev(USE_BASE_PORT);
 
     /// The directory with the certificate `tls.crt` and the key `tls.key` for `public_http`.
     /// Without it, that address serves plain HTTP. Changed files are used within seconds.
@@ -83,7 +88,8 @@ settings! {
 
     /// The directory for the node's data. A relative path starts at the working directory of the
     /// process.
-    DATA: PathBuf = Key::node("data").required().check(not_empty);
+    DATA: PathBuf = Key::node("data").required().check(not_empty)
+        .chosen_by_dev("give the directory for all nodes with --data");
 
     /// The directory with this node's certificate `tls.crt`, its key `tls.key`, and the trusted
     /// authorities `ca.crt`. Changed files are used within seconds.
@@ -111,7 +117,8 @@ settings! {
     /// node's secret key, which `keys generate` creates. A node with keys accepts only the nodes in
     /// `public.json` as peers. So either all nodes of a cluster have keys or none has, and a
     /// change of the members needs a new `public.json`, which `keys change` writes.
-    KEYS: PathBuf = Key::node("keys").check(not_empty);
+    KEYS: PathBuf = Key::node("keys").check(not_empty)
+        .chosen_by_dev("it generates keys if you give --protocol pbft");
 
     /// How long a replica waits for a message from the leader before it starts an election. Each
     /// actual timeout is drawn at random between this value and twice this value. A client also

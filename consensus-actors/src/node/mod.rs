@@ -229,6 +229,7 @@ impl Node {
             return Err(Error::new(Code::Config, message));
         }
         self.shared.finish_hosting();
+        lifecycle::parent::allow_restart();
         if self.shared.http.is_some() {
             install_metrics_recorder();
         }

@@ -34,7 +34,17 @@ impl Dev {
     /// Starts `counter dev` with flags and waits until each node is ready.
     fn start(nodes: u16, base: u16, flags: &[&str]) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let mut command = command_in(dir.path());
+        Self::start_with(command_in(dir.path()), dir, nodes, base, flags)
+    }
+
+    /// As [`Dev::start`], with a command and a directory that the test has prepared.
+    fn start_with(
+        mut command: Command,
+        dir: TempDir,
+        nodes: u16,
+        base: u16,
+        flags: &[&str],
+    ) -> Self {
         let process = Process::start(command.arg("dev").args(flags), dir.path(), "dev");
         let dev = Self { process, nodes, base, dir };
         for id in 1..=nodes {
@@ -283,6 +293,75 @@ fn dev_refuses_impossible_numbers() {
         let done = run(command_in(dir.path()).arg("dev").args(flags));
         assert_eq!(done.code, Some(2), "{done:?}");
         assert!(done.err.starts_with("error: ") && done.err.contains(flags[0]), "{done:?}");
+    }
+}
+
+// Goal: settings from flags, variables and the file reach the first nodes, a restarted node, and a
+// node that is added with the printed command. The addresses in the file are overridden.
+// Method: ask each node for its settings. One value needs quotes in a shell.
+#[test]
+fn dev_passes_its_settings_on() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let file = "deadline = \"7s\"\nlisten = \"127.0.0.1:1\"\nadvertise = \"127.0.0.1:1\"\n";
+    std::fs::write(dir.path().join("my file.toml"), file).expect("a file can be written");
+    let mut command = command_in(dir.path());
+    command.env("CONSENSUS_CLOCK_DRIFT", "17");
+    let base = free_base();
+    let port = format!("--base-port={base}");
+    let flags =
+        [&*port, "--config=my file.toml", "--zone=-Ada's rack", "--set=group.hits.priority=42"];
+    let dev = Dev::start_with(command, dir, 3, base, &flags);
+
+    // A node that has started is restarted even if it exits with 0.
+    signal(dev.pid(2), Signal::Interrupt);
+    dev.await_line(&["node 2 is back"]);
+
+    let out = dev.process.out();
+    let add = out.lines().find_map(|line| line.strip_prefix("add:")).expect("it is printed");
+    let mut shell = process::command_of(Path::new("/bin/sh"));
+    shell.env("PATH", process::counter().parent().expect("a directory"));
+    shell.current_dir(dev.dir.path()).args(["-c", &format!("exec /usr/bin/env {add}")]);
+    let _added = Process::start(&mut shell, dev.dir.path(), "added");
+
+    for id in 1..=4 {
+        let address = dev.http(id).to_string();
+        let shown = eventually(&format!("node {id} shows its settings"), TIME_LIMIT, || {
+            let done = run(command_in(dev.dir.path()).args(["config", "show", "--addr", &address]));
+            (done.code == Some(0)).then_some(done.out)
+        });
+        for setting in ["deadline = \"7s\"", "clock_drift = 17", "-Ada's rack", "priority = 42"] {
+            assert!(shown.contains(setting), "node {id} lacks {setting}:\n{shown}");
+        }
+    }
+}
+
+// Goal: a bad value, or a setting that `dev` chooses itself, is refused with one error, before any
+// node starts or any file is created.
+#[test]
+fn dev_refuses_bad_settings_once() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let port = format!("--base-port={}", free_base());
+    let cases = [
+        ("--id 1", "--nodes"),
+        ("--set peers.4=127.0.0.1:1", "--nodes"),
+        ("--http 127.0.0.1:1", "--base-port"),
+        ("--set node.2.listen=127.0.0.1:1", "--base-port"),
+        ("--set data=other", "--data"),
+        ("--cluster shop", "`serve`"),
+        ("--join 127.0.0.1:1", "`serve`"),
+        ("--keys keys", "--protocol pbft"),
+        ("--storage tape", "\"tape\" is invalid"),
+        ("--storage disk --protocol pbft", "cannot be used with pbft"),
+        ("--set node.3.heartbeat=200ms", "too slow"),
+        ("--protocol multi_paxos --phase1 1 --phase2 1", "need not intersect"),
+        ("--tls-dir missing", "missing"),
+    ];
+    for (flags, advice) in cases {
+        let mut command = command_in(dir.path());
+        let done = run(command.args(["dev", &port, "--data=kept"]).args(flags.split(' ')));
+        assert_eq!(done.code, Some(2), "{flags}: {done:?}");
+        assert!(done.err.lines().count() == 1 && done.err.contains(advice), "{flags}: {done:?}");
+        assert!(done.out.is_empty() && !dir.path().join("kept").exists(), "{flags}: {done:?}");
     }
 }
 

@@ -60,7 +60,9 @@ fn verify(layers: &Layers) -> Result<(), Vec<Error>> {
             layers.set_default(&ID, id);
         }
         let settings = serve::complete(layers)?;
-        preflight::check_groups(&settings)?;
+        // The configuration must suit any program.
+        let has_family = true;
+        preflight::check_groups(&settings, has_family)?;
         if is_this_node { preflight::check_files(&settings) } else { Ok(()) }
     };
     let mut problems: Vec<Error> = match &ids[..] {

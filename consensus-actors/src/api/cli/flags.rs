@@ -4,7 +4,10 @@ use std::{path::PathBuf, sync::LazyLock};
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, parser::ValueSource};
 
-use crate::config::{Flag, Key, Sources, table::TABLE};
+use crate::config::{
+    Flag, Key, Sources,
+    table::{DATA, TABLE},
+};
 
 /// The command-line option of a setting. clap needs texts that live as long as the program.
 struct SettingFlag {
@@ -24,14 +27,18 @@ static FLAGS: LazyLock<Vec<SettingFlag>> = LazyLock::new(|| {
     of_nodes.map(flag).collect()
 });
 
-const AFTER_HELP: &str = "Each option except --set can also be set by an environment variable, \
+const AFTER_HELP: &str = "Each setting can also be set by an environment variable, \
                           such as CONSENSUS_HEARTBEAT, or in consensus.toml, such as \
                           heartbeat.\nOptions take precedence over variables, and variables over \
                           the file.";
 
 /// The configuration file, and an option for each setting of nodes and groups.
 #[derive(Debug, Default)]
-pub(super) struct Settings(pub(super) Sources);
+pub(super) struct Settings<const IS_FOR_DEV: bool = false>(pub(super) Sources);
+
+/// The same options for `dev`. Those that it chooses itself are hidden, and are parsed only to be
+/// refused with advice.
+pub(super) type DevSettings = Settings<true>;
 
 /// The configuration file.
 #[derive(Debug, Default, Args)]
@@ -43,7 +50,14 @@ pub(super) struct Configured {
     pub(super) config: Option<PathBuf>,
 }
 
-impl Args for Settings {
+impl<const IS_FOR_DEV: bool> Settings<IS_FOR_DEV> {
+    fn flags() -> impl Iterator<Item = &'static SettingFlag> {
+        // `dev` has a `--data` of its own, for the directories of all nodes.
+        FLAGS.iter().filter(|flag| !(IS_FOR_DEV && *flag.key == DATA.key))
+    }
+}
+
+impl<const IS_FOR_DEV: bool> Args for Settings<IS_FOR_DEV> {
     fn augment_args(command: Command) -> Command {
         let command = Configured::augment_args(command);
         let flag = |flag: &'static SettingFlag| {
@@ -53,6 +67,7 @@ impl Args for Settings {
                 // An invalid value must be refused with the same error as in the environment or the
                 // file.
                 .allow_negative_numbers(true)
+                .hide(IS_FOR_DEV && flag.key.advice_for_dev.is_some())
                 .help(flag.summary.as_str())
                 .long_help(flag.doc.as_str())
         };
@@ -61,7 +76,7 @@ impl Args for Settings {
             .value_name("KEY=VALUE")
             .action(ArgAction::Append)
             .help("Sets any key by its name in the file, such as group.hits.deadline=2s");
-        command.args(FLAGS.iter().map(flag)).arg(set).after_help(AFTER_HELP)
+        command.args(Self::flags().map(flag)).arg(set).after_help(AFTER_HELP)
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -69,7 +84,7 @@ impl Args for Settings {
     }
 }
 
-impl FromArgMatches for Settings {
+impl<const IS_FOR_DEV: bool> FromArgMatches for Settings<IS_FOR_DEV> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let mut settings = Self::default();
         settings.update_from_arg_matches(matches)?;
@@ -79,7 +94,7 @@ impl FromArgMatches for Settings {
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
         self.0.file = Configured::from_arg_matches(matches)?.config;
         // The option of a setting takes precedence over --set.
-        for SettingFlag { key, .. } in FLAGS.iter() {
+        for SettingFlag { key, .. } in Self::flags() {
             if matches.value_source(key.name) == Some(ValueSource::CommandLine)
                 && let Some(text) = matches.get_one::<String>(key.name)
             {

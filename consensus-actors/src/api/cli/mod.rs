@@ -76,14 +76,28 @@ fn run_verb(name: &'static str, version: &'static str, run: serve::Program<'_>) 
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(USAGE));
         }
     };
+    if options.parse_only {
+        return finish(parse_settings(&options).map(|()| ExitCode::SUCCESS));
+    }
     let done = match options.verb {
         None => serve::run_single(application, options.configured, run),
         Some(Verb::Serve(serve)) => serve::serve(application, serve, run),
         Some(Verb::Dev(Dev { verb: Some(verb), base_port, .. })) => cut::run(&verb, base_port),
-        Some(Verb::Dev(dev)) => dev::dev(application, dev),
+        Some(Verb::Dev(dev)) => dev::dev(application, &dev),
         Some(Verb::Operator(verb)) => operate(verb),
     };
     finish(done)
+}
+
+/// Parses the values of a node's settings, which are only texts to clap.
+fn parse_settings(options: &Options) -> Result {
+    match &options.verb {
+        Some(Verb::Dev(dev)) => dev::read_settings(dev).map(drop),
+        Some(Verb::Serve(serve)) => {
+            serve.settings.0.read().map(drop).map_err(crate::config::first_error)
+        }
+        Some(Verb::Operator(_)) | None => Ok(()),
+    }
 }
 
 fn operate(verb: OperatorVerb) -> Result<ExitCode> {

@@ -58,7 +58,10 @@ fn describe(verb: &Command, parent: &str, sections: &mut Vec<String>) {
     // `configuration.md` lists the options of the verbs that take all settings.
     let takes_settings = verb.get_arguments().any(|argument| argument.get_long() == Some("set"));
     let listed = verb.get_arguments().filter(|argument| {
-        let is_setting = |long| crate::config::table::TABLE.iter().any(|key| key.flag() == long);
+        let is_setting = |long| {
+            let is_own_option = name == "dev" && long == "data";
+            !is_own_option && crate::config::table::TABLE.iter().any(|key| key.flag() == long)
+        };
         !argument.is_hide_set()
             && argument
                 .get_long()

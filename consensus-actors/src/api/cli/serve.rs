@@ -18,7 +18,7 @@ use crate::{
     },
     node::{
         Node,
-        lifecycle::{launch, signals},
+        lifecycle::{launch, parent, signals},
     },
     surroundings::Surroundings,
 };
@@ -61,6 +61,9 @@ pub(super) fn run_single(
 
 /// Runs one node of a cluster.
 pub(super) fn serve(_: Application, options: Serve, run: Program<'_>) -> Result<ExitCode> {
+    if options.dev_defaults && options.end_with_stdin {
+        parent::set_listening();
+    }
     let started = signals::watch_from_start()?;
     let mut layers = options.settings.0.read().map_err(config::first_error)?;
     if options.dev_defaults {
@@ -112,8 +115,8 @@ fn trace(filter: &str) {
     set.ok();
 }
 
-/// Shuts this process down when its parent has ended. The parent holds the other end of the pipe,
-/// so the pipe closes however the parent ends.
+/// Shuts this process down when its parent has ended. The parent holds the other end of the
+/// standard input, which therefore closes however the parent ends.
 fn end_with_stdin(node: Node) {
     std::thread::spawn(move || {
         let mut rest = Vec::new();

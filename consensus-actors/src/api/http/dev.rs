@@ -13,7 +13,7 @@ use super::{Request, ok, read_parameters};
 use crate::{
     answers::{CutLinks, numbers},
     base::error::{Code, Error, Result},
-    node::Shared,
+    node::{Shared, lifecycle::parent},
 };
 
 /// The exit code that a shell reports after `kill -9`.
@@ -51,6 +51,7 @@ pub(super) async fn kill(request: Request) -> Result<HttpResponse> {
             "only a node that `dev` has started can be killed",
         ));
     }
+    parent::allow_restart();
     std::process::exit(KILLED)
 }
 

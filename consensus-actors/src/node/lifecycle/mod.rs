@@ -2,6 +2,7 @@
 
 pub(crate) mod assemble;
 pub(crate) mod launch;
+pub(crate) mod parent;
 pub(crate) mod preflight;
 pub(crate) mod shutdown;
 pub(crate) mod signals;

@@ -36,7 +36,8 @@ use crate::{
 const OTHER_GROUP: &str = "*";
 
 /// Checks the settings of all groups. What the program sets in its code is not known here.
-pub(crate) fn check_groups(settings: &Settings) -> Result {
+/// The common values of `sharding` and `storage` matter only if the program `has_family`.
+pub(crate) fn check_groups(settings: &Settings, has_family: bool) -> Result {
     let named = settings.named_groups();
     let common = settings.group(OTHER_GROUP);
     // If some group differs in these, no family may have the common combination of them.
@@ -44,8 +45,8 @@ pub(crate) fn check_groups(settings: &Settings) -> Result {
         group.get(&PROTOCOL) == common.get(&PROTOCOL)
             && group.get(&SHARDING) == common.get(&SHARDING)
     });
-    check_storages(settings).map_err(|reason| Error::new(Code::Config, reason))?;
-    check_group(settings, OTHER_GROUP, is_common_to_all)
+    check_storages(settings, has_family).map_err(|reason| Error::new(Code::Config, reason))?;
+    check_group(settings, OTHER_GROUP, has_family && is_common_to_all)
         .map_err(|reason| Error::new(Code::Config, reason))?;
     for name in &named {
         // A group with a single state ignores the common `sharding`.
@@ -58,7 +59,7 @@ pub(crate) fn check_groups(settings: &Settings) -> Result {
 
 /// Checks `storage` where it can only be meant for a family. A group with a single state ignores
 /// the common value.
-fn check_storages(settings: &Settings) -> Result<(), String> {
+fn check_storages(settings: &Settings, has_family: bool) -> Result<(), String> {
     let common = settings.group(OTHER_GROUP);
     let mut is_common_to_all = true;
     for name in settings.named_groups() {
@@ -69,7 +70,11 @@ fn check_storages(settings: &Settings) -> Result<(), String> {
                 .map_err(|reason| format!("family {name:?}: {reason}"))?;
         }
     }
-    if is_common_to_all { group_config::check_storage(settings, OTHER_GROUP) } else { Ok(()) }
+    if has_family && is_common_to_all {
+        group_config::check_storage(settings, OTHER_GROUP)
+    } else {
+        Ok(())
+    }
 }
 
 fn check_group(settings: &Settings, name: &str, is_family: bool) -> Result<(), String> {
@@ -98,10 +103,15 @@ fn check_group(settings: &Settings, name: &str, is_family: bool) -> Result<(), S
     group_config::check_members(settings, name, settings.id, &first_membership(&founders))
 }
 
+/// Checks the certificates and the access list that the settings name.
+pub(crate) fn check_certificates(settings: &Settings) -> Result {
+    Security::open(settings).map(drop)
+}
+
 /// Checks the certificates, the keys and the data directory that the settings name. It changes no
 /// file, so the node may be running.
 pub(crate) fn check_files(settings: &Settings) -> Result {
-    Security::open(settings)?;
+    check_certificates(settings)?;
     if let Some(directory) = settings.find(&KEYS) {
         Keys::of_node(&directory, settings.id)?;
     }

@@ -14,6 +14,7 @@ use tokio::{
     time::sleep,
 };
 
+use super::parent;
 use crate::{config::table::SHUTDOWN_GRACE, node::Node};
 
 /// The exit code after a second signal. It is the same as for a process that an interrupt ended.
@@ -75,6 +76,7 @@ pub(crate) fn watch_from_start() -> io::Result<Arc<OnceLock<Node>>> {
 
 async fn watch(mut terminate: Signal, node: Arc<OnceLock<Node>>) {
     terminate.recv().await;
+    parent::allow_restart();
     // A node that has not started has answered nothing.
     let Some(node) = node.get() else { std::process::exit(0) };
     TERMINATED.notify_one();

@@ -20,6 +20,9 @@ pub(super) struct Options {
     pub(super) configured: flags::Configured,
     #[command(subcommand)]
     pub(super) verb: Option<Verb>,
+    /// Checks the command line without running it, for the test of the manual.
+    #[arg(long, hide = true, global = true)]
+    pub(super) parse_only: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -140,19 +143,11 @@ pub(super) struct Dev {
     /// end.
     #[arg(long, value_name = "DIR")]
     pub(super) data: Option<PathBuf>,
-    /// The protocol of all groups: raft, multi_paxos, zab, epaxos, pbft or eventual.
-    ///
-    /// Default: the protocol in the configuration, then the one that the application sets.
-    #[arg(long, value_name = "NAME")]
-    pub(super) protocol: Option<String>,
-    /// The sharding of all families: fixed, hash or range.
-    #[arg(long, value_name = "NAME")]
-    pub(super) sharding: Option<String>,
     /// Does not restart a node that has crashed.
     #[arg(long)]
     pub(super) no_restart: bool,
     #[command(flatten)]
-    pub(super) configured: flags::Configured,
+    pub(super) settings: flags::DevSettings,
 }
 
 #[derive(Debug, Args)]
