@@ -160,3 +160,28 @@ fn main() -> consensus_actors::Result {
     report.print();
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // Goal: the manual's commands for this program are valid. `ops/tests/test_manual.py` cannot
+    // parse them, because this program is built only as a test.
+    #[test]
+    fn the_commands_of_the_manual_are_valid() {
+        let page = include_str!("../../docs/performance.md").replace("\\\n", "");
+        let lines = page.lines().filter(|line| line.starts_with("$ "));
+        let commands = Vec::from_iter(lines.filter_map(|line| line.split_once(" bench ")));
+        assert!(!commands.is_empty());
+        let is_missing = |protocol: &str| protocol.parse::<Protocol>().is_err();
+        for (start, arguments) in commands {
+            let arguments = arguments.trim_start_matches("-- ");
+            let parsed = Options::try_parse_from(format!("bench {arguments}").split_whitespace());
+            // The tests of the whole workspace have all protocols, but this package alone has not.
+            let lacks_feature =
+                ["zab", "epaxos"].iter().any(|name| start.contains(name) && is_missing(name));
+            let error = parsed.err().map(|error| error.to_string());
+            assert_eq!(error.is_some(), lacks_feature, "{arguments}: {error:?}");
+        }
+    }
+}
