@@ -1,7 +1,7 @@
 //! `sim --mutants`: puts known bugs back one at a time, and runs seeds until the bug is caught.
 //!
-//! Without faults, callers must not notice the bug, whatever the protocol's invariants show. A
-//! known bug is unsafe under faults, but the program must work otherwise.
+//! A failing seed counts as a catch only if it passes without the bug. Otherwise it has found a
+//! real fault, and the command fails.
 
 use std::{
     num::NonZeroUsize,
@@ -16,7 +16,7 @@ use consensus_actors::{
 };
 use consensus_core::{
     mutants::Bug,
-    sim::{Builder, Failure, Plan, Profile},
+    sim::{Builder, Failure},
 };
 use serde_json::{Value as Json, json};
 
@@ -24,10 +24,6 @@ use super::{options::Sim, progress::Progress, protocol::Simulated, say, sim};
 
 /// The default for the maximum number of seeds until a bug is caught.
 const SEEDS_MAX: u64 = 5_000;
-
-/// The number of seeds without faults. All of them must pass, because a mutant must be unsafe but
-/// not broken.
-const CALM_SEEDS: u64 = 10;
 
 /// Adds the bug `name` to a plan. The protocol must be able to show this bug.
 pub(super) fn add_bug(builder: Builder, name: &str, protocol: Simulated) -> Result<Builder> {
@@ -50,7 +46,7 @@ fn find_bug(name: &str, protocol: Simulated) -> Result<Bug> {
     Ok(bug)
 }
 
-/// Tests each bug. Returns exit code 0 only if all are caught and none shows without faults.
+/// Tests each bug. Returns exit code 0 only if all are caught and no real fault is found.
 pub(super) fn run_mutants(options: &Sim) -> Result<ExitCode> {
     if options.history.is_some() || options.trace.is_some() || options.html.is_some() {
         let message = "--history, --trace and --html need the seed of a mutant's run; add --seed N";
@@ -65,15 +61,18 @@ pub(super) fn run_mutants(options: &Sim) -> Result<ExitCode> {
     };
     let run = MutantRun {
         options,
-        builder: sim::builder(options),
         seeds: sim::seeds(options, SEEDS_MAX)?,
         threads: sim::threads(options),
     };
     let mut progress = Progress::begin();
     let mut results = Vec::new();
     for (number, bug) in (1..).zip(bugs.iter().copied()) {
-        let result = run.test(bug, &mut progress)?;
+        let result = MutantResult { bug, verdict: run.hunt(bug, &mut progress)? };
         progress.print(format_args!("{number} of {}, {bug}: {}", bugs.len(), result.summary()));
+        if let Verdict::RealFault { seed, .. } = result.verdict {
+            let again = sim::command(options, seed, Some(sim::NO_MUTANT));
+            progress.print(format_args!("  run again: {again}"));
+        }
         results.push(result);
     }
     progress.clear();
@@ -82,17 +81,12 @@ pub(super) fn run_mutants(options: &Sim) -> Result<ExitCode> {
     if options.json {
         say(as_json(&results));
     }
-    let is_passed = |result: &MutantResult| {
-        let is_caught = result.caught.is_some() || result.scripted_only;
-        is_caught && result.calm_passed == CALM_SEEDS
-    };
-    let passed = results.iter().all(is_passed);
+    let passed = results.iter().all(|result| result.caught().is_some() || result.is_skipped());
     Ok(if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 struct MutantRun<'a> {
     options: &'a Sim,
-    builder: Builder,
     seeds: Range<u64>,
     threads: NonZeroUsize,
 }
@@ -100,76 +94,80 @@ struct MutantRun<'a> {
 /// The result for one bug.
 struct MutantResult {
     bug: Bug,
-    /// The number of seeds without faults that passed.
-    calm_passed: u64,
-    /// The first failure without faults, with its seed.
-    calm_failure: Option<(u64, Failure)>,
-    /// The number of seeds until the bug was caught, and the failure of the last one.
-    caught: Option<(u64, Failure)>,
-    /// Whether only a scripted test covers the bug, because random runs show it too rarely.
-    scripted_only: bool,
+    verdict: Verdict,
+}
+
+/// How the search for a bug has ended.
+enum Verdict {
+    /// The last of `seeds_needed` seeds fails with the bug, and passes without it.
+    Caught { seeds_needed: u64, failure: Failure },
+    /// All seeds pass.
+    Missed,
+    /// No seed was run. Random runs show the bug too rarely, so only its scripted test covers it.
+    Skipped,
+    /// A seed fails without the bug too.
+    RealFault { seed: u64, failure: Failure },
 }
 
 impl MutantRun<'_> {
-    fn test(&self, bug: Bug, progress: &mut Progress) -> Result<MutantResult> {
-        let calm = self.builder.clone().bug(bug).invariants(false).faults(Profile::Calm.faults());
-        let mut calm_passed = 0;
-        let mut calm_failure = None;
-        self.run_seeds(&sim::plan(calm)?, 0..CALM_SEEDS, |seed, failure| {
-            match failure {
-                None => calm_passed += 1,
-                Some(failure) => calm_failure = calm_failure.take().or(Some((seed, failure))),
-            }
-            ControlFlow::Continue(())
-        })?;
-        let mut caught = None;
-        let faulty = sim::plan(self.builder.clone().bug(bug))?;
-        let scripted_only = bug.is_seldom() && self.options.mutant.is_none();
-        let seeds = if scripted_only { 0..0 } else { self.seeds.clone() };
-        self.run_seeds(&faulty, seeds, |seed, failure| {
-            let seeds = seed - self.seeds.start + 1;
-            let most = self.seeds.end - self.seeds.start;
-            progress.show(|| format!("{bug}: {seeds} of at most {most} seeds"));
-            caught = failure.map(|failure| (seeds, failure));
-            if caught.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-        })?;
-        Ok(MutantResult { bug, calm_passed, calm_failure, caught, scripted_only })
+    fn hunt(&self, bug: Bug, progress: &mut Progress) -> Result<Verdict> {
+        if bug.is_seldom() && self.options.mutant.is_none() {
+            return Ok(Verdict::Skipped);
+        }
+        let Some((seed, failure)) = self.first_failure(bug, progress)? else {
+            return Ok(Verdict::Missed);
+        };
+        Ok(match sim::failure_without_mutant(self.options, seed)? {
+            Some(failure) => Verdict::RealFault { seed, failure },
+            None => Verdict::Caught { seeds_needed: seed - self.seeds.start + 1, failure },
+        })
     }
 
-    /// Runs the seeds of a plan, and calls `take` with their failures in the order of the seeds.
-    fn run_seeds(
-        &self,
-        plan: &Plan,
-        seeds: Range<u64>,
-        mut take: impl FnMut(u64, Option<Failure>) -> ControlFlow<()>,
-    ) -> Result {
-        let mut ended = Ok(());
-        let protocol = sim::protocol(self.options);
-        let run = |seed| {
-            let report = sim::run(protocol, &sim::plan_of_seed(self.options, plan, seed)?);
-            report.map(|report| report.failure)
-        };
-        tools::in_order(self.threads, seeds, run, |seed, done| match done {
-            Ok(failure) => take(seed, failure),
-            Err(error) => {
-                ended = Err(error);
-                ControlFlow::Break(())
-            }
+    /// Returns the lowest seed that fails with a bug put back, and its failure.
+    fn first_failure(&self, bug: Bug, progress: &mut Progress) -> Result<Option<(u64, Failure)>> {
+        let plan = sim::plan(sim::builder(self.options).bug(bug))?;
+        let run = |seed| sim::failure_of_seed(self.options, &plan, seed);
+        let seeds_max = self.seeds.end - self.seeds.start;
+        let mut first = None;
+        tools::in_order(self.threads, self.seeds.clone(), run, |seed, done| {
+            let seeds_run = seed - self.seeds.start + 1;
+            progress.show(|| format!("{bug}: {seeds_run} of at most {seeds_max} seeds"));
+            first = match done {
+                Ok(None) => return ControlFlow::Continue(()),
+                Ok(Some(failure)) => Some(Ok((seed, failure))),
+                Err(error) => Some(Err(error)),
+            };
+            ControlFlow::Break(())
         });
-        ended
+        first.transpose()
     }
 }
 
 impl MutantResult {
+    /// Returns the number of seeds until the bug was caught, and the failure of the last one.
+    fn caught(&self) -> Option<(u64, &Failure)> {
+        let Verdict::Caught { seeds_needed, failure } = &self.verdict else { return None };
+        Some((*seeds_needed, failure))
+    }
+
+    /// Returns the seed that fails without the bug, and that failure.
+    fn real_fault(&self) -> Option<(u64, &Failure)> {
+        let Verdict::RealFault { seed, failure } = &self.verdict else { return None };
+        Some((*seed, failure))
+    }
+
+    fn is_skipped(&self) -> bool {
+        matches!(self.verdict, Verdict::Skipped)
+    }
+
     fn summary(&self) -> String {
-        let caught = match &self.caught {
-            Some((seeds, failure)) => format!("caught in {seeds} seeds, {failure}"),
-            None if self.scripted_only => format!("only tested by {}", self.bug.pinned_by()),
-            None => "not caught".to_owned(),
-        };
-        match &self.calm_failure {
-            Some((seed, failure)) => format!("{caught}; without faults, seed {seed}: {failure}"),
-            None => caught,
+        match &self.verdict {
+            Verdict::Caught { seeds_needed, failure } => {
+                format!("caught in {seeds_needed} seeds, {failure}")
+            }
+            Verdict::Missed => "not caught".to_owned(),
+            Verdict::Skipped => format!("only tested by {}", self.bug.pinned_by()),
+            Verdict::RealFault { seed, failure } => sim::describe_real_fault(*seed, failure),
         }
     }
 }
@@ -177,22 +175,25 @@ impl MutantResult {
 fn print(results: &[MutantResult], seeds: &Range<u64>) {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
-    table.set_header(["MUTANT", "SEEDS", "CAUGHT BY", "NO FAULTS", "TEST", "RULE"]);
+    table.set_header(["MUTANT", "SEEDS", "CAUGHT BY", "TEST", "RULE"]);
     for column in table.column_iter_mut().skip(1).take(1) {
         column.set_cell_alignment(CellAlignment::Right);
     }
-    for MutantResult { bug, calm_passed, caught, scripted_only, .. } in results {
-        let (seeds_needed, by) = match caught {
-            Some((seeds_needed, failure)) => (seeds_needed.to_string(), failure.flaw.to_string()),
-            None if *scripted_only => ("-".to_owned(), "not run".to_owned()),
-            None => ("-".to_owned(), "not caught".to_owned()),
+    for MutantResult { bug, verdict } in results {
+        let (seeds_needed, by) = match verdict {
+            Verdict::Caught { seeds_needed, failure } => {
+                (seeds_needed.to_string(), failure.flaw.to_string())
+            }
+            Verdict::Skipped => ("-".to_owned(), "not run".to_owned()),
+            Verdict::Missed | Verdict::RealFault { .. } => {
+                ("-".to_owned(), "not caught".to_owned())
+            }
         };
-        let calm = format!("{calm_passed} of {CALM_SEEDS}");
-        table.add_row([bug.name(), &seeds_needed, &by, &calm, bug.pinned_by(), bug.rule()]);
+        table.add_row([bug.name(), &seeds_needed, &by, bug.pinned_by(), bug.rule()]);
     }
     say(table);
-    let caught = count(results, |result| result.caught.is_some());
-    let scripted_only = count(results, |result| result.scripted_only);
+    let caught = count(results, |result| result.caught().is_some());
+    let scripted_only = count(results, MutantResult::is_skipped);
     let all = results.len() - scripted_only;
     let limit = seeds.end - seeds.start;
     say(format_args!("{caught} of {all} caught in at most {limit} seeds each"));
@@ -202,10 +203,8 @@ fn print(results: &[MutantResult], seeds: &Range<u64>) {
              scripted tests, and --mutant NAME runs one of them"
         ));
     }
-    for MutantResult { bug, calm_failure, .. } in results {
-        if let Some((seed, failure)) = calm_failure {
-            say(format_args!("{bug} fails even without faults: seed {seed}, {failure}"));
-        }
+    for result in results.iter().filter(|result| result.real_fault().is_some()) {
+        say(format_args!("{}: {}", result.bug, result.summary()));
     }
     if sorted(results).is_empty() {
         return;
@@ -226,8 +225,8 @@ fn count(results: &[MutantResult], has: impl Fn(&MutantResult) -> bool) -> usize
 fn sorted(results: &[MutantResult]) -> Vec<Option<u64>> {
     let mut seeds_needed: Vec<_> = results
         .iter()
-        .filter(|result| !result.scripted_only)
-        .map(|result| result.caught.as_ref().map(|(seeds, _)| *seeds))
+        .filter(|result| !result.is_skipped())
+        .map(|result| result.caught().map(|(seeds, _)| seeds))
         .collect();
     seeds_needed.sort_unstable_by_key(|seeds| seeds.unwrap_or(u64::MAX));
     seeds_needed
@@ -244,26 +243,29 @@ fn worst(results: &[MutantResult]) -> Option<u64> {
 
 fn as_json(results: &[MutantResult]) -> Json {
     let mutants = results.iter().map(|result| {
-        let MutantResult { bug, calm_passed, calm_failure, caught, scripted_only } = result;
-        let failed = |failed: &Option<(u64, Failure)>| {
-            failed.as_ref().map(|(_, failure)| failure.to_string())
-        };
+        let bug = result.bug;
+        let caught = result.caught();
+        let real_fault = result
+            .real_fault()
+            .map(|(seed, failure)| json!({ "seed": seed, "what": failure.to_string() }));
         json!({
             "mutant": bug.name(),
             "rule": bug.rule(),
             "pinned_by": bug.pinned_by(),
-            "seeds": caught.as_ref().map(|(seeds, _)| seeds),
-            "caught_by": caught.as_ref().map(|(_, failure)| failure.flaw.to_string()),
-            "what": failed(caught),
-            "left_to_script": scripted_only,
-            "calm_green": calm_passed,
-            "calm_seeds": CALM_SEEDS,
-            "calm_failure": failed(calm_failure),
+            "seeds": caught.map(|(seeds, _)| seeds),
+            "caught_by": caught.map(|(_, failure)| failure.flaw.to_string()),
+            "what": caught.map(|(_, failure)| failure.to_string()),
+            "left_to_script": result.is_skipped(),
+            "real_fault": real_fault,
+            // No seed is run without faults. These keys exist for programs that read them.
+            "calm_green": 0,
+            "calm_seeds": 0,
+            "calm_failure": null,
         })
     });
     json!({
         "mutants": mutants.collect::<Vec<_>>(),
-        "caught": count(results, |result| result.caught.is_some()),
+        "caught": count(results, |result| result.caught().is_some()),
         "median": median(results),
         "worst": worst(results),
     })

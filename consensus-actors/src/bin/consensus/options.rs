@@ -111,8 +111,8 @@ pub(super) struct Sim {
     /// Prints the results as a JSON object in the last line.
     #[arg(long)]
     pub(super) json: bool,
-    /// Injects each known bug of a protocol, one at a time, and runs seeds until it is caught.
-    /// Needs a build with --features mutants.
+    /// Injects each known bug of a protocol, one at a time, and runs seeds until it is caught: a
+    /// seed fails with the bug, and passes without it. Needs a build with --features mutants.
     #[arg(
         long,
         value_name = "PROTOCOL",
@@ -123,7 +123,8 @@ pub(super) struct Sim {
     #[arg(long, value_name = "PART", requires = "mutants", value_parser = part)]
     pub(super) part: Option<(usize, usize)>,
     /// Injects one known bug and runs seeds until it is caught. With --seed, runs exactly those
-    /// seeds. Needs a build with --features mutants.
+    /// seeds. The name "none" runs the same seeds without a bug. Needs a build with --features
+    /// mutants.
     #[arg(long, value_name = "NAME")]
     pub(super) mutant: Option<String>,
 }

@@ -40,6 +40,10 @@ const SEEDS: u64 = 1_000;
 /// runs.
 const SHRUNK_MAX: u64 = 3;
 
+/// The value of `--mutant` that puts no bug back. The seeds keep the plans that they have with a
+/// bug, which differ from those of a run without `--mutant`.
+pub(super) const NO_MUTANT: &str = "none";
+
 /// Runs seeds. Returns exit code 0 only if none fails and the faults of the profile occurred often
 /// enough.
 pub(super) fn sim(options: &Sim) -> Result<ExitCode> {
@@ -53,11 +57,11 @@ pub(super) fn sim(options: &Sim) -> Result<ExitCode> {
     if options.faulty >= Some(nodes(options, 0)) {
         return Err(usage_error("--faulty must be less than --nodes"));
     }
-    if options.mutants.is_some() || (options.mutant.is_some() && options.seed.is_none()) {
+    if options.mutants.is_some() || (mutant(options).is_some() && options.seed.is_none()) {
         return mutants::run_mutants(options);
     }
     let mut builder = builder(options);
-    if let Some(name) = &options.mutant {
+    if let Some(name) = mutant(options) {
         builder = mutants::add_bug(builder, name, options.protocol)?;
     }
     let plan = plan(builder)?;
@@ -99,7 +103,7 @@ pub(super) fn plan(builder: Builder) -> Result<Plan> {
 }
 
 /// Returns the plan of a seed.
-pub(super) fn plan_of_seed(options: &Sim, plan: &Plan, seed: u64) -> Result<Plan> {
+fn plan_of_seed(options: &Sim, plan: &Plan, seed: u64) -> Result<Plan> {
     let plan = plan.with_seed(seed).with_nodes(nodes(options, seed)).map_err(invalid_plan)?;
     // Incidents (other releases, old disks and wrong clocks) show some bugs and hide others. So
     // with a bug put back, half of the seeds run without them.
@@ -122,6 +126,11 @@ fn nodes(options: &Sim, seed: u64) -> u64 {
     options
         .nodes
         .unwrap_or_else(|| if protocol(options).is_byzantine() { NODES_MIN } else { usual })
+}
+
+/// Returns the name of the bug that `--mutant` puts back.
+fn mutant(options: &Sim) -> Option<&str> {
+    options.mutant.as_deref().filter(|name| *name != NO_MUTANT)
 }
 
 fn is_mutated(options: &Sim) -> bool {
@@ -158,8 +167,24 @@ fn size(options: &Sim) -> (usize, u64) {
 }
 
 /// Runs one seed of a plan.
-pub(super) fn run(protocol: Simulated, plan: &Plan) -> Result<Report> {
+fn run(protocol: Simulated, plan: &Plan) -> Result<Report> {
     protocol.run(plan).map_err(Error::application)
+}
+
+/// Runs a seed, and returns its failure if it has one.
+pub(super) fn failure_of_seed(options: &Sim, plan: &Plan, seed: u64) -> Result<Option<Failure>> {
+    let report = run(protocol(options), &plan_of_seed(options, plan, seed)?)?;
+    Ok(report.failure)
+}
+
+/// Runs a seed with the plan that it has for a mutant, but puts no bug back.
+pub(super) fn failure_without_mutant(options: &Sim, seed: u64) -> Result<Option<Failure>> {
+    failure_of_seed(options, &plan(builder(options))?, seed)
+}
+
+/// Describes a failure that the mutant of the run has not caused.
+pub(super) fn describe_real_fault(seed: u64, failure: &Failure) -> String {
+    format!("seed {seed} fails without the mutant too, so it shows a real fault: {failure}")
 }
 
 /// Shrinks the run of a failing seed.
@@ -191,6 +216,9 @@ impl Campaign<'_> {
         let mut progress = Progress::begin();
         let (tally, mut shown) = self.run_all(&mut progress)?;
         let pace = self.pace(&progress);
+        if mutant(self.options).is_some() {
+            self.report_real_faults(&tally.failed, &progress)?;
+        }
         if let Some(shrunk) = self.shrink_first(&tally.failed, &progress)? {
             shown = Some(shrunk);
         }
@@ -244,7 +272,7 @@ impl Campaign<'_> {
             only = report.map(|report| ShownRun { report, shrunk: None });
             if let Some(failure) = &outcome.failure {
                 let description = describe_failure(failure);
-                let again = command(self.options, seed);
+                let again = command(self.options, seed, self.options.mutant.as_deref());
                 progress.print(format_args!("seed {seed}: {description}\n  run again: {again}"));
             }
             let pace = self.pace(progress);
@@ -270,6 +298,16 @@ impl Campaign<'_> {
                 .map_err(|error| cannot_write(&path, &error))?;
         }
         Ok((Outcome::of(&report), is_only.then_some(report)))
+    }
+
+    /// Reports the failing seeds that also fail without the mutant.
+    fn report_real_faults(&self, failed: &[u64], progress: &Progress) -> Result {
+        for &seed in failed {
+            if let Some(failure) = failure_without_mutant(self.options, seed)? {
+                progress.print(format_args!("{}", describe_real_fault(seed, &failure)));
+            }
+        }
+        Ok(())
     }
 
     /// Shrinks the first failing seeds and reports them. Returns the first one.
@@ -329,7 +367,7 @@ impl Campaign<'_> {
             let left = shrunk.as_ref().map_or_else(String::new, |shrunk| format!(", {shrunk}"));
             let about = About {
                 title: format!("{} with seed {seed}{left}{passed}", self.options.protocol.name()),
-                command: command(self.options, seed),
+                command: command(self.options, seed, self.options.mutant.as_deref()),
                 nodes: nodes(self.options, seed),
             };
             let page = tools::page(&about, report);
@@ -339,14 +377,14 @@ impl Campaign<'_> {
     }
 }
 
-/// Returns the command that runs a seed again.
-fn command(options: &Sim, seed: u64) -> String {
-    let Sim { protocol, profile, .. } = options;
+/// Returns the command that runs a seed again, with `mutant` as the value of `--mutant`.
+pub(super) fn command(options: &Sim, seed: u64, mutant: Option<&str>) -> String {
+    let profile = &options.profile;
     let nodes = nodes(options, seed);
-    let protocol = protocol.name();
+    let protocol = protocol(options).name();
     let faulty = options.faulty.map(|count| format!(" --faulty {count}")).unwrap_or_default();
     let (ops, seconds) = size(options);
-    let (features, mutant) = match &options.mutant {
+    let (features, mutant) = match mutant {
         Some(name) => (" --features mutants", format!(" --mutant {name}")),
         None => ("", String::new()),
     };
