@@ -4,7 +4,8 @@
 //! A check that protects safety names the bug that it prevents, and asks whether that bug was put
 //! back. Without the feature the answer is a constant `false`, and nothing is stored.
 //!
-//! Each part lists its own bugs in a file `mutant.rs`. `mutants.rs` lists all of them.
+//! Each part has an enum of bugs in a file `mutant.rs`. These enums are public and exhaustive, so
+//! they cannot grow: a new bug goes in `node_mutant.rs`. `protocols/mutants.rs` lists all bugs.
 
 /// The bug of kind `M` that was put back, if any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +51,7 @@ impl<M: Copy + PartialEq> Bugs<M> {
 /// rule that it breaks. `seldom` names those that a few thousand random runs do not show reliably.
 macro_rules! mutants {
     (
+        $(#[$attribute:meta])*
         pinned by $pinned_by:ident, $what:literal $(, seldom $($seldom:ident)|+)?;
         $($(#[$doc:meta])* $variant:ident = $name:literal, $pin:literal, $rule:literal;)+
     ) => {
@@ -59,6 +61,7 @@ macro_rules! mutants {
             not(feature = "mutants"),
             expect(unreachable_pub, reason = "it is public where it can be put back")
         )]
+        $(#[$attribute])*
         pub enum Mutant {
             $($(#[$doc])* $variant,)+
         }

@@ -1,8 +1,15 @@
-//! Known bugs of this crate that show only in whole nodes. The search in `consensus-actors` finds
-//! them.
+//! The known bugs that belong to no enum of a single part. Every new mutant of this crate goes
+//! here, because those enums are exhaustive, and a new variant would break a `match` of a user.
+//!
+//! Code asks for one of these bugs with `node_bugs.has(..)`. A protocol that replicates a log gets
+//! that switch from `LogConfig::node_bugs`.
+//!
+//! Each bug names what pins it: a golden script, a test, or the search over whole nodes in
+//! `consensus-actors`. That search hunts only the bugs that name it.
 
 crate::base::bug_switch::mutants! {
-    pinned by test, "the test in `consensus-actors`";
+    #[non_exhaustive]
+    pinned by test, "the golden script or the test";
     /// The driver moves no replica off a node that has grown beyond its capacity.
     FullNodeKept = "node-full-node-kept", "whole_nodes_show_known_bugs",
         "a node ends up within its capacity if the others have room";

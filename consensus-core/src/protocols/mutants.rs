@@ -1,7 +1,7 @@
 //! The list of all known bugs that can be put back.
 //!
-//! Each release may add bugs, so programs must not match on them exhaustively. Bugs that were added
-//! after the first release are hidden from the documentation, and come last.
+//! A release adds bugs only to one hidden enum, which is not exhaustive. Bugs that were added after
+//! the first release are hidden from the documentation, and come last.
 
 use std::{fmt, str::FromStr};
 
@@ -117,7 +117,7 @@ known_bugs! {
     /// Of EPaxos.
     #[doc(hidden)]
     EPaxos(super::epaxos::Mutant), script, if "epaxos";
-    /// Of whole nodes.
+    /// Of whole nodes, or of any part whose own enum lacks it.
     #[doc(hidden)]
     Node(NodeMutant), test;
 }
@@ -201,5 +201,51 @@ impl FromStr for Bug {
     fn from_str(name: &str) -> Result<Self, UnknownBug> {
         let bug = Self::all().find(|bug| bug.name() == name);
         bug.ok_or_else(|| UnknownBug { name: name.to_owned() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::{divergence, spans};
+
+    const ADVICE: &str = "a released enum is exhaustive, so its variants must not change; add a \
+                          new mutant to `NodeMutant` in base/node_mutant.rs";
+
+    // Goal: a user's `match` on a released enum of bugs keeps compiling.
+    // Method: compare the number of variants with that of the release.
+    #[test]
+    fn released_enums_gain_no_variant() {
+        let counts = [
+            ("raft", raft::Mutant::ALL.len(), 96),
+            ("replica", replica::Mutant::ALL.len(), 58),
+            ("client", client::Mutant::ALL.len(), 7),
+            ("snapshot", snapshot::Mutant::ALL.len(), 3),
+            ("paxos", paxos::Mutant::ALL.len(), 24),
+            ("multi_paxos", multi_paxos::Mutant::ALL.len(), 45),
+            ("fast_paxos", fast_paxos::Mutant::ALL.len(), 38),
+            ("saga", saga::Mutant::ALL.len(), 26),
+            ("identity", identity::Mutant::ALL.len(), 3),
+            ("transaction", transaction::Mutant::ALL.len(), 29),
+            ("paxos_commit", atomic_commit::paxos_commit::Mutant::ALL.len(), 13),
+            ("three_phase", atomic_commit::three_phase::Mutant::ALL.len(), 9),
+            ("pbft", pbft::Mutant::ALL.len(), 48),
+            ("eventual", eventual::Mutant::ALL.len(), 40),
+            ("directory", directory::Mutant::ALL.len(), 11),
+            ("regions", regions::Mutant::ALL.len(), 10),
+            ("spans", spans::Mutant::ALL.len(), 22),
+            #[cfg(feature = "zab")]
+            ("zab", crate::protocols::zab::Mutant::ALL.len(), 20),
+            #[cfg(feature = "epaxos")]
+            ("epaxos", crate::protocols::epaxos::Mutant::ALL.len(), 35),
+        ];
+        for (part, count, released_count) in counts {
+            assert_eq!(count, released_count, "{part}::Mutant: {ADVICE}");
+        }
+        // `Bug` has no variant for this part.
+        assert_eq!(divergence::Mutant::ALL.len(), 2, "divergence::Mutant: {ADVICE}");
+
+        let released_total: usize = counts.iter().map(|(_, _, count)| count).sum();
+        assert_eq!(Bug::all().count(), released_total + NodeMutant::ALL.len(), "Bug: {ADVICE}");
     }
 }

@@ -54,8 +54,13 @@ pub(super) fn all() -> impl Iterator<Item = KnownBug> {
         KnownBug::LateJobCounts,
     ];
     let of_core = NodeMutant::ALL.iter().copied();
-    let of_core = of_core.filter(|mutant| *mutant != NodeMutant::RaisedBeforeUpcastTried);
+    let of_core = of_core.filter(|mutant| is_hunted(*mutant));
     of_this_crate.into_iter().chain(of_core.map(KnownBug::OfCore))
+}
+
+/// Returns whether a mutant of the core names this search. The others have scripted tests.
+fn is_hunted(mutant: NodeMutant) -> bool {
+    mutant.test().ends_with("whole_nodes_show_known_bugs")
 }
 
 /// Returns the name by which `NODE_BUG` chooses a bug.
@@ -163,8 +168,6 @@ fn can_show_mutant(mutant: NodeMutant, plan: &Plan) -> bool {
         | NodeMutant::FailedReadAnswered
         | NodeMutant::FailedReadApplied
         | NodeMutant::CheckpointAppliedAgain => plan.storage_memory.is_some(),
-        // This needs an `upcast` that fails, which `disk_tests.rs` has.
-        NodeMutant::RaisedBeforeUpcastTried => false,
         NodeMutant::FormerBoundForgotten => is_sharded,
         NodeMutant::LookupIgnoresLocks => {
             plan.work.contains(&Work::Scan) && plan.work.contains(&Work::Transfer)
@@ -194,6 +197,7 @@ fn can_show_mutant(mutant: NodeMutant, plan: &Plan) -> bool {
         NodeMutant::LaggingNodeServes => {
             plan.protocol == Protocol::EPaxos && misses(Missed::Growth)
         }
+        _ => is_hunted(mutant),
     }
 }
 
