@@ -37,11 +37,11 @@ fn tests_find_bugs() {
 
 // Goal: random runs are strong enough to find most bugs.
 #[test]
-fn random_runs_find_bugs() {
+fn soak_finds_bugs() {
     for (bug, run) in bugs().filter(|(bug, _)| !bug.is_seldom()) {
         let seed = (0..SEEDS_MAX).find(|seed| bug::with(Some(bug), || run(*seed)).is_err());
-        eprintln!("{bug}: {seed:?}");
-        assert!(seed.is_some(), "random runs do not find {bug}");
+        let seed = seed.unwrap_or_else(|| panic!("{bug} is not found"));
+        assert!(bug::with(None, || run(seed)).is_ok(), "seed {seed} fails without {bug} too");
     }
 }
 

@@ -23,9 +23,11 @@ fn seeds_pass() {
 
 // Goal: the checks see each known bug. Method: seeds until the first failure.
 #[test]
-fn bugs_are_caught() {
+fn soak_finds_bugs() {
     for bug in Bug::of_eventual().filter(|bug| !bug.is_seldom()) {
         let builder = Plan::builder().bug(bug);
-        assert!((0..2_000).any(|seed| run(&builder, seed).is_some()), "{bug} is not caught");
+        let seed = (0..2_000).find(|seed| run(&builder, *seed).is_some());
+        let seed = seed.unwrap_or_else(|| panic!("{bug} is not found"));
+        assert_eq!(run(&Plan::builder(), seed), None, "seed {seed} fails without {bug} too");
     }
 }

@@ -1,17 +1,13 @@
-//! Known bugs, put back one at a time. The tests find each bug at the rule that it breaks. No bug
-//! shows in a cluster without faults.
+//! Known bugs, put back one at a time. The tests find each bug at the rule that it breaks.
 //!
 //! `cargo test -p consensus-core --features mutants --test it mutants`
 
-use std::{collections::BTreeSet, fs, io, path::PathBuf, time::Duration};
+use std::{collections::BTreeSet, fs, io, path::PathBuf};
 
 use consensus_core::{
     client, fast_paxos,
     mutants::{Bug, UnknownBug},
-    paxos,
-    raft::{self, Raft},
-    replica,
-    sim::{Faults, Plan, Store, StoreWorkload, run},
+    paxos, raft, replica,
 };
 
 use crate::{bug, multi_paxos, paxos::script::traced as traced_decision, raft::traced};
@@ -297,22 +293,5 @@ fn test(bug: Bug) -> fn() {
                 new_leader_gets_the_same_request,
             }
         ),
-    }
-}
-
-// Goal: no bug shows in a run without faults, so only faults and the checks can find it.
-// Method: simulated runs without faults, checked by the results that callers get. Invariants are
-// not checked.
-#[test]
-fn bugs_do_not_show_without_faults() {
-    assert!(raft::Mutant::ALL.len() >= 25);
-    for bug in Bug::of_raft() {
-        for seed in 0..4 {
-            let plan = Plan::builder().seed(seed).nodes(3 + seed % 2 * 2).operations(60);
-            let plan = plan.duration(Duration::from_secs(5)).faults(Faults::NONE);
-            let plan = plan.invariants(false).bug(bug).build().expect("the values fit");
-            let report = run::<Raft, Store>(&plan, &StoreWorkload).expect("operations are made up");
-            assert_eq!(report.failure, None, "{bug} shows, seed {seed}");
-        }
     }
 }

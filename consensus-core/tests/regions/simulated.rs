@@ -48,23 +48,20 @@ fn regions_move_under_zab() {
 }
 
 #[test]
-fn known_bugs_are_found() {
-    // Goal: some seed fails with each bug.
-    for bug in Mutant::ALL.iter().filter(|bug| bug.test() == "known_bugs_are_found") {
-        assert!(
-            (0..300)
-                .any(|seed| catch_unwind(|| World::<Raft>::run(seed, Some(*bug), None)).is_err()),
-            "{bug:?} is not found"
-        );
+fn soak_finds_bugs() {
+    // Goal: for each bug without a scripted test, some seed fails with it and passes without it.
+    let fails =
+        |seed, bug, range_bug| catch_unwind(|| World::<Raft>::run(seed, bug, range_bug)).is_err();
+    let hunt = |name: &str, bug, range_bug| {
+        let seed = (0..300).find(|seed| fails(*seed, bug, range_bug));
+        let seed = seed.unwrap_or_else(|| panic!("{name} is not found"));
+        assert!(!fails(seed, None, None), "seed {seed} fails without {name} too");
+    };
+    for bug in Mutant::ALL.iter().filter(|bug| bug.test() == "soak_finds_bugs") {
+        hunt(bug.name(), Some(*bug), None);
     }
-    for bug in consensus_core::ranges::Mutant::ALL
-        .iter()
-        .filter(|bug| bug.test() == "known_bugs_are_found")
-    {
-        assert!(
-            (0..300)
-                .any(|seed| catch_unwind(|| World::<Raft>::run(seed, None, Some(*bug))).is_err()),
-            "{bug:?} is not found"
-        );
+    let range_bugs = consensus_core::ranges::Mutant::ALL;
+    for bug in range_bugs.iter().filter(|bug| bug.test() == "soak_finds_bugs") {
+        hunt(bug.name(), None, Some(*bug));
     }
 }

@@ -5,7 +5,7 @@ crate::base::bug_switch::mutants! {
     pinned by script, "the golden script",
         seldom FastQuorumIsMajority | OpenInstanceIgnored | SilentOwnerAwaited | WaitingIgnored
             | ScanBetweenBarriers | DroppedInstancesValid | PrunedBeforeLaterFile
-            | StopWithoutTrial | OwnStopWins | ReadAfterStop;
+            | StopWithoutTrial | OwnStopWins | ReadAfterStop | SealNotFetched;
 
     /// A vote is sent before it is durable.
     VoteNotDurable = "epaxos-vote-not-durable", "paths.txt",

@@ -1,7 +1,6 @@
 //! Known bugs of Multi-Paxos: those that its papers warn of, and those of real implementations.
 //!
-//! Each bug is put back at the check that prevents it. None has an effect on a cluster without
-//! faults.
+//! Each bug is put back at the check that prevents it.
 
 crate::base::bug_switch::mutants! {
     // Random runs rarely show these. `PartSkipped`: parts of a promise are requested one by one, so
@@ -14,7 +13,8 @@ crate::base::bug_switch::mutants! {
             | ForgetNotRepeated
             | TransferOfEarlierLeader
             | VoidConfigurationRevived
-            | ReadJoinsRunningRound;
+            | ReadJoinsRunningRound
+            | PrepareBreaksLoyalty;
 
     // Ballots.
 

@@ -1,7 +1,7 @@
 //! Known bugs of Raft, for tests: those that the papers warn of, and those that implementations
 //! have had.
 //!
-//! Each bug switches off the check that prevents it. None shows in a cluster without faults.
+//! Each bug switches off the check that prevents it.
 //!
 //! How the code asks whether a known bug is switched on, for tests.
 

@@ -3,19 +3,19 @@
 crate::base::bug_switch::mutants! {
     pinned by test, "the test in `tests/regions`";
     /// A node keeps no record of a deleted replica, and starts it again.
-    NoTombstone = "no-tombstone", "known_bugs_are_found",
+    NoTombstone = "no-tombstone", "soak_finds_bugs",
         "a node never starts a replica that it has deleted";
     /// A node deletes a replica because a map from before its start lacks it.
-    OldMapDeletes = "old-map-deletes", "known_bugs_are_found",
+    OldMapDeletes = "old-map-deletes", "soak_finds_bugs",
         "only a map that has known a replica deletes it";
     /// A node that returns to a region has its former id.
-    GenerationReused = "generation-reused", "known_bugs_are_found",
+    GenerationReused = "generation-reused", "soak_finds_bugs",
         "each replica of a region has an id of its own";
     /// A new replica starts as a founder, with the present members.
-    JoinerFounds = "joiner-founds", "known_bugs_are_found",
+    JoinerFounds = "joiner-founds", "soak_finds_bugs",
         "only the first replicas of a region start with a membership";
     /// The map drops a replica when its move begins.
-    DroppedBeforeRemoval = "dropped-before-removal", "known_bugs_are_found",
+    DroppedBeforeRemoval = "dropped-before-removal", "soak_finds_bugs",
         "a replica is deleted only after the region has committed its removal";
     /// A move begins although the region has changed since it was planned.
     OldPlanAccepted = "old-plan-accepted", "an_outdated_plan_is_ignored",

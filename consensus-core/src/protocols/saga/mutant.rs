@@ -1,7 +1,6 @@
 //! Known bugs of sagas: those of published coordinators, and those that are typical of examples.
 //!
-//! Each is enabled at the check that prevents it. None of them affects a saga that has no faults
-//! and holds no keys.
+//! Each is enabled at the check that prevents it.
 
 crate::base::bug_switch::mutants! {
     pinned by test, "the test";

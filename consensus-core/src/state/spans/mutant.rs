@@ -20,7 +20,7 @@ crate::base::bug_switch::mutants! {
         "the activated data equals the frozen data";
     /// A key that is deleted during the copy stays in the target.
     DeletesForgotten = "range-deletes-forgotten",
-        "known_bugs_are_found",
+        "soak_finds_bugs",
         "the activated data has no deleted key";
     /// A command changes a frozen key.
     FrozenKeyChanged = "range-frozen-key-changed",
@@ -28,7 +28,7 @@ crate::base::bug_switch::mutants! {
         "ownership is checked when a command is applied";
     /// The source answers a query for a released key.
     MovedKeyRead = "range-moved-key-read",
-        "known_bugs_are_found",
+        "soak_finds_bugs",
         "ownership is checked when a query is answered";
     /// The session does not keep `Moved`, so a late attempt takes effect if the key returns.
     MovedNotStored = "range-moved-not-stored",
@@ -36,15 +36,15 @@ crate::base::bug_switch::mutants! {
         "a command takes effect at most once, across groups";
     /// Idempotency keys stay in the source.
     KeysLeftBehind = "range-keys-left-behind",
-        "known_bugs_are_found",
+        "soak_finds_bugs",
         "idempotency keys move with their states";
     /// A span is released while a transaction has locked one of its keys.
     LocksIgnored = "range-locks-ignored",
-        "known_bugs_are_found",
+        "soak_finds_bugs",
         "no released key is locked";
     /// The target counts `cx.index()` by its own log.
     IndexNotRaised = "range-index-not-raised",
-        "known_bugs_are_found",
+        "soak_finds_bugs",
         "for one key, the index never decreases";
     /// The target keeps its own time.
     TimeNotRaised = "range-time-not-raised",
@@ -60,7 +60,7 @@ crate::base::bug_switch::mutants! {
         "source and target use equal versions";
     /// A group answers a scan for a span that it owns in part.
     PartialSpanRead = "range-partial-span-read",
-        "known_bugs_are_found",
+        "soak_finds_bugs",
         "a scan returns each key that exists throughout once";
     /// A backup lacks a span that is released and not activated.
     StagedDataIgnored = "range-staged-data-ignored",
@@ -68,19 +68,19 @@ crate::base::bug_switch::mutants! {
         "a backup covers each position once";
     /// The target numbers effects by its own counter.
     CounterNotRaised = "range-counter-not-raised",
-        "known_bugs_are_found",
+        "soak_finds_bugs",
         "a subscriber gets all events of a key in order";
     /// Timers stay in the source.
     TimersLeftBehind = "range-timers-left-behind",
-        "known_bugs_are_found",
+        "soak_finds_bugs",
         "timers move with their states";
     /// The target does not learn which messages the source has had.
     MarksLeftBehind = "range-marks-left-behind",
-        "known_bugs_are_found",
+        "soak_finds_bugs",
         "a message is applied once, also if its receiver moves";
     /// A mark covers the messages of all keys.
     MarkIgnoresSpans = "range-mark-ignores-spans",
-        "known_bugs_are_found",
+        "soak_finds_bugs",
         "no message is lost";
     /// Two regions are merged although the time in one log is far ahead.
     TimesNotCompared = "range-times-not-compared",

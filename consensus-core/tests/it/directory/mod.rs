@@ -35,44 +35,75 @@ fn changed(members: &Membership, new: NodeId, random: &mut Random) -> Membership
     Membership::from(Members::from_iter(voters)).with_retired(members.retired().chain(removed))
 }
 
-/// Checks that runs pass, and that each known bug of this test makes one fail.
+/// Checks that runs pass.
 #[expect(clippy::disallowed_methods, reason = "the environment sets the number of runs")]
-fn search(test: &str, seeds: u64, run: fn(u64, Option<Mutant>)) {
+fn search(seeds: u64, run: fn(u64, Option<Mutant>)) {
     let seeds =
         std::env::var("DIRECTORY_SEEDS").map_or(seeds, |text| text.parse().expect("a number"));
+    let fails = |seed: &u64| std::panic::catch_unwind(|| run(*seed, None)).is_err();
+    assert_eq!((0..seeds).find(fails), None, "this seed fails");
+}
+
+/// Checks that each known bug that names `test` makes a run fail that passes without the bug.
+fn hunt(test: &str, run: fn(u64, Option<Mutant>)) {
     let fails = |seed, mutant| std::panic::catch_unwind(|| run(seed, mutant)).is_err();
-    assert_eq!((0..seeds).find(|seed| fails(*seed, None)), None, "this seed fails");
-    for mutant in Mutant::ALL.iter().filter(|mutant| mutant.test() == test) {
+    let mutants = Vec::from_iter(Mutant::ALL.iter().filter(|mutant| mutant.test() == test));
+    assert!(!mutants.is_empty(), "no bug names {test}");
+    for mutant in mutants {
         let seed = (0..20_000).find(|seed| fails(*seed, Some(*mutant)));
-        eprintln!("{mutant:?} is found by seed {seed:?}");
-        assert!(seed.is_some());
+        let seed = seed.unwrap_or_else(|| panic!("{mutant:?} is not found"));
+        assert!(!fails(seed, None), "seed {seed} fails without {mutant:?} too");
     }
 }
 
 // Goal: all members start the directory, and each group, with the same first members.
 #[test]
 fn groups_have_one_origin() {
-    search("groups_have_one_origin", 500, origins::run);
+    search(500, origins::run);
 }
 
 // Goal: no value that Basic Paxos has chosen changes when acceptors are replaced.
 #[test]
 fn values_outlive_their_acceptors() {
-    search("values_outlive_their_acceptors", 100, acceptors::run::<Decisions<paxos::Role>>);
+    search(100, acceptors::run::<Decisions<paxos::Role>>);
 }
 
 // Goal: the same under Fast Paxos.
 #[test]
 fn fast_values_outlive_their_acceptors() {
     let run = acceptors::run::<Decisions<fast_paxos::Role>>;
-    search("fast_values_outlive_their_acceptors", 100, run);
+    search(100, run);
 }
 
 // Goal: a transaction that is open when acceptors are replaced ends alike on all nodes.
 #[test]
 fn commits_outlive_their_acceptors() {
     let run = acceptors::run::<Transactions<paxos_commit::Role>>;
-    search("commits_outlive_their_acceptors", 100, run);
+    search(100, run);
+}
+
+// Goal: random runs find each known bug in the choice of first members.
+#[test]
+fn soak_finds_bugs_of_origins() {
+    hunt("soak_finds_bugs_of_origins", origins::run);
+}
+
+// Goal: random runs find each known bug in the replacement of acceptors under Basic Paxos.
+#[test]
+fn soak_finds_bugs_of_values() {
+    hunt("soak_finds_bugs_of_values", acceptors::run::<Decisions<paxos::Role>>);
+}
+
+// Goal: the same under Fast Paxos.
+#[test]
+fn soak_finds_bugs_of_fast_values() {
+    hunt("soak_finds_bugs_of_fast_values", acceptors::run::<Decisions<fast_paxos::Role>>);
+}
+
+// Goal: the same under Paxos Commit.
+#[test]
+fn soak_finds_bugs_of_commits() {
+    hunt("soak_finds_bugs_of_commits", acceptors::run::<Transactions<paxos_commit::Role>>);
 }
 
 /// Returns a directory in which all `members` have enrolled.

@@ -85,7 +85,7 @@ fn effects_hold_under_pbft() {
 // Goal: the simulator's checks of effects can fail.
 #[cfg(feature = "mutants")]
 #[test]
-fn simulator_notices_broken_effects() {
+fn soak_finds_bugs_of_effects() {
     for bug in [
         "timers-not-saved",
         "timer-fires-early",
@@ -95,7 +95,10 @@ fn simulator_notices_broken_effects() {
         "failed-delivery-acknowledged",
         "refused-message-lost",
     ] {
-        let plan = || Plan::builder().faults(Profile::All.faults()).bug(bug.parse().unwrap());
-        assert!((0..500).any(|seed| failure::<Raft>(plan(), seed).is_some()), "{bug} is not found");
+        let correct = Plan::builder().faults(Profile::All.faults());
+        let mutated = correct.clone().bug(bug.parse().unwrap());
+        let seed = (0..500).find(|seed| failure::<Raft>(mutated.clone(), *seed).is_some());
+        let seed = seed.unwrap_or_else(|| panic!("{bug} is not found"));
+        assert_eq!(failure::<Raft>(correct, seed), None, "seed {seed} fails without {bug} too");
     }
 }

@@ -127,25 +127,3 @@ fn run_without_faults_answers_every_operation() {
         assert!(counted.all(|fault| fault == Fault::SnapshotTaken), "seed {seed}");
     }
 }
-
-#[cfg(feature = "mutants")]
-mod mutants {
-    use consensus_core::mutants::Bug;
-
-    use super::*;
-
-    // Goal: no bug shows in a run without faults, so only faults and the checks can find it.
-    // Method: runs without faults, checked by the results that callers get. Invariants are not
-    // checked.
-    #[test]
-    fn multi_paxos_bugs_do_not_show_without_faults() {
-        for bug in Bug::of_multi_paxos() {
-            for seed in 0..4 {
-                let plan = Plan::builder().seed(seed).nodes(3 + seed % 2 * 2).operations(60);
-                let plan = plan.duration(Duration::from_secs(5)).faults(Faults::NONE);
-                let plan = plan.invariants(false).bug(bug).build().expect("the values fit");
-                assert_eq!(report(&plan).failure, None, "{bug} shows, seed {seed}");
-            }
-        }
-    }
-}

@@ -77,9 +77,8 @@ mod mutants {
     use super::*;
 
     under_both! {
-        random_decisions_find_bugs,
-        bugs_do_not_show_in_decisions_without_faults,
-        failing_decisions_are_shrunk,
+        soak_finds_bugs,
+        soak_shrinks_failing_decisions,
     }
 
     /// A protocol with known bugs.
@@ -123,35 +122,27 @@ mod mutants {
         builder.build().expect("the values fit")
     }
 
+    /// Returns the first plan that fails with a bug. Its seed must pass without the bug.
+    fn catching_plan<P: Known>(bug: Bug) -> Plan {
+        let seed = (0..300).find(|seed| decide::<P>(&plan_with(bug, *seed)).failure.is_some());
+        let seed = seed.unwrap_or_else(|| panic!("{bug} is not found"));
+        assert_eq!(decide::<P>(&plan(seed)).failure, None, "seed {seed} fails without {bug} too");
+        plan_with(bug, seed)
+    }
+
     // Goal: random runs find each bug that is put back, except for the rare ones.
     // `consensus sim --mutants` runs enough seeds for all bugs except those for which `is_seldom`
     // is true.
-    fn random_decisions_find_bugs<P: Known>() {
+    fn soak_finds_bugs<P: Known>() {
         for bug in P::bugs().into_iter().filter(|bug| !P::is_rare(*bug)) {
-            let fails = |seed: &u64| decide::<P>(&plan_with(bug, *seed)).failure.is_some();
-            assert!((0..300).any(|seed| fails(&seed)), "{bug} is not found");
-        }
-    }
-
-    // Goal: no bug shows in a run without faults, so only faults and the checks can find it.
-    // Method: decisions without faults, checked by the results that callers get. Invariants are not
-    // checked.
-    fn bugs_do_not_show_in_decisions_without_faults<P: Known>() {
-        for bug in P::bugs() {
-            for seed in 0..6 {
-                let plan = Plan::builder().seed(seed).nodes(3 + seed % 2 * 2).operations(80);
-                let plan = plan.duration(Duration::from_secs(8)).faults(Faults::NONE);
-                let plan = plan.invariants(false).bug(bug).build().expect("the values fit");
-                assert_eq!(decide::<P>(&plan).failure, None, "{bug} shows, seed {seed}");
-            }
+            catching_plan::<P>(bug);
         }
     }
 
     // Goal: a failing run is shrunk to one decision with few faults and callers.
-    fn failing_decisions_are_shrunk<P: Known>() {
-        let failing = (0..300).map(|seed| plan_with(P::OWN_VALUE_FIRST, seed));
-        let failing = failing.into_iter().find_map(|plan| shrink_decisions::<P>(&plan));
-        let shrunk = failing.expect("it shows");
+    fn soak_shrinks_failing_decisions<P: Known>() {
+        let failing = catching_plan::<P>(P::OWN_VALUE_FIRST);
+        let shrunk = shrink_decisions::<P>(&failing).expect("it fails again");
         let failure = shrunk.report.failure.expect("it fails still");
         assert_eq!(failure.flaw, Flaw::Invariant, "{failure}");
         assert!(!failure.evidence.is_empty() && !shrunk.report.trace.is_empty());

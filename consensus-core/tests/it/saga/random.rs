@@ -51,13 +51,17 @@ fn saga_runs_repeat() {
 // Goal: each known bug of sagas is found within a limited number of random runs.
 #[cfg(feature = "mutants")]
 #[test]
-fn random_runs_find_known_bugs_of_sagas() {
+fn soak_finds_bugs_of_sagas() {
     use consensus_core::mutants::Bug;
 
+    let builder = Plan::builder().operations(40).duration(Duration::from_secs(4));
+    let builder = builder.faults(SAGA_FAULTS.into_iter().collect());
+    let correct = builder.clone().build().expect("it fits");
+    let failure = |plan: &Plan, seed| sagas(&plan.with_seed(seed)).failure;
     for bug in Bug::of_sagas() {
-        let plan = Plan::builder().operations(40).duration(Duration::from_secs(4)).bug(bug);
-        let plan = plan.faults(SAGA_FAULTS.into_iter().collect()).build().expect("it fits");
-        let caught = (0..500).find(|seed| sagas(&plan.with_seed(*seed)).failure.is_some());
-        assert!(caught.is_some(), "{bug} is not seen; the rule is: {}", bug.rule());
+        let mutated = builder.clone().bug(bug).build().expect("it fits");
+        let seed = (0..500).find(|seed| failure(&mutated, *seed).is_some());
+        let seed = seed.unwrap_or_else(|| panic!("{bug} is not seen; the rule is: {}", bug.rule()));
+        assert_eq!(failure(&correct, seed), None, "seed {seed} fails without {bug} too");
     }
 }

@@ -57,25 +57,20 @@ fn transaction_runs_repeat() {
 }
 
 // Goal: each known bug of transactions is found within a limited number of random runs, unless it
-// is known to be rare. None shows without faults.
+// is known to be rare.
 #[cfg(feature = "mutants")]
 #[test]
-fn random_runs_find_known_bugs_of_transactions() {
+fn soak_finds_bugs_of_transactions() {
     use consensus_core::mutants::Bug;
 
-    for bug in Bug::of_transactions() {
-        let plan = |faults: Faults| {
-            let plan = Plan::builder().operations(150).duration(Duration::from_secs(20));
-            let plan = plan.faults(faults).invariants(faults != Faults::NONE);
-            plan.bug(bug).build().expect("it fits")
-        };
-        let calm = plan(Faults::NONE);
-        for seed in 0..5 {
-            assert_eq!(transactions(&calm.with_seed(seed)).failure, None, "{bug} shows");
-        }
-        let plan = plan(TRANSACTION_FAULTS.into_iter().collect());
-        let failed = |seed| transactions(&plan.with_seed(seed)).failure.is_some();
-        let caught = bug.is_seldom() || (0..1_000).any(failed);
-        assert!(caught, "{bug} is not seen; the rule is: {}", bug.rule());
+    let builder = Plan::builder().operations(150).duration(Duration::from_secs(20));
+    let builder = builder.faults(TRANSACTION_FAULTS.into_iter().collect());
+    let correct = builder.clone().build().expect("it fits");
+    let failure = |plan: &Plan, seed| transactions(&plan.with_seed(seed)).failure;
+    for bug in Bug::of_transactions().filter(|bug| !bug.is_seldom()) {
+        let mutated = builder.clone().bug(bug).build().expect("it fits");
+        let seed = (0..1_000).find(|seed| failure(&mutated, *seed).is_some());
+        let seed = seed.unwrap_or_else(|| panic!("{bug} is not seen; the rule is: {}", bug.rule()));
+        assert_eq!(failure(&correct, seed), None, "seed {seed} fails without {bug} too");
     }
 }

@@ -1,6 +1,6 @@
 //! Known bugs of three-phase commit, for tests that must find them.
 //!
-//! Each bug switches off the check that prevents it. None shows without faults.
+//! Each bug switches off the check that prevents it.
 
 crate::base::bug_switch::mutants! {
     pinned by test, "the test",

@@ -1,7 +1,7 @@
 //! Known bugs of Fast Paxos, for tests: those that its paper warns of, and those that come from
 //! confusing similar rules.
 //!
-//! Each bug switches off the check that prevents it. None shows in a cluster without faults.
+//! Each bug switches off the check that prevents it.
 
 crate::base::bug_switch::mutants! {
     // Random runs seldom show these. `PauseFixed`: in random networks, coordinators do not keep the

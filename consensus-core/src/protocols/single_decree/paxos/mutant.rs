@@ -1,7 +1,7 @@
 //! Known bugs of Paxos, for tests: those that its papers warn of, and those that implementations
 //! have had.
 //!
-//! Each bug switches off the check that prevents it. None shows in a cluster without faults.
+//! Each bug switches off the check that prevents it.
 
 crate::base::bug_switch::mutants! {
     // In random networks, proposers do not keep the same pace for long, so random runs seldom show
