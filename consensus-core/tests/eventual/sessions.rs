@@ -180,7 +180,6 @@ pub(crate) fn scan_has_the_causes_of_its_page(mut cluster: Cluster) {
     let post = put(&mut cluster, 1, "post", None);
     put(&mut cluster, 2, "reply", Some(&post));
     cluster.isolated = [3].into();
-    cluster.inputs.push_back((3, Input::Presence(id(1), false)));
     let all_keys = EffectQuery::Scan(KeyRange { limit: 10, ..KeyRange::default() });
     let scan = request(Action::Query(all_keys.to_request()), Level::One);
     assert!(cluster.call(3, scan.clone()).is_ok());

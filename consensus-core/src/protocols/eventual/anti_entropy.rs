@@ -104,7 +104,7 @@ impl Replica {
 
     /// Keeps the claim in a peer's first answer, which counts when the pull ends.
     pub(super) fn on_pulled_claim(&mut self, from: NodeId, id: RequestId, claim: Option<Claim>) {
-        if self.has_bug_in_outage(Mutant::ClaimCountsBeforePull)
+        if self.config.bugs.has(Mutant::ClaimCountsBeforePull)
             && let Some(claim) = &claim
         {
             self.add_complete(claim.complete.clone());

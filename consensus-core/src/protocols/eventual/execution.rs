@@ -259,7 +259,7 @@ impl Replica {
         if dot.is_some() {
             record.context.add(last);
             if let Some(past) = &call.request.after
-                && !self.has_bug_in_outage(Mutant::CausesNotStored)
+                && !self.config.bugs.has(Mutant::CausesNotStored)
             {
                 self.add_complete_part(&mut record.context, past);
             }

@@ -40,6 +40,7 @@ impl Call {
 impl Replica {
     /// Lists the keys for which this replica has data.
     pub(super) fn scan(&self, range: &KeyRange) -> (Result<Bytes, Failure>, Basis) {
+        let bugs = self.config.bugs;
         let basis = RefCell::new(Basis::default());
         let answer = |name: &str| {
             let key = key_of(STATE, name.as_bytes());
@@ -47,10 +48,10 @@ impl Replica {
             let is_deleted = !record.items.values().any(Item::is_live);
             // Leaving out a deleted key reveals its delete.
             let basis = &mut *basis.borrow_mut();
-            if !(is_deleted && self.has_bug_in_outage(Mutant::ScanTokenWithoutDeletes)) {
+            if !(is_deleted && bugs.has(Mutant::ScanTokenWithoutDeletes)) {
                 basis.context.merge(&record.context);
             }
-            if !self.has_bug_in_outage(Mutant::ScanAnsweredBeforeDurable) {
+            if !bugs.has(Mutant::ScanAnsweredBeforeDurable) {
                 basis.durable_at = basis.durable_at.max(durable_at);
             }
             if is_deleted {

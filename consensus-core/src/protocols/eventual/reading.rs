@@ -152,7 +152,7 @@ impl Replica {
             // name changes to other keys. The context tells it that it lacks none for this key.
             let mut record = self.store.record(&key);
             self.add_complete_part(&mut record.context, &context);
-            if self.has_bug_in_outage(Mutant::FetchTrustsToken) {
+            if self.config.bugs.has(Mutant::FetchTrustsToken) {
                 record.context.merge(&context);
             }
             let record = record.encode();

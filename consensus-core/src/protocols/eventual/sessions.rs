@@ -53,7 +53,7 @@ impl Replica {
             return false;
         }
         if call.reads_many_keys() {
-            return !self.has_bug_in_outage(Mutant::ScanIgnoresToken);
+            return !self.config.bugs.has(Mutant::ScanIgnoresToken);
         }
         // The record may cover what the replica cannot claim for all keys, such as after a fetch.
         let mut context = self.store.record(&call.key).context;
@@ -66,7 +66,7 @@ impl Replica {
         call.request.after.is_some()
             && !self.complete.dots.includes(found, &self.progress.rounds.closed)
             && call.reads_many_keys()
-            && !self.has_bug_in_outage(Mutant::ScanListsEffectWithoutCause)
+            && !self.config.bugs.has(Mutant::ScanListsEffectWithoutCause)
     }
 
     /// Lets a call wait for its past.

@@ -289,10 +289,10 @@ impl<const LAZY: bool> World<'_, LAZY> {
                 "has not copied the data"
             } else if *digest.get_or_insert_with(|| status.digest.clone()) != status.digest {
                 "differs from another replica"
-            } else if !self.engine.checks_invariants {
-                continue;
             } else if !self.serves_all_tokens(id, &writers) {
                 "lacks the past of a session token"
+            } else if !self.engine.checks_invariants {
+                continue;
             } else if status.pending_keys > 0 || !status.hints.is_empty() {
                 "still has marks or hints"
             } else if KEYS.iter().any(has_old_writer) {
