@@ -93,6 +93,8 @@ pub(crate) enum KnownBug {
     DamagedFileKept,
     /// A peer is accepted with a key that was rotated.
     RetiredKeyConnects,
+    /// The journal asks a group only once to release its oldest file.
+    RoomRequestedOnce,
     /// A node that is being replaced keeps leading the directory.
     RemovedNodeLeadsDirectory,
     /// A bug in `consensus-core`.

@@ -9,6 +9,10 @@
 //! with regions keeps up to half the size of their snapshots, so that it writes at most two bytes of
 //! snapshots for each byte that this frees.
 //!
+//! A request may have no effect: the group may not have started yet, its snapshot may fail or be
+//! skipped, and an eventual group waits for several requests. So a group that still needs the oldest
+//! file is asked again whenever the journal has grown by a file.
+//!
 //! # Durability
 //!
 //! A node has one journal (`journal/mod.rs` of `consensus-core` describes the layout). A batch is
@@ -48,7 +52,11 @@ pub(crate) use records::Records;
 pub(crate) use released::{is_full, with_room};
 use writer::SharedJournal;
 
-use crate::{base::abort::AbortOnPanic, config::constants::directory_id, surroundings::Thread};
+use crate::{
+    base::{abort::AbortOnPanic, known_bugs::KnownBug},
+    config::constants::directory_id,
+    surroundings::Thread,
+};
 
 /// Receives notifications about a group's records in the journal.
 pub(crate) trait Durability: Send + Sync {
@@ -147,9 +155,10 @@ pub(crate) struct JournalActor {
     /// The number of messages whose records wait.
     waiting_messages: usize,
     is_commit_scheduled: bool,
-    /// The newest segment for which groups were asked to make room. They are asked once for each
-    /// segment.
+    /// The newest segment for which groups were asked to make room.
     segment_asked_for: Option<u64>,
+    /// For each of those groups, how many segments the journal had at the last request.
+    segments_at_request: SortedMap<GroupId, usize>,
     directory_asked_for: Option<u64>,
 }
 
@@ -165,6 +174,7 @@ impl JournalActor {
             waiting_messages: 0,
             is_commit_scheduled: false,
             segment_asked_for: None,
+            segments_at_request: SortedMap::new(),
             directory_asked_for: None,
         }
     }
@@ -219,27 +229,45 @@ impl JournalActor {
     fn make_room(&mut self) {
         let allowed = SEGMENTS_MAX.max(self.shared.segments_allowed.load(Ordering::Relaxed));
         let Some((segment, holders)) = self.shared.writer().holders(allowed) else { return };
-        if self.segment_asked_for.is_some_and(|wanted| segment <= wanted) {
-            return;
-        }
-        // Otherwise such a group would be asked again as soon as it has written its records.
-        let kept: usize = self.groups.values().map(|group| group.segments_kept()).sum();
-        if self.shared.writer().holders(allowed + 2 * kept).is_none() {
-            return;
-        }
-        self.segment_asked_for = Some(segment);
-        for group in holders {
-            match self.groups.get(&group) {
-                Some(holder) => holder.make_room(),
-                None if self.deleted.contains(&group) => {
-                    _ = self.shared.writer().release(group, Token(u64::MAX))
-                }
-                None => tracing::warn!(
-                    ?group,
-                    "the journal keeps old files for a group that this node does not host; host \
-                     the group again, so that the files can be removed"
-                ),
+        if self.segment_asked_for != Some(segment) {
+            // Otherwise such a group would be asked again as soon as it has written its records.
+            let kept: usize = self.groups.values().map(|group| group.segments_kept()).sum();
+            if self.shared.writer().holders(allowed + 2 * kept).is_none() {
+                return;
             }
+            self.segment_asked_for = Some(segment);
+            self.segments_at_request.clear();
+        }
+        let segments = self.shared.writer().segments();
+        for group in holders {
+            if self.is_request_due(group, segments) {
+                self.request_room(group, segments);
+            }
+        }
+    }
+
+    /// Returns whether to ask a group that needs the oldest of so many segments.
+    fn is_request_due(&self, group: GroupId, segments: usize) -> bool {
+        let Some(segments_then) = self.segments_at_request.get(&group) else { return true };
+        // The records with which the group answers a request must not cause the next one.
+        let kept = self.groups.get(&group).map_or(0, |holder| holder.segments_kept());
+        segments > segments_then + 2 * kept && !KnownBug::RoomRequestedOnce.is_back()
+    }
+
+    fn request_room(&mut self, group: GroupId, segments: usize) {
+        let is_first_request = self.segments_at_request.insert(group, segments).is_none();
+        match self.groups.get(&group) {
+            Some(holder) => holder.make_room(),
+            None if self.deleted.contains(&group) => {
+                _ = self.shared.writer().release(group, Token(u64::MAX))
+            }
+            // The node may be starting, and host the group in a moment.
+            None if is_first_request => {}
+            None => tracing::warn!(
+                ?group,
+                "the journal keeps old files for a group that this node does not host; host the \
+                 group again, so that the files can be removed"
+            ),
         }
     }
 

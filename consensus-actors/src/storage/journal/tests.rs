@@ -178,6 +178,45 @@ fn actor_waits_until_the_disk_has_space() {
     assert_eq!(*lock(&events), expected);
 }
 
+/// Lets a busy group fill a journal whose first record belongs to an idle group. That group starts
+/// when the journal is too long already, and never makes room. Returns how many requests it gets
+/// while the journal grows by three more segments.
+fn requests_to_a_late_group() -> usize {
+    let events = Events::default();
+    let disk: NodeDisk = Box::new(MemoryDisk::new());
+    let config = Config::builder().segment_bytes(16_384).build().expect("segments may be short");
+    let (journal, _) = Journal::open(disk, JournalId(1), config).expect("it is empty");
+    let [idle, busy] = [1, 2].map(GroupId);
+    actix::System::new().block_on(async {
+        let actor = JournalActor::new(journal, Box::new(|error| panic!("{error}")));
+        let shared = Arc::clone(&actor.shared);
+        let records = actor.launch_here();
+        let mut token = Token::default();
+        let mut grow_to = async |segments: usize| {
+            while shared.writer().segments() < segments {
+                token = token.next();
+                records.append(busy, &[(token, Record)], false);
+                records.compact(busy, token);
+                records.flush().await;
+            }
+        };
+        records.append(idle, &[(Token(1), Record)], false);
+        grow_to(SEGMENTS_MAX + 2).await;
+        records.register(idle, Arc::new(RecordingDurability(Arc::clone(&events))));
+        grow_to(SEGMENTS_MAX + 5).await;
+    });
+    lock(&events).iter().filter(|event| **event == "asked for room").count()
+}
+
+// Goal: a group that has missed a request for room, or could not follow it, is asked again for each
+// new segment. Otherwise an idle group would let the journal grow without bound.
+#[test]
+fn request_for_room_is_repeated() {
+    assert_eq!(requests_to_a_late_group(), 3);
+    KnownBug::put_back(Some(KnownBug::RoomRequestedOnce));
+    assert_eq!(requests_to_a_late_group(), 0);
+}
+
 // Goal: a journal that uses many files, each prepared while the previous one is written, contains
 // after each start exactly the records that were committed and not released.
 // Method: write batches of all lengths to short segments, release most records soon, and open the

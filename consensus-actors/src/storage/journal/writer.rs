@@ -176,6 +176,11 @@ impl Writer {
         self.journal.holders(segments_max)
     }
 
+    /// Returns the number of segments.
+    pub(super) fn segments(&self) -> usize {
+        self.journal.stats().segments
+    }
+
     fn report_error(&mut self, result: Result<(), JournalError>) -> Result<(), JournalError> {
         if let Err(error) = &result
             && !matches!(error, JournalError::Full)

@@ -146,6 +146,8 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         | KnownBug::LateJobCounts => plan.storage_memory.is_some(),
         // These need an exact order of steps, which `disk_tests.rs` has.
         KnownBug::ExportIncludesSpill | KnownBug::DamagedFileKept => false,
+        // Few runs write enough to show this one, so a test of the journal does.
+        KnownBug::RoomRequestedOnce => false,
         // No simulated node is stolen, so a test in `peer_auth.rs` shows this one.
         KnownBug::RetiredKeyConnects => false,
         // The random operator replaces only dead nodes, so a scenario shows this one.
