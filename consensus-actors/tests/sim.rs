@@ -222,19 +222,48 @@ fn chosen_seed_is_shown() {
     assert!(stderr.contains("no seed failed"), "{stderr}");
 }
 
+// Goal: a bug of another protocol is refused, with the name of that protocol.
+#[cfg(feature = "mutants")]
+#[test]
+fn mutant_needs_its_protocol() {
+    let (exit, _, stderr) = sim(&["--mutant", "own-value-first"]);
+    assert_eq!(exit, Some(2), "{stderr}");
+    assert!(stderr.contains("add --protocol paxos"), "{stderr}");
+}
+
+// Goal: a seed that also fails without the mutant is reported as a real fault, and not as a catch.
+// Method: three of four replicas lie, which breaks about every second run. The mutant is one of
+// remote clients, which the simulator does not run.
+#[cfg(feature = "mutants")]
+#[test]
+fn failure_without_the_mutant_is_no_catch() {
+    let run = |flags: &str| {
+        let liars = "sim --protocol pbft --profile byzantine --faulty 3 --ops 10 --seconds 2";
+        ended(&Vec::from_iter(liars.split(' ').chain(flags.split(' '))))
+    };
+    let (exit, stdout, stderr) = run("--mutant pbft-client-trusts-proof --json");
+    assert_eq!(exit, Some(1), "{stdout}{stderr}");
+    let object = object(&stdout);
+    assert_eq!(object.get("caught"), Some(&0.into()), "{object}");
+    assert!(stderr.contains("--faulty 3 --mutant none"), "{stderr}");
+
+    let seed = object.pointer("/mutants/0/real_fault/seed").expect("a seed fails");
+    for (mutant, has_note) in [("none", false), ("pbft-client-trusts-proof", true)] {
+        let (exit, _, stderr) = run(&format!("--mutant {mutant} --seed {seed}"));
+        assert_eq!(exit, Some(1), "{stderr}");
+        assert_eq!(stderr.contains("fails without the mutant too"), has_note, "{stderr}");
+    }
+}
+
 // Goal: a bug of one protocol is searched for under that protocol, and a seed that shows it is
 // reduced to a small one.
 #[cfg(feature = "mutants")]
 #[test]
-fn mutants_of_decisions_are_found() {
+fn soak_finds_and_shrinks_a_mutant_of_decisions() {
     let name = ["--mutant", "own-value-first"];
     let (exit, stdout, stderr) = decide(&[&name[..], &["--seeds", "300"]].concat());
     assert_eq!(exit, Some(0), "{stdout}{stderr}");
     assert!(stderr.contains("own-value-first: caught in"), "{stderr}");
-
-    let (exit, _, stderr) = sim(&name);
-    assert_eq!(exit, Some(2), "{stderr}");
-    assert!(stderr.contains("add --protocol paxos"), "{stderr}");
 
     let flags = [&name[..], &["--seed", "0", "--seeds", "30"]].concat();
     let (exit, _, stderr) = decide(&flags);
@@ -247,7 +276,8 @@ fn mutants_of_decisions_are_found() {
 
 // Goal: a failing seed is reported with its evidence and with the command that repeats it. It is
 // reduced and shown. A search for the bug finds it.
-// Method: enable a known bug.
+// Method: enable a known bug that breaks an invariant even without faults and callers, so that the
+// test depends on no seed.
 #[cfg(feature = "mutants")]
 #[test]
 fn failing_seed_is_reported_and_shrunk() {
@@ -256,7 +286,7 @@ fn failing_seed_is_reported_and_shrunk() {
     assert_eq!(exit, Some(0), "{stdout}{stderr}");
     let object = object(&stdout);
     let hunted = object.get("mutants").and_then(|mutants| mutants.get(0)).expect("one was hunted");
-    assert_eq!(hunted.get("calm_green"), Some(&10.into()), "{object}");
+    assert_eq!(hunted.get("real_fault"), Some(&Json::Null), "{object}");
     let seed = hunted.get("seeds").and_then(Json::as_u64).expect("it was caught") - 1;
 
     let directory = tempfile::tempdir().expect("a temporary directory");

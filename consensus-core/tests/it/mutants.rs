@@ -103,7 +103,7 @@ fn test(bug: Bug) -> fn() {
         }
         Bug::Eventual(_) => panic!("`tests/eventual` finds the bugs of eventual groups"),
         Bug::Regions(_) | Bug::Ranges(_) => panic!("`regions` finds the bugs of regions"),
-        Bug::Node(_) => panic!("`consensus-actors` finds the bugs of whole nodes"),
+        Bug::Node(_) => panic!("the test that such a bug names puts it back itself"),
         Bug::Directory(_) => panic!("`directory` finds the bugs of the directory"),
         Bug::Pbft(_) => panic!("`tests/pbft` finds the bugs of PBFT"),
         Bug::PaxosCommit(_) | Bug::ThreePhaseCommit(_) => {
@@ -294,4 +294,46 @@ fn test(bug: Bug) -> fn() {
             }
         ),
     }
+}
+
+// Goal: a user's `match` on a released enum of bugs keeps compiling.
+// Method: compare the number of variants with that of the release.
+#[test]
+fn released_enums_gain_no_variant() {
+    use consensus_core::{
+        atomic_commit, directory, divergence, epaxos, eventual, identity, multi_paxos,
+        mutants::NodeMutant, pbft, regions, saga, snapshot, spans, transaction, zab,
+    };
+
+    const ADVICE: &str = "a released enum is exhaustive, so its variants must not change; add a \
+                          new mutant to `NodeMutant` in base/node_mutant.rs";
+    let counts = [
+        ("raft", raft::Mutant::ALL.len(), 96),
+        ("replica", replica::Mutant::ALL.len(), 58),
+        ("client", client::Mutant::ALL.len(), 7),
+        ("snapshot", snapshot::Mutant::ALL.len(), 3),
+        ("paxos", paxos::Mutant::ALL.len(), 24),
+        ("multi_paxos", multi_paxos::Mutant::ALL.len(), 45),
+        ("fast_paxos", fast_paxos::Mutant::ALL.len(), 38),
+        ("saga", saga::Mutant::ALL.len(), 26),
+        ("identity", identity::Mutant::ALL.len(), 3),
+        ("transaction", transaction::Mutant::ALL.len(), 29),
+        ("paxos_commit", atomic_commit::paxos_commit::Mutant::ALL.len(), 13),
+        ("three_phase", atomic_commit::three_phase::Mutant::ALL.len(), 9),
+        ("pbft", pbft::Mutant::ALL.len(), 48),
+        ("eventual", eventual::Mutant::ALL.len(), 40),
+        ("directory", directory::Mutant::ALL.len(), 11),
+        ("regions", regions::Mutant::ALL.len(), 10),
+        ("spans", spans::Mutant::ALL.len(), 22),
+        ("zab", zab::Mutant::ALL.len(), 20),
+        ("epaxos", epaxos::Mutant::ALL.len(), 35),
+    ];
+    for (part, count, released_count) in counts {
+        assert_eq!(count, released_count, "{part}::Mutant: {ADVICE}");
+    }
+    // `Bug` has no variant for this part.
+    assert_eq!(divergence::Mutant::ALL.len(), 2, "divergence::Mutant: {ADVICE}");
+
+    let released_total: usize = counts.iter().map(|(_, _, count)| count).sum();
+    assert_eq!(Bug::all().count(), released_total + NodeMutant::ALL.len(), "Bug: {ADVICE}");
 }

@@ -152,19 +152,26 @@ fn whole_nodes_show_known_bugs() {
     let chosen = chosen_bug();
     for bug in known_bugs::all().filter(|bug| chosen.is_none_or(|chosen| chosen == *bug)) {
         let name = known_bugs::name_of(bug);
+        let mut really_failing = None;
         let mut runs = 0;
         let mut is_found = false;
         run_seeds(SEEDS_FOR_A_BUG, Some(bug), |seed, report| {
             runs += 1;
             if let Some(failure) = report.failure
                 && !is_found
-                && run_seed(seed, None, Level::INFO).failure.is_none()
             {
+                if let Some(fault) = run_seed(seed, None, Level::INFO).failure {
+                    eprintln!("seed {seed} fails without {name} too: {fault}");
+                    eprintln!("{}", command_to_repeat(seed));
+                    really_failing = Some(seed);
+                    return false;
+                }
                 eprintln!("{name} shows in run {runs}, with seed {seed}: {failure}");
                 is_found = true;
             }
             !is_found
         });
+        assert_eq!(really_failing, None, "this seed fails without {name} too");
         assert!(is_found, "{name} does not show in {runs} runs");
     }
 }
