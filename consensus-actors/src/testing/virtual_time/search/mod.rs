@@ -33,6 +33,7 @@ mod program;
 mod progress;
 mod refusals;
 mod rest;
+mod rotations;
 mod runner;
 mod scenarios;
 mod service;

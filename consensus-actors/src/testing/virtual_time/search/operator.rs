@@ -11,7 +11,7 @@ use tokio::{
 
 use super::{
     model::{Key, Lengths},
-    owners::{approve_everywhere, is_latest_in_force},
+    owners::{approve_everywhere, can_take_new_key, finish_approvals, is_latest_in_force},
     program::{FAMILIES, LEDGER},
     rest::eventually,
     service::{Host, Service, Setup, node_id},
@@ -268,10 +268,13 @@ impl Operator {
     pub(super) fn rotate_key(&mut self, node: u64) {
         let service = &self.service;
         let is_current = self.first_node_with(|setup| setup.release.is_outdated).is_none();
-        if self.change.is_none() && is_current && self.is_uniform() && is_latest_in_force(service) {
+        let is_settled = self.change.is_none() && self.is_uniform() && is_latest_in_force(service);
+        if is_current && is_settled && can_take_new_key(service, node) {
             tracing::info!(target: "operator", "rotates the key of node {node}");
             service.machines.count("key rotated");
             service.owners.borrow_mut().change(None, Some(node));
+            // `keys change` writes the new key into the node's own folder, even if the node is down.
+            service.owners.borrow_mut().hand_out(node);
             approve_everywhere(service);
         }
     }
@@ -528,6 +531,9 @@ impl Operator {
             }
         }
         eventually("a change of members", async || self.continue_change().await).await;
+        if self.service.has_keys() {
+            finish_approvals(&self.service).await;
+        }
     }
 }
 

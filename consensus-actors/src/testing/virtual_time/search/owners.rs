@@ -4,10 +4,14 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use consensus_core::pbft::{KeyHistory, Keyring};
 
-use super::service::{Host, Service, node_id};
+use super::{
+    rest::eventually,
+    service::{Host, Service, node_id},
+};
 use crate::{
     net::keys::{Keys, key_in_process},
     node::membership::approvals,
+    testing::virtual_time::faults::Cluster,
 };
 
 #[derive(Default)]
@@ -61,15 +65,25 @@ impl Owners {
     }
 }
 
+/// After a restart, a node without records would begin its groups with the new keyring.
+fn can_approve(host: &Host) -> bool {
+    host.shared().groups.all().values().any(|group| group.status().last.0 > 0)
+}
+
+/// Returns whether a node would use a key that its owner generates now: it approves the key at once,
+/// or reads it at its next start. A node that lacks the secret of its key counts as faulty.
+pub(super) fn can_take_new_key(service: &Service, node: u64) -> bool {
+    let is_down = service.machines.process(node).is_none();
+    is_down || service.host(node).is_some_and(|host| can_approve(&host))
+}
+
 /// Lets the owner of each running node approve the latest keyring.
 pub(super) fn approve_everywhere(service: &Service) {
     for host in service.hosts() {
         let latest_epoch = service.owners.borrow().latest().epoch();
         let shared = host.shared();
         let Some(auth) = &shared.identity.auth else { continue };
-        // After a restart, a node without records would begin its groups with the new keyring.
-        let has_begun = shared.groups.all().values().any(|group| group.status().last.0 > 0);
-        if auth.keys().keyring.epoch() == latest_epoch || !has_begun {
+        if auth.keys().keyring.epoch() == latest_epoch || !can_approve(&host) {
             continue;
         }
         tracing::info!(target: "operator", "approves epoch {latest_epoch} on node {}", host.id);
@@ -84,6 +98,22 @@ pub(super) fn approve_everywhere(service: &Service) {
             }
         });
     }
+}
+
+/// Repeats the approvals until each running node has the latest keyring. A node that is still
+/// starting cannot take it yet.
+pub(super) async fn finish_approvals(service: &Service) {
+    eventually("the approval of the latest keys", async || {
+        approve_everywhere(service);
+        let latest_epoch = service.owners.borrow().latest().epoch();
+        let is_outdated = |node: &u64| {
+            service.machines.process(*node).is_some()
+                && service.keys_of(*node).keyring.epoch() < latest_epoch
+        };
+        let outdated = service.nodes().into_iter().find(is_outdated);
+        outdated.map_or(Ok(()), |node| Err(format!("node {node} lacks them")))
+    })
+    .await;
 }
 
 /// Returns whether all groups of some node use the latest keyring, so that another may follow it.
