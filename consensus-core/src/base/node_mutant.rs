@@ -77,6 +77,12 @@ crate::base::bug_switch::mutants! {
     /// A leader on disk raises the program's version while it still tries the `upcast`.
     RaisedBeforeUpcastTried = "node-raised-before-upcast-tried", "raise_waits_for_trial_of_upcast",
         "a group can go back to the previous release if an upcast fails";
+    /// A follower asks for no raise if it knows that the lost member was updated.
+    InformedFollowerWaits = "node-informed-follower-waits", "updated_member_is_lost",
+        "a conversion ends although only a follower knows the release of a lost member";
+    /// A follower also asks for a version of the framework that the leader cannot vouch for.
+    FollowerRaisesFramework = "node-follower-raises-framework", "outdated_member_is_lost",
+        "a follower that needs snapshots asks only for the version of the program";
     /// An EPaxos node takes calls, and is the only one to fire timers, while it is far behind.
     LaggingNodeServes = "node-lagging-node-serves", "whole_nodes_show_known_bugs",
         "a node that catches up leaves the timers to the others";

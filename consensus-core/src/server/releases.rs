@@ -11,7 +11,7 @@ use crate::{
     },
     state::{
         effects::EFFECTS_FROM,
-        releases::{Duty, EPOCHS_FROM, Release, Releases},
+        releases::{Duty, EPOCHS_FROM, Release, Releases, absent::SKIPPED_SNAPSHOTS_MAX},
         replica::{AnyReplica, EnvelopeRef, GroupCommand, StopReason, TRANSACTIONS_FROM, Versions},
     },
 };
@@ -28,6 +28,10 @@ pub(super) struct MemberReleases {
     review_at: Option<Time>,
     /// The group's versions that the host knows of.
     reported: Versions,
+    /// The members that were down when this node last skipped a snapshot.
+    down_members: Vec<NodeId>,
+    /// How many snapshots in a row it has skipped while exactly those members were down.
+    skipped_snapshots: u32,
 }
 
 impl MemberReleases {
@@ -44,6 +48,8 @@ impl MemberReleases {
             election_timeout: config.timeouts.retry_after,
             review_at: None,
             reported: Versions::FIRST,
+            down_members: Vec::new(),
+            skipped_snapshots: 0,
         }
     }
 
@@ -71,6 +77,13 @@ impl MemberReleases {
     pub(super) fn on_skipped_snapshot(&mut self, now: Now<'_>, replica: &AnyReplica) {
         self.watch_absence(now, replica);
         self.known.on_skipped_snapshot();
+        let is_down = |member: &NodeId| *member != self.node && !now.node.is_present(*member);
+        let down_members = Vec::from_iter(now.node.possible_members().members().filter(is_down));
+        if down_members != self.down_members {
+            self.down_members = down_members;
+            self.skipped_snapshots = 0;
+        }
+        self.skipped_snapshots = self.skipped_snapshots.saturating_add(1);
         self.review_at.get_or_insert(now.time);
     }
 
@@ -81,13 +94,32 @@ impl MemberReleases {
         now: Now<'_>,
         replica: &AnyReplica,
     ) -> Option<GroupCommand> {
-        if replica.is_saveable() || !self.known.has_wait_ended() {
+        if replica.is_saveable() {
             return None;
         }
-        match self.duty(now, replica)? {
-            Duty::Raise(raise @ GroupCommand::Raise { .. }) => Some(raise),
-            Duty::Raise(_) | Duty::HandOver(_) => None,
+        if !self.known.has_wait_ended() && !self.waits_only_for_leader(now, replica) {
+            return None;
         }
+        let Duty::Raise(GroupCommand::Raise { mut to, fields }) = self.duty(now, replica)? else {
+            return None;
+        };
+        let present = replica.versions();
+        // A leader that has not heard from an absent member refuses a later version of the framework,
+        // and with it the whole request. Version 1 is the first that knows this command.
+        if !replica.node_bugs.has(NodeMutant::FollowerRaisesFramework) {
+            to.framework = present.framework.max(1);
+        }
+        (to.program > present.program).then_some(GroupCommand::Raise { to, fields })
+    }
+
+    /// Returns whether this node keeps skipping snapshots while a member is down for which it does
+    /// not wait itself. Releases are kept only in memory, so the leader may not know that this member
+    /// was updated before it went down.
+    fn waits_only_for_leader(&self, now: Now<'_>, replica: &AnyReplica) -> bool {
+        self.skipped_snapshots >= SKIPPED_SNAPSHOTS_MAX
+            && !self.known.awaits_absent()
+            && self.down_members.iter().any(|member| !now.node.is_present(*member))
+            && !replica.node_bugs.has(NodeMutant::InformedFollowerWaits)
     }
 
     /// Checks that the members can read the messages with which a change ends their epoch.

@@ -29,6 +29,8 @@ mod levels;
 mod limits;
 mod linearizability;
 mod links;
+#[cfg(feature = "mutants")]
+mod lost_member;
 mod multi_paxos;
 #[cfg(feature = "mutants")]
 mod mutants;

@@ -6,7 +6,8 @@
 //! replace the member.
 //!
 //! So a node that keeps skipping snapshots asks the leader to raise the group without the
-//! members that are down. The leader agrees if it has long missed these members too.
+//! members that are down. The leader agrees if it has long missed these members too. The node
+//! also asks if it knows that they were updated, because the leader may not know that.
 //!
 //! If such a member returns with the earlier release, its replica stops at the entry that raises the
 //! group, and continues when the member is updated.
