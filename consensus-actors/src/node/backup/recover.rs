@@ -387,14 +387,18 @@ impl Recovery {
 
     /// Returns the latest epoch of the nodes' keys, if they have any.
     pub(crate) fn key_epoch(&self) -> Option<u64> {
-        let keys = self.survivors.iter().filter_map(|survivor| survivor.keys.as_ref());
-        keys.map(|keys| keys.keyring.epoch()).max()
+        latest_key_epoch(&self.survivors)
     }
 
     /// Writes the seed of the new cluster into `data`.
     pub(crate) fn write_seed(self, surroundings: &Surroundings, data: &DiskPath) -> io::Result<()> {
         write_seed(&self.survivors, self.spans, &self.directory, surroundings, data)
     }
+}
+
+fn latest_key_epoch(survivors: &[Survivor]) -> Option<u64> {
+    let keys = survivors.iter().filter_map(|survivor| survivor.keys.as_ref());
+    keys.map(|keys| keys.keyring.epoch()).max()
 }
 
 /// Returns the names of the groups that a node has hosted.
@@ -619,11 +623,11 @@ fn write_seed(
         }
         additions.insert(*group, commands);
     }
-    let mut header = Header { index_max, sharded, splits, ..Header::default() };
+    let key_epoch = latest_key_epoch(survivors);
+    let mut header = Header { index_max, sharded, splits, key_epoch, ..Header::default() };
     for survivor in survivors {
         header.cluster.clone_from(&survivor.identity.cluster);
         header.families.extend(read_families(&survivor.path)?);
-        header.key_epoch = survivor.keys.as_ref().map(|keys| keys.keyring.epoch());
     }
     Seed::create(surroundings, data, &header, |seed| {
         seed.decisions = decisions(survivors, directory)?;
