@@ -65,6 +65,7 @@ pub(super) fn recover(options: &Recover) -> Result<ExitCode> {
         say(format_args!("no used copy has {gap}"));
     }
     say(MAY_BE_LOST);
+    let has_unaccepted_losses = !recovery.losses().is_empty() && !options.drop_unusable;
     let Some(into) = &options.into else {
         if recovery.losses().is_empty() {
             say("\nTo create a new cluster from these copies, add --into DIR.");
@@ -72,9 +73,9 @@ pub(super) fn recover(options: &Recover) -> Result<ExitCode> {
             say("\nA group has no usable copy. See the column COPY for the reason.");
             say("To create a new cluster in which it is empty, add --into DIR --drop-unusable.");
         }
-        return Ok(ExitCode::SUCCESS);
+        return Ok(if has_unaccepted_losses { ExitCode::FAILURE } else { ExitCode::SUCCESS });
     };
-    if !recovery.losses().is_empty() && !options.drop_unusable {
+    if has_unaccepted_losses {
         return refuse("a group has no usable copy: restore a backup, or add --drop-unusable");
     }
     let data = DiskPath::local(into);
