@@ -157,7 +157,7 @@ fn answer(call: Call<Bytes>, deadline: Option<Duration>) -> Answer {
 }
 
 fn answer_as(call: Call<Bytes>, deadline: Option<Duration>, may_batch: bool) -> Answer {
-    let call = deadline.into_iter().fold(call, Call::deadline);
+    let call = call.with_deadline(deadline);
     Box::pin(async move {
         let call::Answer { reply, token, session } = call.answer_as(may_batch).await?;
         Ok(Replied { reply: arguments::to_json(&reply)?, token, session, cursor: None })
@@ -241,10 +241,7 @@ impl Group {
         };
         let answer: Answer = if self.kind.event_type.is_some() && knows_cursors() {
             Box::pin(async move {
-                let call = match deadline {
-                    Some(deadline) => call.deadline(deadline),
-                    None => call,
-                };
+                let call = call.with_deadline(deadline);
                 let (answer, cursor) = with_cursor(call).await?;
                 Ok(Replied {
                     reply: arguments::to_json(&answer.reply)?,

@@ -18,14 +18,20 @@ pub fn successor(text: &str) -> String {
 /// Returns how many of `entries` begin within the first `bytes_max` bytes of a page. So the first
 /// entry always counts, however large it is.
 pub fn count_within(entries: &[(String, Bytes)], bytes_max: usize) -> usize {
+    let (count, _bytes) = measure_within(entries, bytes_max);
+    count
+}
+
+/// Returns what [`count_within`] does, and the bytes of those entries.
+pub(crate) fn measure_within(entries: &[(String, Bytes)], bytes_max: usize) -> (usize, usize) {
     let mut bytes = 0;
     for (count, (key, answer)) in entries.iter().enumerate() {
         if bytes >= bytes_max {
-            return count;
+            return (count, bytes);
         }
         bytes += key.len() + answer.len();
     }
-    entries.len()
+    (entries.len(), bytes)
 }
 
 /// Which keys a scan lists.

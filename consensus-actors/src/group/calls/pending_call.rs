@@ -48,7 +48,9 @@ impl Responder {
         match (self.retry, result) {
             (Some(retry), Err(error)) => retry.on_error(error, Self { retry: None, ..self }),
             (_, result) => {
-                if let (Some(session), Ok(answer)) = (&self.session, &result) {
+                if let Some(session) = &self.session
+                    && let Ok(answer) = &result
+                {
                     session.on_answer(answer);
                 }
                 self.channel.send(result).ok();

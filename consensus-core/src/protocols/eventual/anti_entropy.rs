@@ -17,7 +17,11 @@ use super::{
     rounds::Pulled,
     store::{Branch, Subtree},
 };
-use crate::{base::time::Time, contract::membership::voters::NodeId, state::dot::Writer};
+use crate::{
+    base::{bug_switch::Bugs, time::Time},
+    contract::membership::voters::NodeId,
+    state::dot::Writer,
+};
 
 /// The maximum number of branches in a request.
 const BRANCHES_MAX: usize = 64;
@@ -37,6 +41,19 @@ pub(super) struct Pull {
     branches: Vec<Branch>,
     /// The keys that are left to fetch, before any other branch is compared.
     keys: Vec<Bytes>,
+}
+
+impl Pull {
+    fn awaits(&self, id: RequestId) -> bool {
+        self.request == Some(id)
+    }
+
+    /// Drops the claim if the peer has restarted, and so may have lost some of its records.
+    fn check_process(&mut self, process: Option<Writer>, bugs: Bugs<Mutant>) {
+        if !bugs.has(Mutant::PullOfTwoProcesses) {
+            self.claim.take_if(|claim| Some(claim.process) != process);
+        }
+    }
 }
 
 impl Replica {
@@ -99,35 +116,19 @@ impl Replica {
 
     /// Returns the pull that waits for the answer to a request.
     fn pull_awaiting(&mut self, peer: NodeId, id: RequestId) -> Option<&mut Pull> {
-        self.pulls.get_mut(&peer).filter(|pull| pull.request == Some(id))
+        self.pulls.get_mut(&peer).filter(|pull| pull.awaits(id))
     }
 
-    /// Keeps the claim in a peer's first answer, which counts when the pull ends.
-    pub(super) fn on_pulled_claim(&mut self, from: NodeId, id: RequestId, claim: Option<Claim>) {
-        if self.config.bugs.has(Mutant::ClaimCountsBeforePull)
-            && let Some(claim) = &claim
-        {
-            self.add_complete(claim.complete.clone());
-        }
-        match self.pull_awaiting(from, id) {
-            Some(pull) if pull.source.is_none() => pull.claim = claim,
-            Some(_) => self.check_pulled_process(from, id, claim.map(|claim| claim.process)),
-            None => {}
-        }
-    }
-
-    /// Drops the claim of a pull if the peer has restarted, and so may have lost some of its
-    /// records.
+    /// Notes which process of a peer has answered a read, if the read belongs to a pull.
     pub(super) fn check_pulled_process(
         &mut self,
         from: NodeId,
         id: RequestId,
         process: Option<Writer>,
     ) {
-        if !self.config.bugs.has(Mutant::PullOfTwoProcesses)
-            && let Some(pull) = self.pull_awaiting(from, id)
-        {
-            pull.claim.take_if(|claim| Some(claim.process) != process);
+        let bugs = self.config.bugs;
+        if let Some(pull) = self.pull_awaiting(from, id) {
+            pull.check_process(process, bugs);
         }
     }
 
@@ -137,12 +138,22 @@ impl Replica {
         id: RequestId,
         (view, round): (u64, u64),
         differing: Vec<(Branch, Subtree)>,
+        claim: Option<Claim>,
         out: &mut Vec<Effect>,
     ) {
-        let Some(pull) = self.pulls.get_mut(&from).filter(|pull| pull.request == Some(id)) else {
-            return;
-        };
-        pull.source.get_or_insert(Pulled { began: pull.began, view, round, is_counted });
+        if self.config.bugs.has(Mutant::ClaimCountsBeforePull)
+            && let Some(claim) = &claim
+        {
+            self.add_complete(claim.complete.clone());
+        }
+        let Some(pull) = self.pulls.get_mut(&from).filter(|pull| pull.awaits(id)) else { return };
+        if pull.source.is_none() {
+            // The claim in the peer's first answer counts when the pull ends.
+            pull.source = Some(Pulled { began: pull.began, view, round, is_counted });
+            pull.claim = claim;
+        } else {
+            pull.check_process(claim.map(|claim| claim.process), self.config.bugs);
+        }
         pull.branches.truncate(pull.branches.len().saturating_sub(BRANCHES_MAX));
         for (branch, subtree) in differing {
             match subtree {

@@ -18,7 +18,7 @@ use std::mem;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{host::Effect, journal::Fact, mutant::Mutant, record::Record, replica::Replica};
+use super::{host::Effect, journal::Fact, mutant::Mutant, replica::Replica};
 use crate::state::dot::{Context, Dot, Writer};
 
 /// The version of the framework from which replicas tell each other how complete they are.
@@ -130,13 +130,21 @@ impl Replica {
         self.reads.has_merged = true;
     }
 
-    /// Counts the dots of a seed that has been merged. A change that the seed lacks is lost.
-    pub(super) fn add_complete_seed(&mut self, seed: &[(Bytes, Bytes)]) {
+    /// Merges a seed, and counts its dots if all of it was merged. A change that it lacks is lost.
+    pub(super) fn merge_seed(&mut self, seed: &[(Bytes, Bytes)], out: &mut Vec<Effect>) {
         let mut dots = Context::default();
-        for record in seed.iter().filter_map(|(_, bytes)| Record::decode(bytes).ok()) {
+        let mut are_merged = true;
+        for (key, bytes) in seed {
+            let Some(record) = self.decode_mergeable(bytes) else {
+                are_merged = false;
+                continue;
+            };
             dots.merge(&record.context);
+            self.merge_regardless_of_room(key, record, out);
         }
-        self.add_complete(dots.into());
+        if are_merged {
+            self.add_complete(dots.into());
+        }
     }
 
     /// Restores the completeness once the journal has been replayed. `ranges` follow its last

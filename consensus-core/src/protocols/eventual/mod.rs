@@ -85,6 +85,7 @@ pub use metadata::{Metadata, MetadataCommand};
 pub use mutant::Mutant;
 #[cfg(not(feature = "mutants"))]
 pub(crate) use mutant::Mutant;
+pub(crate) use record::Record;
 pub use replica::Replica;
 pub use set::AddWinsSet;
 pub use token::{InvalidSessionToken, SessionToken};

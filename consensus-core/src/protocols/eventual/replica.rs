@@ -244,8 +244,7 @@ impl Replica {
             }
             Body::Compare { id, hashes } => self.on_compare(from, id, hashes, out),
             Body::CompareReply { id, differing, claim } => {
-                self.on_pulled_claim(from, id, claim);
-                self.on_compare_reply(sender, id, sent_in, differing, out);
+                self.on_compare_reply(sender, id, sent_in, differing, claim, out);
             }
             Body::Report(report) => self.on_report(from, sent_in, report),
         }
@@ -328,18 +327,30 @@ impl Replica {
     /// Merges a peer's record. Returns false if the record cannot be taken now.
     pub(super) fn merge(&mut self, key: &Bytes, bytes: &Bytes, out: &mut Vec<Effect>) -> bool {
         let is_known = self.store.get(key).is_some_and(|stored| stored.bytes == *bytes);
-        is_known || self.journal.has_room() && self.merge_regardless_of_room(key, bytes, out)
+        if is_known {
+            return true;
+        }
+        if !self.journal.has_room() {
+            return false;
+        }
+        let Some(theirs) = self.decode_mergeable(bytes) else { return false };
+        self.merge_regardless_of_room(key, theirs, out);
+        true
+    }
+
+    /// Decodes a record, unless it is damaged or cannot be merged yet.
+    pub(super) fn decode_mergeable(&self, bytes: &Bytes) -> Option<Record> {
+        // A record with a later round names closed writers that this replica does not know yet.
+        let is_known = |record: &Record| record.context.folded <= self.progress.rounds.number;
+        Record::decode(bytes).ok().filter(is_known)
     }
 
     pub(super) fn merge_regardless_of_room(
         &mut self,
         key: &Bytes,
-        bytes: &Bytes,
+        theirs: Record,
         out: &mut Vec<Effect>,
-    ) -> bool {
-        // A record with a later round names closed writers that this replica does not know yet.
-        let is_known = |record: &Record| record.context.folded <= self.progress.rounds.number;
-        let Some(theirs) = Record::decode(bytes).ok().filter(is_known) else { return false };
+    ) {
         self.observe(&theirs);
         self.note_attempts_of_peer(key, &theirs);
         let mut record = self.store.record(key);
@@ -353,7 +364,6 @@ impl Replica {
             self.mismatches += mismatches;
         }
         self.write(key, record, out);
-        true
     }
 
     /// Notes the dots of a record, and moves the clock by those of its times that are plausible.

@@ -95,13 +95,7 @@ impl Replica {
         self.progress.rounds = rounds;
         // The seed is in the journal before the round, so a crash between them repeats this.
         self.round.has_seed = !seed.is_empty();
-        let mut are_merged = true;
-        for (key, record) in &seed {
-            are_merged &= self.merge_regardless_of_room(key, record, out);
-        }
-        if are_merged {
-            self.add_complete_seed(&seed);
-        }
+        self.merge_seed(&seed, out);
         self.persist_progress(out);
         self.hasten_pulls();
     }

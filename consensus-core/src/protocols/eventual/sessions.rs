@@ -6,9 +6,9 @@
 //! 2. A change adds its caller's past to the context of its record.
 //! 3. An answer returns the contexts of the records that it has read, with the caller's past.
 //!
-//! So whoever sees a change inherits its author's past. A scan or a lookup may list both a change
-//! and its cause, so it also waits for the past of what it has found. A call without a token never
-//! waits here.
+//! So a caller that sees a change inherits its author's past. A scan or a lookup may list both a
+//! change and its cause, so it also waits for the past of what it has found. A call without a token
+//! never waits here.
 
 use std::mem;
 

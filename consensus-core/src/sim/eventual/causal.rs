@@ -64,9 +64,8 @@ impl<const LAZY: bool> World<'_, LAZY> {
     /// Checks that a call which runs now sees its session's past, and the causes of what it sees.
     /// Notes what it sees.
     pub(super) fn check_past(&mut self, id: NodeId, number: usize) -> Checked {
-        let (Some(node), Some(call)) = (self.nodes.get(&id), self.calls.get_mut(number)) else {
-            return Ok(());
-        };
+        let Some(node) = self.nodes.get(&id) else { return Ok(()) };
+        let Some(call) = self.calls.get_mut(number) else { return Ok(()) };
         let Some(replica) = &node.replica else { return Ok(()) };
         let is_read = |key: usize| call.is_scan || key == call.key;
         let mut saw = PerKey::default();
@@ -74,7 +73,7 @@ impl<const LAZY: bool> World<'_, LAZY> {
             KEYS.iter().zip(&self.history).zip(&mut saw).enumerate()
         {
             if is_read(key) {
-                *saw = seen_by(replica, name, history);
+                *saw = seen_by(replica, &replica.record_of(name), history);
             }
         }
         let mut needed = call.past.clone();
@@ -135,9 +134,8 @@ impl<const LAZY: bool> World<'_, LAZY> {
 
     /// Checks that a crash cannot take back what a scan has shown.
     pub(super) fn check_scan_is_durable(&self, id: NodeId, number: usize) -> Checked {
-        let (Some(node), Some(call)) = (self.nodes.get(&id), self.calls.get(number)) else {
-            return Ok(());
-        };
+        let Some(node) = self.nodes.get(&id) else { return Ok(()) };
+        let Some(call) = self.calls.get(number) else { return Ok(()) };
         let Some(saw) = call.saw.as_ref().filter(|_| call.is_scan && !node.is_disk_full) else {
             return Ok(());
         };
@@ -162,9 +160,8 @@ impl<const LAZY: bool> World<'_, LAZY> {
             return Ok(());
         }
         node.claimed.clone_from(claimed);
-        let (Some(node), (metadata, _)) = (self.nodes.get(&id), self.latest()) else {
-            return Ok(());
-        };
+        let Some(node) = self.nodes.get(&id) else { return Ok(()) };
+        let (metadata, _) = self.latest();
         for (history, seen) in self.history.iter().zip(&node.seen) {
             let is_claimed = |dot: Dot| node.claimed.covers(dot, &metadata.rounds.closed);
             let changes = history.changes.iter().enumerate();

@@ -8,14 +8,13 @@ use super::{
 };
 use crate::{
     contract::membership::voters::NodeId,
-    protocols::eventual::{Effect, Level, Replica},
+    protocols::eventual::{Effect, Level, Record, Replica},
     state::dot::{Dot, Writer},
 };
 
-/// Returns the changes to a key that a replica has seen.
-pub(super) fn seen_by(replica: &Replica, name: &str, history: &KeyHistory) -> Changes {
-    let record = replica.record_of(name);
-    let is_seen = |change: &Change| !change.is_lost && replica.has_seen(&record, change.dot);
+/// Returns the changes to a key that a replica has seen. `record` is its record of that key.
+pub(super) fn seen_by(replica: &Replica, record: &Record, history: &KeyHistory) -> Changes {
+    let is_seen = |change: &Change| !change.is_lost && replica.has_seen(record, change.dot);
     history
         .changes
         .iter()
@@ -29,8 +28,10 @@ impl<const LAZY: bool> World<'_, LAZY> {
     /// Returns the changes that a node would have after a restart.
     pub(super) fn on_disk(&self, id: NodeId) -> PerKey {
         let replica = self.recover(id, Writer(0), &mut Vec::new());
-        let mut each =
-            KEYS.iter().zip(&self.history).map(|(name, history)| seen_by(&replica, name, history));
+        let mut each = KEYS
+            .iter()
+            .zip(&self.history)
+            .map(|(name, history)| seen_by(&replica, &replica.record_of(name), history));
         std::array::from_fn(|_| each.next().unwrap_or_default())
     }
 
@@ -69,13 +70,11 @@ impl<const LAZY: bool> World<'_, LAZY> {
     fn on_ran(&mut self, id: NodeId, number: usize, dot: Option<Dot>) -> Checked {
         let members = self.members();
         let is_foreign = self.is_foreign(id);
-        let (Some(node), Some(call)) = (self.nodes.get(&id), self.calls.get_mut(number)) else {
-            return Ok(());
-        };
+        let Some(node) = self.nodes.get(&id) else { return Ok(()) };
+        let Some(call) = self.calls.get_mut(number) else { return Ok(()) };
         let saw = call.saw.as_mut().and_then(|saw| saw.get_mut(call.key));
-        let (Some(saw), Some(history)) = (saw, self.history.get_mut(call.key)) else {
-            return Ok(());
-        };
+        let Some(saw) = saw else { return Ok(()) };
+        let Some(history) = self.history.get_mut(call.key) else { return Ok(()) };
         // Until its first round, a replica cannot know of stable changes that have left no mark.
         let is_unmarked = |number: usize| !node.has_finished_round && history.settled.has(number);
         let lacking = call.needs.iter().filter(|number| !saw.has(*number) && !is_unmarked(*number));
@@ -106,25 +105,23 @@ impl<const LAZY: bool> World<'_, LAZY> {
     }
 
     fn check_key(&mut self, id: NodeId, key: usize) -> Checked {
-        let (Some(node), Some((name, history))) =
-            (self.nodes.get_mut(&id), KEYS.iter().zip(&mut self.history).nth(key))
-        else {
+        let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
+        let Some((name, history)) = KEYS.iter().zip(&mut self.history).nth(key) else {
             return Ok(());
         };
-        let (Some(replica), Some((known, before))) =
-            (&node.replica, node.versions.iter_mut().zip(&mut node.seen).nth(key))
-        else {
+        let Some(replica) = &node.replica else { return Ok(()) };
+        let Some((known, before)) = node.versions.iter_mut().zip(&mut node.seen).nth(key) else {
             return Ok(());
         };
         let version = replica.version_of(name);
         if known.replace(version) == Some(version) {
             return Ok(());
         }
-        let seen = seen_by(replica, name, history);
+        let record = replica.record_of(name);
+        let seen = seen_by(replica, &record, history);
         let before = std::mem::replace(before, seen.clone());
-        let context = replica.record_of(name).context;
         for (number, change) in history.changes.iter().enumerate() {
-            if seen.has(number) && !context.covers(change.dot, replica.closed_writers()) {
+            if seen.has(number) && !record.context.covers(change.dot, replica.closed_writers()) {
                 history.unmarked.insert(number);
             }
         }
@@ -140,7 +137,7 @@ impl<const LAZY: bool> World<'_, LAZY> {
         } else if let Some((_, change)) = foreign {
             (Flaw::Invariant, format!("it has merged call {} of a removed node", change.call))
         } else if node.has_finished_round && is_member && self.engine.checks_invariants {
-            match self.check_state(id, key, seen) {
+            match self.check_state(key, &record, seen) {
                 Ok(()) => return Ok(()),
                 Err(wrong) => wrong,
             }
@@ -150,14 +147,15 @@ impl<const LAZY: bool> World<'_, LAZY> {
         self.fail(flaw, format!("key {name:?} on {id}: {what}"))
     }
 
-    fn check_state(&mut self, id: NodeId, key: usize, seen: Changes) -> Result<(), (Flaw, String)> {
-        let record =
-            KEYS.get(key).zip(self.replica(id)).map(|(name, replica)| replica.record_of(name));
-        let (Some(record), Some(history)) = (record, self.history.get_mut(key)) else {
-            return Ok(());
-        };
+    fn check_state(
+        &mut self,
+        key: usize,
+        record: &Record,
+        seen: Changes,
+    ) -> Result<(), (Flaw, String)> {
+        let Some(history) = self.history.get_mut(key) else { return Ok(()) };
         let state =
-            (self.machine.state)(&record).map_err(|error| (Flaw::Invariant, error.to_string()))?;
+            (self.machine.state)(record).map_err(|error| (Flaw::Invariant, error.to_string()))?;
         let hash = twox_hash::XxHash3_64::oneshot(&state);
         // Whether a delete on an old image removes a sum depends on when the sum was made.
         let is_open =
@@ -178,9 +176,8 @@ impl<const LAZY: bool> World<'_, LAZY> {
 
     /// Checks that a write which was just acknowledged is on enough disks.
     pub(super) fn check_acknowledged(&mut self, id: NodeId, number: usize) -> Checked {
-        let (Some(call), Some(replica)) = (self.calls.get(number), self.replica(id)) else {
-            return Ok(());
-        };
+        let Some(call) = self.calls.get(number) else { return Ok(()) };
+        let Some(replica) = self.replica(id) else { return Ok(()) };
         let Some(change) = call.change else { return Ok(()) };
         let key = call.key;
         let level = call.level;

@@ -14,7 +14,7 @@ use crate::{
     base::{bug_switch::Bugs, node_mutant::Mutant as NodeMutant},
     state::{
         effects::{EXAMINED_MAX, PAGE_LIMIT},
-        scan::{count_within, successor},
+        scan::{measure_within, successor},
         transaction::TransactionId,
     },
 };
@@ -213,14 +213,13 @@ impl EntryPage {
     /// Keeps up to `limit` entries, and none that begins after `bytes_max`. Returns whether the page
     /// is full.
     pub fn truncate(&mut self, limit: usize, bytes_max: usize) -> bool {
-        let length = count_within(&self.entries, bytes_max).min(limit);
+        let (count, bytes) = measure_within(&self.entries, bytes_max);
+        let length = count.min(limit);
         if length < self.entries.len() {
             self.entries.truncate(length);
             self.resume_after = self.entries.last().map(|(entry, _)| entry.clone());
             return true;
         }
-        let bytes: usize =
-            self.entries.iter().map(|(entry, answer)| entry.len() + answer.len()).sum();
         length == limit || bytes >= bytes_max
     }
 }
