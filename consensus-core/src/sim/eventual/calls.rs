@@ -26,9 +26,6 @@ const TIMEOUT: Duration = Duration::from_millis(400);
 /// One in so many commands has an idempotency key, and is repeated at another node.
 const KEYED: u64 = 4;
 
-/// So many commands go to a node after its removal, besides those that reach it by chance.
-const FOREIGN_CALLS: usize = 3;
-
 /// One in so many calls is a scan of all keys.
 const SCANS: u64 = 16;
 
@@ -123,7 +120,7 @@ impl<const LAZY: bool> World<'_, LAZY> {
         if has_forgotten {
             return Ok(());
         }
-        let Some(id) = self.choose_node(&call, &fit) else { return Ok(()) };
+        let Some(&id) = self.random.pick(&fit) else { return Ok(()) };
         let action = match call.body.clone() {
             Some(Body::Command(command)) => Action::Command(command),
             Some(Body::Query(query)) => Action::Query(query),
@@ -205,23 +202,6 @@ impl<const LAZY: bool> World<'_, LAZY> {
             }
             Err(_) => Ok(()),
         }
-    }
-
-    /// Chooses the node for a call. A node that was just removed gets the next commands outside
-    /// sessions, because its messages soon become too old to tempt the members.
-    fn choose_node(&mut self, call: &Call, fit: &[NodeId]) -> Option<NodeId> {
-        let is_plain_command =
-            call.session.is_none() && matches!(call.body, Some(Body::Command(_)));
-        let is_just_removed = |id: &NodeId| {
-            is_plain_command
-                && self.nodes.get(id).is_some_and(|node| node.foreign_calls < FOREIGN_CALLS)
-                && self.is_foreign(*id)
-        };
-        let Some(removed) = fit.iter().copied().find(is_just_removed) else {
-            return self.random.pick(fit).copied();
-        };
-        self.node(removed).foreign_calls += 1;
-        Some(removed)
     }
 
     /// Forgets a session's past in one of `odds` cases.

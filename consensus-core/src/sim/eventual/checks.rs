@@ -56,7 +56,7 @@ impl<const LAZY: bool> World<'_, LAZY> {
     }
 
     /// Tells whether a node was removed, and all members know that.
-    pub(super) fn is_foreign(&self, id: NodeId) -> bool {
+    fn is_foreign(&self, id: NodeId) -> bool {
         let members = self.members();
         let has_left = |member: &NodeId| {
             self.nodes.get(member).is_some_and(|node| node.has_finished_round)

@@ -91,8 +91,6 @@ pub(super) struct Node {
     pub(super) durable: PerKey,
     pub(super) syncing: VecDeque<(Token, PerKey)>,
     pub(super) versions: [Option<(u64, u64)>; KEYS.len()],
-    /// The number of commands that were sent to it because it was removed.
-    pub(super) foreign_calls: usize,
     /// The completeness that was last checked.
     pub(super) claimed: Context,
     /// Whether it has finished a round since a disk was last replaced by an image.
