@@ -45,6 +45,9 @@ mod protocols;
 pub mod server;
 // Runs all of the above under faults.
 pub mod sim;
+// What only our own crates need.
+#[doc(hidden)]
+pub mod internal;
 
 mod exports;
 pub use exports::*;

@@ -11,6 +11,7 @@ use std::{pin::pin, rc::Rc, sync::Arc, time::Duration};
 use bytes::Bytes;
 use consensus_core::{
     GroupId, Index, Outcome, WallTime,
+    internal::check_coordinator,
     transaction::{
         self, Answer, DEMAND_GRACE, Effect, Event, KeyHome, Role, TransactionCommand,
         TransactionId, Verdict,
@@ -28,6 +29,7 @@ use super::{
 };
 use crate::base::{
     error::{Code, Error, Result},
+    invariants::assert_if_simulated,
     known_bugs::KnownBug,
     runtime::{self, LocalFuture},
 };
@@ -305,6 +307,7 @@ impl Attempt {
     fn on_received(&mut self, (event, participant, answered): Received) {
         self.note(participant, answered);
         self.coordinator.on_event(event, &mut self.effects);
+        assert_if_simulated(&event, || check_coordinator(&self.coordinator));
         self.carry_out_effects();
     }
 

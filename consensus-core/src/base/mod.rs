@@ -6,6 +6,7 @@ pub mod codec;
 pub(crate) mod deferred_drop;
 pub(crate) mod hash;
 pub(crate) mod interface;
+pub(crate) mod invariant;
 pub mod msgpack;
 pub(crate) mod node_mutant;
 pub(crate) mod patience;

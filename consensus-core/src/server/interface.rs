@@ -27,7 +27,7 @@ use crate::{
         releases::Release,
         replica::{
             AnyReplica, ClockReading, KEY_LIFETIME, KEYS_MAX, Observation, Observer, Reply,
-            Versions,
+            Versions, invariants::Checks,
         },
         rows::ReadFailure,
         spans::{Layout, Routes},
@@ -85,6 +85,8 @@ pub struct Config {
     /// The known bug of whole nodes that is put back.
     #[cfg(feature = "mutants")]
     pub node_bug: Option<NodeMutant>,
+    /// The invariants that a simulation checks after each entry; `None` in production.
+    pub(crate) checks: Option<Checks>,
     /// For the simulator: the first release checks no entry, and raises no version.
     pub(crate) is_first_release: bool,
     #[cfg(feature = "mutants")]
@@ -116,6 +118,7 @@ impl Config {
             command_bytes_max: super::COMMAND_BYTES_MAX,
             framework_version: crate::state::replica::FRAMEWORK_VERSION,
             observer: None,
+            checks: None,
             is_first_release: false,
             #[cfg(feature = "mutants")]
             client_bug: None,

@@ -19,7 +19,7 @@ const REVIEW_PERIOD: Duration = Duration::from_millis(100);
 
 pub(super) struct Locks {
     /// The entries that wait at the leader.
-    queue: LockQueue,
+    pub(super) queue: LockQueue,
     /// The queries that wait, each with the time since which it does.
     reads: VecDeque<(Ticket, Time)>,
     /// How long a request waits. Then its client sends it again, or gives up.

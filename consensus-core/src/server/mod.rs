@@ -19,6 +19,7 @@ mod digests;
 mod effects;
 mod forwarding;
 mod interface;
+pub(crate) mod invariants;
 mod leaderless;
 mod leadership;
 mod locks;
@@ -624,6 +625,9 @@ impl<C, R> Server<C, R> {
             if self.replica.stopped().is_some() {
                 self.report_stopped(out);
                 break;
+            }
+            if let Some(checks) = self.config.checks {
+                invariants::assert_after_entry(&self.config, &self.replica, &self.locks, checks);
             }
             let Some(entry) = entries.next() else { break };
             let applied = self.on_applied(now, entry, reply, out);

@@ -7,14 +7,14 @@ use bytes::Bytes;
 
 use super::{Effects, Now, Server};
 use crate::{
-    base::time::Time,
+    base::{invariant::assert_holds, time::Time},
     contract::{
         log::Decided,
         process::{Submission, Ticket},
     },
     state::{
         replica::{Batch, EnvelopeRef, GroupCommand, Rejection, Size, with_key_of},
-        spans::{Action, HandOver, Layout, Next, Progress, Step},
+        spans::{Action, HandOver, Layout, Next, Progress, Step, invariants::check_hand_over},
         transaction::Call,
     },
 };
@@ -92,7 +92,14 @@ impl<C, R> Server<C, R> {
         if !self.has_state() || self.is_stopped() {
             return None;
         }
-        Some(process.step(now, &mut self.replica, reply.clone()))
+        let next = process.step(now, &mut self.replica, reply.clone());
+        if self.config.checks.is_some() {
+            assert_holds(
+                check_hand_over(process, self.replica.ownership(), &next),
+                &self.config.node,
+            );
+        }
+        Some(next)
     }
 
     /// Returns whether the region was called since it was last measured.

@@ -14,6 +14,7 @@ use super::{
 use crate::{
     base::{
         codec::{Encode, from_compact},
+        invariant::assert_holds,
         time::{Time, WallTime},
     },
     contract::{log::Decided, process::GroupId},
@@ -23,8 +24,11 @@ use crate::{
         replica::{
             self, AnyReplica, AnyState, Envelope, GroupCommand, Reply, RequestId, SessionId,
             StateType, Versions,
+            invariants::{Checks, check_replica},
         },
-        spans::{Action, HandOver, Layout, Next, Plan, Progress, Span},
+        spans::{
+            Action, HandOver, Layout, Next, Plan, Progress, Span, invariants::check_hand_over,
+        },
         state_machine::StateMachine,
     },
 };
@@ -125,6 +129,7 @@ impl Family<'_> {
         if let Some(states) = replica.machine().as_indexed() {
             states.check()?;
         }
+        assert_holds(check_replica(replica, Checks::AnyProgram), &replica.applied());
         reply.ok_or_else(|| replica.stopped().map(ToString::to_string).unwrap_or_default())
     }
 
@@ -161,7 +166,9 @@ impl Family<'_> {
             if plan.is_merge {
                 self.acknowledge_messages(0)?;
             }
-            let (group, step) = match process.step(Time::ZERO, self.group(source), reply) {
+            let next = process.step(Time::ZERO, self.group(source), reply);
+            assert_holds(check_hand_over(&process, self.group(source).ownership(), &next), &ROOT);
+            let (group, step) = match next {
                 Next::Send(to, step, _) => {
                     (if to == plan.source { source } else { 1 - source }, step)
                 }

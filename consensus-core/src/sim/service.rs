@@ -48,7 +48,7 @@ use crate::{
         divergence::{Report, Verdict},
         replica::{
             Batch, BatchReplies, Body as Stamped, ClockReading, Envelope, EnvelopeRef,
-            GroupCommand, Rejection, Reply, key_hash,
+            GroupCommand, Rejection, Reply, invariants::Checks, key_hash,
         },
     },
     storage::snapshot,
@@ -108,6 +108,7 @@ impl<P: LogProtocol> World<'_, P> {
         let mut config = server::Config::new(node, self.group, environment.election_timeout);
         config.heartbeat = environment.heartbeat;
         config.keys_max = serving.keys_max.unwrap_or(config.keys_max);
+        config.checks = self.engine.checks_invariants.then_some(Checks::AnyProgram);
         config.digest_every = serving.digest_every;
         if serving.keys_max.is_some() && self.script.byzantine.is_none() {
             config.key_lifetime *= 2;

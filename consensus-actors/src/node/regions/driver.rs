@@ -6,12 +6,13 @@ use consensus_core::{
     Time,
     client::Admin,
     directory::Directory,
+    internal::check_round,
     regions::{Action, Command, Driver, Limits},
 };
 
 use super::IDLE_PAUSE;
 use crate::{
-    base::runtime,
+    base::{invariants::assert_if_simulated, runtime},
     config::table::{
         REGIONS_COPIES_MAX, REGIONS_COPY_RATE, REGIONS_DEAD_AFTER, REGIONS_LINGER,
         REGIONS_MERGE_AFTER, REGIONS_SPLIT_CALLS,
@@ -61,8 +62,12 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
         let Some(state) = state else { continue };
         let now = Time::ZERO + node.catalog.uptime();
         let reports = directory.regions.reports(&node);
+        let actions = driver.plan(now, state.regions(), state.members(), &reports);
+        assert_if_simulated(&node.id, || {
+            check_round(&driver, state.regions(), state.members(), &actions)
+        });
         let mut commands = Vec::new();
-        for action in driver.plan(now, state.regions(), state.members(), &reports) {
+        for action in actions {
             if let Some(command) = carry_out(&node, &state, action) {
                 commands.push(command);
             }

@@ -15,8 +15,9 @@ use super::{
     Changes, Commit, LayerRange, ReplicaFile, RowError, RowView, Share,
     budget::row_bytes,
     engine::{Cache, RowFile},
+    invariants::check_page,
 };
-use crate::base::{known_bugs::KnownBug, sync::lock};
+use crate::base::{invariants::assert_if_simulated, known_bugs::KnownBug, sync::lock};
 
 /// A page of rows ends once it has so many bytes.
 const PAGE_BYTES: usize = 256 << 10;
@@ -42,11 +43,11 @@ enum Purpose {
 pub(super) type ImportFile = Arc<Mutex<Result<RowFile, RowError>>>;
 
 #[derive(Default)]
-struct Layers {
-    cache: Option<Cache>,
-    new: Layer,
+pub(super) struct Layers {
+    pub(super) cache: Option<Cache>,
+    pub(super) new: Layer,
     /// The changes that are being committed, or wait for that, oldest first.
-    frozen: VecDeque<Layer>,
+    pub(super) frozen: VecDeque<Layer>,
     /// `None` if there is no file yet.
     view: Option<Arc<RowView>>,
     reads: u64,
@@ -54,9 +55,9 @@ struct Layers {
 }
 
 #[derive(Clone, Default)]
-struct Layer {
-    changes: Arc<Changes>,
-    bytes: usize,
+pub(super) struct Layer {
+    pub(super) changes: Arc<Changes>,
+    pub(super) bytes: usize,
 }
 
 /// How much memory the rows take, and how well that serves.
@@ -99,6 +100,7 @@ impl LayeredRows {
     /// Returns the new changes for a commit. They stay readable until [`Self::on_committed`].
     pub(crate) fn freeze(&self) -> Arc<Changes> {
         let layers = &mut *lock(&self.layers);
+        assert_if_simulated(self, || layers.check_invariants());
         let changes = Arc::clone(&layers.new.changes);
         layers.frozen.push_back(mem::take(&mut layers.new));
         changes
@@ -107,6 +109,7 @@ impl LayeredRows {
     /// Replaces the oldest frozen changes by a view that includes them.
     pub(crate) fn on_committed(&self, view: RowView) {
         let layers = &mut *lock(&self.layers);
+        assert_if_simulated(self, || layers.check_commit_has_begun());
         layers.frozen.pop_front();
         layers.view = Some(Arc::new(view));
         if KnownBug::ChangeDuringCommitLost.is_back() {
@@ -208,12 +211,14 @@ impl Rows for LayeredRows {
     }
 
     fn page(&self, keys: Range<&[u8]>, order: Order, count: usize) -> Vec<Row> {
-        self.read_checked(&mut lock(&self.layers), |layers| {
+        let page = self.read_checked(&mut lock(&self.layers), |layers| {
             let in_memory =
                 layers.in_memory().map(|changes| range_of(changes, keys.clone(), order));
             let in_file = layers.view.iter().flat_map(|view| view.ranges(keys.clone(), order));
             merge(in_memory.chain(in_file).collect(), order, count)
-        })
+        });
+        assert_if_simulated(self, || check_page(&page, keys, order, count));
+        page
     }
 
     fn fork(&self) -> Arc<dyn Rows> {
@@ -261,7 +266,7 @@ impl fmt::Debug for LayeredRows {
 
 impl Layers {
     /// Returns the changes that are not in the view, newest first.
-    fn in_memory(&self) -> impl Iterator<Item = &Changes> {
+    pub(super) fn in_memory(&self) -> impl Iterator<Item = &Changes> {
         [&self.new].into_iter().chain(self.frozen.iter().rev()).map(|layer| &*layer.changes)
     }
 

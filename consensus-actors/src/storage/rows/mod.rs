@@ -18,6 +18,7 @@
 mod budget;
 #[cfg_attr(not(feature = "disk"), path = "engine/disabled.rs")]
 mod engine;
+mod invariants;
 mod layers;
 mod replica_file;
 

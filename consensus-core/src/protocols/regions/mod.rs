@@ -12,6 +12,7 @@
 //! This module is for the framework's host. Programs do not use it.
 
 mod driver;
+pub(crate) mod invariants;
 mod local;
 mod map;
 mod mutant;

@@ -14,6 +14,7 @@ use super::{
 use crate::{
     base::{
         codec::Decode,
+        invariant::assert_holds,
         time::{Time, WallTime},
     },
     contract::log::Index,
@@ -23,6 +24,7 @@ use crate::{
         transaction::{
             Answer, Call, Coordinator, Decision, Effect, Event, Role, TransactionCommand,
             TransactionId, TransactionKey, TransactionQuery, Verdict, Vote,
+            invariants::check_coordinator,
         },
     },
 };
@@ -194,6 +196,9 @@ impl<const LAZY: bool> World<LAZY> {
         }
         let mut out = Vec::new();
         attempt.coordinator.on_event(event, &mut out);
+        if self.checks_invariants {
+            assert_holds(check_coordinator(&attempt.coordinator), &id);
+        }
         self.carry_out(id, out)
     }
 

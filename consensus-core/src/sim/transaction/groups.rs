@@ -40,6 +40,7 @@ use crate::{
     state::{
         replica::{
             AnyReplica, Body, ClockReading, Envelope, GroupCommand, Reply, StateType, Versions,
+            invariants::Checks,
         },
         state_machine::{Key, StateMachine},
         transaction::{
@@ -134,7 +135,7 @@ fn place_of(participant: &Participant) -> usize {
 
 impl<const LAZY: bool> World<LAZY> {
     /// Makes a group whose first entries have opened a session for each client.
-    pub(super) fn new_group(group: usize, bugs: Bugs<Mutant>) -> Group {
+    pub(super) fn new_group(group: usize, checks_invariants: bool, bugs: Bugs<Mutant>) -> Group {
         let mut replica = StateType::of::<Accounts>().replica(id_of(group));
         replica.set_versions(Versions::known(Account::VERSION));
         replica.set_transaction_bugs(bugs);
@@ -147,8 +148,10 @@ impl<const LAZY: bool> World<LAZY> {
             });
         }
         let part = |account| Parts::of_key(Some(Key::new(name(account))));
+        let mut config = server::Config::new(NODE, id_of(group), TIMEOUT);
+        config.checks = checks_invariants.then_some(Checks::CorrectProgram);
         Group {
-            server: Self::new_leader(group, replica),
+            server: Self::new_leader(config, replica),
             log: VecDeque::new(),
             requests: BTreeMap::new(),
             finishing: BTreeMap::new(),
@@ -160,11 +163,10 @@ impl<const LAZY: bool> World<LAZY> {
         }
     }
 
-    fn new_leader(group: usize, replica: Box<AnyReplica>) -> Server {
+    fn new_leader(config: server::Config, replica: Box<AnyReplica>) -> Server {
         let now = Now { time: Time::ZERO, node: &OwnClock(WallTime(START)) };
         let out = &mut Vec::new();
-        let mut server =
-            Server::new(server::Config::new(NODE, id_of(group), TIMEOUT), replica, out);
+        let mut server = Server::new(config, replica, out);
         server.step(now, Input::Protocol(vec![ProtocolOutput::Route { leader: Some(NODE) }]), out);
         server.step(now, Input::Work { commands: 1 }, out);
         server
@@ -348,7 +350,7 @@ impl<const LAZY: bool> World<LAZY> {
             *at = committed;
             *ticket = None;
         }
-        group.server = Self::new_leader(at, group.server.lend());
+        group.server = Self::new_leader(group.server.config().clone(), group.server.lend());
         group.requests.clear();
         group.finishing.clear();
         group.term += 1;

@@ -131,7 +131,9 @@ impl<const LAZY: bool> World<LAZY> {
             random: Random::new(plan.seed(), 0),
             script: BTreeMap::new(),
             scheduled: 0,
-            groups: (0..=GROUPS).map(|group| Self::new_group(group, bugs)).collect(),
+            groups: (0..=GROUPS)
+                .map(|group| Self::new_group(group, plan.checks_invariants(), bugs))
+                .collect(),
             clients: vec![Client::default(); COORDINATORS + GROUPS + 1],
             requests: BTreeMap::new(),
             last_request: 0,

@@ -13,6 +13,7 @@
 //! * `lookup.rs` reads a page of entries, and merges the pages of several groups.
 
 mod entries;
+mod invariants;
 mod lookup;
 mod stored;
 mod tables;

@@ -19,9 +19,9 @@ use crate::state::{
 pub(crate) struct StoredIndexes {
     pub(crate) indexes: Indexes,
     /// The number of each table in `indexes`.
-    numbers: Vec<u32>,
-    next_number: u32,
-    obsolete: Vec<Obsolete>,
+    pub(super) numbers: Vec<u32>,
+    pub(super) next_number: u32,
+    pub(super) obsolete: Vec<Obsolete>,
     form: u32,
     all_entries: RowTable,
 }
@@ -48,8 +48,8 @@ struct SavedIndex {
 
 /// An index whose rows must be deleted.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Obsolete {
-    number: u32,
+pub(super) struct Obsolete {
+    pub(super) number: u32,
     /// The entry at which the deletion goes on.
     next_entry: Bytes,
 }

@@ -36,10 +36,10 @@ pub(super) struct Table {
     has_unlisted_failures: bool,
     /// The keys for whose present state the index method has failed, each with the reason. They
     /// have no entries.
-    failures: BTreeMap<String, String>,
+    pub(super) failures: BTreeMap<String, String>,
     /// A key for which the method has given different results for the same state. Its former
     /// entries can no longer be found, so the index stays unusable until it is built again.
-    unstable_key: Option<String>,
+    pub(super) unstable_key: Option<String>,
     /// The values of the state that is being changed. They are kept to reuse their memory.
     before: Values,
     after: Values,
@@ -228,6 +228,6 @@ pub(super) fn read_values(index: &str, source: Source<'_>, values: &mut Values) 
 }
 
 /// Joins a value, which ends with its separator, and a key.
-fn entry(value: &str, key: &str) -> Box<str> {
+pub(super) fn entry(value: &str, key: &str) -> Box<str> {
     [value, key].concat().into_boxed_str()
 }

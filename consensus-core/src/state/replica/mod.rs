@@ -23,6 +23,7 @@ mod effect_commands;
 mod effect_queries;
 mod envelope;
 mod group_command;
+pub(crate) mod invariants;
 mod key_log;
 mod key_rows;
 mod key_table;

@@ -64,7 +64,7 @@ pub(super) struct Changes {
 
 impl RegionState {
     /// Creates the state of a region that owns what `own` says, and holds no data of a hand-over.
-    fn new(own: Ownership) -> Box<Self> {
+    pub(super) fn new(own: Ownership) -> Box<Self> {
         Box::new(Self {
             own,
             index_offset: 0,

@@ -72,21 +72,21 @@ enum Sent {
 /// The process of one hand-over.
 #[derive(Clone, Debug)]
 pub struct HandOver {
-    plan: Plan,
+    pub(super) plan: Plan,
     layout: Layout,
     freeze_max: Duration,
     page_bytes: usize,
     sent: Sent,
     cursor: CopyCursor,
     /// What is left of the present page.
-    page: Bytes,
+    pub(super) page: Bytes,
     /// Whether that page has all changes so far.
-    has_caught_up: bool,
+    pub(super) has_caught_up: bool,
     /// The number of pieces that were sent.
     pieces: u64,
     /// The number of pages that were read after all keys had been read once.
     change_pages: usize,
-    frozen_until: Option<Time>,
+    pub(super) frozen_until: Option<Time>,
     failure: Option<String>,
 }
 

@@ -22,6 +22,7 @@
 //! This module is for the framework's host. Programs do not use it.
 
 mod hand_over;
+pub(crate) mod invariants;
 mod mutant;
 mod ownership;
 mod settlement;

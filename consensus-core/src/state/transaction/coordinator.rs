@@ -115,7 +115,7 @@ pub enum Verdict {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
+pub(super) enum Standing {
     Idle,
     /// It was asked to prepare, and has not answered.
     Asked,
@@ -130,7 +130,7 @@ enum Standing {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+pub(super) enum Phase {
     Beginning,
     Reading,
     Preparing,
@@ -148,12 +148,12 @@ enum Phase {
 /// The coordinator of one transaction.
 #[derive(Clone, Debug)]
 pub struct Coordinator {
-    roles: Vec<Role>,
-    standings: Vec<Standing>,
-    phase: Phase,
+    pub(super) roles: Vec<Role>,
+    pub(super) standings: Vec<Standing>,
+    pub(super) phase: Phase,
     /// Whether groups are asked one after the other, and wait for locks.
-    is_ordered: bool,
-    is_answered: bool,
+    pub(super) is_ordered: bool,
+    pub(super) is_answered: bool,
     /// How many votes were yes. Only a known bug uses it.
     votes: usize,
     bugs: Bugs<Mutant>,
@@ -243,7 +243,7 @@ impl Coordinator {
             .map(|(at, _)| at)
     }
 
-    fn has_readers(&self) -> bool {
+    pub(super) fn has_readers(&self) -> bool {
         self.with_role(Role::Reader).next().is_some()
     }
 

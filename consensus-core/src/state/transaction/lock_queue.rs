@@ -32,12 +32,12 @@ const WAITING_MAX: usize = 1 << 14;
 
 /// A request that waits.
 #[derive(Clone, Debug)]
-struct Waiter {
+pub(super) struct Waiter {
     submission: Submission,
     lock: Lock,
     since: Time,
     /// When the call was made.
-    created_at: WallTime,
+    pub(super) created_at: WallTime,
     /// The transaction for which it waits.
     behind: TransactionId,
 }
@@ -100,9 +100,9 @@ pub enum Admission {
 /// The requests that wait for locks, and the locks of entries that are not applied yet.
 #[derive(Clone, Debug, Default)]
 pub struct LockQueue {
-    waiting: VecDeque<Waiter>,
-    proposed: BTreeMap<Ticket, (TransactionId, Parts)>,
-    locks: LockTable,
+    pub(super) waiting: VecDeque<Waiter>,
+    pub(super) proposed: BTreeMap<Ticket, (TransactionId, Parts)>,
+    pub(super) locks: LockTable,
     /// The entries on their way that end a transaction for which requests wait.
     finishing: SortedMap<Ticket, TransactionId>,
     /// The requests to prepare that were still waiting when their transaction ended.

@@ -47,8 +47,8 @@ impl Parts {
 /// The parts of a state that transactions have locked.
 #[derive(Clone, Debug, Default)]
 pub struct LockTable {
-    whole: Option<TransactionId>,
-    keys: BTreeMap<Key, TransactionId>,
+    pub(super) whole: Option<TransactionId>,
+    pub(super) keys: BTreeMap<Key, TransactionId>,
 }
 
 impl LockTable {

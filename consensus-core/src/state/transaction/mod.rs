@@ -44,6 +44,7 @@ mod command;
 mod coordinator;
 mod cutoffs;
 mod id;
+pub(crate) mod invariants;
 mod key;
 mod lock_queue;
 mod locks;

@@ -48,13 +48,13 @@ struct Committed {
 /// The transactions of a group.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TransactionTable {
-    branches: BTreeMap<TransactionId, Branch>,
-    locks: LockTable,
+    pub(super) branches: BTreeMap<TransactionId, Branch>,
+    pub(super) locks: LockTable,
     committed: BTreeMap<TransactionId, Committed>,
-    overrides: BTreeMap<TransactionId, Override>,
+    pub(super) overrides: BTreeMap<TransactionId, Override>,
     cutoffs: Cutoffs,
     /// It follows from the log since the last restore, and is not saved.
-    changes: ChangeTable,
+    pub(super) changes: ChangeTable,
     /// The index of the entry that is being applied. After a hand-over, commands see a higher one.
     pub(crate) applied: Index,
     /// The effects of the entry that is being applied.

@@ -26,6 +26,11 @@ impl Cache {
         self.rows.get(key)
     }
 
+    /// Returns all rows, without counting them as used.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], &Option<Bytes>)> {
+        self.rows.iter().map(|(key, value)| (&**key, value))
+    }
+
     /// Adds a row that [`Self::get`] has not found.
     pub(crate) fn insert(&mut self, key: &[u8], value: Option<Bytes>) {
         self.share.set(self.bytes() + row_bytes(key, value.as_ref()));

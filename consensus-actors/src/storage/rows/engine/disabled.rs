@@ -69,6 +69,10 @@ impl Cache {
         None
     }
 
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&[u8], &Option<Bytes>)> {
+        std::iter::empty()
+    }
+
     pub(super) fn insert(&mut self, _: &[u8], _: Option<Bytes>) {}
 
     pub(super) fn update(&mut self, _: &[u8], _: Option<&Bytes>) {}

@@ -79,7 +79,7 @@ pub enum Action {
 /// Plans the moves of replicas and leaders.
 #[derive(Clone, Debug)]
 pub struct Driver {
-    limits: Limits,
+    pub(super) limits: Limits,
     nodes: SortedMap<NodeId, NodeTimes>,
     moves: SortedMap<GroupId, RunningMove>,
     /// Until when a region avoids a node.

@@ -11,6 +11,7 @@
 
 mod encoding;
 mod head;
+mod invariants;
 mod upkeep;
 
 use std::{

@@ -1,0 +1,14 @@
+//! What only the framework's own crates and tests need.
+//!
+//! This module is not for users. Any release may change or remove its items.
+
+pub use crate::{
+    base::invariant::{Checked, Violation, assert_holds, require},
+    protocols::regions::invariants::{check_map, check_round},
+    server::invariants::set_checks,
+    state::{
+        replica::invariants::{Checks, check_replica},
+        spans::invariants::check_hand_over,
+        transaction::invariants::check_coordinator,
+    },
+};
