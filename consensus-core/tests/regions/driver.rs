@@ -8,6 +8,7 @@ use std::{
 
 use consensus_core::{
     GroupId, Members, Membership, NodeId, Time,
+    internal::{check_map, check_round},
     regions::{
         Action, Command, Driver, HostedFamily, Led, Limits, Move, Mutant, NodeRecord, Reason,
         RegionKeys, RegionMap, Report, Reports, Size,
@@ -153,6 +154,7 @@ impl Model {
         let reports = self.reports();
         let mut copies = BTreeMap::<NodeId, usize>::new();
         let actions = self.driver.plan(self.now, &self.map, &self.members(), &reports);
+        check_round(&self.driver, &self.map, &self.members(), &actions).unwrap();
         for action in actions.clone() {
             if let Action::Send(Command::Move(group, _, change)) = action {
                 self.moves.push((group, change));
@@ -179,6 +181,7 @@ impl Model {
 
     fn settle(&mut self) {
         let rests = (0..2_000).any(|_| (0..32).all(|_| !self.step()));
+        check_map(&self.map).unwrap();
         assert!(rests, "the driver does not come to rest");
     }
 

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use consensus_core::{
     Decided, GroupId, Time, WallTime,
     codec::Encode,
+    internal::check_hand_over,
     msgpack::read_value,
     ranges::{Action, HandOver, Layout, Mutant, Next, Phase, Plan, Progress, Span, Step, settle},
     replica::{Body, Envelope, GroupCommand, Rejection, Reply, RequestId, SessionId, Versions},
@@ -99,7 +100,9 @@ impl Pair {
 
     fn next(&mut self) -> Next {
         let source = NAMES[self.source()];
-        self.process.step(self.now, self.groups.get(source), self.reply.clone())
+        let next = self.process.step(self.now, self.groups.get(source), self.reply.clone());
+        check_hand_over(&self.process, self.groups.get(source).ownership(), &next).unwrap();
+        next
     }
 
     fn deliver(&mut self, to: GroupId, step: &Step) -> Progress {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use consensus_core::{
     Decided, GroupId, Key,
     effects::Item,
+    internal::{Checks, check_replica},
     ranges::{Layout, Mutant, Ownership, Phase, Span, SpanMap, settle},
     regions::root_of,
     replica::{AnyReplica, Reply, Versions},
@@ -65,6 +66,7 @@ impl Groups {
         let replica = self.get(name);
         let before = replica.ownership().cloned();
         let reply = replica.apply(entry);
+        check_replica(replica, Checks::CorrectProgram).unwrap();
         let after = replica.ownership().cloned();
         assert!(
             states(replica).values().all(|list| !list.has_gone_back),

@@ -6,6 +6,7 @@ use consensus_core::{
     GroupId, Outcome,
     client::Ask,
     codec::{Decode, Encode},
+    internal::check_coordinator,
     replica::GroupCommand,
     transaction::{
         Action, Answer, Call, Coordinator, Decision, Effect, Event, Participant, Role,
@@ -140,6 +141,7 @@ impl User {
                 _ => break,
             };
             coordinator.on_event(event, &mut effects);
+            check_coordinator(&coordinator).unwrap();
         }
         verdict
     }

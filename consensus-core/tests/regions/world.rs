@@ -17,6 +17,7 @@ use bytes::Bytes;
 use consensus_core::{
     Decided, GroupId, Index, Input, LogProtocol, Members, Membership, NodeId, Time, Token,
     client::{Admin, Ask, Attempt, Attempted, CallError, Response},
+    internal::{Checks, check_map, check_round, set_checks},
     msgpack::read_value,
     ranges::{self, HandOver, Layout, Next, Owner, Progress, Routes},
     regions::{
@@ -185,6 +186,7 @@ impl<P: LogProtocol> World<P> {
     fn execute(&mut self, command: Command) {
         let mut map = RegionMap::clone(&self.map());
         map.execute(command, &self.members, &|_| self.unsharded.is_some());
+        check_map(&map).unwrap();
         self.names.extend(map.regions.iter().map(|(id, region)| (*id, region.name.clone())));
         for group in &map.deleted {
             let is_newly_deleted = self.shared.borrow_mut().deleted.insert(*group);
@@ -604,7 +606,9 @@ impl<P: LogProtocol> World<P> {
         if node != self.driver.0 {
             return;
         }
-        for action in self.driver.1.plan(self.now, &map, &self.members, &reports) {
+        let actions = self.driver.1.plan(self.now, &map, &self.members, &reports);
+        check_round(&self.driver.1, &map, &self.members, &actions).unwrap();
+        for action in actions {
             self.planned_at = self.now;
             match action {
                 Action::Send(command) => {
@@ -718,6 +722,7 @@ impl<P: LogProtocol> World<P> {
         let mut config = server::Config::new(node, group, TIMEOUT);
         config.root = Some((GroupId::named(root_of(&self.names[&group]).0), self.groups.layout));
         config.first_attempt = Attempt(self.random.any() >> 3);
+        set_checks(&mut config, Some(Checks::CorrectProgram));
         let server = Server::new(config, STATE.replica(group), &mut Vec::new());
         let hosted = Hosted {
             server,

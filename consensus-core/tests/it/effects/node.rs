@@ -8,6 +8,7 @@ use consensus_core::{
     client::{Ask, CallError},
     codec::Encode,
     effects::{EffectCommand, EffectQuery, Tables},
+    internal::{Checks, set_checks},
     msgpack::read_value,
     replica::{AnyReplica, Body, ClockReading, GroupCommand, Replica, Reply, Versions},
     server::{
@@ -75,7 +76,8 @@ fn empty(group: GroupId) -> Box<AnyReplica> {
 impl Node {
     /// Returns a leader whose group has the first versions.
     pub(super) fn before_raise(group: u64) -> Self {
-        let config = Config::new(id(1), GroupId(group), Duration::from_secs(1));
+        let mut config = Config::new(id(1), GroupId(group), Duration::from_secs(1));
+        set_checks(&mut config, Some(Checks::CorrectProgram));
         let server = Server::new(config, empty(GroupId(group)), &mut Vec::new());
         let mut node = Self {
             server,

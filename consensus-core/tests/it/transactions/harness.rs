@@ -6,6 +6,7 @@ use bytes::Bytes;
 use consensus_core::{
     Cx, Decided, ForKey, GroupId, Index, Interface, Keyed, StateMachine, Time, WallTime,
     codec::{Decode, Encode},
+    internal::{Checks, check_coordinator, check_replica},
     replica::{Body, GroupCommand, Rejection, Replica, Reply, Versions},
     transaction::{
         Action, Answer, Call, Coordinator, Decision, Effect, Event, Participant, Recovery, Role,
@@ -152,7 +153,9 @@ impl Group {
         let key = Bytes::from(index.to_string());
         let entry = kv::envelope(self.now, Body::Keyed { key, digest: 0, command });
         let decided = Decided { index, command: Some(entry), ticket: None };
-        self.replica.apply(&decided).expect("a command has a reply")
+        let reply = self.replica.apply(&decided).expect("a command has a reply");
+        check_replica(&self.replica, Checks::CorrectProgram).unwrap();
+        reply
     }
 
     pub(crate) fn command(&mut self, account: &str, command: Command) -> Reply {
@@ -301,6 +304,7 @@ impl Run {
     pub(crate) fn on(&mut self, event: Event) {
         let mut out = Vec::new();
         self.coordinator.on_event(event, &mut out);
+        check_coordinator(&self.coordinator).unwrap();
         self.effects.extend(out);
     }
 
