@@ -14,7 +14,7 @@ use super::{
 use crate::{
     base::{duration::IntoDuration, error::Result},
     replicated::simulate::Generator,
-    testing::{pending_work::at_leader, simulator::network::PartitionMode},
+    testing::pending_work::at_leader,
 };
 
 /// The longest time that a test may name. tokio's timers reach about twice as far.
@@ -164,7 +164,7 @@ impl<H: 'static> ServiceSim<H> {
     #[track_caller]
     pub fn crash(&self, node: u64) {
         let node = self.checked_id(node);
-        self.world.programs.run_as_framework(|| self.world.crash(node, false));
+        self.world.programs.run_as_framework(|| self.world.crash(node));
     }
 
     /// Starts a node that is down, and waits until its start function has returned.
@@ -181,9 +181,7 @@ impl<H: 'static> ServiceSim<H> {
     #[track_caller]
     pub fn isolate(&self, node: u64) {
         let node = self.checked_id(node);
-        let mut others = self.world.nodes();
-        others.retain(|other| *other != node);
-        self.world.cut(node, &others, PartitionMode::Lose);
+        self.world.isolate(node);
     }
 
     /// Stops the process of a node for some time. This returns at once.

@@ -1,4 +1,4 @@
-//! The faults of machines, links and regions.
+//! When the faults of machines, links and regions strike.
 //!
 //! While callers work, two sequences of faults run side by side. One has outages, with calm times
 //! between them so that most calls succeed. The other changes leaders and regions.
@@ -29,7 +29,8 @@ use crate::{
         summary::describe_regions,
     },
     testing::simulator::{
-        network::{Odds, PartitionMode},
+        faults::{self, Cluster, Outage},
+        machines::Machines,
         platform::spawn,
         random::Random,
     },
@@ -47,8 +48,6 @@ const OUTAGES: [Fault; 8] = [
     Fault::ClockJump,
 ];
 const CHANGES: [Fault; 4] = [Fault::Snapshot, Fault::Election, Fault::Split, Fault::Merge];
-
-const CLOCK_ERROR_MAX_MS: u64 = 3_600_000;
 
 /// How long a change of a leader or a region may take before the next one begins.
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(2);
@@ -158,93 +157,50 @@ impl World {
     async fn strike(self: &Rc<Self>, kind: Fault, mut random: Random) {
         let node = random.pick(&self.nodes());
         let duration = Duration::from_millis(random.between(200, 2_500));
-        let machines = &self.machines;
-        match kind {
-            Fault::Crash => {
-                let victims = self.choose_victims(node, &mut random);
-                victims.iter().for_each(|node| self.crash(*node, random.chance(300)));
-                self.storm.sleep_unless_healed(duration / 2).await;
-                victims.into_iter().for_each(|node| self.start_node(node));
-            }
-            Fault::Partition => {
-                let mut others = self.nodes();
-                others.retain(|other| *other != node && random.chance(850));
-                self.cut(node, &others, random.pick(&[PartitionMode::Lose, PartitionMode::Hold]));
-                self.storm.sleep_unless_healed(duration).await;
-                self.record("cluster", "all links work again");
-                machines.network.heal();
-            }
-            Fault::SlowLink => {
-                self.record("fault", format!("links are slow for {duration:?}"));
-                let delay_max = random.between(20, 400);
-                machines.network.set_odds(Odds { loss: 0, delay: 200, delay_max });
-                self.storm.sleep_unless_healed(duration).await;
-                machines.network.set_odds(Odds::default());
-            }
-            Fault::Pause => {
-                self.pause(node, duration);
-                self.storm.sleep_unless_healed(duration).await;
-            }
-            Fault::DiskFull => {
-                self.record("fault", format!("the disk of n{node} is full for {duration:?}"));
-                machines.disk(node).set_full(true);
-                self.storm.sleep_unless_healed(duration).await;
-                machines.disk(node).set_full(false);
-            }
-            Fault::SlowDisk => {
-                self.record("fault", format!("the disk of n{node} is slow for {duration:?}"));
-                machines.disk(node).set_sync_delay(Duration::from_millis(random.between(10, 300)));
-                self.storm.sleep_unless_healed(duration).await;
-                machines.disk(node).set_sync_delay(Duration::ZERO);
-            }
-            Fault::ClockJump => {
-                let error_ms = random.between(0, CLOCK_ERROR_MAX_MS) as i64 * random.pick(&[-1, 1]);
-                self.record("fault", format!("the clock of n{node} is off by {error_ms} ms"));
-                machines.set_wall(node, error_ms);
-                self.storm.sleep_unless_healed(duration).await;
-                machines.set_wall(node, 0);
-            }
+        let fault = match kind {
+            Fault::Crash => faults::Fault::BusyNodeCrash,
+            Fault::Partition => faults::Fault::NodeCutOff,
+            Fault::SlowLink => faults::Fault::LateFrames,
+            Fault::Pause => faults::Fault::Pause,
+            Fault::DiskFull => faults::Fault::OneFullDisk,
+            Fault::SlowDisk => faults::Fault::SlowDisk,
+            Fault::ClockJump => faults::Fault::SmallClockJump,
             Fault::Election | Fault::Split | Fault::Merge => {
                 timeout(CHANGE_TIME_MAX, self.change_at_random(kind, random)).await.ok();
+                return;
             }
             Fault::Snapshot => {
                 self.record("fault", "all nodes take snapshots");
                 join_all(self.hosts().iter().map(|host| host.take_snapshots())).await;
+                return;
             }
             Fault::LateMessage | Fault::LateReply | Fault::LostReply | Fault::RepeatedSink => {
                 unreachable!("these strike single calls and messages")
             }
+        };
+        // A node that has crashed also needs time for its start.
+        let duration = if kind == Fault::Crash { duration / 2 } else { duration };
+        let outages = fault.draw(&**self, node, &mut random);
+        outages.iter().for_each(|outage| outage.begin(&**self, duration));
+        self.storm.sleep_unless_healed(duration).await;
+        if kind == Fault::Partition {
+            self.record("cluster", "all links work again");
         }
+        outages.iter().for_each(|outage| outage.end(self));
     }
 
-    /// Prefers a node on which a caller is in the middle of its work.
-    fn choose_victims(&self, any_node: u64, random: &mut Random) -> Vec<u64> {
-        if random.chance(80) {
-            return self.nodes();
-        }
-        let mut hosts = self.hosts();
-        random.shuffle(&mut hosts);
-        let busy = hosts.iter().find(|host| host.busy_callers.get() > 0);
-        vec![busy.map_or(any_node, |host| host.id)]
+    /// Crashes a node, which stays down until the test starts it or heals all faults.
+    pub(super) fn crash(&self, node: u64) {
+        Outage::Crash { node, loses_power: false }.begin(self, Duration::MAX);
     }
 
-    pub(super) fn crash(&self, node: u64, loses_power: bool) {
-        let what = if loses_power { "loses its power" } else { "crashes" };
-        self.record("fault", format!("n{node} {what}"));
-        self.machines.crash(node, loses_power);
-    }
-
-    pub(super) fn cut(&self, node: u64, others: &[u64], mode: PartitionMode) {
-        self.record("fault", format!("n{node} is cut off from the nodes {others:?}"));
-        for other in others {
-            self.machines.network.partition(&[(node, *other), (*other, node)], mode);
-        }
+    pub(super) fn isolate(&self, node: u64) {
+        Outage::isolation(self, node).begin(self, Duration::MAX);
     }
 
     pub(super) fn pause(&self, node: u64, duration: Duration) {
-        if let Some(host) = self.live_host(node) {
-            self.record("fault", format!("n{node} pauses for {duration:?}"));
-            host.process.run_state.pause(duration);
+        if self.live_host(node).is_some() {
+            Outage::Pause { node }.begin(self, duration);
         }
     }
 
@@ -327,6 +283,36 @@ impl World {
     /// Returns the node that takes an operator's request.
     fn operator(&self) -> Result<Rc<super::world::Host>> {
         self.any_host(&mut self.stream("operator")).ok_or_else(no_node)
+    }
+}
+
+impl Cluster for World {
+    fn machines(&self) -> &Machines {
+        &self.machines
+    }
+
+    fn nodes(&self) -> Vec<u64> {
+        Self::nodes(self)
+    }
+
+    /// Returns the default. A program that changes the setting meets the same faults.
+    fn election_timeout(&self) -> Duration {
+        Duration::from_secs(1)
+    }
+
+    /// Returns a node on which a caller is in the middle of its work.
+    fn busy_node(&self, random: &mut Random) -> Option<u64> {
+        let mut hosts = self.hosts();
+        random.shuffle(&mut hosts);
+        hosts.iter().find(|host| host.busy_callers.get() > 0).map(|host| host.id)
+    }
+
+    fn restart(self: &Rc<Self>, node: u64) {
+        self.start_node(node);
+    }
+
+    fn report_fault(&self, text: String) {
+        self.record("fault", text);
     }
 }
 

@@ -121,6 +121,11 @@ impl Machines {
         process.filter(|process| !process.run_state.has_ended())
     }
 
+    /// Returns how many processes have been started on a machine.
+    pub(crate) fn start_count(&self, node: u64) -> u64 {
+        self.with(node, |machine| machine.generation)
+    }
+
     /// Returns for how long a node has been down.
     pub(crate) fn downtime(&self, node: u64) -> Duration {
         self.with(node, |machine| machine.stopped_at).map_or(Duration::ZERO, |at| at.elapsed())

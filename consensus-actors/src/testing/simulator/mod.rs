@@ -5,6 +5,7 @@
 #![cfg_attr(not(test), expect(dead_code, reason = "the framework's tests cause further faults"))]
 
 pub(crate) mod disk;
+pub(crate) mod faults;
 pub(crate) mod machines;
 pub(crate) mod network;
 pub(crate) mod panics;

@@ -10,10 +10,10 @@ use consensus_core::{GroupId, NodeId, codec::DecodeError, sorted::SortedMap};
 use tokio::{task::spawn_local, time::sleep};
 
 use super::{
+    lone_replica::disks,
     network::{NodeRun, TestNetwork, address},
-    paused,
+    platform::paused,
     random::Random,
-    single_cases::disks,
 };
 use crate::{
     base::{

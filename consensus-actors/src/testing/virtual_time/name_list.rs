@@ -1,12 +1,18 @@
-//! The replicated state: the names of all commands, in the order in which they were applied.
+//! A state that is written without the macros: the names of all commands, in the order in which
+//! they were applied.
 
-use consensus_core::{Argument, Cx, Interface, Operation, StateMachine};
+use bytes::Bytes;
+use consensus_core::{
+    Argument, Cx, Interface, Operation, StateMachine, WallTime,
+    codec::Encode,
+    replica::{Body, Envelope},
+};
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 
 use crate::{
     net::transport::client_handshake::Greeting,
-    replicated::{Command, Replicated, client::Client},
+    replicated::{Replicated, client::Client},
 };
 
 /// The names of all commands, in order.
@@ -42,7 +48,7 @@ pub(super) enum Queries {
     Standing { asked: u64 },
 }
 
-/// The state of the chronicle after a command, or at a query.
+/// The state of the list after a command, or at a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Standing {
     /// The command's name, or the query's `asked`. It shows whether this is the answer to another
@@ -50,10 +56,19 @@ pub(super) struct Standing {
     pub(super) of: u64,
     /// The number of names.
     pub(super) length: u64,
+    /// The last name, or zero.
+    last: u64,
     /// The digest of the names.
     pub(super) digest: u64,
     /// The time of the last command, in milliseconds.
     pub(super) now: u64,
+}
+
+impl Standing {
+    /// Returns the length of the list, and its last name.
+    pub(super) fn end(&self) -> (u64, u64) {
+        (self.length, self.last)
+    }
 }
 
 impl NameList {
@@ -63,7 +78,8 @@ impl NameList {
     }
 
     fn standing(&self, of: u64) -> Standing {
-        Standing { of, length: self.names.len() as u64, digest: self.digest, now: self.now }
+        let last = self.names.last().copied().unwrap_or_default();
+        Standing { of, length: self.names.len() as u64, last, digest: self.digest, now: self.now }
     }
 }
 
@@ -122,20 +138,20 @@ impl Replicated for NameList {
     const NAME: &'static str = "name_list";
 }
 
-impl From<Note> for Commands {
-    fn from(note: Note) -> Self {
-        Self::Note(note)
-    }
+/// Returns a command that adds `name`, with `padding` bytes of padding.
+pub(super) fn command(name: u64, padding: usize) -> Commands {
+    Commands::Note(Note { name, padding: "x".repeat(padding) })
 }
 
-impl Command for Note {
-    type State = NameList;
-    type Reply = Standing;
-
-    const NAME: &'static str = "Note";
+/// Returns an entry that adds `name`, with `padding` bytes of padding.
+pub(super) fn entry(name: u64, padding: usize) -> Bytes {
+    let encoded = rmp_serde::to_vec_named(&command(name, padding)).expect("it encodes");
+    let key = Bytes::from_static(b"key");
+    let body = Body::Keyed { key, digest: 1, command: encoded.into() };
+    Envelope { at: WallTime(1), body }.encoded().into()
 }
 
-/// Creates the greeting of a client for a group that has a chronicle.
+/// Creates the greeting of a client for a group that has a list of names.
 pub(super) fn greeting(group: &str) -> Greeting {
     let name = NameList::NAME;
     let interface = NameList::INTERFACE;

@@ -43,7 +43,7 @@ pub(super) async fn play(
     random: &mut Random,
 ) {
     tracing::info!(target: "phase", "a node misses this: {missed:?}");
-    end_all_faults(service).await;
+    end_all_faults(service);
     service.level_clocks();
     operator.finish().await;
     await_service(service).await;
@@ -74,7 +74,7 @@ pub(super) async fn play(
             crash(service, &former_nodes);
         }
         Missed::Room => {
-            service.restart(absent).await;
+            service.restart(absent);
             sleep(Duration::from_millis(random.between(10, 500))).await;
             tracing::info!(target: "fault", "node {absent} has returned, and its disk is full");
             return service.machines.disk(absent).set_full(true);
@@ -86,7 +86,7 @@ pub(super) async fn play(
         }
     }
     tracing::info!(target: "fault", "node {absent} returns");
-    service.restart(absent).await;
+    service.restart(absent);
 }
 
 /// Begins a split, and crashes all but two nodes of a region during it or soon after it. Returns
@@ -114,7 +114,7 @@ async fn lose_directory_during_split(
     if random.chance(500) {
         crash(service, &kept);
         for node in kept {
-            service.restart(node).await;
+            service.restart(node);
         }
     }
     action.await;

@@ -1,5 +1,5 @@
 //! The callers of the program. Most run on a node, as the handler of a route would, and die with
-//! it. One is an external client.
+//! it. The others are external clients.
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 
@@ -14,11 +14,13 @@ use super::{
     desks::Desks,
     lookups::{find_transaction, look_up},
     model::{Effect, Key},
+    name_calls::NameCaller,
     operator,
     plan::{COMMAND_BYTES, LONG_KEY_BYTES},
     program::{Account, AccountClient, Errand, FAMILIES, Handles, PageClient, Receipt},
+    reads::{read_at_any_level, write_and_read_everywhere},
     service::{Host, Service},
-    sessions,
+    sessions, trip_orders,
 };
 use crate::{
     config::protocols::Protocol,
@@ -31,6 +33,9 @@ use crate::{
 /// How many callers run on nodes.
 const CALLERS: usize = 4;
 
+/// The number of the first external client of the list of names.
+const FIRST_NAME_CLIENT: u64 = 20;
+
 /// The padding that nearly fills a command.
 const PADDING_BYTES: usize = COMMAND_BYTES - LONG_KEY_BYTES - 100;
 
@@ -38,6 +43,7 @@ const PADDING_BYTES: usize = COMMAND_BYTES - LONG_KEY_BYTES - 100;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Work {
     Note,
+    /// A linearizable query. One more caller then reads at all levels.
     Read,
     /// A command with an idempotency key, which is repeated on other nodes.
     NoteOnce,
@@ -100,6 +106,8 @@ impl Work {
 pub(super) struct Callers {
     must_stop: Rc<Cell<bool>>,
     tasks: Vec<JoinHandle<()>>,
+    /// Nobody waits for these, since a saga must go on without its caller.
+    trip_tasks: Vec<JoinHandle<()>>,
 }
 
 impl Callers {
@@ -110,16 +118,40 @@ impl Callers {
             must_stop: Rc::clone(&must_stop),
             random: random.fork(),
         };
-        let mut tasks = Vec::from_iter((0..CALLERS).map(|_| spawn(new_caller().call_on_nodes())));
-        if service.plan.work.contains(&Work::Connect) {
+        let plan = &service.plan;
+        let mut tasks = Vec::new();
+        if !plan.work.is_empty() {
+            tasks.extend((0..CALLERS).map(|_| spawn(new_caller().call_on_nodes())));
+        }
+        let has_client = plan.work.contains(&Work::Connect);
+        if has_client {
             tasks.push(spawn(new_caller().call_from_outside()));
         }
-        Self { must_stop, tasks }
+        if plan.work.contains(&Work::Read) {
+            tasks.push(spawn(new_caller().read_on_all_nodes()));
+        }
+        // In a lean cluster, the names and the trips are all the work there is.
+        let caller_count = if plan.is_lean { CALLERS } else { 1 };
+        let client_count = if plan.is_lean { 2 } else { u64::from(has_client) };
+        if plan.has_name_list {
+            tasks.extend((0..caller_count).map(|_| spawn(new_caller().call_names_on_nodes())));
+            for client in 0..client_count {
+                let machine = client_machine(FIRST_NAME_CLIENT + service.generation + client);
+                tasks.push(spawn(new_caller().call_names_from(machine)));
+            }
+        }
+        let mut trip_tasks = Vec::new();
+        if plan.has_trips {
+            let transfer_within = plan.election_timeout() * 12;
+            trip_tasks = trip_orders::start(service, caller_count, transfer_within, &mut random);
+        }
+        Self { must_stop, tasks, trip_tasks }
     }
 
     /// Waits for the calls under way.
     pub(super) async fn stop(self) {
         self.must_stop.set(true);
+        self.trip_tasks.iter().for_each(JoinHandle::abort);
         for task in self.tasks {
             task.await.expect("a caller comes to an end");
         }
@@ -146,6 +178,34 @@ impl Caller {
                     Some(Err(error)) => tracing::debug!(target: "caller", "{work:?}: {error}"),
                     None => self.service.machines.count("call whose caller died"),
                 }
+            }
+        }
+    }
+
+    async fn read_on_all_nodes(mut self) {
+        while !self.must_stop.get() {
+            sleep(Duration::from_millis(self.random.between(1, 200))).await;
+            write_and_read_everywhere(&self.service, &mut self.random).await;
+        }
+    }
+
+    async fn call_names_on_nodes(mut self) {
+        while !self.must_stop.get() {
+            sleep(self.service.draw_time(20, 1_000, &mut self.random)).await;
+            if let Some(host) = self.service.any_host(&mut self.random) {
+                NameCaller::on(&self.service, &host).call_at_random(&mut self.random).await;
+            }
+        }
+    }
+
+    async fn call_names_from(mut self, machine: u64) {
+        self.service.machines.add(machine);
+        let mut connected = None;
+        while !self.must_stop.get() {
+            sleep(self.service.draw_time(20, 1_000, &mut self.random)).await;
+            match connected.clone() {
+                None => connected = NameCaller::connect(&self.service, machine).await.ok(),
+                Some(caller) => caller.call_at_random(&mut self.random).await,
             }
         }
     }
@@ -197,13 +257,18 @@ impl Caller {
             };
             let key = Key { family: 0, ..self.random.pick(&service.keys()) };
             let account = connected.at(service.text_of(key));
-            let done = match self.random.between(0, 9) {
+            let done = match self.random.between(0, 11) {
                 0 => transfer(&service, std::slice::from_ref(connected), &mut self.random).await,
                 1 => scan(&service, std::slice::from_ref(connected), 0, &mut self.random).await,
                 2 => watch(&service, &account, key).await,
                 3..=6 => write(&service, key, Effect::None, |id| account.note(id)).await.map(drop),
                 7 => look_up(&service, connected, 0, &mut self.random).await,
-                _ => read(&service, &account, key).await,
+                _ => {
+                    let query = account.end();
+                    read_at_any_level(&service, key, query, |end| *end, &mut self.random)
+                        .await
+                        .map(drop)
+                }
             };
             if done.is_ok() {
                 service.machines.count("call of an external client");
@@ -276,7 +341,7 @@ async fn call(
         }
         Work::Saga => {
             let id = service.model.borrow_mut().new_id();
-            let errands = handles.errands.expect("the plan has sagas only where they are hosted");
+            let errands = handles.sagas.expect("the plan has sagas only where they are hosted");
             drop(errands.start(Errand { id }).await?);
             service.model.borrow_mut().errands.insert(id);
             Ok("saga")
@@ -313,11 +378,11 @@ async fn visit(service: &Service, page: &PageClient) -> Result {
 }
 
 /// Sends a command with a new id, and checks its result. Returns the id and the reply.
-pub(super) async fn write(
+pub(super) async fn write<C: IntoFuture<Output = Result<Receipt>>>(
     service: &Service,
     key: Key,
     effect: Effect,
-    command: impl FnOnce(u64) -> Call<Receipt>,
+    command: impl FnOnce(u64) -> C,
 ) -> Result<(u64, Receipt)> {
     let length_before = service.model.borrow().length(key);
     let id = service.model.borrow_mut().begin(key, effect);

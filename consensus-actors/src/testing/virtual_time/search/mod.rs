@@ -14,6 +14,8 @@
 //! 5. All work must be finished, and must have taken effect once (`rest.rs`).
 //! 6. Callers make requests that the cluster must refuse (`refusals.rs`).
 //!
+//! A few seeds choose a lean cluster instead, whose faults last much longer (`long_run.rs`).
+//!
 //! `docs/internals/simulating-nodes.md` says how to run seeds, and how to read a failure.
 
 mod absence;
@@ -21,8 +23,10 @@ mod callers;
 mod coverage;
 mod desks;
 mod known_bugs;
+mod long_run;
 mod lookups;
 mod model;
+mod name_calls;
 mod new_cluster;
 mod observer;
 mod on_disk;
@@ -31,6 +35,7 @@ mod owners;
 mod plan;
 mod program;
 mod progress;
+mod reads;
 mod refusals;
 mod rest;
 mod rotations;
@@ -38,9 +43,12 @@ mod runner;
 mod scenarios;
 mod service;
 mod sessions;
+mod storm;
 mod subscribers;
 mod tests;
 mod timeline;
+mod trip_orders;
+mod trips;
 
 use std::{rc::Rc, time::Duration};
 
@@ -49,13 +57,10 @@ use self::{
     operator::Operator,
     plan::{Ending, Finale},
     service::Service,
+    storm::Storm,
     subscribers::Subscribers,
 };
-use super::{
-    faults::{Faults, end_all_faults},
-    platform::spawn,
-    random::Random,
-};
+use super::{faults::end_all_faults, platform::spawn, random::Random};
 use crate::config::protocols::Protocol;
 
 /// How long faults come and go in the first cluster, and in one that is founded from its data.
@@ -64,13 +69,16 @@ const SECOND_STORM: Duration = Duration::from_secs(6);
 
 /// Runs all phases on a new cluster. Panics if a check fails.
 async fn run(mut service: Rc<Service>, mut random: Random) {
+    if service.plan.is_lean {
+        return long_run::play(&service, &mut random).await;
+    }
     callers::prepare_keys(&service, random.fork()).await;
     let mut operator = storm(&service, FIRST_STORM, &mut random).await;
 
     let successor = match service.plan.ending {
         Ending::None => None,
         Ending::Restore => {
-            end_all_faults(&service).await;
+            end_all_faults(&service);
             service.level_clocks();
             let backup = operator.last_backup().await;
             Some(new_cluster::restore(&service, backup))
@@ -86,7 +94,7 @@ async fn run(mut service: Rc<Service>, mut random: Random) {
     }
 
     tracing::info!(target: "phase", "all faults end");
-    end_all_faults(&service).await;
+    end_all_faults(&service);
     operator.finish().await;
     if service.plan.storage_memory.is_some() {
         on_disk::play(&service, &mut random).await;
@@ -101,7 +109,7 @@ async fn storm(service: &Rc<Service>, duration: Duration, random: &mut Random) -
     let subscribers = Subscribers::start(service, random.fork());
     let callers = Callers::start(service, random.fork());
     let operator = spawn(Operator::new(service, random.fork()).work_for(duration));
-    let mut faults = Faults::new(service, service.plan.faults.clone(), random.fork());
+    let mut faults = Storm::new(service, random.fork());
     faults.rage(duration).await;
     // The checks also call the liar's node, and expect true answers.
     crate::group::faulty::SIMULATED_LIAR.set(None);
@@ -109,7 +117,7 @@ async fn storm(service: &Rc<Service>, duration: Duration, random: &mut Random) -
 
     if service.liar().is_some() {
         // Its peers remember its lies, so it is the one fault that the cluster tolerates.
-        end_all_faults(service).await;
+        end_all_faults(service);
         service.level_clocks();
     } else if let Finale::Absence(missed) = service.plan.finale {
         absence::play(service, missed, &mut operator, random).await;
@@ -120,7 +128,7 @@ async fn storm(service: &Rc<Service>, duration: Duration, random: &mut Random) -
         for _ in 0..random.between(1, 3) {
             faults.strike();
         }
-        faults.freeze().await;
+        faults.freeze();
         if service.plan.protocol == Protocol::Pbft {
             // PBFT commits only while the clocks of a quorum agree, and has no time beyond them.
             service.level_clocks();

@@ -7,16 +7,20 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
+    time::Duration,
 };
 
-use consensus_core::Outcome;
+use consensus_core::{CommitToken, Outcome};
+use tokio::time::Instant;
 
 use super::{
     desks::Desks,
-    program::{ARRIVED, FAMILIES, FIRED, Outside, Receipt},
+    program::{ARRIVED, FAMILIES, FIRED, NAMES, Outside, Receipt},
+    trip_orders::Order,
 };
+use crate::testing::virtual_time::name_list::digest;
 
-/// An account.
+/// An account, or the list of names.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
     pub(super) family: usize,
@@ -24,6 +28,8 @@ pub(super) struct Key {
 }
 
 impl Key {
+    pub(super) const NAMES: Self = Self { family: FAMILIES.len(), number: 0 };
+
     /// Returns whether transactions use the key. Only such a key can be locked.
     pub(super) fn is_transactional(self) -> bool {
         self.number % 2 == 1
@@ -32,6 +38,9 @@ impl Key {
 
 impl fmt::Debug for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if *self == Self::NAMES {
+            return f.write_str(NAMES);
+        }
         write!(f, "{}/k{:02}", FAMILIES[self.family], self.number)
     }
 }
@@ -60,6 +69,10 @@ struct Operation {
 struct History {
     /// The id at each position that a caller has seen.
     ids: BTreeMap<u64, u64>,
+    /// When a caller has first seen each position.
+    seen_at: BTreeMap<u64, Instant>,
+    /// The commit token that has come with the longest list, and that list's length.
+    token: Option<(CommitToken, u64)>,
     /// The result of `cx.number()` at each position.
     numbers: BTreeMap<u64, u64>,
     /// The highest such result in an earlier cluster.
@@ -79,6 +92,10 @@ pub(super) struct Model {
     operations: BTreeMap<u64, Operation>,
     histories: BTreeMap<Key, History>,
     last_id: u64,
+    /// The digest of the list of names at each length that a caller has seen.
+    digests: BTreeMap<u64, u64>,
+    /// The trips of the present cluster.
+    pub(super) orders: Vec<Order>,
     decisions: BTreeMap<String, u64>,
     /// The sagas of the present cluster whose start was acknowledged.
     pub(super) errands: BTreeSet<u64>,
@@ -121,6 +138,23 @@ impl Model {
         last.map_or(0, |(position, _)| *position)
     }
 
+    /// Returns the length that was known more than `age` ago.
+    pub(super) fn length_older_than(&self, key: Key, age: Duration) -> u64 {
+        let Some(history) = self.histories.get(&key) else { return 0 };
+        let last = history.seen_at.iter().rfind(|(_, seen_at)| seen_at.elapsed() > age);
+        last.map_or(0, |(position, _)| *position)
+    }
+
+    pub(super) fn token(&self, key: Key) -> Option<(CommitToken, u64)> {
+        self.histories.get(&key)?.token
+    }
+
+    pub(super) fn on_token(&mut self, key: Key, token: CommitToken, length: u64) {
+        if self.token(key).is_none_or(|(_, known_length)| known_length <= length) {
+            self.histories.entry(key).or_default().token = Some((token, length));
+        }
+    }
+
     pub(super) fn lengths(&self) -> Lengths {
         self.histories.keys().map(|key| (*key, self.length(*key))).collect()
     }
@@ -157,8 +191,15 @@ impl Model {
 
     /// Checks that a list has this id at this position, as far as it is known.
     pub(super) fn on_entry(&mut self, key: Key, position: u64, id: u64) {
-        let known = *self.histories.entry(key).or_default().ids.entry(position).or_insert(id);
+        let history = self.histories.entry(key).or_default();
+        history.seen_at.entry(position).or_insert_with(Instant::now);
+        let known = *history.ids.entry(position).or_insert(id);
         assert_eq!(known, id, "two operations have position {position} in {key:?}");
+    }
+
+    pub(super) fn on_digest(&mut self, length: u64, digest: u64) {
+        let known = *self.digests.entry(length).or_insert(digest);
+        assert_eq!(known, digest, "callers see two different lists of {length} names");
     }
 
     pub(super) fn on_decision(&mut self, name: String, value: u64) {
@@ -182,6 +223,8 @@ impl Model {
         for (key, history) in &mut self.histories {
             let length = kept.get(key).copied().unwrap_or_default();
             history.ids.retain(|position, _| *position <= length);
+            history.seen_at.retain(|position, _| *position <= length);
+            history.token = None;
             let numbers = std::mem::take(&mut history.numbers).into_values();
             history.earlier_number = numbers.fold(history.earlier_number, u64::max);
         }
@@ -189,6 +232,9 @@ impl Model {
             operation.is_doubtful |= !is_consistent;
         }
         self.decisions = decisions;
+        let name_count = self.length(Key::NAMES);
+        self.digests.retain(|length, _| *length <= name_count);
+        self.orders.clear();
         self.errands.clear();
         self.bookings.clear();
         self.visits_acknowledged = 0;
@@ -202,9 +248,10 @@ impl Model {
             self.check_list(*key, notes);
         }
         let has = |key: Key, note: u64| statements[&key].0.contains(&note);
-        for (id, operation) in
-            self.operations.iter().filter(|(_, operation)| !operation.is_doubtful)
-        {
+        for (id, operation) in &self.operations {
+            if operation.is_doubtful || operation.key == Key::NAMES {
+                continue;
+            }
             let Operation { key, effect, is_refused, .. } = operation;
             let is_applied = has(*key, *id);
             assert!(
@@ -234,6 +281,24 @@ impl Model {
         }
         self.check_order_of_messages(statements);
         self.check_bookings(statements, &outside.desks)
+    }
+
+    /// Checks the whole list of names. Each state that a caller has seen must be a prefix of it.
+    pub(super) fn check_names(&self, names: &[u64]) {
+        self.check_list(Key::NAMES, names);
+        let mut digests = vec![0];
+        for name in names {
+            let Operation { is_refused, is_doubtful, .. } = self.operations[name];
+            assert!(
+                !is_refused || is_doubtful,
+                "operation {name} was `not_applied`, and is applied"
+            );
+            digests.push(digest(digests[digests.len() - 1], *name));
+        }
+        for (length, seen) in &self.digests {
+            let found = digests.get(*length as usize);
+            assert_eq!(found, Some(seen), "the list of {length} names that a caller saw is lost");
+        }
     }
 
     /// Returns whether no `recover` has lost a part of a transaction.
@@ -305,5 +370,28 @@ impl Model {
                 );
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::testing::virtual_time::platform::paused;
+
+    // Goal: a stale read must see what was first seen before its lag began, and nothing later.
+    #[test]
+    fn length_counts_from_when_it_was_first_seen() {
+        paused(async {
+            let mut model = Model::default();
+            for position in [1, 2, 1] {
+                model.on_entry(Key::NAMES, position, position);
+                sleep(Duration::from_millis(100)).await;
+            }
+            let length =
+                |lag_ms| model.length_older_than(Key::NAMES, Duration::from_millis(lag_ms));
+            assert_eq!([199, 200, 299, 300].map(length), [2, 1, 1, 0]);
+        });
     }
 }

@@ -9,13 +9,14 @@ use super::{
     callers::Callers,
     rest::{await_service, eventually},
     service::{Service, node_id},
+    storm::Storm,
     timeline::DAMAGE_INJECTED,
 };
 use crate::{
     base::sync::lock,
     testing::virtual_time::{
         disk::PlannedFailure,
-        faults::{Cluster, Faults, end_all_faults, start_if_stopped},
+        faults::{Cluster, end_all_faults, start_if_stopped},
         machines::DATA,
         platform::spawn,
         random::Random,
@@ -59,7 +60,7 @@ pub(super) async fn interrupt_checkpoints(service: &Rc<Service>, random: &mut Ra
             service.machines.count("power lost during checkpoints");
         }
         disk.cancel_failure();
-        start_if_stopped(service, node, true).await;
+        start_if_stopped(service, node, true);
     }
     await_service(service).await;
 }
@@ -91,7 +92,7 @@ fn tolerates_damage(service: &Service) -> bool {
 pub(super) async fn damage_files(service: &Rc<Service>, random: &mut Random) {
     let Some(node) = any_node_on_disk(service, random) else { return };
     service.machines.disk(node).set_congested(random.chance(500));
-    let mut faults = Faults::new(service, service.plan.faults.clone(), random.fork());
+    let mut storm = Storm::new(service, random.fork());
     for _ in 0..3 {
         tracing::info!(target: "fault", "{DAMAGE_INJECTED} [{node}]");
         request_checkpoints(service, node);
@@ -99,9 +100,9 @@ pub(super) async fn damage_files(service: &Rc<Service>, random: &mut Random) {
             service.machines.disk(node).flip_bits(file, random.pick(&[100, 500]));
             service.machines.count("file of rows damaged");
         }
-        faults.rage(Duration::from_secs(2)).await;
+        storm.rage(Duration::from_secs(2)).await;
     }
-    end_all_faults(service).await;
+    end_all_faults(service);
 }
 
 /// Updates all nodes to a release with another form of the states. The first node goes back to the
@@ -117,7 +118,7 @@ pub(super) async fn convert_states(service: &Rc<Service>, random: &mut Random) {
     service.machines.count("update that converts states");
     let crashed = random.pick(&nodes);
     service.machines.crash(crashed, true);
-    service.restart(crashed).await;
+    service.restart(crashed);
     await_service(service).await;
     eventually("the conversion of all rows", async || {
         for (name, group) in service.hosts().iter().flat_map(|host| host.shared().groups.all()) {

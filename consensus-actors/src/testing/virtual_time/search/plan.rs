@@ -9,6 +9,7 @@ use super::{
     absence::{GROWTH_BYTES, Missed},
     callers::Work,
     operator::Action,
+    storm::FAULTS,
 };
 use crate::{
     config::{choices::DecisionProtocol, protocols::Protocol, sharding::Sharding},
@@ -40,6 +41,11 @@ pub(super) const COMMAND_BYTES: usize = 6 << 10;
 /// The length of a long key. It is a larger part of a command than any real key can be, so that a
 /// dozen regions fill a command or a frame.
 pub(super) const LONG_KEY_BYTES: usize = 1_000;
+
+/// The timing of a lean cluster. It is slow, so that few events happen in a minute.
+pub(super) const LEAN_ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const LEAN_HEARTBEAT: Duration = Duration::from_millis(1_500);
+const LEAN_TICK: Duration = Duration::from_millis(250);
 
 /// Under which faults the progress is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,6 +85,9 @@ pub(super) enum Ending {
 
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
+    /// Whether the nodes host at most the list of names and the trips, with slow timing and with the
+    /// real limits. Such a cluster can run for many minutes.
+    pub(super) is_lean: bool,
     pub(super) protocol: Protocol,
     pub(super) decisions: DecisionProtocol,
     /// The sharding with which the cluster begins.
@@ -95,6 +104,11 @@ pub(super) struct Plan {
     /// If set, most nodes keep the accounts on disk, with so much memory.
     pub(super) storage_memory: Option<u64>,
     pub(super) has_eventual_family: bool,
+    pub(super) has_name_list: bool,
+    pub(super) has_trips: bool,
+    pub(super) has_leases: bool,
+    /// By how much the wall clocks of the founders are fast at their first start.
+    pub(super) first_clock_error_ms: i64,
     /// The founder that lies in the messages of PBFT, until the progress is checked.
     pub(super) liar: Option<u64>,
     /// Whether the nodes begin with the previous release of the program and of the framework.
@@ -124,6 +138,9 @@ pub(super) struct Plan {
 impl Plan {
     /// Returns the limits of a node.
     pub(super) fn limits(&self, is_outdated: bool) -> Limits {
+        if self.is_lean {
+            return Limits { tick_max: LEAN_TICK, ..Limits::REAL };
+        }
         Limits {
             command_bytes: COMMAND_BYTES,
             // The previous release drops what is longer than a frame.
@@ -145,6 +162,10 @@ impl Plan {
             },
             ..Limits::REAL
         }
+    }
+
+    pub(super) fn election_timeout(&self) -> Duration {
+        if self.is_lean { LEAN_ELECTION_TIMEOUT } else { Duration::from_secs(1) }
     }
 
     /// Returns whether clocks may be wrong.
@@ -177,6 +198,7 @@ impl Plan {
     pub(super) fn calm(nodes: u64) -> Self {
         const NEVER: Duration = Duration::from_secs(3_600);
         Self {
+            is_lean: false,
             protocol: Protocol::Raft,
             decisions: DecisionProtocol::Paxos,
             sharding: Sharding::Fixed,
@@ -188,6 +210,10 @@ impl Plan {
             lacks_memory: false,
             storage_memory: None,
             has_eventual_family: false,
+            has_name_list: false,
+            has_trips: false,
+            has_leases: false,
+            first_clock_error_ms: 0,
             liar: None,
             begins_outdated: false,
             keys: 6,
@@ -208,8 +234,36 @@ impl Plan {
         }
     }
 
+    /// Returns the plan of a lean cluster with the list of names, and without faults.
+    pub(super) fn lean(nodes: u64) -> Self {
+        Self { is_lean: true, has_name_list: true, keys: 0, work: Vec::new(), ..Self::calm(nodes) }
+    }
+
     pub(super) fn new(seed: u64, random: &mut Random) -> Self {
         let protocol = PROTOCOLS[(seed % PROTOCOLS.len() as u64) as usize];
+        let can_lease = matches!(protocol, Protocol::Raft | Protocol::MultiPaxos);
+        let turn = seed / PROTOCOLS.len() as u64;
+        let is_long = Protocol::ALL.contains(&protocol) && turn % 16 == 15;
+        let mut plan = if is_long {
+            Self::of_long_run(protocol, random)
+        } else {
+            Self::of_whole_program(seed, protocol, random)
+        };
+        plan.has_leases = can_lease && random.chance(500);
+        plan.has_name_list = plan.is_lean || random.chance(300);
+        // Each trip has an idempotency key, and all must be able to start.
+        let can_have_trips = protocol != Protocol::Pbft && plan.idempotency_keys_max > 1_000;
+        plan.has_trips = can_have_trips && random.chance(300);
+        plan
+    }
+
+    fn of_long_run(protocol: Protocol, random: &mut Random) -> Self {
+        let nodes = random.pick(&[3, 3, 3, 5]);
+        let faults = FAULTS.into_iter().filter(|_| random.chance(600)).collect();
+        Self { protocol, faults, ..Self::lean(nodes) }
+    }
+
+    fn of_whole_program(seed: u64, protocol: Protocol, random: &mut Random) -> Self {
         let sharding = match protocol {
             Protocol::Raft | Protocol::MultiPaxos | Protocol::Zab => {
                 random.pick(&[Sharding::Fixed, Sharding::Hash, Sharding::Range, Sharding::Range])
@@ -257,7 +311,7 @@ impl Plan {
                 .filter(|work| *work == Work::Note || random.chance(600))
                 .filter(|work| work.is_possible_under(protocol))
                 .collect(),
-            faults: Fault::all().filter(|_| random.chance(share_of_faults)).collect(),
+            faults: FAULTS.into_iter().filter(|_| random.chance(share_of_faults)).collect(),
             actions: Action::ALL
                 .into_iter()
                 .filter(|_| random.chance(400))
@@ -269,6 +323,7 @@ impl Plan {
                 .collect(),
             finale: Finale::choose(protocol, is_sharded, nodes, random),
             ending: random.pick(&[Ending::None, Ending::None, Ending::Restore, Ending::Recover]),
+            ..Self::calm(nodes)
         }
     }
 }

@@ -5,6 +5,7 @@
 
 use std::{
     collections::BTreeSet,
+    rc::Rc,
     sync::{Arc, LazyLock, Mutex},
     time::Duration,
 };
@@ -20,12 +21,18 @@ use consensus_core::{
     replica::{Program, StateType},
 };
 
-use super::desks::Desks;
+use super::{
+    desks::Desks,
+    plan::Plan,
+    trips::{Agency, EmptySaga, Trip},
+};
 use crate::{
     base::sync::lock,
     config::{protocols::Protocol, sharding::Sharding},
     group::hosted::HostedType,
+    replicated::client::Client,
     saga::{Outcome, SagaCx, Sagas},
+    testing::virtual_time::name_list::NameList,
 };
 
 /// The two families of accounts, which send messages to each other.
@@ -33,6 +40,12 @@ pub(super) const FAMILIES: [&str; 2] = ["left", "right"];
 
 /// A group without keys, with a singleton.
 pub(super) const LEDGER: &str = "ledger";
+
+/// The group of the [`NameList`].
+pub(super) const NAMES: &str = "name_list";
+
+/// The group that keeps the logs of all sagas.
+pub(super) const SAGAS: &str = "errands";
 
 /// A group that a later release adds.
 pub(super) const EPAXOS_GROUP: &str = "added";
@@ -293,6 +306,8 @@ pub(super) struct Release {
     pub(super) has_epaxos_group: bool,
     /// Whether the program does not host the second family.
     pub(super) lacks_family: bool,
+    /// Whether the program does not register the type of trips.
+    pub(super) lacks_trips: bool,
     /// Whether this is a later release, whose accounts have another form.
     pub(super) converts_states: bool,
     pub(super) is_on_disk: bool,
@@ -303,13 +318,44 @@ pub(super) struct Release {
 pub(super) struct Handles {
     pub(super) node: Node,
     pub(super) families: Vec<Family<Account>>,
-    pub(super) ledger: LedgerClient,
+    pub(super) ledger: Option<LedgerClient>,
+    pub(super) names: Option<Client<NameList>>,
     pub(super) pages: Option<Family<Page>>,
-    pub(super) errands: Option<Sagas>,
+    pub(super) sagas: Option<Sagas>,
 }
 
 /// Hosts everything, as the `main` of a program would.
-pub(super) async fn host(node: Node, release: Release, outside: SharedOutside) -> Result<Handles> {
+pub(super) async fn host(
+    node: Node,
+    plan: Rc<Plan>,
+    release: Release,
+    outside: SharedOutside,
+    agency: Agency,
+) -> Result<Handles> {
+    let mut handles = if plan.is_lean {
+        Handles { node, families: Vec::new(), ledger: None, names: None, pages: None, sagas: None }
+    } else {
+        host_bank(node, release, Arc::clone(&outside)).await?
+    };
+    let node = &handles.node;
+    if plan.has_name_list {
+        handles.names = Some(node.host::<NameList>(NAMES).await?);
+    }
+    let has_errands = !plan.is_lean && release.protocol != Protocol::Pbft;
+    if has_errands || plan.has_trips {
+        let mut hosting =
+            node.sagas(SAGAS).with(outside).with(agency.client(node.id())).register::<Errand>();
+        if !release.lacks_trips {
+            hosting = hosting.register::<Trip>().register::<EmptySaga>();
+        }
+        handles.sagas = Some(hosting.await?);
+    }
+    node.shared.finish_hosting();
+    Ok(handles)
+}
+
+/// Hosts the families and the ledger, with their participants, sink and singleton.
+async fn host_bank(node: Node, release: Release, outside: SharedOutside) -> Result<Handles> {
     let mut families = Vec::new();
     for name in &FAMILIES[..if release.lacks_family { 1 } else { 2 }] {
         let hosting = node.family::<Account>(*name).each(move |mut group| {
@@ -331,10 +377,6 @@ pub(super) async fn host(node: Node, release: Release, outside: SharedOutside) -
         ),
         false => None,
     };
-    let errands = match release.protocol {
-        Protocol::Pbft => None,
-        _ => Some(node.sagas("errands").with(Arc::clone(&outside)).register::<Errand>().await?),
-    };
 
     lock(&outside).desks.add_to(&node)?;
     let post_office = Arc::clone(&outside);
@@ -350,8 +392,7 @@ pub(super) async fn host(node: Node, release: Release, outside: SharedOutside) -
             tokio::time::sleep(Duration::from_secs(3)).await;
         }
     })?;
-    node.shared.finish_hosting();
-    Ok(Handles { node, families, ledger, pages, errands })
+    Ok(Handles { node, families, ledger: Some(ledger), names: None, pages, sagas: None })
 }
 
 /// Returns the type of accounts as a release has it. The earlier release lacks a command, and PBFT

@@ -281,7 +281,8 @@ impl Frozen {
             if is_any_slow || !self.is_member(host) || !host.is_ready() {
                 return Ok(());
             }
-            match host.process.run(host.handles.ledger.latest().into_future()).await {
+            let ledger = host.handles.ledger.as_ref().expect("the cluster is not lean");
+            match host.process.run(ledger.latest().into_future()).await {
                 Some(Err(error)) => Err(format!("{LEDGER} fails: {error}")),
                 Some(Ok(_)) | None => Ok(()),
             }
@@ -466,7 +467,7 @@ async fn check_timer_under_restarts(
 ) {
     const AFTER: Duration = Duration::from_secs(8);
     tracing::info!(target: "phase", "the nodes restart in turn");
-    end_all_faults(service).await;
+    end_all_faults(service);
     service.level_clocks();
     operator.finish().await;
     await_service(service).await;

@@ -9,9 +9,11 @@ use tokio::time::{Instant, sleep};
 use super::{
     callers::{account, transfer, write},
     model::{Effect, Statements},
+    name_calls::{self, RECOVERY},
     on_disk::files_of_rows,
     plan::LONG_KEY_BYTES,
     service::{Host, Service, node_id, zone_of},
+    trip_orders,
 };
 use crate::{
     api::findings::{Findings, cluster::Cluster as Diagnosed},
@@ -74,6 +76,7 @@ pub(super) async fn check(service: &Rc<Service>, random: &mut Random) {
     let host = service.hosts().swap_remove(0);
     check_idempotency_keys(service, &host).await;
     check_transactions(service, random).await;
+    check_names_and_trips(service, random).await;
     eventually("the end of all work", async || {
         check_desks(service, &host)?;
         let statements = read_statements(service, &host).await?;
@@ -90,6 +93,39 @@ pub(super) async fn check(service: &Rc<Service>, random: &mut Random) {
     for host in service.hosts() {
         check_disk(service, &host).await;
     }
+}
+
+pub(super) async fn check_names_and_trips(service: &Rc<Service>, random: &mut Random) {
+    if service.plan.has_name_list {
+        let state = name_calls::check_recovery(service).await;
+        (0..state.batched).for_each(|_| service.machines.count("command applied in a batch"));
+    }
+    if service.plan.has_trips {
+        trip_orders::check(service, random).await;
+    }
+}
+
+/// Waits until all nodes have the same state of a group, and returns it. Witnesses have no state.
+pub(super) async fn await_equal_states<S: PartialEq>(
+    service: &Service,
+    group: &str,
+    state_on: impl AsyncFn(&Host) -> Option<S>,
+) -> S {
+    within(RECOVERY, &format!("the convergence of {group}"), async || {
+        let mut states = Vec::new();
+        for node in service.nodes() {
+            let host = service.host(node).ok_or("a node is down")?;
+            let status = host.shared().groups.find(group).expect("it is hosted").status();
+            if !status.membership.is_witness(node_id(node)) {
+                states.push(state_on(&host).await.ok_or("a replica does not answer")?);
+            }
+        }
+        if states.iter().any(|state| *state != states[0]) {
+            return Err("the replicas differ".to_owned());
+        }
+        Ok(states.swap_remove(0))
+    })
+    .await
 }
 
 async fn read_statements(service: &Service, host: &Host) -> Result<Statements, String> {

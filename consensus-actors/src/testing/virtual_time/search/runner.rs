@@ -26,8 +26,8 @@ use crate::{
 /// How many of the nodes' own lines a short timeline has. They are the last ones.
 const LAST_LINES: usize = 60;
 
-/// A run that takes longer than this hangs.
-const RUN_TIME_MAX: Duration = Duration::from_secs(1_500);
+/// A run that takes more election timeouts than this hangs.
+const ELECTION_TIMEOUTS_MAX: u32 = 1_500;
 
 /// What a run has shown.
 pub(super) struct Report {
@@ -68,14 +68,15 @@ pub(super) fn run_script(
             let plan = plan.clone();
             let machines = Rc::clone(&machines);
             async move {
-                let service = Service::found(plan, machines);
+                let service = Service::found(plan, machines, random.fork());
                 await_service(&service).await;
                 script(service, random).await;
             }
         });
-        let hangs = || machines.moment() > RUN_TIME_MAX.as_millis() as u64;
+        let run_time_max = plan.election_timeout() * ELECTION_TIMEOUTS_MAX;
+        let hangs = || machines.moment() > run_time_max.as_millis() as u64;
         while !run.is_finished() && panics::first().is_none() && !hangs() {
-            sleep(Duration::from_millis(100)).await;
+            sleep(plan.election_timeout() / 10).await;
         }
         let failure = hangs().then(|| "the run does not end".to_owned());
         let lines = timeline.take_lines();

@@ -14,17 +14,22 @@ use super::{
     model::{Key, Model},
     observer::{self, Observer},
     owners::Owners,
-    plan::{COMMAND_BYTES, LONG_KEY_BYTES, Plan},
+    plan::{COMMAND_BYTES, LEAN_HEARTBEAT, LONG_KEY_BYTES, Plan},
     program::{self, FAMILIES, Handles, Release, SharedOutside},
+    rest::eventually,
+    trips::Agency,
 };
 use crate::{
     api::builder::NodeBuilder,
     config::{Size, placement::Placement, protocols::Protocol, sharding::Sharding, table},
     net::keys::Keys,
     node::{Node, Shared, health::readiness::unready_reason},
+    replicated::client::Client,
+    saga::Sagas,
     testing::virtual_time::{
         faults::{CLOCK_ERROR_MAX, Cluster},
         machines::{Machines, Process},
+        name_list::NameList,
         network::address,
         platform::spawn,
         random::Random,
@@ -35,6 +40,10 @@ pub(super) const CLUSTER: &str = "simulated";
 
 /// The room for regions on a small node.
 const SMALL_CAPACITY: u64 = 30_000;
+
+/// The length of a lean node's journal files. It is short, so that a full disk is noticed, and still
+/// longer than what a follower may lack.
+const LEAN_SEGMENT_BYTES: u64 = 128 << 10;
 
 /// What the operator has configured for one node.
 #[derive(Clone, Debug)]
@@ -58,6 +67,14 @@ impl Host {
         Arc::clone(&self.process.node.shared)
     }
 
+    pub(super) fn names(&self) -> Client<NameList> {
+        self.handles.names.clone().expect("the plan has the list of names")
+    }
+
+    pub(super) fn sagas(&self) -> Sagas {
+        self.handles.sagas.clone().expect("the plan has sagas")
+    }
+
     pub(super) fn is_ready(&self) -> bool {
         unready_reason(&self.shared(), None).is_none()
     }
@@ -68,6 +85,7 @@ pub(super) struct Service {
     pub(super) machines: Rc<Machines>,
     pub(super) model: Rc<RefCell<Model>>,
     pub(super) outside: SharedOutside,
+    pub(super) agency: Agency,
     pub(super) observer: RefCell<Observer>,
     /// The keys, which only PBFT uses.
     pub(super) owners: RefCell<Owners>,
@@ -85,7 +103,7 @@ pub(super) struct Service {
 
 impl Service {
     /// Starts the first cluster of a run.
-    pub(super) fn found(plan: Plan, machines: Rc<Machines>) -> Rc<Self> {
+    pub(super) fn found(plan: Plan, machines: Rc<Machines>, random: Random) -> Rc<Self> {
         let setup = Setup {
             join: Vec::new(),
             sharding: plan.sharding,
@@ -95,6 +113,7 @@ impl Service {
                 has_eventual_family: plan.has_eventual_family,
                 has_epaxos_group: false,
                 lacks_family: false,
+                lacks_trips: false,
                 converts_states: false,
                 is_on_disk: false,
             },
@@ -103,6 +122,7 @@ impl Service {
             founders: Vec::from_iter(1..=plan.nodes),
             next_id: Cell::new(plan.nodes + 1),
             plan: Rc::new(plan),
+            agency: Agency::open(&machines, random),
             machines,
             model: Rc::default(),
             outside: SharedOutside::default(),
@@ -129,6 +149,7 @@ impl Service {
             has_eventual_family: self.plan.has_eventual_family,
             has_epaxos_group: false,
             lacks_family: false,
+            lacks_trips: false,
             converts_states: false,
             is_on_disk: false,
         };
@@ -139,6 +160,8 @@ impl Service {
             machines: Rc::clone(&self.machines),
             model: Rc::clone(&self.model),
             outside: Arc::clone(&self.outside),
+            // Restored trips may be at earlier steps, which the old agency would refuse.
+            agency: Agency::open(&self.machines, Random::new(self.machines.moment())),
             observer: RefCell::default(),
             owners: RefCell::default(),
             generation: self.generation + 1,
@@ -155,6 +178,7 @@ impl Service {
         let service = Rc::new(self);
         for node in service.founders.iter().copied() {
             service.machines.add(node);
+            service.machines.set_wall(node, service.plan.first_clock_error_ms);
             prepare(node);
             if service.plan.lacks_memory && node == service.founders[0] {
                 service.machines.limit_memory(node);
@@ -164,7 +188,9 @@ impl Service {
             service.setups.borrow_mut().insert(node, setup);
             service.start(node);
         }
-        spawn(observer::run(Rc::downgrade(&service)));
+        if !service.plan.is_lean {
+            spawn(observer::run(Rc::downgrade(&service)));
+        }
         service
     }
 
@@ -221,7 +247,13 @@ impl Service {
         else {
             return;
         };
-        let hosting = program::host(process.node.clone(), setup.release, Arc::clone(&self.outside));
+        let hosting = program::host(
+            process.node.clone(),
+            Rc::clone(&self.plan),
+            setup.release,
+            Arc::clone(&self.outside),
+            self.agency.clone(),
+        );
         // A program that joins does some work of its own first, so its node answers before it hosts.
         let delay = if setup.join.is_empty() { Duration::ZERO } else { Duration::from_millis(300) };
         let hosted = process.run(async move {
@@ -274,8 +306,21 @@ impl Service {
         if plan.has_zones {
             builder = builder.set(&table::ZONE, zone_of(node));
         }
-        if plan.protocol == Protocol::MultiPaxos && node.is_multiple_of(3) {
+        // The roles share one actor in some runs of a node, and have an actor each in others.
+        let are_roles_apart = (node + self.machines.start_count(node)).is_multiple_of(3);
+        if plan.protocol == Protocol::MultiPaxos && are_roles_apart {
             builder = builder.placement(Placement::Apart);
+        }
+        builder = builder
+            .protocol(plan.protocol)
+            .lease(plan.has_leases)
+            .election_timeout(plan.election_timeout());
+        if plan.is_lean {
+            return builder
+                .heartbeat(LEAN_HEARTBEAT)
+                .set_unchecked(&table::JOURNAL_SEGMENT, Size(LEAN_SEGMENT_BYTES))
+                // A batch of entries that is proposed again must also fit into a segment.
+                .set(&table::APPEND_BYTES_MAX, Size(LEAN_SEGMENT_BYTES / 4));
         }
         if let Some(bytes) = plan.storage_memory {
             builder = builder.set(&table::STORAGE_MEMORY, Size(bytes));
@@ -283,7 +328,6 @@ impl Service {
         let is_small = plan.has_small_node && Some(&node) == self.founders.last();
         let command = COMMAND_BYTES as u64;
         builder
-            .protocol(plan.protocol)
             .decisions_protocol(plan.decisions)
             .threads(plan.threads)
             .set(&table::SHARDING, setup.sharding)
@@ -319,6 +363,12 @@ impl Service {
     pub(super) fn host(&self, node: u64) -> Option<Host> {
         let host = self.hosts.borrow().get(&node).cloned();
         host.filter(|host| !host.process.run_state.has_ended())
+    }
+
+    /// Waits until the program of a node has hosted everything.
+    pub(super) async fn await_host(&self, node: u64) -> Host {
+        let hosted = async || self.host(node).ok_or_else(|| "it is still hosting".to_owned());
+        eventually(&format!("the start of node {node}"), hosted).await
     }
 
     pub(super) fn hosts(&self) -> Vec<Host> {
@@ -361,8 +411,6 @@ pub(super) fn node_id(node: u64) -> NodeId {
 }
 
 impl Cluster for Service {
-    const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
-
     fn machines(&self) -> &Machines {
         &self.machines
     }
@@ -371,13 +419,22 @@ impl Cluster for Service {
         self.setups.borrow().keys().copied().collect()
     }
 
-    fn a_leader(&self, random: &mut Random) -> Option<u64> {
+    fn election_timeout(&self) -> Duration {
+        self.plan.election_timeout()
+    }
+
+    /// Returns a node that leads some group.
+    fn busy_node(&self, random: &mut Random) -> Option<u64> {
         let groups = Vec::from_iter(self.any_host(random)?.shared().groups.all().into_values());
         let leaders = Vec::from_iter(groups.iter().filter_map(|group| group.status().leader));
         (!leaders.is_empty()).then(|| random.pick(&leaders).number())
     }
 
-    async fn restart(self: &Rc<Self>, node: u64) {
+    fn restart(self: &Rc<Self>, node: u64) {
         self.start(node);
+    }
+
+    fn report_fault(&self, text: String) {
+        tracing::info!(target: "fault", "{text}");
     }
 }

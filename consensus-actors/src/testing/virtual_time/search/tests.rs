@@ -15,33 +15,39 @@ use std::{
 use tracing::Level;
 
 use super::{
+    callers::Work,
     coverage, known_bugs,
+    operator::Action,
     plan::Plan,
     runner::{Report, run_seed},
 };
 use crate::{
     base::{known_bugs::KnownBug, sync::lock},
+    config::{protocols::Protocol, sharding::Sharding},
     testing::virtual_time::{random::Random, tally::Tally},
 };
 
-/// The seeds that run without `NODE_SEEDS`: one under Raft and one under Multi-Paxos. A seed takes
-/// half a minute in a build without optimization.
-const DEFAULT_SEEDS: Range<u64> = 0..2;
-
-/// A known bug must show within these seeds.
-const SEEDS_FOR_A_BUG: Range<u64> = 0..20_000;
+/// A known bug must show within so many seeds.
+const SEEDS_FOR_A_BUG: u64 = 20_000;
 
 /// The stack of a thread that runs seeds. All nodes of a cluster encode their states on it.
 const STACK_BYTES: usize = 64 << 20;
 
 /// Returns the seeds of `NODE_SEEDS`, which is one seed or a range such as `0..5000`.
-fn chosen_seeds() -> Range<u64> {
-    let Ok(text) = env::var("NODE_SEEDS") else { return DEFAULT_SEEDS };
+fn chosen_seeds() -> Option<Range<u64>> {
+    let text = env::var("NODE_SEEDS").ok()?;
     let number = |text: &str| text.parse::<u64>().expect("NODE_SEEDS is a number, or FIRST..END");
     match text.split_once("..") {
-        Some((first, end)) => number(first)..number(end),
-        None => number(&text)..number(&text) + 1,
+        Some((first, end)) => Some(number(first)..number(end)),
+        None => Some(number(&text)..number(&text) + 1),
     }
+}
+
+/// Returns a range with only the first seed whose plan `is_wanted`.
+fn first_seed_with(is_wanted: impl Fn(&Plan) -> bool) -> Range<u64> {
+    let seed = (0..100_000).find(|seed| is_wanted(&Plan::new(*seed, &mut Random::new(*seed))));
+    let seed = seed.expect("some seed has such a plan");
+    seed..seed + 1
 }
 
 /// Returns the bug that `NODE_BUG` names.
@@ -109,7 +115,68 @@ fn command_to_repeat(seed: u64) -> String {
 // action has happened too rarely to count as tested.
 #[test]
 fn whole_nodes_pass() {
-    let seeds = chosen_seeds();
+    check_seeds(chosen_seeds().unwrap_or(0..1));
+}
+
+// Goal: each run of the tests searches every protocol, the storage on disk, and all read levels.
+// Method: the first seed with a suitable plan. Seed 0 above has Raft.
+#[test]
+fn seed_under_multi_paxos_passes() {
+    check_seeds(first_seed_with(|plan| {
+        plan.protocol == Protocol::MultiPaxos && plan.has_leases && is_small_with_reads(plan)
+    }));
+}
+
+#[test]
+fn seed_under_zab_passes() {
+    check_seeds(first_seed_with(|plan| {
+        plan.protocol == Protocol::Zab && is_small_with_reads(plan)
+    }));
+}
+
+#[test]
+fn seed_under_epaxos_passes() {
+    check_seeds(first_seed_with(|plan| {
+        plan.protocol == Protocol::EPaxos && is_small_with_reads(plan)
+    }));
+}
+
+#[test]
+fn seed_under_pbft_passes() {
+    check_seeds(first_seed_with(|plan| {
+        plan.protocol == Protocol::Pbft && is_small_with_reads(plan)
+    }));
+}
+
+#[test]
+fn seed_with_families_on_disk_passes() {
+    check_seeds(first_seed_with(|plan| plan.storage_memory.is_some() && is_small_with_reads(plan)));
+}
+
+#[test]
+fn seed_with_leases_of_regions_passes() {
+    check_seeds(first_seed_with(|plan| {
+        let has_splits = plan.sharding != Sharding::Fixed && plan.actions.contains(&Action::Split);
+        let is_in_memory = plan.storage_memory.is_none();
+        has_splits
+            && is_in_memory
+            && plan.protocol == Protocol::Raft
+            && plan.has_leases
+            && is_small_with_reads(plan)
+    }));
+}
+
+#[test]
+fn seed_with_a_long_run_passes() {
+    check_seeds(first_seed_with(|plan| plan.is_lean && plan.nodes == 3 && plan.has_trips));
+}
+
+/// Returns whether a plan reads at all levels, and is quick enough without optimization.
+fn is_small_with_reads(plan: &Plan) -> bool {
+    plan.nodes <= 4 && plan.groups == 1 && !plan.has_many_regions && plan.work.contains(&Work::Read)
+}
+
+fn check_seeds(seeds: Range<u64>) {
     let count = seeds.end - seeds.start;
     let mut tally = Tally::default();
     let mut failed = Vec::new();
@@ -146,16 +213,17 @@ fn whole_nodes_pass() {
 
 // Goal: the search finds each bug that whole nodes have had.
 // Method: put the bug back, and run seeds until one fails that passes without the bug. `NODE_BUG`
-// chooses one bug.
+// chooses one bug, and `NODE_SEEDS` the first seed.
 #[test]
 fn whole_nodes_show_known_bugs() {
     let chosen = chosen_bug();
+    let first_seed = chosen_seeds().map_or(0, |seeds| seeds.start);
     for bug in known_bugs::all().filter(|bug| chosen.is_none_or(|chosen| chosen == *bug)) {
         let name = known_bugs::name_of(bug);
         let mut really_failing = None;
         let mut runs = 0;
         let mut is_found = false;
-        run_seeds(SEEDS_FOR_A_BUG, Some(bug), |seed, report| {
+        run_seeds(first_seed..first_seed + SEEDS_FOR_A_BUG, Some(bug), |seed, report| {
             runs += 1;
             if let Some(failure) = report.failure
                 && !is_found
@@ -181,9 +249,14 @@ fn whole_nodes_show_known_bugs() {
 // Method: run seeds here, one after the other, and then each alone in another process.
 #[test]
 fn same_seed_same_nodes() {
-    let seeds = env::var("NODE_SEEDS").map_or(0..1, |_| chosen_seeds());
+    let has_all_callers = |plan: &Plan| {
+        let has_client = plan.work.contains(&Work::Connect);
+        is_small_with_reads(plan) && has_client && plan.has_name_list && plan.has_trips
+    };
+    let seeds = chosen_seeds().unwrap_or_else(|| first_seed_with(has_all_callers));
     let mut traces = Vec::new();
     run_seeds(seeds, None, |seed, report| {
+        assert_eq!(report.failure, None, "{}", command_to_repeat(seed));
         traces.push((seed, report.trace));
         true
     });

@@ -10,14 +10,19 @@ use consensus_core::{
 use tokio::time::sleep;
 
 use super::{
-    name_list::Queries,
-    network::PartitionMode,
-    paused,
-    random::Random,
-    single_cases::{add_name, add_name_once, stop_all, three_nodes},
-    world::World,
+    lean::{add_name, add_name_once, on_three_nodes},
+    run,
 };
-use crate::{base::error::Code, config::protocols::Protocol, group::calls::call::Call};
+use crate::{
+    base::error::Code,
+    config::protocols::Protocol,
+    group::calls::call::Call,
+    testing::virtual_time::{
+        faults::{Cluster, Outage},
+        name_list::Queries,
+        search::{plan::Plan, service::Service},
+    },
+};
 
 /// In milliseconds.
 const DAY: i64 = 24 * 3_600 * 1_000;
@@ -30,53 +35,46 @@ const DAY: i64 = 24 * 3_600 * 1_000;
 fn wrong_clock_of_any_leader_expires_no_key() {
     for protocol in [Protocol::Raft, Protocol::MultiPaxos] {
         for (voters, wrong) in [(1, 3), (2, 3), (3, 3), (3, -3), (3, 400), (1, -3), (2, -3)] {
-            paused(one_wrong_clock(protocol, voters, wrong * DAY));
+            let plan = Plan { protocol, ..Plan::lean(voters) };
+            run(plan, async move |service, _| one_wrong_clock(&service, wrong * DAY).await);
         }
     }
 }
 
-async fn one_wrong_clock(protocol: Protocol, voters: u64, wrong: i64) {
-    let what = format!("{voters} voters, {wrong}");
-    let world = World::new(voters, Random::new(0));
-    world.protocol.set(protocol);
-    for node in world.ids() {
-        world.start(node).await;
-    }
-    let node = world.running_node(1).expect("the node is running");
+async fn one_wrong_clock(service: &Service, wrong: i64) {
+    let what = format!("a clock is off by {wrong} ms");
+    let node = service.running(1);
     let first = add_name_once(&node, 1).await.expect("the cluster serves");
-    for (round, leader) in (2..).zip(world.ids()) {
-        let node = world.running_node(leader).expect("the node is running");
-        world.set_wall(leader, wrong);
-        let led = node.client.transfer(Some(leader)).deadline("60s").await;
+    for (round, leader) in (2..).zip(service.nodes()) {
+        let node = service.running(leader);
+        service.machines.set_wall(leader, wrong);
+        let led = node.names().transfer(Some(leader)).deadline("60s").await;
         assert_eq!(led.expect("the cluster serves"), Some(leader), "{what}");
         sleep(Duration::from_secs(20)).await;
 
         let noted = add_name(&node, round).await;
-        let right = world.wall(leader).0.saturating_add_signed(-wrong);
+        let right = service.machines.wall(leader).0.saturating_add_signed(-wrong);
         assert!(noted.now <= right, "{what}: the log is dated ahead");
         // If one or two clocks were set back, time in the log is slower, but does not stop.
         assert!(noted.now + 60_000 > right, "{what}: time stands still");
         let again = add_name_once(&node, 1).await.expect("the cluster serves");
         assert_eq!(again, first, "{what}: it was applied again");
-        world.set_wall(leader, 0);
+        service.machines.set_wall(leader, 0);
     }
-    stop_all(&world);
 }
 
 // Goal: keys expire when a majority of the clocks show that a day has passed.
 #[test]
 fn keys_expire_by_the_clocks_of_a_majority() {
-    paused(async {
-        let (world, leader, follower) = three_nodes().await;
-        let node = world.running_node(follower).expect("the node is running");
+    on_three_nodes(async |service, leader, follower| {
+        let node = service.running(follower);
         let first = add_name_once(&node, 1).await.expect("the cluster serves");
         for node in [leader, follower] {
-            world.set_wall(node, DAY + 1_000);
+            service.machines.set_wall(node, DAY + 1_000);
         }
         sleep(Duration::from_secs(20)).await;
         let second = add_name_once(&node, 1).await.expect("the cluster serves");
         assert_eq!((first.length, second.length), (1, 2));
-        stop_all(&world);
     });
 }
 
@@ -84,26 +82,22 @@ fn keys_expire_by_the_clocks_of_a_majority() {
 // with it, and no key expires early because of that.
 #[test]
 fn clock_that_is_set_right_lets_no_key_expire() {
-    paused(async {
-        let world = World::new(1, Random::new(0));
-        world.set_wall(1, -40 * DAY);
-        world.start(1).await;
-        let node = world.running_node(1).expect("the node is running");
+    run(Plan { first_clock_error_ms: -40 * DAY, ..Plan::lean(1) }, async |service, _| {
+        let node = service.running(1);
         let raise = GroupCommand::Raise { to: Versions::known(1), fields: Vec::new() };
-        let raise: Call<u32> = node.client.start(Ok(Ask::Command(raise.encoded().into())));
+        let raise: Call<u32> = node.names().start(Ok(Ask::Command(raise.encoded().into())));
         raise.await.expect("the cluster serves");
         let first = add_name_once(&node, 1).await.expect("the cluster serves");
 
-        world.set_wall(1, 0);
+        service.machines.set_wall(1, 0);
         let mut noted = add_name(&node, 2).await;
         assert!(noted.now < first.now + 60_000, "it may be wrong for a moment");
         for name in 3..12 {
             sleep(Duration::from_secs(60)).await;
             noted = add_name(&node, name).await;
         }
-        assert!(world.wall(1).0 - noted.now < 2_000, "time in the log is still behind");
+        assert!(service.machines.wall(1).0 - noted.now < 2_000, "time in the log is still behind");
         assert_eq!(add_name_once(&node, 1).await.expect("the cluster serves"), first);
-        stop_all(&world);
     });
 }
 
@@ -113,27 +107,23 @@ fn clock_that_is_set_right_lets_no_key_expire() {
 // passed.
 #[test]
 fn resumed_machine_answers_nothing_that_is_too_old() {
-    paused(async {
-        let (world, _, follower) = three_nodes().await;
-        let node = world.running_node(follower).expect("the node is running");
+    on_three_nodes(async |service, _, follower| {
+        let node = service.running(follower);
         let asked = |lag: &'static str| {
             let query = Queries::Standing { asked: 1 };
             let node = node.clone();
-            async move { node.client.answer(&query).stale(lag).deadline("2s").await }
+            async move { node.names().answer(&query).stale(lag).deadline("2s").await }
         };
         add_name(&node, 1).await;
         asked("1s").await.expect("the cluster serves");
-        for other in world.ids().into_iter().filter(|node| *node != follower) {
-            world.network.partition(&[(follower, other), (other, follower)], PartitionMode::Lose);
-        }
+        Outage::isolation(&*service, follower).begin(&*service, Duration::MAX);
         asked("60s").await.expect("it knows enough by itself");
-        world.suspend(follower, Duration::from_secs(3_600));
+        service.machines.suspend(follower, Duration::from_secs(3_600));
         let refused = asked("60s").await.expect_err("an hour has passed");
         assert_eq!(refused.code(), Code::TooStale);
         asked("120m").await.expect("it still knows enough for that");
-        world.network.heal();
+        service.machines.network.heal();
         sleep(Duration::from_secs(60)).await;
         asked("1s").await.expect("the cluster serves");
-        stop_all(&world);
     });
 }

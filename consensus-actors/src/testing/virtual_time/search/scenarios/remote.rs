@@ -12,15 +12,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{
-    callers,
-    history::Ask,
-    name_list::greeting,
-    network::address,
-    paused,
-    single_cases::{entry, stop_all, three_nodes},
-    world::{GROUP, World, client},
-};
+use super::lean::on_three_nodes;
 use crate::{
     config::constants::FRAME_BYTES_MAX,
     net::transport::{
@@ -28,13 +20,20 @@ use crate::{
         framed_connection::{Event, FramedConnection},
         put_item,
     },
+    testing::virtual_time::{
+        machines::client_machine,
+        name_list::{entry, greeting},
+        network::{NodeRun, address},
+        search::{name_calls::NameCaller, program::NAMES, service::Service},
+    },
 };
 
 /// Connects to a node as a client that does nothing by itself.
-async fn connect_raw(world: &World, node: u64) -> FramedConnection {
-    let network = Dialer::new(world.network.of(client(1)), None);
+async fn connect_raw(service: &Service, node: u64) -> FramedConnection {
+    let client = NodeRun { node: client_machine(1), generation: 1 };
+    let network = Dialer::new(service.machines.network.of(client), None);
     let mut stream = network.dial(&address(node).to_string()).await.expect("the node is there");
-    let greeting = greeting(GROUP);
+    let greeting = greeting(NAMES);
     let admitted = client_handshake::call(&mut stream, &greeting).await.expect("it answers");
     admitted.expect("it takes clients");
     FramedConnection::new(stream, FRAME_BYTES_MAX)
@@ -55,7 +54,7 @@ async fn write_until_blocked(
             for _ in 0..requests {
                 attempt += 1;
                 let attempted = Attempted { attempt: Attempt(attempt), request: request.clone() };
-                put_item(body, GroupId::named(GROUP), Kind::Request, &attempted);
+                put_item(body, GroupId::named(NAMES), Kind::Request, &attempted);
             }
         });
         while connection.is_writing() {
@@ -73,10 +72,10 @@ async fn write_until_blocked(
 // other client has to wait.
 #[test]
 fn client_that_never_reads_is_disconnected() {
-    paused(async {
-        let (world, leader, _) = three_nodes().await;
-        let other = world.connect(2).await;
-        let mut connection = connect_raw(&world, leader).await;
+    on_three_nodes(async |service, leader, _| {
+        service.machines.add(client_machine(2));
+        let other = NameCaller::connect(&service, client_machine(2)).await.expect("it connects");
+        let mut connection = connect_raw(&service, leader).await;
         let begun = Instant::now();
         let flooding = spawn_local(async move {
             let query = Request::Query {
@@ -85,12 +84,9 @@ fn client_that_never_reads_is_disconnected() {
             };
             write_until_blocked(&mut connection, 200, &query, Duration::from_secs(60)).await
         });
-        let mut name = 0;
         while !flooding.is_finished() {
-            name += 1;
             let asked = Instant::now();
-            let ask = Ask::Note(name);
-            assert!(callers::call(&world, other.clone(), ask, Duration::from_secs(5)).await);
+            assert_eq!(other.add().await, Some(Ok(())));
             assert!(asked.elapsed() < Duration::from_secs(1), "it waits for who does not read");
             sleep(Duration::from_millis(100)).await;
         }
@@ -99,7 +95,6 @@ fn client_that_never_reads_is_disconnected() {
         ended.expect("the connection is closed");
         let took = begun.elapsed();
         assert!(took > Duration::from_secs(5) && took < Duration::from_secs(15), "{took:?}");
-        stop_all(&world);
     });
 }
 
@@ -108,19 +103,17 @@ fn client_that_never_reads_is_disconnected() {
 // Method: stop the leader's followers, so that no request can be answered.
 #[test]
 fn requests_in_flight_are_limited() {
-    paused(async {
-        let (world, leader, _) = three_nodes().await;
-        world.ids().into_iter().filter(|node| *node != leader).for_each(|node| {
-            world.crash(node, true);
-        });
-        let mut connection = connect_raw(&world, leader).await;
+    on_three_nodes(async |service, leader, _| {
+        for follower in service.others(leader) {
+            service.machines.crash(follower, true);
+        }
+        let mut connection = connect_raw(&service, leader).await;
         let command = Request::Propose(entry(1, 100 << 10));
         let (taken, ended) =
             write_until_blocked(&mut connection, 1, &command, Duration::from_secs(1)).await;
         assert!(ended.is_none(), "the node only stops to read: {ended:?}");
         assert!((70..=100).contains(&taken), "{taken} requests of 100 KiB are on their way");
-        assert!(world.running_node(leader).is_some());
-        stop_all(&world);
+        assert!(service.host(leader).is_some());
     });
 }
 
@@ -128,12 +121,11 @@ fn requests_in_flight_are_limited() {
 // where the leader is stays connected, and gets an answer each time.
 #[test]
 fn silent_client_is_disconnected() {
-    paused(async {
-        let (world, leader, _) = three_nodes().await;
+    on_three_nodes(async |service, leader, _| {
         let stays = |asks: bool| {
-            let world = Rc::clone(&world);
+            let service = Rc::clone(&service);
             async move {
-                let mut connection = connect_raw(&world, leader).await;
+                let mut connection = connect_raw(&service, leader).await;
                 let begun = Instant::now();
                 let mut told = 0;
                 while begun.elapsed() < Duration::from_secs(100) {
@@ -153,6 +145,5 @@ fn silent_client_is_disconnected() {
         assert_eq!(told, 1, "it was told on arrival where the leader is");
         let (stayed, told) = stays(true).await;
         assert!(stayed >= Duration::from_secs(100) && told >= 5, "{stayed:?}, {told}");
-        stop_all(&world);
     });
 }

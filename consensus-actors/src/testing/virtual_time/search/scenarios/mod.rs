@@ -1,5 +1,15 @@
-//! Fixed sequences of an operator's actions, which the random search is too short to reach. They
-//! use its cluster, its callers and its checks.
+//! Fixed sequences of actions and faults, which the random search seldom reaches.
+//!
+//! Those in this file are an operator's. They use the search's cluster, its callers and its checks.
+//! Those in the modules below need minutes or exact counts, and so run on a lean cluster.
+
+mod clocks;
+mod handover;
+mod lean;
+mod leases;
+mod remote;
+mod sagas;
+mod single_cases;
 
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
@@ -49,9 +59,7 @@ struct Stage {
 
 /// Runs a scenario while callers work, and then makes the checks with which each search ends.
 fn play(plan: Plan, scenario: impl AsyncFnOnce(&mut Stage) + 'static) {
-    let chosen_level = super::tests::chosen_level();
-    let level = chosen_level.unwrap_or(Level::INFO);
-    let report = run_script(plan, Random::new(0), level, async |service, mut random| {
+    run(plan, async |service, mut random| {
         let callers = Callers::start(&service, random.fork());
         let operator = Operator::new(&service, random.fork());
         let mut stage = Stage { service, operator, random };
@@ -59,6 +67,12 @@ fn play(plan: Plan, scenario: impl AsyncFnOnce(&mut Stage) + 'static) {
         callers.stop().await;
         rest::check(&stage.service, &mut stage.random).await;
     });
+}
+
+/// Runs a script on the cluster of a plan. Panics with the timeline if it fails.
+fn run(plan: Plan, script: impl AsyncFnOnce(Rc<Service>, Random) + 'static) {
+    let chosen_level = super::tests::chosen_level();
+    let report = run_script(plan, Random::new(0), chosen_level.unwrap_or(Level::INFO), script);
     if let Some(failure) = &report.failure {
         panic!("{}{failure}", report.timeline(chosen_level.is_some()));
     }
@@ -83,10 +97,10 @@ impl Stage {
         self.operator.change_members(change).await;
     }
 
-    async fn crash_and_restart_any(&mut self) {
+    fn crash_and_restart_any(&mut self) {
         let node = self.random.pick(&self.service.nodes());
         self.service.machines.crash(node, false);
-        self.service.restart(node).await;
+        self.service.restart(node);
     }
 
     async fn pause_driver(&mut self, is_on: bool) {
@@ -149,7 +163,7 @@ fn cluster_grows_to_nine_nodes_and_shrinks_again() {
     play(plan, async move |stage| {
         for _ in 4..=9 {
             stage.add_voter().await;
-            stage.crash_and_restart_any().await;
+            stage.crash_and_restart_any();
         }
         stage.await_regions(is_spread).await;
 
@@ -158,15 +172,15 @@ fn cluster_grows_to_nine_nodes_and_shrinks_again() {
             stage.service.machines.crash(node, false);
         }
         stage.check_money().await;
-        stage.service.restart(3).await;
-        stage.service.restart(6).await;
+        stage.service.restart(3);
+        stage.service.restart(6);
         stage.pause_driver(false).await;
         stage.await_regions(|_| true).await;
 
         stage.remove(9).await;
         for node in 1..=5 {
             stage.operator.drain(node).await.ok();
-            stage.crash_and_restart_any().await;
+            stage.crash_and_restart_any();
             stage.remove(node).await;
         }
         stage.await_regions(|_| true).await;
@@ -403,7 +417,7 @@ fn stalling_pbft_group_settles_in_a_view() {
         let view = group.status().term;
         assert!(view < 15, "the group has reached view {view}");
         service.machines.network.set_odds(Odds::default());
-        service.restart(1).await;
+        service.restart(1);
     });
 }
 
@@ -442,7 +456,7 @@ fn overloaded_pbft_group_goes_on() {
 }
 
 // Goal: a family on disk keeps serving through power losses, damaged files, a converting update,
-// and a switch of its storage in both directions. The seeds that CI runs have no family on disk.
+// and a switch of its storage in both directions.
 #[test]
 fn family_on_disk_is_mended_converted_and_switched() {
     let work = vec![Work::NoteOnce, Work::Transfer, Work::Scan];

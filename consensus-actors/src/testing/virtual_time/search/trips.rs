@@ -1,8 +1,9 @@
-//! Trips, which are the sagas of paused clusters, and the services that they book. The services are
-//! outside all nodes. They lose, delay and duplicate requests.
+//! Trips, which are sagas of several steps, and the agency that books them. The agency is outside
+//! all nodes. It loses, delays and duplicates requests.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    rc::Rc,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -11,17 +12,16 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::{mpsc, oneshot},
-    task::spawn_local,
     time::sleep,
 };
 
-use super::{random::Random, tally::Tally};
 use crate::{
     base::sync::lock,
     saga::{
         BoxFuture, Class, EffectKey, Graph, Guard, Guarded, Op, Outcome, Request, Retry, Saga,
         SagaCx, SagaDefinition, SagaId, Step, StepId, Undo,
     },
+    testing::virtual_time::{machines::Machines, platform::spawn, random::Random},
 };
 
 /// How many steps a trip has, of which the first three can be undone.
@@ -35,7 +35,7 @@ pub(super) const DEADLINE: Duration = Duration::from_secs(120);
 /// them, and then it sends a letter.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Trip {
-    /// The step that the service refuses, if there is one.
+    /// The step that the agency refuses, if there is one.
     pub(super) refused: Option<u16>,
 }
 
@@ -68,14 +68,14 @@ impl SagaDefinition for Trip {
     fn act<'a>(&'a self, step: StepId, cx: &'a SagaCx) -> BoxFuture<'a, Outcome<Bytes>> {
         let refuses = self.refused == Some(step.0);
         Box::pin(async move {
-            let reply = cx.get::<ServiceClient>().ask(cx.request(), refuses).await;
+            let reply = cx.get::<AgencyClient>().ask(cx.request(), refuses).await;
             reply.map_or(Outcome::Unknown, Outcome::from).encoded()
         })
     }
 
     fn undo<'a>(&'a self, _: StepId, cx: &'a SagaCx, _: Option<Bytes>) -> BoxFuture<'a, Undo> {
         Box::pin(async move {
-            let reply = cx.get::<ServiceClient>().ask(cx.request(), false).await;
+            let reply = cx.get::<AgencyClient>().ask(cx.request(), false).await;
             match reply {
                 Some(Guarded::Done(_)) => Undo::Done,
                 Some(Guarded::Rejected(cause)) => Undo::Failed(cause),
@@ -102,7 +102,7 @@ impl SagaDefinition for EmptySaga {
             retry: Retry::default(),
         };
         let steps = (0..).zip(classes).map(step).collect();
-        Graph::new(("errand", 1), None, steps).expect("the steps make a saga")
+        Graph::new(("empty", 1), None, steps).expect("the steps make a saga")
     }
 
     fn act<'a>(&'a self, step: StepId, _: &'a SagaCx) -> BoxFuture<'a, Outcome<Bytes>> {
@@ -114,32 +114,34 @@ impl SagaDefinition for EmptySaga {
     }
 }
 
-/// A request on its way to the services.
+/// A request on its way to the agency.
 struct Asked {
     of: Request,
     refuses: bool,
     reply: oneshot::Sender<Guarded<u16>>,
 }
 
-/// A node's access to the services.
-pub(super) struct ServiceClient {
+/// A node's access to the agency.
+pub(super) struct AgencyClient {
     node: u64,
-    services: Services,
-    to: mpsc::UnboundedSender<Asked>,
+    agency: Agency,
 }
 
-impl ServiceClient {
+impl AgencyClient {
     async fn ask(&self, of: Request, refuses: bool) -> Option<Guarded<u16>> {
         let (reply, answer) = oneshot::channel();
-        lock(&self.services.0).asked.entry(of.key).or_default().insert(self.node);
-        self.to.send(Asked { of, refuses, reply }).ok()?;
+        lock(&self.agency.inner).asked.entry(of.key).or_default().insert(self.node);
+        self.agency.requests.send(Asked { of, refuses, reply }).ok()?;
         answer.await.ok()
     }
 }
 
-/// The services: the requests that they know, and the effects that happened.
-#[derive(Clone, Default)]
-pub(super) struct Services(Arc<Mutex<Inner>>);
+/// The agency: the requests that it knows, and the effects that happened.
+#[derive(Clone)]
+pub(super) struct Agency {
+    inner: Arc<Mutex<Inner>>,
+    requests: mpsc::UnboundedSender<Asked>,
+}
 
 #[derive(Default)]
 struct Inner {
@@ -148,56 +150,54 @@ struct Inner {
     effects: BTreeMap<EffectKey, u32>,
     /// The nodes that have requested each effect.
     asked: BTreeMap<EffectKey, BTreeSet<u64>>,
-    tally: Tally,
 }
 
-impl Services {
-    /// Starts the services. Also returns a function that creates a node's access to them.
-    pub(super) fn open(mut random: Random) -> (Self, impl Fn(u64) -> ServiceClient) {
-        let services = Self::default();
-        let (to, mut asked) = mpsc::unbounded_channel();
-        let at_work = services.clone();
-        spawn_local(async move {
-            while let Some(asked) = asked.recv().await {
-                at_work.serve(asked, random.fork());
+impl Agency {
+    pub(super) fn open(machines: &Rc<Machines>, mut random: Random) -> Self {
+        let (requests, mut received) = mpsc::unbounded_channel();
+        let agency = Self { inner: Arc::default(), requests };
+        let serving = agency.clone();
+        let machines = Rc::clone(machines);
+        spawn(async move {
+            while let Some(asked) = received.recv().await {
+                spawn(serving.clone().serve(asked, Rc::clone(&machines), random.fork()));
             }
         });
-        let of = services.clone();
-        let service_client =
-            move |node| ServiceClient { node, services: of.clone(), to: to.clone() };
-        (services, service_client)
+        agency
+    }
+
+    pub(super) fn client(&self, node: u64) -> AgencyClient {
+        AgencyClient { node, agency: self.clone() }
     }
 
     /// Handles a request: it arrives later, perhaps twice, or never. The same is true for the
     /// reply.
-    fn serve(&self, Asked { of, refuses, reply }: Asked, mut random: Random) {
-        let services = self.clone();
-        spawn_local(async move {
-            let lost = Duration::from_secs(60);
-            if random.chance(50) {
-                services.count("request lost");
-                return sleep(lost).await;
-            }
-            let long = if random.chance(50) { 20_000 } else { 300 };
-            sleep(Duration::from_millis(random.between(0, long))).await;
-            let told = services.carry_out(of, refuses);
-            if random.chance(50) {
-                services.count("reply lost");
-                sleep(lost).await;
-            }
-            sleep(Duration::from_millis(random.between(0, 300))).await;
-            reply.send(told).ok();
-            if random.chance(100) {
-                services.count("request doubled");
-                sleep(Duration::from_millis(random.between(0, 90_000))).await;
-                services.carry_out(of, refuses);
-            }
-        });
+    async fn serve(self, asked: Asked, machines: Rc<Machines>, mut random: Random) {
+        const LOST: Duration = Duration::from_secs(60);
+        let Asked { of, refuses, reply } = asked;
+        if random.chance(50) {
+            machines.count("step's request lost");
+            return sleep(LOST).await;
+        }
+        let delay_max_ms = if random.chance(50) { 20_000 } else { 300 };
+        sleep(Duration::from_millis(random.between(0, delay_max_ms))).await;
+        let told = self.carry_out(of, refuses, &machines);
+        if random.chance(50) {
+            machines.count("step's reply lost");
+            sleep(LOST).await;
+        }
+        sleep(Duration::from_millis(random.between(0, 300))).await;
+        reply.send(told).ok();
+        if random.chance(100) {
+            machines.count("step's request doubled");
+            sleep(Duration::from_millis(random.between(0, 90_000))).await;
+            self.carry_out(of, refuses, &machines);
+        }
     }
 
-    fn carry_out(&self, of: Request, refuses: bool) -> Guarded<u16> {
-        let mut inner = lock(&self.0);
-        let Inner { guard, effects, tally, .. } = &mut *inner;
+    fn carry_out(&self, of: Request, refuses: bool, machines: &Machines) -> Guarded<u16> {
+        let mut inner = lock(&self.inner);
+        let Inner { guard, effects, .. } = &mut *inner;
         let step = of.key.step.0;
         let told = match of.key.op {
             Op::Action => guard.act(of, || {
@@ -219,35 +219,29 @@ impl Services {
                 }
             }
         };
-        tally.add("request too late", u64::from(told == Guarded::Refused));
+        if told == Guarded::Refused {
+            machines.count("step's request too late");
+        }
         told
-    }
-
-    fn count(&self, what: &'static str) {
-        lock(&self.0).tally.add(what, 1);
-    }
-
-    pub(super) fn tally(&self) -> Tally {
-        lock(&self.0).tally.clone()
     }
 
     /// Returns the effects that a node has requested.
     pub(super) fn asked_by(&self, node: u64) -> BTreeSet<EffectKey> {
-        let inner = lock(&self.0);
+        let inner = lock(&self.inner);
         let by = inner.asked.iter().filter(|(_, nodes)| nodes.contains(&node));
         by.map(|(key, _)| *key).collect()
     }
 
     /// Returns the steps that more than one node has requested. The flag is true for compensations.
     pub(super) fn handed_over(&self) -> BTreeSet<(StepId, bool)> {
-        let inner = lock(&self.0);
+        let inner = lock(&self.inner);
         let several = inner.asked.iter().filter(|(_, nodes)| nodes.len() > 1);
         several.map(|(key, _)| (key.step, key.op == Op::Undo)).collect()
     }
 
     /// Checks that a saga ended completely, and that each of its effects happened once.
     pub(super) fn check(&self, saga: SagaId, ended: &Saga<u16>) {
-        let inner = lock(&self.0);
+        let inner = lock(&self.inner);
         let count = |step, op| {
             let of = inner
                 .effects

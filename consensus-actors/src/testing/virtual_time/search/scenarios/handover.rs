@@ -8,41 +8,36 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{
-    paused,
-    single_cases::{add_name, stop_all, three_nodes},
-    world::ELECTION_TIMEOUT,
-};
+use super::lean::{add_name, on_three_nodes};
+use crate::testing::virtual_time::search::{plan::LEAN_ELECTION_TIMEOUT, program::NAMES};
 
 // Goal: a leader whose disk stalls hands over to a node with a good disk, and calls continue. When
 // the disk is good again, all nodes have the same state.
 // Method: each sync of the leader's disk takes a minute. Check every second which node leads.
 #[test]
 fn leader_whose_disk_stalls_hands_over() {
-    paused(async {
-        let (world, leader, follower) = three_nodes().await;
-        let node = world.running_node(follower).expect("the node is running");
+    on_three_nodes(async |service, leader, follower| {
+        let node = service.running(follower);
         add_name(&node, 1).await;
-        world.disk(leader).set_sync_delay(Duration::from_secs(60));
+        service.machines.disk(leader).set_sync_delay(Duration::from_secs(60));
         // The first write keeps the disk busy, and the second one has to wait.
         add_name(&node, 2).await;
         add_name(&node, 3).await;
         let began = Instant::now();
-        while world.leader() == Some(leader) {
-            assert!(began.elapsed() < ELECTION_TIMEOUT * 2, "it still leads");
+        while service.leader(NAMES) == Some(leader) {
+            assert!(began.elapsed() < LEAN_ELECTION_TIMEOUT * 2, "it still leads");
             sleep(Duration::from_secs(1)).await;
         }
-        assert!(world.running_node(leader).is_some(), "it is running");
+        assert!(service.host(leader).is_some(), "it is running");
         let began = Instant::now();
         add_name(&node, 4).await;
         assert!(began.elapsed() < Duration::from_secs(2), "the others do not wait for it");
 
-        world.disk(leader).set_sync_delay(Duration::ZERO);
+        service.machines.disk(leader).set_sync_delay(Duration::ZERO);
         sleep(Duration::from_secs(180)).await;
-        let states = world.states().await;
+        let states = service.states().await;
         assert_eq!(states.len(), 3);
         assert!(states.iter().all(|state| state.names() == [1, 2, 3, 4]), "{states:?}");
-        stop_all(&world);
     });
 }
 
@@ -51,12 +46,11 @@ fn leader_whose_disk_stalls_hands_over() {
 // Method: four callers on all three nodes. The leader resigns, and then the next leader.
 #[test]
 fn call_takes_no_longer_while_the_lead_is_handed_over() {
-    paused(async {
-        let (world, ..) = three_nodes().await;
+    on_three_nodes(async |service, _, _| {
         let over = Rc::new(Cell::new(false));
         let slowest = Rc::new(Cell::new(Duration::ZERO));
         let caller = |number: u64| {
-            let node = world.running_node(number % 3 + 1).expect("the node is running");
+            let node = service.running(number % 3 + 1);
             let over = Rc::clone(&over);
             let slowest = Rc::clone(&slowest);
             spawn_local(async move {
@@ -76,9 +70,11 @@ fn call_takes_no_longer_while_the_lead_is_handed_over() {
         // over to.
         for _ in 0..2 {
             sleep(Duration::from_secs(2)).await;
-            let leader = world.leader().expect("one of three leads");
-            assert!(world.resign(leader).await, "node {leader} hands over");
-            assert_ne!(world.leader(), Some(leader));
+            let leader = service.leader(NAMES).expect("one of three leads");
+            let group =
+                service.running(leader).shared().catalog.group(NAMES).expect("it is hosted");
+            assert!(group.resign().await.unwrap_or_default(), "node {leader} hands over");
+            assert_ne!(service.leader(NAMES), Some(leader));
         }
         sleep(Duration::from_secs(2)).await;
         over.set(true);
@@ -87,9 +83,8 @@ fn call_takes_no_longer_while_the_lead_is_handed_over() {
             calls += caller.await.expect("every call is answered");
         }
         assert!(calls > 400, "only {calls} calls");
-        let longest = ELECTION_TIMEOUT / 10;
+        let longest = LEAN_ELECTION_TIMEOUT / 10;
         assert!(slowest.get() < longest, "a call took {:?}, of {longest:?}", slowest.get());
         eprintln!("{calls} calls, the slowest {:?}", slowest.get());
-        stop_all(&world);
     });
 }
