@@ -38,7 +38,6 @@ mod progress;
 mod reads;
 mod refusals;
 mod rest;
-mod rotations;
 mod runner;
 mod scenarios;
 mod service;

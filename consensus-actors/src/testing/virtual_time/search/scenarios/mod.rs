@@ -1,13 +1,14 @@
 //! Fixed sequences of actions and faults, which the random search seldom reaches.
 //!
 //! Those in this file are an operator's. They use the search's cluster, its callers and its checks.
-//! Those in the modules below need minutes or exact counts, and so run on a lean cluster.
+//! Most of the modules below need minutes or exact counts, and so run on a lean cluster.
 
 mod clocks;
 mod handover;
 mod lean;
 mod leases;
 mod remote;
+mod rotations;
 mod sagas;
 mod single_cases;
 

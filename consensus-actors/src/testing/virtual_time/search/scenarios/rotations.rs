@@ -3,13 +3,15 @@
 use std::{rc::Rc, time::Duration};
 
 use tokio::time::sleep;
-use tracing::Level;
 
-use super::{
-    operator::Operator, owners::approve_everywhere, plan::Plan, rest::await_service,
-    runner::run_script, service::Service,
+use super::run;
+use crate::{
+    config::protocols::Protocol,
+    testing::virtual_time::search::{
+        operator::Operator, owners::approve_everywhere, plan::Plan, rest::await_service,
+        service::Service,
+    },
 };
-use crate::{config::protocols::Protocol, testing::virtual_time::random::Random};
 
 /// The node that gets a new key.
 const ROTATED: u64 = 2;
@@ -18,7 +20,7 @@ const ROTATED: u64 = 2;
 /// then serve without another node, which takes votes under the new key.
 fn play(scenario: impl AsyncFnOnce(&Rc<Service>, &mut Operator) + 'static) {
     let plan = Plan { protocol: Protocol::Pbft, ..Plan::calm(4) };
-    let report = run_script(plan, Random::new(0), Level::INFO, async |service, random| {
+    run(plan, async |service, random| {
         service.machines.crash(ROTATED, false);
         scenario(&service, &mut Operator::new(&service, random)).await;
         service.give_up(4);
@@ -27,9 +29,6 @@ fn play(scenario: impl AsyncFnOnce(&Rc<Service>, &mut Operator) + 'static) {
         let auth = node.identity.auth.as_ref().expect("it has keys");
         assert_eq!(auth.keyring_in_force().epoch(), 2);
     });
-    if let Some(failure) = &report.failure {
-        panic!("{}{failure}", report.timeline(false));
-    }
 }
 
 // Goal: a node that finds a new key in its folder at its start follows the change that it has missed.
