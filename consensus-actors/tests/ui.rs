@@ -7,6 +7,7 @@ use std::{
     env, fs,
     path::{Path, PathBuf},
     process::Command,
+    thread,
 };
 
 const PACKAGE: &str = env!("CARGO_MANIFEST_DIR");
@@ -16,41 +17,51 @@ const PACKAGE: &str = env!("CARGO_MANIFEST_DIR");
 #[test]
 fn mistakes_are_explained() {
     let libraries = library_arguments();
-    let output = tempfile::tempdir().unwrap();
     let topics = entries(&Path::new(PACKAGE).join("tests/ui"));
     let mut cases: Vec<_> = topics.iter().flat_map(|topic| entries(topic)).collect();
     cases.retain(|path| path.extension().is_some_and(|extension| extension == "rs"));
     assert!(!cases.is_empty());
 
+    let cores = thread::available_parallelism().map_or(1, usize::from);
+    let check_all = |cases: &[PathBuf]| -> String {
+        cases.iter().filter_map(|case| find_difference(case, &libraries)).collect()
+    };
+    let differences: String = thread::scope(|scope| {
+        let shares = cases.chunks(cases.len().div_ceil(cores));
+        let threads: Vec<_> = shares.map(|share| scope.spawn(|| check_all(share))).collect();
+        threads.into_iter().map(|thread| thread.join().unwrap()).collect()
+    });
+    assert!(differences.is_empty(), "{differences}UPDATE_GOLDENFILES=1 rewrites the files");
+}
+
+/// Compiles a case. Returns both the expected and the actual errors if they differ.
+fn find_difference(case: &Path, libraries: &[String]) -> Option<String> {
+    let output = tempfile::tempdir().unwrap();
     // The paths of our sources, which some errors quote, are relative to the workspace.
     let workspace = Path::new(PACKAGE).parent().unwrap();
-    let mut differences = String::new();
-    for case in cases {
-        let compiled = Command::new(env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()))
-            .current_dir(workspace)
-            .arg(case.strip_prefix(workspace).unwrap())
-            .args(["--edition=2024", "--emit=metadata", "--allow=dead_code"])
-            .args(["--color=never", "--diagnostic-width=140", "--out-dir"])
-            .arg(output.path())
-            .args(&libraries)
-            .env("CARGO_CRATE_NAME", "case")
-            .output()
-            .unwrap();
-        assert!(!compiled.status.success(), "{} compiles", case.display());
-        let actual = normalize(&String::from_utf8(compiled.stderr).unwrap());
-        let file = case.with_extension("stderr");
-        let expected = fs::read_to_string(&file).unwrap_or_default();
-        // The indentation depends on the line numbers in our sources.
-        if actual.lines().map(str::trim_start).eq(expected.lines().map(str::trim_start)) {
-            continue;
-        }
-        if env::var_os("UPDATE_GOLDENFILES").is_some_and(|setting| setting == "1") {
-            fs::write(file, actual).unwrap();
-        } else {
-            differences += &format!("{} has:\n{expected}\nrustc says:\n{actual}\n", file.display());
-        }
+    let compiled = Command::new(env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()))
+        .current_dir(workspace)
+        .arg(case.strip_prefix(workspace).unwrap())
+        .args(["--edition=2024", "--emit=metadata", "--allow=dead_code"])
+        .args(["--color=never", "--diagnostic-width=140", "--out-dir"])
+        .arg(output.path())
+        .args(libraries)
+        .env("CARGO_CRATE_NAME", "case")
+        .output()
+        .unwrap();
+    assert!(!compiled.status.success(), "{} compiles", case.display());
+    let actual = normalize(&String::from_utf8(compiled.stderr).unwrap());
+    let file = case.with_extension("stderr");
+    let expected = fs::read_to_string(&file).unwrap_or_default();
+    // The indentation depends on the line numbers in our sources.
+    if actual.lines().map(str::trim_start).eq(expected.lines().map(str::trim_start)) {
+        return None;
     }
-    assert!(differences.is_empty(), "{differences}UPDATE_GOLDENFILES=1 rewrites the files");
+    if env::var_os("UPDATE_GOLDENFILES").is_some_and(|setting| setting == "1") {
+        fs::write(file, actual).unwrap();
+        return None;
+    }
+    Some(format!("{} has:\n{expected}\nrustc says:\n{actual}\n", file.display()))
 }
 
 fn entries(directory: &Path) -> Vec<PathBuf> {
