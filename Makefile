@@ -1,111 +1,99 @@
 # CONTRIBUTING.md says when to run which target. Only `make fix` changes source files.
 
-.PHONY: check verify fix build-tests test test-docs test-ops soak sample-tests format deny \
-	verify-build verify-packages verify-ops verify-ops-half verify-simulations verify-lints lint doc packages bench bench-http bench-postgres bench-regions bench-disk bench-replace bench-peers
+.PHONY: test verify soak check fix nextest build-tests test-docs test-postgres test-ops \
+	verify-rest verify-tests verify-lints format lint doc packages deny \
+	bench bench-http bench-postgres bench-regions bench-disk bench-replace bench-peers
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
+
+# Missing subcommands of cargo are installed here, so that nothing outside of the checkout changes.
+TOOLS := $(abspath $(TARGET))/tools
+export PATH := $(PATH):$(TOOLS)/bin
 
 # All crates, and the examples that need families on disk, PostgreSQL or the simulation of services.
 EVERYTHING := --workspace --features examples/disk,examples/postgres,examples/simulation
 
+# A build of everything is faster without the data for incremental builds.
+WHOLE_BUILD := CARGO_INCREMENTAL=0
+# Huge pages save rustc many page faults.
+HUGE_PAGES := MALLOC_CONF=thp:always,metadata_thp:always
+BUILD_TESTS := $(WHOLE_BUILD) $(HUGE_PAGES) RUSTC_WRAPPER="$(CURDIR)/.ci/rustc-for-tests" cargo
+RUN_TESTS := $(WHOLE_BUILD) EXAMPLES_ARE_BUILT=1 cargo nextest run $(EVERYTHING) --status-level slow
+
+# The first tier: tests of every protocol and feature. `make test ARGS=raft` chooses some by name.
+test: nextest build-tests
+	$(RUN_TESTS) $(ARGS)
+
+# The second tier, for which `.ci/run` installs the tools.
+verify: format test
+	$(MAKE) verify-rest
+
+# The third tier. `make soak ARGS=--help` lists its options.
+soak: nextest build-tests
+	$(WHOLE_BUILD) .ci/soak --first-seed "$(or $(FIRST_SEED),0)" $(ARGS)
+
 # The quick tests for use during a change: the core's unit tests and golden scripts.
 # They compute little, so they are built without optimization.
-check:
+check: nextest
 	cargo nextest run --cargo-profile dev -p consensus-core --lib --test it -E 'kind(lib) | test(scripts::)'
-
-# What CI runs. The tests in `ops` mostly wait, so the work that only computes runs beside them.
-verify:
-	$(MAKE) format deny
-	$(MAKE) --jobs=4 verify-build verify-packages
-	$(MAKE) test test-docs
-	$(MAKE) --jobs=4 verify-ops verify-ops-half verify-simulations verify-lints
-
-verify-build:
-	$(MAKE) --jobs=1 build-tests
-
-# These checks use only one core. With a directory of their own, they can run beside the build.
-verify-packages:
-	CARGO_TARGET_DIR=$(TARGET)/lints $(MAKE) --jobs=1 doc packages
-
-# Two halves of about equal time run beside each other, each in a network of its own.
-OPS_TESTS := $(basename $(notdir $(wildcard ops/tests/test_*.py)))
-OPS_HALF := test_backup test_clients test_directory test_operators test_protocols test_sharding
-
-verify-ops:
-	ops/tests/run $(filter-out $(OPS_HALF),$(OPS_TESTS))
-
-verify-ops-half:
-	ops/tests/run $(OPS_HALF)
-
-verify-simulations:
-	nice $(MAKE) --jobs=1 sample-tests
-	nice .ci/soak $(TARGET)/debug/consensus $(SAMPLE)
-
-verify-lints:
-	CARGO_TARGET_DIR=$(TARGET)/lints nice $(MAKE) --jobs=1 lint
 
 fix:
 	cargo clippy $(EVERYTHING) --all-targets --fix --allow-dirty --allow-staged
 	cargo fmt --all
 	.ci/prettier --write
 
-# `cargo test` builds an example that has tests only as a test. Those in `ops` also run these two.
-build-tests:
-	cargo test $(EVERYTHING) --no-run
-	cargo build $(EVERYTHING) --profile test --example kv --example auction
+nextest:
+	@.ci/install-cargo-tool nextest "$(TOOLS)"
 
-test:
-	EXAMPLES_ARE_BUILT=1 cargo nextest run $(EVERYTHING) --status-level slow
+# `cargo test` builds an example that has tests only as a test. Those in `ops` also run the programs.
+build-tests:
+	$(BUILD_TESTS) test $(EVERYTHING) --no-run --timings
+	$(BUILD_TESTS) build $(EVERYTHING) --profile test --example auction --example bench --example kv --example queue
+
+# What the second tier adds to the first.
+verify-rest:
+	$(MAKE) --jobs=2 verify-tests verify-lints
+
+# Without MAKEFLAGS, cargo uses all cores instead of this make's two jobs.
+verify-tests:
+	MAKEFLAGS= $(MAKE) test-docs test-postgres test-ops
+
+# The tests with processes mostly wait, and the lints take the time that they leave. Cargo locks its
+# directory, so the lints get their own.
+verify-lints:
+	MAKEFLAGS= CARGO_TARGET_DIR=$(TARGET)/lints $(WHOLE_BUILD) $(HUGE_PAGES) nice -n 5 $(MAKE) deny packages doc lint
 
 # nextest does not run the examples in doc comments.
-test-docs:
-	cargo test $(EVERYTHING) --doc
+test-docs: build-tests
+	$(BUILD_TESTS) test $(EVERYTHING) --doc
 
-# TLS, backups, alerts, runbooks, and operator actions in random order.
+test-postgres: nextest build-tests
+	$(RUN_TESTS) --profile postgres $(ARGS)
+
+# TLS, backups, alerts, browsers, runbooks, the manual's commands, and operator actions in random order.
 test-ops: build-tests
-	ops/tests/run
-
-# The long searches: of the simulator, of whole nodes, and for known bugs.
-soak: build-tests
-	.ci/soak $(TARGET)/debug/consensus
-	cargo nextest run $(EVERYTHING) --profile soak
-	EFFECT_SEEDS=10000 cargo nextest run $(EVERYTHING) effects::random
-	KILL_SECONDS=600 ops/tests/run test_effects
-	ROW_SEEDS=100 cargo nextest run $(EVERYTHING) rows::
-	DIRECTORY_SEEDS=10000 cargo nextest run $(EVERYTHING) directory::
-	REGION_SEEDS=0..10000 cargo test $(EVERYTHING) --test regions
-	cargo test $(EVERYTHING) --test scripted long_search
-	LONG_SEARCHES=1 cargo test --release -p consensus-core --test exhaustive --test exhaustive_paxos --test atomic_commit
-	NODE_SEEDS=0..5000 cargo test --release -p consensus-actors --lib -- whole_nodes scenarios::
-	CONSENSUS_SEEDS=1000 cargo test --release -p examples --features simulation --example auction money_is_constant
-	SEEDS=0..200 ops/tests/run test_operators
-
-# CI runs a sample of `soak`. The hash of the commit chooses which.
-SAMPLE = $$((0x$$(git rev-parse --short=7 HEAD || echo 0)))
-
-sample-tests:
-	PAUSED_SEED=$$(($(SAMPLE) % 2)) cargo nextest run $(EVERYTHING) --profile soak \
-		--partition slice:$$(($(SAMPLE) / 2 % 10 + 1))/10
+	ops/tests/run $(ARGS)
 
 format:
 	cargo fmt --all --check
 
-# First with the features that users get, then with all features and the tests.
+# `make packages` runs clippy with the features that users get.
 lint:
 	.ci/lint-scripts
 	.ci/check-imports
-	cargo clippy --workspace -- -D warnings
+	.ci/check-public-items
 	cargo clippy $(EVERYTHING) --all-targets -- -D warnings
 
 doc:
 	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --features consensus-actors/postgres,consensus-actors/simulation
 
-# Compiles the counter against the packaged crates, as a user's project would.
+# Lints the counter and the packaged crates in a project outside of this repository.
 packages:
 	ops/tests/packages
 
 # Advisories need a database from the internet, so a failure of that check is only reported.
 deny:
+	@.ci/install-cargo-tool deny "$(TOOLS)"
 	cargo deny check bans licenses sources
 	cargo deny check advisories || echo "the advisory check failed, or could not fetch its database: see above"
 

@@ -1,0 +1,119 @@
+"""The jobs of `make soak`. The script `soak` beside this file runs them."""
+
+import shlex
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+NEXTEST = "cargo nextest run --profile soak"
+
+# The tests that `make build-tests` has built. The features are those of EVERYTHING in the Makefile.
+BUILT_TESTS = (
+    f"EXAMPLES_ARE_BUILT=1 {NEXTEST} --workspace --features examples/disk,examples/postgres,examples/simulation"
+)
+
+# These searches compute for so long that an optimized build pays.
+WHOLE_NODES = f"{NEXTEST} --release -p consensus-actors --lib"
+AUCTION = f"{NEXTEST} --release -p examples --features simulation --example auction"
+EXHAUSTIVE = f"{NEXTEST} --release -p consensus-core --test exhaustive --test exhaustive_paxos --test atomic_commit"
+
+# The name, the number of seeds, and the arguments of `consensus sim --protocol`.
+SIMULATIONS = [
+    ("raft", 2000, "raft --seconds 20 --ops 400"),
+    ("raft-three-nodes", 1000, "raft --seconds 20 --ops 400 --nodes 3"),
+    ("raft-long", 100, "raft"),
+    ("multi_paxos", 1000, "multi_paxos --seconds 20 --ops 400"),
+    ("multi_paxos-three-nodes", 1000, "multi_paxos --seconds 20 --ops 400 --nodes 3"),
+    ("zab", 1000, "zab --seconds 20 --ops 400"),
+    ("zab-three-nodes", 1000, "zab --seconds 20 --ops 400 --nodes 3"),
+    ("epaxos", 1000, "epaxos --seconds 20 --ops 200"),
+    ("epaxos-three-nodes", 1000, "epaxos --seconds 20 --ops 200 --nodes 3"),
+    ("pbft", 200, "pbft --profile byzantine --seconds 20 --ops 100"),
+    ("pbft-seven-nodes", 30, "pbft --profile byzantine --seconds 20 --ops 100 --nodes 7"),
+    ("paxos", 500, "paxos --seconds 20 --ops 400"),
+    ("fast_paxos", 500, "fast_paxos --seconds 20 --ops 400"),
+    ("saga", 500, "saga --seconds 20 --ops 100"),
+    ("transaction", 500, "transaction --seconds 20 --ops 200"),
+    ("eventual", 200, "eventual --seconds 20 --ops 400"),
+]
+
+# The arguments of `consensus sim --mutants`.
+HUNTS = [
+    "raft",
+    "multi_paxos",
+    "zab --seconds 20 --ops 200",
+    "epaxos --seconds 20 --ops 200",
+    "pbft --seconds 20 --ops 100",
+    "paxos",
+    "fast_paxos",
+    "saga",
+    "transaction",
+    "eventual",
+]
+
+# The tests named `soak_*` are divided among this many jobs.
+SLOW_TEST_JOBS = 8
+
+
+@dataclass(frozen=True)
+class Job:
+    """A shell command. Its name includes its seeds, because results are remembered by name."""
+
+    name: str
+    command: str
+
+
+@dataclass(frozen=True)
+class Search:
+    """Tests that read a range of seeds from a variable. An interruption loses at most one job's seeds."""
+
+    name: str
+    variable: str
+    command: str
+    seeds: int
+    seeds_per_job: int
+
+    def jobs(self, first_seed: int) -> Iterator[Job]:
+        for first in range(first_seed, first_seed + self.seeds, self.seeds_per_job):
+            seeds = f"{first}..{first + self.seeds_per_job}"
+            yield Job(f"{self.name}-{seeds}", f"{self.variable}={seeds} {self.command}")
+
+
+def quick_tests(name: str) -> str:
+    """Returns the command for the tests of the first tier that have this text in their name."""
+    return f"{BUILT_TESTS} {name} -- --skip soak_"
+
+
+SEARCHES = [
+    Search("effects", "EFFECT_SEEDS", quick_tests("effects::random::"), seeds=10_000, seeds_per_job=2000),
+    Search("rows", "ROW_SEEDS", quick_tests("rows::"), seeds=100, seeds_per_job=100),
+    Search("directory", "DIRECTORY_SEEDS", quick_tests("directory::"), seeds=10_000, seeds_per_job=2000),
+    Search("regions", "REGION_SEEDS", quick_tests("regions_move_under"), seeds=10_000, seeds_per_job=1000),
+    # It takes 1,000 seeds to check that no fault or action is too rare.
+    Search("nodes", "NODE_SEEDS", f"{WHOLE_NODES} whole_nodes_pass", seeds=5000, seeds_per_job=1000),
+    Search("auction", "CONSENSUS_SEEDS", f"{AUCTION} money_is_constant", seeds=1000, seeds_per_job=1000),
+    Search("operators", "SEEDS", "ops/tests/run test_operators", seeds=200, seeds_per_job=10),
+]
+
+
+def all_jobs(first_seed: int, target: Path) -> Iterator[Job]:
+    simulator = shlex.join([str(target / "debug/consensus"), "sim"])
+    for name, count, arguments in SIMULATIONS:
+        command = f"{simulator} --protocol {arguments} --seed {first_seed} --seeds {count}"
+        yield Job(f"sim-{name}-{first_seed}..{first_seed + count}", command)
+
+    for part in range(1, SLOW_TEST_JOBS + 1):
+        yield Job(f"slow-tests-{part}", f"{BUILT_TESTS} soak_ --partition slice:{part}/{SLOW_TEST_JOBS}")
+    yield Job("failovers", f"FAILOVER_SECONDS=60 {quick_tests('failover::')}")
+    yield Job("kills", "KILL_SECONDS=600 ops/tests/run test_effects")
+    yield Job("git-dependency", "ops/tests/packages git")
+    yield Job("exhaustive", f"LONG_SEARCHES=1 {EXHAUSTIVE}")
+
+    for search in SEARCHES:
+        yield from search.jobs(first_seed)
+
+    # A hunt shows that some seed catches each mutant. Fresh seeds add nothing to that, so it begins at 0.
+    for arguments in HUNTS:
+        protocol = arguments.split()[0]
+        yield Job(f"hunt-{protocol}", f"{simulator} --mutants {arguments}")
+    yield Job("hunt-nodes", f"{WHOLE_NODES} whole_nodes_show_known_bugs")

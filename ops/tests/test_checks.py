@@ -1,0 +1,98 @@
+"""The repository's own scripts: the runner of `make soak`, and the check of public items."""
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+from cluster import OPS, Case, eventually, run
+
+JOBS = """
+from collections import namedtuple
+Job = namedtuple("Job", "name command")
+def all_jobs(first_seed, target):
+    yield Job(f"first-{first_seed}", f"echo {first_seed} >>target/runs")
+    yield Job("second", "bash target/second")
+    yield Job("third", "echo third >>target/runs")
+"""
+
+
+class Soak(Case):
+    """The real runner, in a repository with three short jobs."""
+
+    def setUp(self):
+        shutil.copytree(OPS.parent / ".ci", ".ci")
+        Path(".ci/soak_jobs.py").write_text(JOBS)
+        Path(".gitignore").write_text("target\n__pycache__")
+        Path("target").mkdir()
+        self.second_job = Path("target/second")
+        self.second_job.write_text("true")
+        run("git", "init")
+
+    def runs(self):
+        return Path("target/runs").read_text().split()
+
+    def test_it_continues_after_an_interruption(self):
+        self.second_job.write_text("echo $$ >target/pid; exec sleep 600")
+        with subprocess.Popen([".ci/soak", "--first-seed=7"], stdout=subprocess.PIPE, text=True) as soak:
+            try:
+                job_pid = int(eventually(Path("target/pid").read_text))
+                self.assertIn("another soak is running", run(".ci/soak", code=1))
+            finally:
+                soak.terminate()
+            self.assertIn("1 passed, 0 failed, 2 not run", soak.communicate()[0])
+        self.assertEqual(soak.returncode, 1)
+        self.assertRaises(ProcessLookupError, os.kill, job_pid, 0)
+
+        self.second_job.write_text("true")
+        self.assertIn("3 passed, 0 failed, 0 not run", run(".ci/soak", "--first-seed=7"))
+        self.assertEqual(self.runs(), ["7", "third"])
+
+    def test_a_job_that_fails_or_hangs_does_not_stop_the_others(self):
+        self.second_job.write_text("echo seed 12 fails; false")
+        summary = run(".ci/soak", code=1)
+        for text in ("seed 12 fails", "repeat: bash target/second", "2 passed, 1 failed"):
+            self.assertIn(text, summary)
+        self.second_job.write_text("sleep 600")
+        self.assertIn("has not ended within", run(".ci/soak", "--hours=0.0001", code=1))
+
+    def test_results_count_only_for_their_sources_and_seeds(self):
+        run(".ci/soak")
+        run(".ci/soak", "--first-seed=5")
+        self.assertEqual(self.runs(), ["0", "third", "5"])
+        Path("source.rs").write_text("new")
+        self.second_job.write_text("echo changed >source.rs")
+        self.assertIn("not counted, because a file has changed", run(".ci/soak", code=1))
+        self.assertEqual(self.runs(), ["0", "third", "5", "0"])
+
+
+class PublicItems(Case):
+    """The real check, on crates with one source file."""
+
+    def setUp(self):
+        shutil.copytree(OPS.parent / ".ci", ".ci")
+        Path(".ci/public-items.txt").write_text("")
+        self.internal = Path("consensus-core/src/internal.rs")
+        for hidden_module in (self.internal, Path("consensus-actors/src/exports/__private.rs")):
+            hidden_module.parent.mkdir(parents=True)
+            hidden_module.touch()
+        self.source = Path("consensus-core/src/queue.rs")
+
+    def test_a_new_item_must_be_hidden_or_recorded(self):
+        self.source.write_text("pub struct Queue<T>(T);\n\nimpl<T: Into<u8>> Queue<T> {\n    pub fn push() {}\n}\n")
+        self.assertIn("added: core Queue::push fn", run(".ci/check-public-items", code=1))
+        self.internal.write_text("pub use crate::{other::{A, B}, queue::Queue};")
+        run(".ci/check-public-items")
+        self.internal.write_text("pub use crate::other::Queue;")
+        run(".ci/check-public-items", code=1)
+        run(".ci/check-public-items", "--write")
+        run(".ci/check-public-items")
+        self.source.write_text("")
+        self.assertIn("removed: core Queue struct", run(".ci/check-public-items", code=1))
+
+    def test_a_new_type_must_be_able_to_grow(self):
+        for definition in ("pub enum Kind {\n    First,\n}\n", "pub struct Limits {\n    pub bytes: u64,\n}\n"):
+            self.source.write_text(definition)
+            self.assertIn("could never grow", run(".ci/check-public-items", "--write", code=1))
+            self.source.write_text("#[non_exhaustive]\n" + definition)
+            run(".ci/check-public-items", "--write")
