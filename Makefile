@@ -48,7 +48,7 @@ nextest:
 # `cargo test` builds an example that has tests only as a test. Those in `ops` also run the programs.
 build-tests:
 	$(BUILD_TESTS) test $(EVERYTHING) --no-run --timings
-	$(BUILD_TESTS) build $(EVERYTHING) --profile test --example auction --example bench --example kv --example queue
+	$(BUILD_TESTS) build $(EVERYTHING) --profile test --example auction --example kv --example queue
 
 # What the second tier adds to the first.
 verify-rest:

@@ -116,4 +116,5 @@ def all_jobs(first_seed: int, target: Path) -> Iterator[Job]:
     for arguments in HUNTS:
         protocol = arguments.split()[0]
         yield Job(f"hunt-{protocol}", f"{simulator} --mutants {arguments}")
+    yield Job("hunt-services", f"{BUILT_TESTS} planted_bugs::")
     yield Job("hunt-nodes", f"{WHOLE_NODES} whole_nodes_show_known_bugs")

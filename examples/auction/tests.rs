@@ -42,7 +42,7 @@ fn one_auction_is_deterministic(sim: Sim<Auction>) {
     sim.invariant(|auction| auction.best.as_ref().is_none_or(|bid| bid.cents > 0));
 }
 
-#[simulate(service = house, nodes = 4)]
+#[simulate(service = house, nodes = 4, seeds = 4)]
 async fn money_is_constant(sim: ServiceSim<House>, mailer: FakeMailer) -> Result {
     sim.invariant(|wallet: &Wallet| wallet.reserved() <= wallet.cents);
     open_house(&sim.any()).await?;

@@ -58,7 +58,7 @@ def parse(page: str, command: Command) -> None:
     if command.program == "consensus":
         run(built("consensus"), *arguments, "--parse-only", env=command.variables)
     elif "\n#[consensus_actors::main]" in PROGRAMS[command.program].source.read_text():
-        # All these programs have the same parser, and some are built only as tests.
+        # All these programs have the same parser.
         run(built("counter"), *arguments, "--parse-only", env=command.variables)
     elif command.program == "orders":
         # clap checks all arguments before `--help`. It would overlook only a missing one.
@@ -166,6 +166,7 @@ DEMONSTRATIONS = [
     Demonstration("docs/decisions.md", ["decide color"], before=COUNTER),
     Demonstration("docs/disk.md", ["-- dev"], after=PUT_PAGE + "\n$ pages status | grep 'ON DISK'"),
     Demonstration("docs/families.md", ["bank scan"], before=BANK),
+    Demonstration("docs/guide.md", ["queue call", "commands/enqueue"], before="$ queue dev"),
     Demonstration("docs/histories.md", ["-- check"], files={"history.jsonl": "json"}, failure="not linearizable"),
     Demonstration("docs/http.md", ["visit-1"], before=COUNTER),
     Demonstration("docs/indexes.md", ["auction scan"], before="$ auction dev"),
@@ -187,8 +188,6 @@ DEMONSTRATIONS = [
 
 # The blocks that start a cluster or show output, but are not run.
 ONLY_PARSED = [
-    # The program is built only as a test.
-    ("docs/guide.md", "queue call"),
     # The output changes with each change of the simulator.
     ("docs/internals/counterexamples.md", "--mutant"),
     # These ask for confirmation, each in a different cluster.

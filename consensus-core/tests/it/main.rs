@@ -47,6 +47,7 @@ mod releases;
 mod replica;
 mod role;
 mod saga;
+mod seeds;
 mod server;
 mod sim;
 mod snapshot;

@@ -223,7 +223,7 @@ impl Model {
 }
 
 #[test]
-fn fifty_nodes_share_ten_thousand_regions() {
+fn soak_fifty_nodes_share_ten_thousand_regions() {
     // Goal: a new node gets little more than its share, and a dead one is made up for.
     let mut model = Model::new((1..50).map(|number| number % 5), 10_000, None);
     let mut random = Random::new(1, 0);

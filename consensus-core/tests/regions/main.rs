@@ -7,6 +7,8 @@ mod history;
 mod invariants;
 mod list;
 mod node;
+#[path = "../it/seeds.rs"]
+mod seeds;
 mod simulated;
 mod snapshots;
 mod transactions;

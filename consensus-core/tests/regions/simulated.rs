@@ -4,13 +4,10 @@ use std::panic::catch_unwind;
 
 use consensus_core::{LogProtocol, multi_paxos::MultiPaxos, raft::Raft, regions::Mutant, zab::Zab};
 
-use crate::world::World;
+use crate::{seeds::chosen_seeds, world::World};
 
 fn run<P: LogProtocol>() {
-    #[expect(clippy::disallowed_methods, reason = "it chooses the seeds")]
-    let seeds = std::env::var("REGION_SEEDS").unwrap_or_else(|_| "0..60".into());
-    let (first, end) = seeds.split_once("..").unwrap();
-    let seeds = first.parse::<u64>().unwrap()..end.parse().unwrap();
+    let seeds = chosen_seeds("REGION_SEEDS", 0..20);
     let mut deleted = 0;
     let mut answered = 0;
     let mut released = 0;

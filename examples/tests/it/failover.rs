@@ -82,11 +82,11 @@ fn adds_survive(mut cluster: Cluster, killed: usize) {
     assert_eq!(values, vec![history.sum(); nodes as usize], "the nodes' own states");
 }
 
-/// Returns how long the test kills leaders. `FAILOVER_SECONDS` can set it.
+/// Returns how long the test kills leaders. `make soak` sets `FAILOVER_SECONDS` to more.
 fn duration() -> Duration {
     let seconds = env::var("FAILOVER_SECONDS").ok();
     let seconds = seconds.map(|text| text.parse().expect("FAILOVER_SECONDS is a number"));
-    Duration::from_secs(seconds.unwrap_or(20))
+    Duration::from_secs(seconds.unwrap_or(6))
 }
 
 /// Waits until the time of the next kill or restart. The test does not assume that anything has

@@ -5,7 +5,7 @@ use std::{
     env,
     io::Write,
     num::NonZeroUsize,
-    ops::ControlFlow,
+    ops::{ControlFlow, Range},
     thread,
 };
 
@@ -17,7 +17,7 @@ use super::{
 };
 use crate::replicated::simulate::{in_order, seed_of_environment};
 
-/// The environment variable that overrides the number of seeds.
+/// The environment variable that overrides the seeds, with their number or their range.
 const SEEDS: &str = "CONSENSUS_SEEDS";
 
 pub(super) fn threads() -> NonZeroUsize {
@@ -49,17 +49,28 @@ impl Options {
             let plan = Plan { options, new_script, protocol, seed: 0, left_out: BTreeSet::new() };
             match seed_of_environment()? {
                 Some(seed) => run_one(&Plan { seed, ..plan })?,
-                None => run_all(&plan, self.seed_count()?)?,
+                None => run_all(&plan, self.chosen_seeds()?)?,
             }
         }
         Ok(())
     }
 
-    fn seed_count(&self) -> Result<u64, String> {
-        let Ok(text) = env::var(SEEDS) else { return Ok(self.seeds) };
-        let count = text.parse().ok().filter(|count| *count > 0);
-        count.ok_or_else(|| format!("{SEEDS}={text} is not a number of seeds, such as 1000"))
+    fn chosen_seeds(&self) -> Result<Range<u64>, String> {
+        let Ok(text) = env::var(SEEDS) else { return Ok(0..self.seeds) };
+        parse_seeds(&text).ok_or_else(|| {
+            format!(
+                "{SEEDS}={text} is not a number of seeds, such as 1000, or a range, such as \
+                 1000..2000"
+            )
+        })
     }
+}
+
+/// Parses `FIRST..END`, or a number of seeds that begin at 0. There must be at least one seed.
+pub(crate) fn parse_seeds(text: &str) -> Option<Range<u64>> {
+    let (first, end) = text.split_once("..").unwrap_or(("0", text));
+    let seeds: Range<u64> = first.parse().ok()?..end.parse().ok()?;
+    (!seeds.is_empty()).then_some(seeds)
 }
 
 fn run_one(plan: &Plan) -> Result<(), String> {
@@ -73,16 +84,17 @@ fn run_one(plan: &Plan) -> Result<(), String> {
     Ok(())
 }
 
-fn run_all(plan: &Plan, seeds: u64) -> Result<(), String> {
+fn run_all(plan: &Plan, seeds: Range<u64>) -> Result<(), String> {
+    let count = seeds.end - seeds.start;
     // The first seed is run again at the end, to find out whether the test is deterministic.
-    let plan_of = |number: u64| Plan { seed: number % seeds, ..plan.clone() };
+    let plan_of = |number: u64| Plan { seed: seeds.start + number % count, ..plan.clone() };
     let mut first: Option<Run> = None;
     let mut last = None;
     let mut coverage = Coverage::default();
     let make_run = |number| plan_of(number).run(None);
-    in_order(threads(), 0..seeds.saturating_add(1), make_run, |number, run| {
+    in_order(threads(), 0..count.saturating_add(1), make_run, |number, run| {
         coverage.add(&run);
-        if run.has_failed() || number == seeds {
+        if run.has_failed() || number == count {
             last = Some((number, run));
             return ControlFlow::Break(());
         }
@@ -90,10 +102,10 @@ fn run_all(plan: &Plan, seeds: u64) -> Result<(), String> {
         ControlFlow::Continue(())
     });
     let (number, last) = last.expect("the last run ends the search");
-    if number < seeds {
+    if number < count {
         return Err(explain_failure(&plan_of(number), last));
     }
-    report::check_equal(plan, &first.expect("the first seed has passed"), &last)?;
+    report::check_equal(&plan_of(0), &first.expect("the first seed has passed"), &last)?;
     coverage.check()
 }
 
@@ -140,4 +152,19 @@ fn explain_failure(plan: &Plan, run: Run) -> String {
     }
     let original_size = report::size(&run);
     report::failed(plan, &shrink(plan, run), &original_size)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // Goal: a search never passes because it has run no seed.
+    #[test]
+    fn seeds_are_a_number_or_a_range_that_is_not_empty() {
+        assert_eq!(parse_seeds("20"), Some(0..20));
+        assert_eq!(parse_seeds("7..9"), Some(7..9));
+        for text in ["", "0", "-1", "9..7", "7..7", "7..", "..7", "1..=2", "1..2..3"] {
+            assert_eq!(parse_seeds(text), None, "{text}");
+        }
+    }
 }

@@ -13,7 +13,7 @@
 //! * `callers.rs` has the test's callers, and `waiting.rs` has `settle` and `advance`.
 
 mod callers;
-mod check;
+pub(crate) mod check;
 mod choices;
 mod commands;
 mod handle;

@@ -1,7 +1,7 @@
 //! Simulated clusters whose members change, around the directory. Its log is ideal here, since Raft
 //! has its own simulation. But commands arrive late and twice, and each node's replica lags.
 //!
-//! `DIRECTORY_SEEDS=10000` sets the number of runs.
+//! `DIRECTORY_SEEDS=0..10000` runs more seeds.
 
 mod acceptors;
 mod origins;
@@ -36,12 +36,10 @@ fn changed(members: &Membership, new: NodeId, random: &mut Random) -> Membership
 }
 
 /// Checks that runs pass.
-#[expect(clippy::disallowed_methods, reason = "the environment sets the number of runs")]
-fn search(seeds: u64, run: fn(u64, Option<Mutant>)) {
-    let seeds =
-        std::env::var("DIRECTORY_SEEDS").map_or(seeds, |text| text.parse().expect("a number"));
+fn search(seed_count: u64, run: fn(u64, Option<Mutant>)) {
+    let mut seeds = crate::seeds::chosen_seeds("DIRECTORY_SEEDS", 0..seed_count);
     let fails = |seed: &u64| std::panic::catch_unwind(|| run(*seed, None)).is_err();
-    assert_eq!((0..seeds).find(fails), None, "this seed fails");
+    assert_eq!(seeds.find(fails), None, "this seed fails");
 }
 
 /// Checks that each known bug that names `test` makes a run fail that passes without the bug.

@@ -1,4 +1,4 @@
-//! Effects under all faults of the simulator. `EFFECT_SEEDS` sets the number of runs.
+//! Effects under all faults of the simulator. `EFFECT_SEEDS=0..10000` runs more seeds.
 
 use std::time::Duration;
 
@@ -49,11 +49,10 @@ fn failure<P: LogProtocol>(plan: Builder, seed: u64) -> Option<Failure> {
     run::<P, Keyed<Actor>>(&plan.build().unwrap(), &workload).unwrap().failure
 }
 
-#[expect(clippy::disallowed_methods, reason = "it only sets the number of runs")]
 fn check<P: LogProtocol>(faults: Faults, share: u64) {
-    let seeds =
-        std::env::var("EFFECT_SEEDS").map_or(100, |text| text.parse::<u64>().unwrap()) / share;
-    let failed = (0..seeds)
+    let seeds = crate::seeds::chosen_seeds("EFFECT_SEEDS", 0..100);
+    let count = (seeds.end - seeds.start).div_ceil(share);
+    let failed = (seeds.start..seeds.start + count)
         .filter_map(|seed| Some((seed, failure::<P>(Plan::builder().faults(faults), seed)?)));
     assert_eq!(Vec::from_iter(failed.take(3)), []);
 }

@@ -212,7 +212,7 @@ fn no_order_of_messages_chooses_two_values() {
 // round.
 #[cfg(feature = "mutants")]
 #[test]
-fn orders_of_messages_find_paxos_bugs() {
+fn soak_orders_of_messages_find_paxos_bugs() {
     use consensus_core::{mutants::Bug, paxos::Mutant};
     for mutant in [
         Mutant::RoundsAlone,

@@ -107,10 +107,12 @@ impl File for FaultyFile {
     }
 }
 
-/// `ROW_SEEDS` chooses more seeds.
+/// `ROW_SEEDS=0..100` chooses more seeds.
 fn seeds() -> impl Iterator<Item = Random> {
-    let count = std::env::var("ROW_SEEDS").map_or(1, |count| count.parse().unwrap());
-    (0..count).map(|seed| Random::new(seed, 0))
+    let text = std::env::var("ROW_SEEDS").unwrap_or_else(|_| "0..1".to_owned());
+    let seeds =
+        crate::testing::service::check::parse_seeds(&text).expect("ROW_SEEDS is FIRST..END");
+    seeds.map(|seed| Random::new(seed, 0))
 }
 
 fn random_changes(random: &mut Random) -> Changes {
