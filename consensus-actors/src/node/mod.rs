@@ -14,7 +14,7 @@ pub(crate) mod catalog;
 mod peer_questions;
 
 // The node's own files, and the lock on them.
-mod data_directory;
+pub(crate) mod data_directory;
 
 // The first state of a restored cluster, and the format of backups.
 pub(crate) mod seed;

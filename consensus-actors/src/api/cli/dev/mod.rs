@@ -27,6 +27,13 @@ use crate::{
 /// The pause before a crashed child is restarted.
 const RESTART_AFTER: Duration = Duration::from_secs(2);
 
+/// A child that has run for this long may have served, because a program need not call
+/// `node.run()`. It is well above the default deadline of a call that `main` makes at its start.
+const START_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// A restart can fail for a passing reason, such as a missing quorum. So it is tried this often.
+const FAILED_STARTS_MAX: u32 = 3;
+
 /// The interval at which the children are checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -47,6 +54,10 @@ struct Node {
     public: SocketAddr,
     settings: Settings,
     state: State,
+    /// Whether the cluster may be in use, so that this node's failure must not end it.
+    may_have_served: bool,
+    /// How many of its processes in a row have ended before `node.run()`.
+    failed_starts: u32,
 }
 
 /// The state of a node.
@@ -68,11 +79,14 @@ pub(super) fn dev(application: Application, options: &Dev) -> Result<ExitCode> {
     // All nodes are checked before the first one starts. Otherwise each would print the same error.
     let nodes = (1..=plan.count).map(|id| Node::prepare(&plan, id)).collect::<Result<_>>()?;
     let is_temporary = options.data.is_none();
-    if is_temporary {
-        fs::create_dir(&plan.data)?;
-    } else {
-        fs::create_dir_all(&plan.data)?;
-    }
+    let created =
+        if is_temporary { fs::create_dir(&plan.data) } else { fs::create_dir_all(&plan.data) };
+    created.map_err(|error| {
+        let path = plan.data.display();
+        Error::application(format!(
+            "cannot create the directory {path}: {error}; choose another --data"
+        ))
+    })?;
     let mut cluster = Cluster { application, plan, restarts_nodes: !options.no_restart, nodes };
     let ran = actix_rt::System::new().block_on(cluster.run());
     cluster.end();
@@ -161,16 +175,15 @@ impl Cluster {
             match &mut node.state {
                 State::Running(process) => {
                     let Some(status) = process.exit_status() else { continue };
-                    if process.has_failed_to_start(status) {
+                    let has_failed_to_start = process.has_failed_to_start(status);
+                    node.may_have_served |=
+                        !has_failed_to_start || process.uptime() >= START_TIME_MAX;
+                    if !node.may_have_served {
                         return Err(start_error(id, status));
                     }
-                    if self.restarts_nodes {
-                        say(format_args!("node {id} died ({status}); it restarts in two seconds"));
-                        node.state = State::Waiting(Instant::now() + RESTART_AFTER);
-                    } else {
-                        say(format_args!("node {id} died ({status}); it stays down"));
-                        node.state = State::Down;
-                    }
+                    node.failed_starts =
+                        if has_failed_to_start { node.failed_starts + 1 } else { 0 };
+                    node.on_exit(status, self.restarts_nodes);
                 }
                 State::Waiting(at) if Instant::now() >= *at => match node.start(&self.plan) {
                     Ok(pid) => say(format_args!("node {id} is back, pid {pid}")),
@@ -181,6 +194,9 @@ impl Cluster {
                 },
                 State::Waiting(_) | State::Down => {}
             }
+        }
+        if self.nodes.iter().all(|node| node.failed_starts >= FAILED_STARTS_MAX) {
+            return Err(Error::application("no node starts any more; see their errors above"));
         }
         Ok(())
     }
@@ -209,7 +225,14 @@ impl Node {
         let settings = plan.settings(id, public)?;
         check_free(plan.http(id))?;
         check_free(plan.peer(id))?;
-        Ok(Self { id, public, settings, state: State::Down })
+        Ok(Self {
+            id,
+            public,
+            settings,
+            state: State::Down,
+            may_have_served: false,
+            failed_starts: 0,
+        })
     }
 
     /// Starts the node, and returns the id of its process.
@@ -218,6 +241,22 @@ impl Node {
         let pid = process.pid();
         self.state = State::Running(process);
         Ok(pid)
+    }
+
+    /// Reports the end of the node's process, and decides whether it is restarted.
+    fn on_exit(&mut self, status: ExitStatus, restarts_nodes: bool) {
+        let id = self.id;
+        self.state = State::Down;
+        if !restarts_nodes {
+            say(format_args!("node {id} died ({status}); it stays down"));
+        } else if self.failed_starts >= FAILED_STARTS_MAX {
+            say(format_args!(
+                "node {id} has failed to start {FAILED_STARTS_MAX} times ({status}); it stays down"
+            ));
+        } else {
+            say(format_args!("node {id} died ({status}); it restarts in two seconds"));
+            self.state = State::Waiting(Instant::now() + RESTART_AFTER);
+        }
     }
 
     fn url(&self, plan: &Plan) -> String {

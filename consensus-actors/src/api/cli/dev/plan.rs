@@ -5,7 +5,7 @@
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
-    path::PathBuf,
+    path::{Path, PathBuf},
 };
 
 use crate::{
@@ -19,7 +19,8 @@ use crate::{
             TABLE,
         },
     },
-    node::lifecycle::preflight,
+    node::{data_directory::identity_file::IdentityFile, lifecycle::preflight, seed::Seed},
+    surroundings::DiskPath,
 };
 
 /// What all nodes of the cluster have in common.
@@ -52,6 +53,7 @@ impl Plan {
                 .check_group(count.into(), None)
                 .map_err(|reason| Error::new(Code::Config, reason))?;
         }
+        check_data(&data, count)?;
         let keys = is_byzantine.then(|| data.join("keys"));
         let given = options.settings.0.clone();
         Ok(Self { given, base_port: options.base_port, count, can_grow, data, keys })
@@ -125,8 +127,33 @@ impl Plan {
     }
 }
 
+/// Refuses a directory that does not hold a cluster of `count` nodes, unless it is new. The nodes
+/// report files that they cannot read themselves.
+fn check_data(data: &Path, count: u16) -> Result {
+    let path = data.display();
+    let directory = DiskPath::local(data);
+    let is_restored = matches!(Seed::open(&directory), Ok(Some(_)));
+    let is_of_node = matches!(IdentityFile::read(&directory), Ok(Some(_)));
+    let message = match IdentityFile::read(&directory.join("node-1")) {
+        Ok(Some(identity)) if identity.founders.len() != usize::from(count) => {
+            let founders = identity.founders.len();
+            format!(
+                "the cluster in {path} was created with {founders} nodes; give --nodes {founders}, \
+                 or choose another --data"
+            )
+        }
+        Ok(None) if is_restored || is_of_node => format!(
+            "{path} has the data of a single node, and `dev` would start an empty cluster beside \
+             it; use `serve`, or give --data a directory with a subdirectory for each node, named \
+             node-1, node-2 and so on"
+        ),
+        Ok(_) | Err(_) => return Ok(()),
+    };
+    Err(Error::new(Code::Config, message))
+}
+
 /// Reads the user's settings, and refuses flags for those that `dev` chooses. In a file or a
-/// variable, these are overridden instead, so that `dev` can use the file of a real cluster.
+/// variable, all but `join` are accepted, so that `dev` can use the file of a real cluster.
 pub(in crate::api::cli) fn read_settings(options: &Dev) -> Result<Layers> {
     let layers = options.settings.0.read().map_err(config::first_error)?;
     for key in TABLE.iter().filter(|key| layers.has_flag(key)) {

@@ -7,6 +7,7 @@ use std::{
         fd::OwnedFd,
         unix::{net::UnixStream, process::ExitStatusExt},
     },
+    path::PathBuf,
     process::{Child, Command, ExitStatus},
     time::{Duration, Instant},
 };
@@ -24,22 +25,27 @@ pub(super) struct Process {
     child: Child,
     /// The other end of the child's standard input: see [`crate::node::lifecycle::parent`].
     socket: UnixStream,
+    started_at: Instant,
 }
 
 impl Process {
     pub(super) fn start(sources: &Sources) -> Result<Self> {
         let (socket, standard_input) = UnixStream::pair()?;
         socket.set_nonblocking(true)?;
-        let child = Command::new(std::env::current_exe()?)
+        let child = Command::new(own_program()?)
             .args(["serve", "--end-with-stdin", "--dev-defaults"])
             .args(sources.arguments())
             .stdin(OwnedFd::from(standard_input))
             .spawn()?;
-        Ok(Self { child, socket })
+        Ok(Self { child, socket, started_at: Instant::now() })
     }
 
     pub(super) fn pid(&self) -> u32 {
         self.child.id()
+    }
+
+    pub(super) fn uptime(&self) -> Duration {
+        self.started_at.elapsed()
     }
 
     /// Returns how the process has ended, or `None` while it runs.
@@ -48,7 +54,7 @@ impl Process {
     }
 
     /// Returns whether the process, which has ended with `status`, did so by itself during its
-    /// start. After a restart it would only do the same.
+    /// start, that is, before `main` has called `node.run()`.
     pub(super) fn has_failed_to_start(&mut self, status: ExitStatus) -> bool {
         let is_fault = |signal| FAULTS.iter().any(|fault| fault.as_raw() == signal);
         let was_killed = status.signal().is_some_and(|signal| !is_fault(signal));
@@ -68,4 +74,12 @@ impl Process {
         self.child.kill().ok();
         self.child.wait().ok();
     }
+}
+
+/// Returns the file of the running program. After a rebuild has replaced that file, Linux still
+/// offers its old content, so a restarted node runs the same code as its peers.
+fn own_program() -> Result<PathBuf> {
+    let path = std::env::current_exe()?;
+    let is_replaced = cfg!(target_os = "linux") && !path.exists();
+    Ok(if is_replaced { PathBuf::from("/proc/self/exe") } else { path })
 }
