@@ -1,14 +1,16 @@
 """Reads the commands in the `console` blocks of the Markdown files."""
 
+import functools
 import os
 import re
 import shlex
-import textwrap
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
 from cluster import OPS
+from markdown_it import MarkdownIt
+from markdown_it.token import Token
 
 ROOT = OPS.parent
 PROMPTS = ("$ ", "# ")
@@ -45,8 +47,13 @@ def pages() -> list[str]:
 
 def blocks(page: str, language: str = "console") -> list[str]:
     """Returns the code blocks of a page whose language matches a regular expression."""
-    found = re.findall(r"^ *```([^\n]*)\n(.*?)^ *```$", (ROOT / page).read_text(), re.DOTALL | re.MULTILINE)
-    return [textwrap.dedent(text) for name, text in found if re.fullmatch(language, name.strip())]
+    return [block.content for block in code_blocks(page) if re.fullmatch(language, block.info.strip())]
+
+
+@functools.cache
+def code_blocks(page: str) -> list[Token]:
+    tokens = MarkdownIt().disable("inline").parse((ROOT / page).read_text())
+    return [token for token in tokens if token.type in ("fence", "code_block")]
 
 
 def steps(block: str) -> Iterator[Step]:

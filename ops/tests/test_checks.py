@@ -23,7 +23,6 @@ class Soak(Case):
     def setUp(self):
         shutil.copytree(OPS.parent / ".ci", ".ci")
         Path(".ci/soak_jobs.py").write_text(JOBS)
-        Path(".gitignore").write_text("target\n__pycache__")
         Path("target").mkdir()
         self.second_job = Path("target/second")
         self.second_job.write_text("true")
@@ -58,9 +57,11 @@ class Soak(Case):
 
     def test_results_count_only_for_their_sources_and_seeds(self):
         run(".ci/soak")
+        Path("soak.log").write_text("not a source")
         run(".ci/soak", "--first-seed=5")
         self.assertEqual(self.runs(), ["0", "third", "5"])
         Path("source.rs").write_text("new")
+        run("git", "add", "source.rs")
         self.second_job.write_text("echo changed >source.rs")
         self.assertIn("not counted, because a file has changed", run(".ci/soak", code=1))
         self.assertEqual(self.runs(), ["0", "third", "5", "0"])
@@ -90,8 +91,21 @@ class PublicItems(Case):
         self.source.write_text("")
         self.assertIn("removed: core Queue struct", run(".ci/check-public-items", code=1))
 
+    def test_other_kinds_of_items_count_too(self):
+        for definition, entry in {
+            "pub trait Sink {\n    fn flush();\n}\n": "Sink::flush fn",
+            "pub use std::{\n    fmt::Write,\n    vec::Vec as List,\n};\n": "List use",
+            "#[macro_export]\nmacro_rules! list {}\n": "list macro",
+        }.items():
+            self.source.write_text(definition)
+            self.assertIn(f"added: core {entry}", run(".ci/check-public-items", code=1))
+
     def test_a_new_type_must_be_able_to_grow(self):
-        for definition in ("pub enum Kind {\n    First,\n}\n", "pub struct Limits {\n    pub bytes: u64,\n}\n"):
+        for definition in (
+            "pub enum Kind {\n    First,\n}\n",
+            "pub struct Limits {\n    pub bytes: u64,\n}\n",
+            "pub struct Count(pub u64);\n",
+        ):
             self.source.write_text(definition)
             self.assertIn("could never grow", run(".ci/check-public-items", "--write", code=1))
             self.source.write_text("#[non_exhaustive]\n" + definition)

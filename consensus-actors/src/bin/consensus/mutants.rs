@@ -185,9 +185,8 @@ fn print(results: &[MutantResult], seeds: &Range<u64>) {
                 (seeds_needed.to_string(), failure.flaw.to_string())
             }
             Verdict::Skipped => ("-".to_owned(), "not run".to_owned()),
-            Verdict::Missed | Verdict::RealFault { .. } => {
-                ("-".to_owned(), "not caught".to_owned())
-            }
+            Verdict::Missed => ("-".to_owned(), "not caught".to_owned()),
+            Verdict::RealFault { .. } => ("-".to_owned(), "fails without the mutant".to_owned()),
         };
         table.add_row([bug.name(), &seeds_needed, &by, bug.pinned_by(), bug.rule()]);
     }
