@@ -4,7 +4,10 @@
 
 pub use crate::{
     base::invariant::{Checked, Violation, assert_holds, require},
-    protocols::regions::invariants::{check_map, check_round},
+    protocols::{
+        eventual::invariants::check_eventual_indexes,
+        regions::invariants::{check_map, check_round},
+    },
     server::invariants::set_checks,
     state::{
         replica::invariants::{Checks, check_replica},

@@ -6,7 +6,7 @@ use std::fmt::Debug;
 
 /// An invariant that does not hold.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the invariant \"{rule}\" does not hold for {subject}")]
+#[error("the framework's invariant \"{rule}\" does not hold for {subject}")]
 pub struct Violation {
     /// What should be true.
     pub rule: &'static str,

@@ -14,6 +14,7 @@ use consensus_core::{
     GroupId, NodeId, Ticket, Time,
     codec::Encode,
     eventual::{Effect, Failure, Input, Level, Metadata, Replica, Request},
+    internal::{assert_holds, check_eventual_indexes},
 };
 use tokio::sync::oneshot;
 
@@ -22,7 +23,7 @@ use super::{
     request::Addressee,
 };
 use crate::{
-    base::{abort::AbortOnPanic, clock::NodeClock, sync::lock},
+    base::{abort::AbortOnPanic, clock::NodeClock, invariants, sync::lock},
     group::calls::{call::Call, pending_call::CallSink},
     net::transport::{
         Feature, Features, Item, Kind, Links, PeerTable, Standing, fragments::push_message,
@@ -139,6 +140,9 @@ impl EventualReplica {
         }
         if clocks.0.since(self.published_at) >= STATUS_EVERY {
             self.published_at = clocks.0;
+            if let Some(checks) = invariants::checks() {
+                assert_holds(check_eventual_indexes(&self.core, checks), &"an eventual replica");
+            }
             *lock(&self.shared.status) = self.core.status();
             self.is_excluded = match self.services.peer_table.standing() {
                 Standing::Member | Standing::Waiting | Standing::Refused(_) => false,

@@ -44,6 +44,7 @@ mod field;
 mod hints;
 mod host;
 mod indexes;
+pub(crate) mod invariants;
 mod journal;
 mod last_write;
 mod listing;

@@ -21,6 +21,7 @@ use super::{
 use crate::{
     base::{
         bug_switch::Bugs,
+        invariant::assert_holds,
         sorted::SortedMap,
         time::{Time, WallTime},
     },
@@ -32,13 +33,17 @@ use crate::{
         eventual::{
             COMPLETENESS_FROM, Config, Context, Effect, Input, JournalRecord, Machine, Members,
             Message, Metadata, MetadataCommand, Mutant, Replica, RequestId,
+            invariants::check_eventual_indexes,
         },
         sim_hooks::{
             fault::{Fault, Faults},
             random::Random,
         },
     },
-    state::{dot::Writer, replica::FRAMEWORK_VERSION},
+    state::{
+        dot::Writer,
+        replica::{FRAMEWORK_VERSION, invariants::Checks},
+    },
 };
 
 /// The random stream of the operations. The faults and the network have others.
@@ -319,6 +324,7 @@ impl<'a, const LAZY: bool> World<'a, LAZY> {
             return Ok(());
         };
         replica.step(clocks, input, &mut out);
+        assert_holds(check_eventual_indexes(replica, Checks::AnyProgram), &id);
         self.carry_out(id, out)
     }
 

@@ -60,7 +60,10 @@ impl AnyReplica {
         let is_loading = matches!(own.phase, Phase::Loading(..));
         require(is_loading || region.pieces.is_empty(), "no piece outlasts its copy", own)?;
         if let Some(changes) = &region.changes {
-            let is_copied = matches!(&own.phase, Phase::Copying(given) | Phase::Frozen(given) if given.span == changes.span);
+            let is_copied = matches!(
+                &own.phase,
+                Phase::Copying(given) | Phase::Frozen(given) if given.span == changes.span
+            );
             require(
                 is_copied && changes.id == own.last,
                 "changes are noted for the present copy",
