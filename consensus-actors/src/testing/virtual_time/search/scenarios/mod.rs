@@ -144,7 +144,7 @@ impl Stage {
 // leave a dead node, and return to three nodes. No transfer is lost or doubled meanwhile.
 // Method: a node crashes after each change of members.
 #[test]
-fn cluster_grows_to_nine_nodes_and_shrinks_again() {
+fn soak_cluster_grows_to_nine_nodes_and_shrinks_again() {
     const REGIONS: usize = 64;
     let plan = Plan {
         sharding: Sharding::Hash,
