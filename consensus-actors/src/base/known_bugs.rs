@@ -97,6 +97,8 @@ pub(crate) enum KnownBug {
     RoomRequestedOnce,
     /// A node that is being replaced keeps leading the directory.
     RemovedNodeLeadsDirectory,
+    /// A node that has missed the first split of a family refuses the tokens of the new region.
+    OutdatedRoutesRefuseToken,
     /// A bug in `consensus-core`.
     #[cfg(test)]
     OfCore(NodeMutant),

@@ -30,6 +30,7 @@ use super::{
 use crate::{
     base::{
         error::{Code, Error, Result},
+        known_bugs::KnownBug,
         runtime::spawn_on,
         sync::lock,
     },
@@ -96,6 +97,7 @@ pub(crate) struct Retry {
     ask: Ask,
     is_delete: bool,
     may_batch: bool,
+    has_commit_token: bool,
     until: Instant,
     repeats: u32,
     /// The region that has got the call.
@@ -349,6 +351,7 @@ impl CallSink for Router {
             ask: call.ask.clone(),
             is_delete: call.eventual.is_delete,
             may_batch: call.may_batch,
+            has_commit_token: call.after.is_some(),
             until,
             repeats: 0,
             sink,
@@ -413,15 +416,44 @@ impl Retry {
                 let called_region = self.sink.as_ref().map(|sink| sink.name());
                 self.router.refresh(called_region, self.repeats).await;
             }
-            let time_left = self.until.saturating_duration_since(Instant::now());
-            // If even the new routes show no split, the token is really that of another group.
-            let gives_up =
-                time_left.is_zero() || (has_foreign_token && !self.router.have_keys_moved());
-            if gives_up {
+            if has_foreign_token && !self.may_be_token_of_region().await {
                 return answer.send(Err(error));
+            }
+            let time_left = self.time_left();
+            if time_left.is_zero() {
+                // The token may be valid, so the caller gets an error that invites a retry.
+                let error = if has_foreign_token { self.router.moved() } else { error };
+                return answer.send(Err(error.with_outcome(self.outcome)));
             }
             self.send_again(time_left, answer);
         });
+    }
+
+    fn time_left(&self) -> Duration {
+        self.until.saturating_duration_since(Instant::now())
+    }
+
+    /// Returns whether a refused token may be that of a region that was split off. A refresh of the
+    /// routes can fail or bring outdated ones, so only the root can say that it was never split.
+    async fn may_be_token_of_region(&self) -> bool {
+        if self.router.have_keys_moved() {
+            return true;
+        }
+        if !self.has_commit_token || KnownBug::OutdatedRoutesRefuseToken.is_back() {
+            return false;
+        }
+        let time_left = self.time_left();
+        if time_left.is_zero() {
+            return true;
+        }
+        let root = Arc::clone(&self.router.root);
+        let query = Call::<Option<Ownership>>::of_effect_query(root, &EffectQuery::Ownership);
+        match query.deadline(time_left).await {
+            Ok(ownership) => ownership.is_some_and(|ownership| ownership.epoch > 0),
+            // An eventual family refuses the query, and has no regions. After any other error, it
+            // is safe to assume a split, because a linearizable query sees every write.
+            Err(error) => error.code() != Code::WrongProtocol,
+        }
     }
 
     /// Sends the call to the present owner of its key. Its commit token is left out, because it may

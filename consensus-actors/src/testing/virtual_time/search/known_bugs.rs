@@ -152,6 +152,8 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::RetiredKeyConnects => false,
         // The random operator replaces only dead nodes, so a scenario shows this one.
         KnownBug::RemovedNodeLeadsDirectory => false,
+        // `scenarios/tokens.rs` shows this one.
+        KnownBug::OutdatedRoutesRefuseToken => false,
         KnownBug::OfCore(mutant) => can_show_mutant(mutant, plan),
     }
 }

@@ -11,6 +11,7 @@ mod remote;
 mod rotations;
 mod sagas;
 mod single_cases;
+mod tokens;
 
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
@@ -349,7 +350,7 @@ fn all_founders_of_a_mixed_cluster_are_replaced() {
 // Goal: a group that cannot begin, because its protocol has no learners, leaves all nodes ready and
 // backups possible. It begins when the learner has become a voter.
 #[test]
-fn new_group_waits_for_members_that_suit_it() {
+fn soak_new_group_waits_for_members_that_suit_it() {
     play(Plan { work: vec![Work::NoteOnce], ..Plan::calm(3) }, async |stage| {
         let service = Rc::clone(&stage.service);
         stage.operator.add(MemberRole::Learner).await;
@@ -438,7 +439,7 @@ fn pbft_nodes_in_a_ring_are_not_ready() {
 
 // Goal: on overloaded links, repeated messages leave room for a PBFT group to decide.
 #[test]
-fn overloaded_pbft_group_goes_on() {
+fn soak_overloaded_pbft_group_goes_on() {
     play(pbft_plan(), async |stage| {
         let service = &stage.service;
         let set_rates =

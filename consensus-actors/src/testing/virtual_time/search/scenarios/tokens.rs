@@ -1,0 +1,70 @@
+//! Scenarios in which a node gets the commit token of a region that it does not know.
+
+use std::time::Duration;
+
+use consensus_actors::Code;
+
+use super::run;
+use crate::{
+    base::known_bugs::KnownBug,
+    config::sharding::Sharding,
+    testing::virtual_time::{
+        network::PartitionMode,
+        search::{callers::account, operator::split_at, plan::Plan, rest::eventually},
+    },
+};
+
+fn sharded_plan() -> Plan {
+    Plan { sharding: Sharding::Range, ..Plan::calm(3) }
+}
+
+// Goal: a node that has missed the first split does not call a valid token foreign. Its caller would
+// take that for final, although the read succeeds once the node reaches its peers.
+#[test]
+fn token_stays_valid_on_a_node_that_has_missed_a_split() {
+    run(sharded_plan(), async |service, _| {
+        let key = service.keys().pop().expect("the plan has keys");
+        let informed = service.await_host(1).await;
+        let cut_off = service.await_host(3).await;
+        let on_informed = account(&service, &informed.handles.families, key);
+        let on_cut_off = account(&service, &cut_off.handles.families, key);
+        let (_, root_token) = on_informed.end().token().await.expect("the cluster serves");
+
+        service.machines.network.partition(&[(1, 3), (3, 1), (2, 3), (3, 2)], PartitionMode::Lose);
+        let token = eventually("a split", async || {
+            split_at(&service, &informed, key).await;
+            let (_, token) = on_informed.end().token().await.map_err(|error| error.to_string())?;
+            let has_moved = token.group() != root_token.group();
+            has_moved.then_some(token).ok_or_else(|| "the root has the key".to_owned())
+        })
+        .await;
+
+        // The first deadline passes while the node asks for new routes, and the second one later.
+        for deadline in [Duration::from_millis(100), Duration::from_secs(3)] {
+            let read = on_cut_off.end().after(token).deadline(deadline).await;
+            let error = read.expect_err("the node reaches no peer");
+            assert_ne!(error.code(), Code::ForeignToken, "a valid token is refused");
+        }
+        service.machines.network.heal();
+        on_cut_off.end().after(token).deadline("20s").await.expect("the token is valid");
+    });
+}
+
+// Goal: the scenario above finds its bug.
+#[test]
+#[should_panic(expected = "a valid token is refused")]
+fn outdated_routes_would_refuse_a_valid_token() {
+    KnownBug::put_back(Some(KnownBug::OutdatedRoutesRefuseToken));
+    token_stays_valid_on_a_node_that_has_missed_a_split();
+}
+
+// Goal: a family that was never split refuses the token of another family.
+#[test]
+fn token_of_another_family_is_refused() {
+    run(sharded_plan(), async |service, _| {
+        let families = service.await_host(1).await.handles.families;
+        let (_, token) = families[0].at("k00").end().token().await.expect("the cluster serves");
+        let read = families[1].at("k00").end().after(token).await;
+        assert_eq!(read.map_err(|error| error.code()), Err(Code::ForeignToken));
+    });
+}
