@@ -106,7 +106,7 @@ impl Work {
 pub(super) struct Callers {
     must_stop: Rc<Cell<bool>>,
     tasks: Vec<JoinHandle<()>>,
-    /// Nobody waits for these, since a saga must go on without its caller.
+    /// No caller waits for these, since a saga must go on without its caller.
     trip_tasks: Vec<JoinHandle<()>>,
 }
 

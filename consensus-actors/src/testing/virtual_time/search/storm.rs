@@ -126,7 +126,10 @@ impl Storm {
     /// Plans the start of each node that has crashed, or that its disk has ended.
     fn plan_restarts(&mut self) {
         for node in self.service.nodes() {
-            let is_its_crash = |outage: &Outage| matches!(outage, Outage::Crash { node: down, .. } if *down == node);
+            let is_its_crash = |outage: &Outage| {
+                let Outage::Crash { node: crashed, .. } = outage else { return false };
+                *crashed == node
+            };
             let is_planned = self.ends.iter().any(|(_, outage)| is_its_crash(outage));
             if self.service.machines.process(node).is_none() && !is_planned {
                 let loses_power = self.random.chance(500);
