@@ -70,7 +70,7 @@ test-docs: build-tests
 test-postgres: nextest build-tests
 	$(RUN_TESTS) --profile postgres $(ARGS)
 
-# TLS, backups, alerts, browsers, runbooks, the manual's commands, and operator actions in random order.
+# TLS, backups, alerts, browsers, runbooks, and the manual's commands.
 test-ops: build-tests
 	ops/tests/run $(ARGS)
 

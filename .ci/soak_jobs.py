@@ -104,7 +104,8 @@ def all_jobs(first_seed: int, target: Path) -> Iterator[Job]:
 
     for part in range(1, SLOW_TEST_JOBS + 1):
         yield Job(f"slow-tests-{part}", f"{BUILT_TESTS} soak_ --partition slice:{part}/{SLOW_TEST_JOBS}")
-    yield Job("failovers", f"FAILOVER_SECONDS=60 {quick_tests('failover::')}")
+    yield Job("failovers", f"FAILOVER_SECONDS=60 {BUILT_TESTS} failover::")
+    yield Job("replacements", "ops/tests/run test_replace")
     yield Job("kills", "KILL_SECONDS=600 ops/tests/run test_effects")
     yield Job("git-dependency", "ops/tests/packages git")
     yield Job("exhaustive", f"LONG_SEARCHES=1 {EXHAUSTIVE}")

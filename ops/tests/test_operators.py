@@ -1,6 +1,6 @@
 """Operator actions in random order, while callers write. A model checks every acknowledged call.
 
-`SEEDS=0..200 ops/tests/run test_operators` runs other seeds than those of CI.
+`SEEDS=0..200 ops/tests/run test_operators` runs as many seeds as `make soak` does.
 """
 
 import collections
@@ -24,7 +24,7 @@ QUORUM = {"Consensus-Write": "quorum", "Consensus-Read": "quorum"}
 FEW_VOTERS = "with fewer than three voters, one failure stops the cluster"
 ACTIONS_OF_A_SEED = 6
 # Seed 1 uses PBFT. Seed 2 has a sharded family. It recovers twice in a row, restores, and then replaces a node.
-SEEDS_OF_CI = "1..3"
+DEFAULT_SEEDS = "1..3"
 
 
 def book(account, name):
@@ -431,5 +431,5 @@ class Operators(Case):
         scene.stop(scene.nodes)
 
 
-for number in range(*map(int, (os.environ.get("SEEDS") or SEEDS_OF_CI).split(".."))):
+for number in range(*map(int, (os.environ.get("SEEDS") or DEFAULT_SEEDS).split(".."))):
     setattr(Operators, f"test_seed_{number:03}", lambda self, seed=number: self.run_seed(seed))

@@ -268,7 +268,7 @@ impl Local {
 
 // Goal: the correct replicas agree, whether the first primary, the second, or a backup is faulty.
 #[test]
-fn replicas_agree_in_every_state() {
+fn soak_replicas_agree_in_every_state() {
     for faulty in 1..=3 {
         let (states, views) = Model::new(faulty).explore();
         eprintln!("replica {faulty} is faulty: {states} states");

@@ -36,14 +36,14 @@ fn adds_survive_the_death_of_the_leader_under_multi_paxos() {
 
 // Goal: the same holds if the placement of Multi-Paxos's roles changes between starts.
 #[test]
-fn adds_survive_the_death_of_the_leader_with_changing_placement() {
+fn soak_adds_survive_the_death_of_the_leader_with_changing_placement() {
     adds_survive(Cluster::start_alone_changing_placement(3), 1);
 }
 
 // Goal: five nodes tolerate the loss of two at a time.
 // Method: as above, with the leader and another node killed at the same time.
 #[test]
-fn adds_survive_the_death_of_two_of_five() {
+fn soak_adds_survive_the_death_of_two_of_five() {
     adds_survive(Cluster::start_alone(5), 2);
 }
 

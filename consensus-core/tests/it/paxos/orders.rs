@@ -201,7 +201,7 @@ const BALLOTS: u64 = 3;
 // Goal: in every order of messages, at most one value is chosen. It may be any of the proposed
 // ones.
 #[test]
-fn no_order_of_messages_chooses_two_values() {
+fn soak_no_order_of_messages_chooses_two_values() {
     let (states, outcomes) = explore(BALLOTS);
     eprintln!("{BALLOTS} ballots: {states} states");
     let any = (1..=BALLOTS).map(|node| BTreeSet::from([value(id(node))]));

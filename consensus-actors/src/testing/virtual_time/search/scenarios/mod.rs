@@ -329,7 +329,7 @@ fn replacement_hangs_if_the_removed_node_keeps_leading() {
 
 // Goal: a cluster with regions under Zab and a group under EPaxos outlives all its first nodes.
 #[test]
-fn all_founders_of_a_mixed_cluster_are_replaced() {
+fn soak_all_founders_of_a_mixed_cluster_are_replaced() {
     let plan = Plan { protocol: Protocol::Zab, sharding: Sharding::Hash, ..Plan::calm(3) };
     play(plan, async |stage| {
         let service = Rc::clone(&stage.service);
@@ -408,7 +408,7 @@ fn pbft_plan() -> Plan {
 // Goal: a PBFT group that stalls again and again keeps a timeout that is long enough. If each quick
 // decision shortened it, the group would go through about 20 views a minute.
 #[test]
-fn stalling_pbft_group_settles_in_a_view() {
+fn soak_stalling_pbft_group_settles_in_a_view() {
     play(pbft_plan(), async |stage| {
         let service = &stage.service;
         sleep(Duration::from_secs(5)).await;
