@@ -218,12 +218,16 @@ fn commit_is_atomic_and_durable() {
 }
 
 // Goal: on a full disk all rows stay readable, and the commit succeeds when there is enough room.
+// redb also writes after a commit is durable, to free old pages. If only that fails, the readers
+// and a restart must both see the whole commit.
 #[test]
 fn full_disk_loses_nothing() {
     for random in &mut Vec::from_iter(seeds()) {
         let (file, mut rows, before) = filled(random);
         let mut changes = random_changes(random);
         changes.insert("needs room".into(), Some(vec![7; 300_000].into()));
+        let after = with_changes(&before, &changes);
+        let mut is_durable = false;
         for attempt in 0.. {
             let earlier_view = rows.view().unwrap();
             lock(&file.0).room = Some(attempt * 20);
@@ -232,11 +236,16 @@ fn full_disk_loses_nothing() {
                 break;
             };
             assert_eq!(error, RowError::Full);
-            assert!(read_all(&rows.view().unwrap()).unwrap() == before);
+            let mut restarted = RowFile::open(file.after_crash(random)).unwrap();
+            let durable_rows = read_all(&restarted.view().unwrap()).unwrap();
+            is_durable |= durable_rows == after;
+            let expected = if is_durable { &after } else { &before };
+            assert!(durable_rows == *expected);
+            assert!(read_all(&rows.view().unwrap()).unwrap() == *expected);
             assert_eq!(earlier_view.check(), Err(RowError::Full));
         }
         let mut restarted = RowFile::open(file.after_crash(random)).unwrap();
-        assert!(read_all(&restarted.view().unwrap()).unwrap() == with_changes(&before, &changes));
+        assert!(read_all(&restarted.view().unwrap()).unwrap() == after);
     }
 }
 
