@@ -24,7 +24,10 @@ use super::{
 use crate::{
     base::{known_bugs::KnownBug, sync::lock},
     config::{protocols::Protocol, sharding::Sharding},
-    testing::virtual_time::{random::Random, tally::Tally},
+    testing::{
+        service::check::parse_seeds,
+        virtual_time::{random::Random, tally::Tally},
+    },
 };
 
 /// A known bug must show within so many seeds.
@@ -36,11 +39,10 @@ const STACK_BYTES: usize = 64 << 20;
 /// Returns the seeds of `NODE_SEEDS`, which is one seed or a range such as `0..5000`.
 fn chosen_seeds() -> Option<Range<u64>> {
     let text = env::var("NODE_SEEDS").ok()?;
-    let number = |text: &str| text.parse::<u64>().expect("NODE_SEEDS is a number, or FIRST..END");
-    match text.split_once("..") {
-        Some((first, end)) => Some(number(first)..number(end)),
-        None => Some(number(&text)..number(&text) + 1),
+    if let Ok(seed) = text.parse::<u64>() {
+        return Some(seed..seed + 1);
     }
+    Some(parse_seeds(&text).expect("NODE_SEEDS is one seed, or a range such as 0..200"))
 }
 
 /// Returns a range with only the first seed whose plan `is_wanted`.
