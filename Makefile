@@ -1,7 +1,7 @@
 # CONTRIBUTING.md says when to run which target. Only `make fix` changes source files.
 
 .PHONY: test verify soak check fix nextest build-tests test-docs test-postgres test-ops \
-	verify-rest verify-tests verify-lints format lint doc packages deny \
+	verify-rest verify-with-cargo format lint doc packages deny \
 	bench bench-http bench-postgres bench-regions bench-disk bench-replace bench-peers
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
@@ -17,6 +17,8 @@ EVERYTHING := --workspace --features examples/disk,examples/postgres,examples/si
 WHOLE_BUILD := CARGO_INCREMENTAL=0
 # Huge pages save rustc many page faults.
 HUGE_PAGES := MALLOC_CONF=thp:always,metadata_thp:always
+# With the profile of the tests, the lints reuse their macros and build scripts.
+LIKE_TESTS := CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=false
 BUILD_TESTS := $(WHOLE_BUILD) $(HUGE_PAGES) RUSTC_WRAPPER="$(CURDIR)/.ci/rustc-for-tests" cargo
 RUN_TESTS := $(WHOLE_BUILD) EXAMPLES_ARE_BUILT=1 cargo nextest run $(EVERYTHING) --status-level slow
 
@@ -30,7 +32,7 @@ verify: format test
 
 # The third tier. `make soak ARGS=--help` lists its options.
 soak: nextest build-tests
-	$(WHOLE_BUILD) .ci/soak --first-seed "$(or $(FIRST_SEED),0)" $(ARGS)
+	$(WHOLE_BUILD) EVERYTHING="$(EVERYTHING)" .ci/soak --first-seed "$(or $(FIRST_SEED),0)" $(ARGS)
 
 # The quick tests for use during a change: the core's unit tests and golden scripts.
 # They compute little, so they are built without optimization.
@@ -47,21 +49,18 @@ nextest:
 
 # `cargo test` builds an example that has tests only as a test. Those in `ops` also run the programs.
 build-tests:
-	$(BUILD_TESTS) test $(EVERYTHING) --no-run --timings
+	$(BUILD_TESTS) test $(EVERYTHING) --no-run $(BUILD_ARGS)
 	$(BUILD_TESTS) build $(EVERYTHING) --profile test --example auction --example kv --example queue
 
-# What the second tier adds to the first.
+# What the second tier adds to the first. Cargo locks its directory, so its commands run in turn.
+# The tests in `ops` mostly wait, and run beside them.
 verify-rest:
-	$(MAKE) --jobs=2 verify-tests verify-lints
+	$(MAKE) --jobs=2 test-ops verify-with-cargo
 
 # Without MAKEFLAGS, cargo uses all cores instead of this make's two jobs.
-verify-tests:
-	MAKEFLAGS= $(MAKE) test-docs test-postgres test-ops
-
-# The tests with processes mostly wait, and the lints take the time that they leave. Cargo locks its
-# directory, so the lints get their own.
-verify-lints:
-	MAKEFLAGS= CARGO_TARGET_DIR=$(TARGET)/lints $(WHOLE_BUILD) $(HUGE_PAGES) nice -n 5 $(MAKE) deny packages doc lint
+verify-with-cargo: build-tests
+	MAKEFLAGS= $(MAKE) test-docs test-postgres
+	MAKEFLAGS= $(WHOLE_BUILD) $(HUGE_PAGES) $(LIKE_TESTS) $(MAKE) deny packages lint
 
 # nextest does not run the examples in doc comments.
 test-docs: build-tests

@@ -1,5 +1,6 @@
 """The jobs of `make soak`. The script `soak` beside this file runs them."""
 
+import os
 import shlex
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -7,10 +8,8 @@ from pathlib import Path
 
 NEXTEST = "cargo nextest run --profile soak"
 
-# The tests that `make build-tests` has built. The features are those of EVERYTHING in the Makefile.
-BUILT_TESTS = (
-    f"EXAMPLES_ARE_BUILT=1 {NEXTEST} --workspace --features examples/disk,examples/postgres,examples/simulation"
-)
+# The tests that `make build-tests` has built. The Makefile passes their packages and features.
+BUILT_TESTS = f"EXAMPLES_ARE_BUILT=1 {NEXTEST} {os.environ['EVERYTHING']}"
 
 # These searches compute for so long that an optimized build pays.
 WHOLE_NODES = f"{NEXTEST} --release -p consensus-actors --lib"
@@ -106,8 +105,10 @@ def all_jobs(first_seed: int, target: Path) -> Iterator[Job]:
         yield Job(f"slow-tests-{part}", f"{BUILT_TESTS} soak_ --partition slice:{part}/{SLOW_TEST_JOBS}")
     yield Job("failovers", f"FAILOVER_SECONDS=60 {BUILT_TESTS} failover::")
     yield Job("replacements", "ops/tests/run test_replace")
+    yield Job("sharding", "ops/tests/run test_sharding")
     yield Job("kills", "KILL_SECONDS=600 ops/tests/run test_effects")
     yield Job("git-dependency", "ops/tests/packages git")
+    yield Job("rustdoc", "make doc")
     yield Job("exhaustive", f"LONG_SEARCHES=1 {EXHAUSTIVE}")
 
     for search in SEARCHES:

@@ -1,6 +1,6 @@
 """Timers, events, messages and locks in the examples `booking` and `locks`.
 
-`KILL_SECONDS=600 ops/tests/run test_effects` kills nodes for longer than CI does.
+`KILL_SECONDS=600 ops/tests/run test_effects` kills nodes for ten minutes, as `make soak` does.
 """
 
 import collections
