@@ -24,15 +24,17 @@ PORTS = itertools.count(10000)
 
 def eventually(probe, seconds=40):
     """Returns the first true result of the probe."""
-    deadline = time.monotonic() + seconds
+    began = time.monotonic()
     while True:
         try:
             if last := probe():
                 return last
         except (OSError, http.client.HTTPException) as error:
             last = error
-        assert time.monotonic() < deadline, f"not within {seconds} s: {last!r}"
-        time.sleep(0.05)
+        waited = time.monotonic() - began
+        assert waited < seconds, f"not within {seconds} s: {last!r}"
+        # A probe may start a process, so a long wait would keep a core busy with short pauses.
+        time.sleep(0.05 if waited < 1 else 0.2)
 
 
 def run(*command, code=0, **options):
