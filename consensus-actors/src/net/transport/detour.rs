@@ -18,7 +18,7 @@ use tokio::{
 use super::{
     Dialer, PeerRejection,
     discovery::query_address,
-    features::{Feature, NEWEST_FEATURES_FROM},
+    features::Feature,
     handshake::{self, Identity},
     stream::Stream,
 };
@@ -97,7 +97,7 @@ impl RouteSearch {
 
 fn uses_detours(identity: &Identity) -> bool {
     identity.auth.is_none()
-        && identity.limits.framework_version >= NEWEST_FEATURES_FROM
+        && identity.limits.framework_version >= Feature::Detours.since()
         && !KnownBug::NoDetours.is_back()
 }
 

@@ -41,9 +41,6 @@ pub(crate) enum Feature {
     Epochs,
 }
 
-/// The version of the framework that brought [`Feature::LongItems`] and the features after it.
-pub(super) const NEWEST_FEATURES_FROM: u32 = 6;
-
 impl Feature {
     const ALL: [Self; 13] = [
         Self::Reports,
@@ -79,15 +76,26 @@ impl Feature {
         }
     }
 
+    /// Returns the version of the framework from which a simulated node has this feature.
+    pub(super) fn since(self) -> u32 {
+        match self {
+            Self::Reports
+            | Self::Releases
+            | Self::Participants
+            | Self::Backups
+            | Self::Digests
+            | Self::Traces
+            | Self::Fragments
+            | Self::Directory
+            | Self::Regions => 0,
+            Self::LongItems | Self::Detours | Self::SagaErrors | Self::Epochs => 6,
+        }
+    }
+
     /// Returns the features of a node with this version of the framework. Only a simulated node has
     /// an earlier version than its build.
     pub(super) fn own(framework_version: u32) -> Vec<String> {
-        let is_new = |feature: &Self| {
-            matches!(feature, Self::LongItems | Self::Detours | Self::SagaErrors | Self::Epochs)
-        };
-        let known = Self::ALL
-            .into_iter()
-            .filter(|feature| framework_version >= NEWEST_FEATURES_FROM || !is_new(feature));
+        let known = Self::ALL.into_iter().filter(|feature| framework_version >= feature.since());
         known.map(|feature| feature.name().to_owned()).collect()
     }
 }

@@ -50,7 +50,7 @@ impl Versions {
 ///
 /// A group uses a new version only when all its members support it: see
 /// [`GroupCommand::Raise`](super::GroupCommand).
-pub const FRAMEWORK_VERSION: u32 = 7;
+pub const FRAMEWORK_VERSION: u32 = 8;
 
 /// A release of a program, as far as its state machine matters: its version, and the commands that
 /// it lacks.
