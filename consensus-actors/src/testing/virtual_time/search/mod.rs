@@ -25,6 +25,7 @@ mod desks;
 mod known_bugs;
 mod long_run;
 mod lookups;
+mod mistakes;
 mod model;
 mod name_calls;
 mod new_cluster;

@@ -17,7 +17,7 @@ use super::{
     service::{Host, Service, Setup, node_id},
 };
 use crate::{
-    answers::RegionRow,
+    answers::{Change, RegionRow},
     config::{protocols::Protocol, sharding::Sharding},
     node::{
         self, Shared,
@@ -95,10 +95,12 @@ pub(super) struct Backup {
 }
 
 pub(super) struct Operator {
-    service: Rc<Service>,
-    random: Random,
+    pub(super) service: Rc<Service>,
+    pub(super) random: Random,
     /// The change of members that was begun, and must be repeated until it is done.
-    change: Option<MembershipRequest>,
+    pub(super) change: Option<MembershipRequest>,
+    /// The changes of members that are done.
+    pub(super) past_changes: Vec<MembershipRequest>,
     /// The nodes that were added as learners or witnesses.
     non_voters: Vec<u64>,
     backup: Option<Backup>,
@@ -107,17 +109,29 @@ pub(super) struct Operator {
 impl Operator {
     pub(super) fn new(service: &Rc<Service>, random: Random) -> Self {
         let service = Rc::clone(service);
-        Self { service, random, change: None, non_voters: Vec::new(), backup: None }
+        Self {
+            service,
+            random,
+            change: None,
+            past_changes: Vec::new(),
+            non_voters: Vec::new(),
+            backup: None,
+        }
     }
 
     pub(super) async fn work_for(mut self, duration: Duration) -> Self {
         let until = Instant::now() + duration;
         let actions = self.service.plan.actions.clone();
+        let mistakes = self.service.plan.mistakes.clone();
         while Instant::now() < until && !actions.is_empty() {
             sleep(Duration::from_millis(self.random.between(50, 1_500))).await;
             self.continue_change().await.ok();
             let action = self.random.pick(&actions);
             self.act(action).await;
+            if !mistakes.is_empty() && self.random.chance(500) {
+                let mistake = self.random.pick(&mistakes);
+                mistake.make(&mut self).await;
+            }
         }
         self
     }
@@ -137,7 +151,7 @@ impl Operator {
         joining.into_iter().chain(change.removed_member()).map(|node| node.number()).collect()
     }
 
-    async fn act(&mut self, action: Action) {
+    pub(super) async fn act(&mut self, action: Action) {
         let node = self.random.pick(&self.service.nodes());
         match action {
             Action::Add | Action::Remove | Action::Replace => self.begin_change(action, node).await,
@@ -158,7 +172,7 @@ impl Operator {
     }
 
     /// Sends a request to any node, and writes its result into the timeline.
-    async fn request<T: 'static>(
+    pub(super) async fn request<T: 'static>(
         &mut self,
         what: String,
         request: impl AsyncFnOnce(Arc<Shared>) -> Result<T> + 'static,
@@ -198,13 +212,13 @@ impl Operator {
         eventually("a change of members", async || self.continue_change().await).await;
     }
 
-    fn is_sharded(&self) -> bool {
+    pub(super) fn is_sharded(&self) -> bool {
         let setups = self.service.nodes().into_iter().map(|node| self.service.setup(node));
         setups.into_iter().any(|setup| setup.sharding != Sharding::Fixed)
     }
 
     /// Returns whether all nodes have the same configuration, as a change of members needs it.
-    fn is_uniform(&self) -> bool {
+    pub(super) fn is_uniform(&self) -> bool {
         let setups =
             Vec::from_iter(self.service.nodes().into_iter().map(|node| self.service.setup(node)));
         setups
@@ -212,7 +226,7 @@ impl Operator {
             .all(|setup| setup.sharding == setups[0].sharding && !setup.release.lacks_family)
     }
 
-    async fn begin_change(&mut self, action: Action, node: u64) {
+    pub(super) async fn begin_change(&mut self, action: Action, node: u64) {
         let service = Rc::clone(&self.service);
         let protocol = service.plan.protocol;
         let is_updating = service.nodes().iter().any(|other| {
@@ -301,7 +315,7 @@ impl Operator {
     }
 
     /// Returns whether every group survives the loss of a node's disk.
-    fn has_spare_voters(&self, lost: u64) -> bool {
+    pub(super) fn has_spare_voters(&self, lost: u64) -> bool {
         let hosts = self.service.hosts();
         let groups = hosts.iter().flat_map(|host| host.shared().groups.all().into_values());
         let mut memberships =
@@ -320,8 +334,17 @@ impl Operator {
             })
     }
 
+    /// Sends one request for a change of members.
+    pub(super) async fn request_change(&mut self, change: &MembershipRequest) -> Result<Change> {
+        let requested = change.clone();
+        let request = async move |node: Arc<Shared>| {
+            changes::carry_out(&node, &requested, None, Duration::from_secs(2)).await
+        };
+        self.request(change.to_string(), request).await
+    }
+
     /// Repeats the change of members. Returns why it is not done.
-    async fn continue_change(&mut self) -> Result<(), String> {
+    pub(super) async fn continue_change(&mut self) -> Result<(), String> {
         if self.service.has_keys() {
             approve_everywhere(&self.service);
         }
@@ -329,11 +352,7 @@ impl Operator {
             let is_rotating = self.service.has_keys() && !is_latest_in_force(&self.service);
             return if is_rotating { Err("a key is not rotated yet".to_owned()) } else { Ok(()) };
         };
-        let repeated = change.clone();
-        let request = async move |node: Arc<Shared>| {
-            changes::carry_out(&node, &repeated, None, Duration::from_secs(2)).await
-        };
-        let progress = self.request(change.to_string(), request).await;
+        let progress = self.request_change(&change).await;
         let progress = progress.map_err(|error| format!("{change}: {error}"))?;
         if !progress.done {
             return Err(format!("{change}: {}", progress.effect));
@@ -353,6 +372,7 @@ impl Operator {
         }
         self.service.lacks_disk.set(false);
         self.change = None;
+        self.past_changes.push(change);
         Ok(())
     }
 
@@ -382,7 +402,7 @@ impl Operator {
         Ok(progress.done)
     }
 
-    async fn end_drain(&mut self, node: u64) -> Result {
+    pub(super) async fn end_drain(&mut self, node: u64) -> Result {
         let request = async move |shared: Arc<Shared>| end_drain(&shared, node_id(node)).await;
         self.request(format!("drain {node} --cancel"), request).await.map(drop)
     }
@@ -430,7 +450,7 @@ impl Operator {
         }
     }
 
-    fn first_node_with(&self, test: impl Fn(&Setup) -> bool) -> Option<u64> {
+    pub(super) fn first_node_with(&self, test: impl Fn(&Setup) -> bool) -> Option<u64> {
         self.service.nodes().into_iter().find(|node| test(&self.service.setup(*node)))
     }
 
@@ -466,7 +486,7 @@ impl Operator {
         self.service.reconfigure(node, |setup| setup.release.lacks_family = lacks_family).await;
     }
 
-    async fn save_backup(&mut self) -> Result {
+    pub(super) async fn save_backup(&mut self) -> Result {
         let lengths = self.service.model.borrow().lengths();
         let mut decisions = self.service.model.borrow().decisions();
         let request = async |shared: Arc<Shared>| {

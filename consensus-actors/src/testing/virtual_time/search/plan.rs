@@ -8,6 +8,7 @@ use consensus_core::Capability;
 use super::{
     absence::{GROWTH_BYTES, Missed},
     callers::Work,
+    mistakes::Mistake,
     operator::Action,
     storm::FAULTS,
 };
@@ -131,6 +132,7 @@ pub(super) struct Plan {
     pub(super) work: Vec<Work>,
     pub(super) faults: Vec<Fault>,
     pub(super) actions: Vec<Action>,
+    pub(super) mistakes: Vec<Mistake>,
     pub(super) finale: Finale,
     pub(super) ending: Ending,
 }
@@ -229,6 +231,7 @@ impl Plan {
             work: vec![Work::Transfer],
             faults: Vec::new(),
             actions: Vec::new(),
+            mistakes: Vec::new(),
             finale: Finale::Frozen,
             ending: Ending::None,
         }
@@ -254,6 +257,8 @@ impl Plan {
         // Each trip has an idempotency key, and all must be able to start.
         let can_have_trips = protocol != Protocol::Pbft && plan.idempotency_keys_max > 1_000;
         plan.has_trips = can_have_trips && random.chance(300);
+        // With numbers of their own, a new kind of mistake changes no run without mistakes.
+        plan.mistakes = Mistake::choose(&plan, &mut Random::new(!seed));
         plan
     }
 
