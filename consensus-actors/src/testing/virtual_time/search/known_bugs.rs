@@ -91,7 +91,7 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::RepeatsQueued => misses(Missed::Growth),
         KnownBug::HandOverNeedsDirectory => misses(Missed::Split),
         KnownBug::NoReserve => misses(Missed::Room),
-        KnownBug::NoDetours => freezes(plan, Fault::OneLink) && !plan.begins_outdated,
+        KnownBug::NoDetours => freezes(plan, Fault::OneLink),
         KnownBug::StreamTrustsReplica => freezes(plan, Fault::FullDisk),
         KnownBug::NewMemberRefused => plan.protocol == Protocol::Raft && misses(Missed::NewVoters),
         KnownBug::LocksOutlastWrongClock => {

@@ -34,7 +34,10 @@ const PROTOCOLS: [Protocol; 8] = [
 ];
 
 /// The version of the framework in the previous release.
-const RELEASED_FRAMEWORK: u32 = 5;
+const RELEASED_FRAMEWORK: u32 = 7;
+
+/// The version in the release before that. Only scenarios begin with it.
+pub(super) const OLDER_FRAMEWORK: u32 = 5;
 
 /// The limit of a command. The other sizes have about the same proportions to it as on a real node.
 pub(super) const COMMAND_BYTES: usize = 6 << 10;
@@ -114,6 +117,8 @@ pub(super) struct Plan {
     pub(super) liar: Option<u64>,
     /// Whether the nodes begin with the previous release of the program and of the framework.
     pub(super) begins_outdated: bool,
+    /// The version of the framework on a node that is outdated.
+    pub(super) outdated_framework: u32,
 
     /// The number of keys in each family.
     pub(super) keys: usize,
@@ -143,22 +148,19 @@ impl Plan {
         if self.is_lean {
             return Limits { tick_max: LEAN_TICK, ..Limits::REAL };
         }
+        // The older release drops what is longer than a frame, and does not track busy keys.
+        let begins_older = self.begins_outdated && self.outdated_framework == OLDER_FRAMEWORK;
         Limits {
             command_bytes: COMMAND_BYTES,
-            // The previous release drops what is longer than a frame.
-            frame_bytes: if self.begins_outdated {
-                Limits::REAL.frame_bytes
-            } else {
-                4 * COMMAND_BYTES
-            },
+            frame_bytes: if begins_older { Limits::REAL.frame_bytes } else { 4 * COMMAND_BYTES },
             chunk_bytes: COMMAND_BYTES,
             page_bytes: COMMAND_BYTES / 20,
-            busy_factor: if is_outdated { u32::MAX } else { 1 },
+            busy_factor: if begins_older && is_outdated { u32::MAX } else { 1 },
             upkeep_rows: 2,
             upkeep_pause: Duration::from_millis(400),
             tail_bytes: 4 * COMMAND_BYTES,
             framework_version: if is_outdated {
-                RELEASED_FRAMEWORK
+                self.outdated_framework
             } else {
                 Limits::REAL.framework_version
             },
@@ -218,6 +220,7 @@ impl Plan {
             first_clock_error_ms: 0,
             liar: None,
             begins_outdated: false,
+            outdated_framework: RELEASED_FRAMEWORK,
             keys: 6,
             has_long_keys: false,
             has_many_regions: false,

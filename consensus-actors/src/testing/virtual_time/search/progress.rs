@@ -119,19 +119,7 @@ impl Frozen {
         if has_leaders && service.hosts().iter().any(is_slow_leader) {
             return Vec::new();
         }
-        let members = service.observer.borrow().quorum_members(service, group);
-        // A full leader hands over only to a majority that it reaches, since a failed election would
-        // end its reads too. The previous release has no detour around a cut link.
-        let must_stay = |leader: u64| {
-            let is_unreachable = |member: &u64| !self.has_route(leader, *member);
-            service.machines.disk(leader).is_full()
-                && members.iter().any(is_unreachable)
-                && !members.iter().all(is_unreachable)
-        };
-        if service.plan.begins_outdated && self.leaders(group).into_iter().any(must_stay) {
-            return Vec::new();
-        }
-        members
+        service.observer.borrow().quorum_members(service, group)
     }
 
     /// Returns the groups with which any node knows a group to have a hand-over.
@@ -165,10 +153,8 @@ impl Frozen {
     fn has_route(&self, from: u64, to: u64) -> bool {
         let service = &self.service;
         let network = &service.machines.network;
-        let is_current = |node: u64| !service.setup(node).release.is_outdated;
         let relays = |relay: &Host| {
             self.is_member(relay)
-                && [from, to, relay.id].into_iter().all(is_current)
                 && network.connects(from, relay.id)
                 && network.connects(relay.id, to)
         };
@@ -199,25 +185,6 @@ impl Frozen {
             && (is_healthy(service, host.id) || host.is_ready())
             && self.partners(&owner).iter().all(is_covered)
             && !may_be_locked()
-    }
-
-    /// Returns whether a group waits for a transaction that may expire hours later, because a clock
-    /// was ahead. Such a transaction is given up sooner only if no node runs the previous release.
-    async fn has_lasting_lock(&self, name: &str) -> bool {
-        let service = &self.service;
-        let is_outdated = |node| service.setup(node).release.is_outdated;
-        if !service.plan.has_wrong_clocks() || !service.nodes().into_iter().any(is_outdated) {
-            return false;
-        }
-        for host in service.hosts() {
-            let Some(group) = host.shared().groups.find(name) else { continue };
-            let has_locks =
-                async move { group.log.replica().ask(|host| host.replica().has_locks()).await };
-            if host.process.run(has_locks).await.flatten() == Some(true) {
-                return true;
-            }
-        }
-        false
     }
 
     /// Returns whether a node is a running member that is fast enough to serve at all.
@@ -260,9 +227,6 @@ impl Frozen {
                 async move { write(&service, key, Effect::None, |id| account.touch(id)).await };
             if let Some(Err(error)) = host.process.run(probe).await {
                 let owner = self.owner(key);
-                if self.has_lasting_lock(&owner).await {
-                    return Ok(());
-                }
                 return Err(format!(
                     "{owner} has a quorum among {:?}, but: {error}",
                     self.quorum(&owner)

@@ -24,7 +24,7 @@ use super::{
     callers::{Callers, Work, audit},
     on_disk,
     operator::Operator,
-    plan::Plan,
+    plan::{OLDER_FRAMEWORK, Plan},
     program::EPAXOS_GROUP,
     program::{LEDGER, Ledger},
     rest::{self, eventually},
@@ -245,12 +245,22 @@ fn new_node_waits_at_the_address_of_a_dead_one() {
     });
 }
 
-// Goal: under EPaxos, a node that dies during an update can be replaced, although it has the previous
+// Goal: under EPaxos, a node that dies during an update can be replaced, although it has an older
 // release of the framework, and the next release of the program converts the states.
 #[test]
 fn epaxos_replaces_a_node_that_died_during_an_update() {
-    let plan = Plan { protocol: Protocol::EPaxos, begins_outdated: true, ..Plan::calm(3) };
-    play(Plan { work: vec![Work::Note], ..plan }, replace_during_update);
+    play(plan_of_older_release(Protocol::EPaxos, 3), replace_during_update);
+}
+
+/// Returns a plan that begins with a release in which EPaxos and PBFT cannot change their members.
+fn plan_of_older_release(protocol: Protocol, nodes: u64) -> Plan {
+    Plan {
+        protocol,
+        begins_outdated: true,
+        outdated_framework: OLDER_FRAMEWORK,
+        work: vec![Work::Note],
+        ..Plan::calm(nodes)
+    }
 }
 
 /// Loses node 3, updates the others to a release that converts the states, and replaces node 3.
@@ -278,8 +288,7 @@ async fn replace_during_update(stage: &mut Stage) {
 // Goal: under PBFT, a node that dies during an update can be replaced too.
 #[test]
 fn pbft_replaces_a_node_that_died_during_an_update() {
-    let plan = Plan { protocol: Protocol::Pbft, begins_outdated: true, ..Plan::calm(4) };
-    play(Plan { work: vec![Work::Note], ..plan }, replace_during_update);
+    play(plan_of_older_release(Protocol::Pbft, 4), replace_during_update);
 }
 
 // Goal: a cluster under PBFT outlives all its first nodes, with its decisions, although one of them
