@@ -99,6 +99,12 @@ pub(crate) enum KnownBug {
     RemovedNodeLeadsDirectory,
     /// A node that has missed the first split of a family refuses the tokens of the new region.
     OutdatedRoutesRefuseToken,
+    /// Nodes that a peer refuses for their data directories form a majority with each other.
+    RefusedNodesElect,
+    /// The nodes of a cluster start to serve again although they find its successor.
+    ReplacedClusterServes,
+    /// `recover` accepts a directory that a node has created after losing its disk.
+    RecoverTrustsWipedDisk,
     /// A bug in `consensus-core`.
     #[cfg(test)]
     OfCore(NodeMutant),

@@ -145,8 +145,11 @@ impl EventualReplica {
             }
             *lock(&self.shared.status) = self.core.status();
             self.is_excluded = match self.services.peer_table.standing() {
-                Standing::Member | Standing::Waiting | Standing::Refused(_) => false,
-                Standing::Removed | Standing::Copy(_) | Standing::OldDisk(_) => true,
+                Standing::Member | Standing::Waiting => false,
+                Standing::Removed
+                | Standing::Refused(_)
+                | Standing::Copy(_)
+                | Standing::OldDisk(_) => true,
             };
         }
         if self.callers.is_empty() {

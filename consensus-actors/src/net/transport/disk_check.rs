@@ -7,6 +7,10 @@
 //! limited time for peers that do not answer. It stops waiting as soon as a majority has answered
 //! that is in service, since such a majority remembers how far this node's journal was. Until then,
 //! messages of the groups wait in the queues of the links.
+//!
+//! One peer's refusal keeps a starting node silent towards all peers. Otherwise two nodes that have
+//! both lost their disks, or that have both missed a restore, would accept each other and form a
+//! majority. A majority that is in service outweighs such a refusal.
 
 use std::{
     collections::BTreeSet,
@@ -28,7 +32,7 @@ use super::{
     peer_rejection::{Cause, PeerRejection},
     peer_table::PeerTable,
 };
-use crate::base::sync::lock;
+use crate::base::{known_bugs::KnownBug, sync::lock};
 
 /// The shortest time to wait for peers that do not answer. Peers that were started together with
 /// this node have read their journals by then.
@@ -64,6 +68,11 @@ struct State {
     in_service: BTreeSet<NodeId>,
     /// The peers that are in contact with another process of this node.
     peers_with_other_process: BTreeSet<NodeId>,
+    /// The peers whose last answer was that this node has the wrong data directory. That still
+    /// counts while they are down.
+    peers_refusing_directory: BTreeSet<NodeId>,
+    /// Whether this process has been in service, or has found a majority that is.
+    is_cluster_running: bool,
     /// Whether the wait for the peers is over.
     is_wait_over: bool,
 }
@@ -99,6 +108,11 @@ impl DiskCheck {
         self.0.is_excluded.load(Ordering::Acquire)
     }
 
+    /// Tells whether this process has been in service, or has found a majority that is.
+    pub(super) fn is_cluster_running(&self) -> bool {
+        lock(&self.0.state).is_cluster_running
+    }
+
     /// Excludes the node from its cluster for good.
     pub(crate) fn exclude(&self) {
         self.0.is_excluded.store(true, Ordering::Release);
@@ -129,11 +143,19 @@ impl DiskCheck {
             } else {
                 state.peers_with_other_process.remove(&peer);
             }
+            if cause.is_some_and(Cause::is_wrong_directory)
+                && !KnownBug::RefusedNodesElect.is_back()
+            {
+                state.peers_refusing_directory.insert(peer);
+            } else {
+                state.peers_refusing_directory.remove(&peer);
+            }
             let peers = peer_table.reachable();
             let in_service = |peer: &&NodeId| state.in_service.contains(peer);
             let is_majority = 2 * peers.keys().filter(in_service).count() + 1 > peers.len();
             let has_each_answered = peers.keys().all(|peer| state.answered.contains(peer));
             state.is_wait_over |= is_majority || has_each_answered;
+            state.is_cluster_running |= is_majority;
         });
     }
 
@@ -156,7 +178,12 @@ impl DiskCheck {
     fn change(&self, change: impl FnOnce(&mut State)) {
         let mut state = lock(&self.0.state);
         change(&mut state);
-        let is_given = state.is_wait_over && state.peers_with_other_process.is_empty();
+        let is_directory_accepted =
+            state.is_cluster_running || state.peers_refusing_directory.is_empty();
+        let is_given = state.is_wait_over
+            && state.peers_with_other_process.is_empty()
+            && is_directory_accepted;
+        state.is_cluster_running |= is_given;
         self.0.is_given.store(is_given, Ordering::Release);
         if is_given {
             self.0.changed.notify_waiters();

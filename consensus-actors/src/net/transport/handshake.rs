@@ -147,6 +147,13 @@ enum Welcome {
         /// The id of the cluster's seed, for a node that wants to join.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         seed: Option<u64>,
+        /// When that seed was written, for a node whose cluster has the same name.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        restored_at: Option<u64>,
+        /// The node that remembers another incarnation of the caller, and a [`voucher`] that shows
+        /// its own incarnation.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        refuser: Option<(NodeId, u128)>,
     },
 }
 
@@ -248,6 +255,36 @@ impl Identity {
             }
             Impostor::Copy => PeerRejection::new(Cause::Copy, already_running_message(peer)),
         })
+    }
+
+    /// Returns the cause that this node believes. The memory of a peer counts for nothing if that
+    /// peer itself has another data directory than before.
+    fn weigh_refusal(&self, cause: Cause, refuser: Option<(NodeId, u128)>) -> Cause {
+        let Some((peer, shown)) = refuser else { return cause };
+        let known = self.peer_table.peers().get(&peer).and_then(|entry| entry.incarnation);
+        let is_stranger =
+            known.is_some_and(|known| voucher(known, peer, self.incarnation) != shown);
+        if is_stranger { Cause::Mistaken } else { cause }
+    }
+
+    /// Returns whether this node has met peers, and forms a majority with them. A single node that
+    /// was restored by mistake has not.
+    fn has_met_majority(&self) -> bool {
+        let mut peers = self.peer_table.peers();
+        peers.retain(|_, peer| !peer.removed);
+        let met_count = peers.values().filter(|peer| peer.incarnation.is_some()).count();
+        met_count > 0 && 2 * (met_count + 1) > peers.len() + 1
+    }
+
+    /// Returns whether this node must yield to a cluster that was restored at this time.
+    ///
+    /// A cluster that is already running never yields. Otherwise a trial restore that uses one
+    /// of its machines would stop it.
+    fn is_superseded_at(&self, restored_at: u64) -> bool {
+        self.seed_id.precedes(restored_at)
+            && !self.disk_check.is_cluster_running()
+            && self.peer_table.standing() != Standing::Waiting
+            && !KnownBug::ReplacedClusterServes.is_back()
     }
 
     fn proofs_for(&self, peer: NodeId) -> IdProofs {
@@ -393,9 +430,13 @@ pub(super) async fn call(
             identity.disk_check.record_features(peer, &features);
             Ok(())
         }
-        Welcome::Refused { reason, cause, .. } => {
+        Welcome::Refused { reason, cause, restored_at, refuser, .. } => {
+            let cause = identity.weigh_refusal(cause, refuser);
+            let is_superseded = restored_at.is_some_and(|time| identity.is_superseded_at(time));
+            let cause = if is_superseded { Cause::Superseded } else { cause };
             let cause =
                 identity.auth.as_ref().map_or(cause, |auth| auth.record_refusal(peer, cause));
+            let reason = if cause == Cause::Superseded { superseded_message(peer) } else { reason };
             Err(PeerRejection::by_peer(cause, reason).into_io())
         }
         Welcome::Shown(_) | Welcome::Relaying => Err(unexpected_answer()),
@@ -431,7 +472,8 @@ pub(super) async fn query_node(stream: &mut Stream, identity: &Identity) -> io::
         Welcome::Shown(info) => {
             stream.check_node(info.node).map(|()| info).map_err(PeerRejection::into_io)
         }
-        Welcome::Refused { reason, cause, seed } => {
+        Welcome::Refused { reason, cause, seed, refuser, .. } => {
+            let cause = identity.weigh_refusal(cause, refuser);
             if seed.is_some_and(|id| identity.seed_id.offer(id)) {
                 return Err(io::Error::other("it is of a restored cluster; this node asks again"));
             }
@@ -487,6 +529,10 @@ pub(super) async fn answer(stream: &mut Stream, identity: &Identity) -> io::Resu
     let named = hello.features.clone();
     let is_same_cluster = *hello.cluster == *identity.cluster;
     let seed = if is_same_cluster { identity.seed_id.get() } else { None };
+    let has_same_name = unqualified(&hello.cluster) == &*identity.cluster;
+    let restored_at =
+        identity.seed_id.restored_at().filter(|_| has_same_name && identity.has_met_majority());
+    let own_voucher = voucher(identity.incarnation, identity.node, hello.incarnation);
     let incarnation = Some(hello.incarnation);
     let is_relayed = hello.relay.is_some();
     let checked = stream.check_node(peer).and_then(|()| check_hello(hello, identity));
@@ -498,14 +544,16 @@ pub(super) async fn answer(stream: &mut Stream, identity: &Identity) -> io::Resu
             let known = identity.peer_table.peers().get(&peer).and_then(|entry| entry.incarnation);
             known.is_some() && known != incarnation
         }
-        Cause::Mistaken | Cause::Copy => true,
+        Cause::Mistaken | Cause::Copy | Cause::Superseded => true,
     };
     let reason =
         checked.as_ref().err().filter(is_unexpected).map(|rejection| rejection.reason.clone());
     identity.peer_table.record_greeting(Some(peer), reason);
     if let Err(rejection) = checked {
         let PeerRejection { cause, reason, .. } = rejection.clone();
-        send(&mut stream.write, &Welcome::Refused { reason, cause, seed }).await?;
+        let refuser = (cause == Cause::Wiped).then_some((identity.node, own_voucher));
+        send(&mut stream.write, &Welcome::Refused { reason, cause, seed, restored_at, refuser })
+            .await?;
         return Err(rejection.into_io());
     }
     match wish {
@@ -529,6 +577,14 @@ pub(super) async fn answer(stream: &mut Stream, identity: &Identity) -> io::Resu
             Ok(Caller::Query)
         }
     }
+}
+
+fn superseded_message(peer: NodeId) -> String {
+    format!(
+        "a later restore or recovery of this cluster runs at the address of {peer}; stop this \
+         node, and give it a copy of the new data directory, or, to keep the old cluster, stop the \
+         restored node and restart this one"
+    )
 }
 
 /// Returns the message that two processes run as the same node.

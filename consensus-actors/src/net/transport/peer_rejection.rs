@@ -21,6 +21,17 @@ pub(crate) enum Cause {
     OldDisk,
     /// Another process of the same node is running.
     Copy,
+    /// It starts with a cluster that a restore or recovery has replaced. This cause is never sent:
+    /// the refused node concludes it from the answer.
+    #[serde(skip)]
+    Superseded,
+}
+
+impl Cause {
+    /// Returns whether the refused node's data directory is not the one that its cluster uses.
+    pub(super) fn is_wrong_directory(self) -> bool {
+        matches!(self, Self::Wiped | Self::Superseded)
+    }
 }
 
 /// A refusal, with what to do about it.

@@ -9,12 +9,25 @@ type Adopt = Arc<dyn Fn(u64) -> bool + Send + Sync>;
 #[derive(Clone, Default)]
 pub(crate) struct SeedId {
     id: Arc<OnceLock<u64>>,
+    /// When the seed was written, in microseconds since 1970. Only founders know that.
+    restored_at: Option<u64>,
     adopt: Option<Adopt>,
 }
 
 impl SeedId {
-    pub(crate) fn new(id: Option<u64>, adopt: Adopt) -> Self {
-        Self { id: Arc::new(id.map_or_else(OnceLock::new, OnceLock::from)), adopt: Some(adopt) }
+    pub(crate) fn new(id: Option<u64>, restored_at: Option<u64>, adopt: Adopt) -> Self {
+        let id = Arc::new(id.map_or_else(OnceLock::new, OnceLock::from));
+        Self { id, restored_at, adopt: Some(adopt) }
+    }
+
+    pub(super) fn restored_at(&self) -> Option<u64> {
+        self.restored_at
+    }
+
+    /// Returns whether this node knows that its cluster is older than a restore at this time.
+    pub(super) fn precedes(&self, restored_at: u64) -> bool {
+        let was_never_restored = self.get().is_none();
+        was_never_restored || self.restored_at.is_some_and(|own| own < restored_at)
     }
 
     pub(crate) fn get(&self) -> Option<u64> {

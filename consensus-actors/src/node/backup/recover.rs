@@ -351,10 +351,7 @@ impl Recovery {
     /// It fills gaps in the logs from the other disks, and decides which region owns which keys.
     /// There must be at least one survivor.
     pub(crate) fn plan(mut survivors: Vec<Survivor>) -> io::Result<Self> {
-        let first = &survivors[0].identity;
-        if survivors.iter().any(|survivor| !survivor.identity.is_of_cluster_of(first)) {
-            return Err(io::Error::other("these directories belong to different clusters"));
-        }
+        check_one_cluster(&survivors)?;
         fill_gaps(&mut survivors);
         // The old directory has the decisions of earlier acceptors, and a map that shows moves of
         // keys which the surviving copies may have missed.
@@ -399,6 +396,25 @@ impl Recovery {
 fn latest_key_epoch(survivors: &[Survivor]) -> Option<u64> {
     let keys = survivors.iter().filter_map(|survivor| survivor.keys.as_ref());
     keys.map(|keys| keys.keyring.epoch()).max()
+}
+
+/// Checks each directory against each other one, in both directions. A node that has started on
+/// an empty disk knows nothing against the others, but they remember its earlier directory.
+fn check_one_cluster(survivors: &[Survivor]) -> io::Result<()> {
+    let checked_count =
+        if KnownBug::RecoverTrustsWipedDisk.is_back() { 1 } else { survivors.len() };
+    for checked in &survivors[..checked_count] {
+        let objects = |other: &&Survivor| !other.identity.is_of_cluster_of(&checked.identity);
+        if let Some(other) = survivors.iter().find(objects) {
+            return Err(io::Error::other(format!(
+                "{} and {} belong to different clusters; leave out each directory that is from \
+                 another restore, or that a node has created after losing its disk",
+                other.path.display(),
+                checked.path.display()
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the names of the groups that a node has hosted.

@@ -237,6 +237,7 @@ impl Opened {
             reports,
             keys,
             was_member,
+            seed.as_deref(),
         );
         if let Some(auth) = &identity.auth {
             auth.read_journal(&recovered);
@@ -431,6 +432,7 @@ fn build_identity(
     reports: Reports,
     keys: Option<Keys>,
     was_member: bool,
+    seed: Option<&Seed>,
 ) -> Identity {
     let identity_file = directory.identity_file();
     let time_limit = settings.get(&ELECTION_TIMEOUT);
@@ -452,7 +454,11 @@ fn build_identity(
     Identity {
         limits,
         cluster: settings.cluster.as_str().into(),
-        seed_id: SeedId::new(identity_file.seed, Arc::new(move |id| store.adopt_seed(id))),
+        seed_id: SeedId::new(
+            identity_file.seed,
+            seed.map(|seed| seed.first_index),
+            Arc::new(move |id| store.adopt_seed(id)),
+        ),
         node: identity_file.node,
         incarnation: identity_file.incarnation,
         address: identity_file.address.as_deref().map(Arc::from),

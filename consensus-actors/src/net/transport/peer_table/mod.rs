@@ -596,7 +596,7 @@ impl Inner {
         if let Some(refusal) = refusals().find(|refusal| refusal.cause == Cause::Copy) {
             return Standing::Copy(refusal.reason.clone());
         }
-        if let Some(refusal) = refusals().find(|refusal| refusal.cause == Cause::Wiped) {
+        if let Some(refusal) = refusals().find(|refusal| refusal.cause.is_wrong_directory()) {
             return Standing::Refused(refusal.reason.clone());
         }
         let is_unknown = self.memberships.values().all(Membership::is_empty);

@@ -9,7 +9,7 @@ pub(crate) enum Standing {
     Waiting,
     /// It was removed, as its own groups or a peer report.
     Removed,
-    /// A peer refuses it as another incarnation.
+    /// A peer refuses it as another incarnation, or belongs to a later restore of the cluster.
     Refused(String),
     /// Another process of the same node is running.
     Copy(String),

@@ -154,6 +154,10 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::RemovedNodeLeadsDirectory => false,
         // `scenarios/tokens.rs` shows this one.
         KnownBug::OutdatedRoutesRefuseToken => false,
+        // `scenarios/directories.rs` shows these.
+        KnownBug::RefusedNodesElect
+        | KnownBug::ReplacedClusterServes
+        | KnownBug::RecoverTrustsWipedDisk => false,
         KnownBug::OfCore(mutant) => can_show_mutant(mutant, plan),
     }
 }

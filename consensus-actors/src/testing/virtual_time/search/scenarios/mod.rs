@@ -4,6 +4,7 @@
 //! Most of the modules below need minutes or exact counts, and so run on a lean cluster.
 
 mod clocks;
+mod directories;
 mod handover;
 mod lean;
 mod leases;
