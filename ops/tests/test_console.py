@@ -2,6 +2,7 @@
 
 import contextlib
 import http.server
+import itertools
 import json
 import re
 import subprocess
@@ -221,13 +222,21 @@ class Console(BrowserCase):
         self.look(page, "region")
         page.go_back()
         expect(page.locator(".map rect.accent")).to_have_count(13)
+        lost = [call for call in calls if nodes[0].get(f"/v1/regions/bank?key={call['key']}")["nodes"] == [3]]
+        kept = [call for call in calls if call not in lost]
         nodes[2].kill()
 
-        def transact():
+        def transact(pair):
             with contextlib.suppress(OSError):
-                nodes[0].request("/v1/transactions", {"calls": calls, "timeout": "60s"})
+                nodes[0].request("/v1/transactions", {"calls": pair, "timeout": "60s"})
 
-        threading.Thread(target=transact, daemon=True).start()
+        # A decision can be forced only if the coordinator is the lost region, so try pairs until it is.
+        for pair in zip(kept, itertools.cycle(lost)):
+            caller = threading.Thread(target=transact, args=[pair], daemon=True)
+            caller.start()
+            caller.join(timeout=2)
+            if nodes[0].get("/v1/transactions?all=true")["transactions"]:
+                break
         expect(page.locator(".map rect.bad").first).to_be_visible()
         self.look(page, "regions")
         follow(page, "Transactions")

@@ -105,6 +105,8 @@ pub(crate) enum KnownBug {
     ReplacedClusterServes,
     /// `recover` accepts a directory that a node has created after losing its disk.
     RecoverTrustsWipedDisk,
+    /// An operator can force the opposite of a transaction's known decision.
+    ForcedDecisionUnchecked,
     /// A bug in `consensus-core`.
     #[cfg(test)]
     OfCore(NodeMutant),

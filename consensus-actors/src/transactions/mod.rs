@@ -5,6 +5,7 @@ mod attempt;
 mod branch;
 mod builder;
 mod coordinator;
+pub(crate) mod forced_decision;
 pub(crate) mod panic_guard;
 pub(crate) mod participant;
 mod peer_requests;

@@ -239,13 +239,6 @@ impl TransactionServices {
         id: TransactionId,
         expires: WallTime,
     ) -> Result<Answer> {
-        let takes_demands = |sink: &Arc<dyn CallSink>| {
-            let Some(group) = sink.group() else { return false };
-            // Under PBFT, one faulty replica could use demands to abort slow transactions.
-            group.status.versions().framework >= DEMANDS_FROM
-                && group.status.byzantine().is_none()
-                && !KnownBug::LocksOutlastWrongClock.is_back()
-        };
         let question = TransactionCommand::Resolve { id, expires };
         if let Some(answer) = self.answer_of_deleted(home, &question) {
             return Ok(answer);
@@ -257,6 +250,15 @@ impl TransactionServices {
         let (answer, _) = ask(sink, Ask::Command(demand.into()), None).await?;
         Ok(answer)
     }
+}
+
+/// Returns whether a home gives up an undecided transaction soon after a participant has asked.
+pub(super) fn takes_demands(sink: &Arc<dyn CallSink>) -> bool {
+    let Some(group) = sink.group() else { return false };
+    // Under PBFT, one faulty replica could use demands to abort slow transactions.
+    group.status.versions().framework >= DEMANDS_FROM
+        && group.status.byzantine().is_none()
+        && !KnownBug::LocksOutlastWrongClock.is_back()
 }
 
 /// Sends an entry of a transaction at once. The future returns the group's answer.

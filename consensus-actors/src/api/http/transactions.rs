@@ -7,7 +7,7 @@ use consensus_core::{
     GroupId,
     eventual::SessionToken,
     scan::KeyRange,
-    transaction::{Decision, TransactionCommand, TransactionId},
+    transaction::{Answer, Decision, TransactionCommand, TransactionId},
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -21,13 +21,14 @@ use crate::{
         error::{Code, Error, Result},
         json,
     },
+    config::table::ELECTION_TIMEOUT,
     group::{calls::encoding::idempotency_key, named_call::NamedCall},
     net::access::{Intent, Reach},
     node::{
         Shared, access::authorization::authorize, health::open_transactions::open_transactions,
         regions::summary::describe_regions,
     },
-    transactions,
+    transactions::{self, forced_decision::check_forced_decision},
 };
 
 /// The maximum number of calls in a request.
@@ -231,11 +232,23 @@ pub(super) async fn order(request: Request) -> Result<HttpResponse> {
         );
         return Err(Error::new(Code::OrderRefused, message));
     }
+    if let TransactionCommand::Override { decision, .. } = command {
+        let election_timeout = node.settings.current().get(&ELECTION_TIMEOUT);
+        check_forced_decision(&node.transactions, id, &found, decision, election_timeout).await?;
+    }
     let mut groups = Vec::new();
     for OpenTransaction { group, .. } in concerned {
-        node.transactions.send_to_group(GroupId::named(group), &command, None).await?;
+        let answer = node.transactions.send_to_group(GroupId::named(group), &command, None).await?;
+        if answer == Answer::Expired {
+            // The group has learned the real decision meanwhile, or is the home itself.
+            continue;
+        }
         tracing::warn!(transaction = %id, %group, %order, ?decision, ?reason, "an operator decided");
         groups.push(group.clone());
+    }
+    if groups.is_empty() {
+        let message = format!("nothing was forced: the coordinator group decides transaction {id}");
+        return Err(Error::new(Code::OrderRefused, message));
     }
     ok(&Done { done: order, groups: Some(groups) })
 }

@@ -31,16 +31,27 @@ pub(crate) async fn open_transactions(
     only: Option<&str>,
 ) -> Vec<OpenTransaction> {
     let mut found = transactions_here(node, only, true).await;
-    if has_placed_family(node) {
+    // Any peer may have the last record of a commit. But with keys, a peer could invent one.
+    let seeks_commit = only.is_some() && node.identity.auth.is_none();
+    if has_placed_family(node) || seeks_commit {
         let answers = ask_peers::<Vec<OpenTransaction>>(
             node,
             &Question::Transactions(only.map(Into::into)),
             PEER_TIMEOUT,
         )
         .await;
-        found.extend(answers.into_iter().flat_map(|(_, rows)| rows));
+        for row in answers.into_iter().flat_map(|(_, rows)| rows) {
+            let is_repeat = only.is_some() && is_commit(&row) && found.iter().any(is_commit);
+            if !is_repeat {
+                found.push(row);
+            }
+        }
     }
     found
+}
+
+fn is_commit(row: &OpenTransaction) -> bool {
+    row.state == "committed"
 }
 
 pub(in crate::node) async fn transactions_for_peer(
@@ -62,13 +73,18 @@ async fn transactions_here(
     for (name, group) in node.groups.all() {
         let is_listed =
             if group.is_placed() { group.status().leader == Some(node.id) } else { with_unsharded };
-        if is_listed && let Ok(report) = group.transactions().await {
+        // A commit is final, so even a replica without a leader can report it.
+        let may_have_commit = only.is_some() && group.has_replica();
+        if (is_listed || may_have_commit)
+            && let Ok(report) = group.transactions().await
+        {
             let rows = report.unfinished.iter().zip(&report.locks).map(|(unfinished, locks)| {
                 OpenTransaction {
                     locks: locks.as_ref().map(describe_locks),
                     ..describe(node, &name, unfinished, report.now.since(unfinished.since))
                 }
             });
+            let rows = rows.filter(|row| is_listed || is_commit(row));
             found.extend(rows.filter(|row| only.is_none_or(|id| row.id == id)));
         }
     }

@@ -158,6 +158,8 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::RefusedNodesElect
         | KnownBug::ReplacedClusterServes
         | KnownBug::RecoverTrustsWipedDisk => false,
+        // `scenarios/forced_decisions.rs` shows this one.
+        KnownBug::ForcedDecisionUnchecked => false,
         KnownBug::OfCore(mutant) => can_show_mutant(mutant, plan),
     }
 }

@@ -5,6 +5,7 @@
 
 mod clocks;
 mod directories;
+mod forced_decisions;
 mod handover;
 mod lean;
 mod leases;

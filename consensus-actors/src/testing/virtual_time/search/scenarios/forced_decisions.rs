@@ -1,0 +1,102 @@
+//! An operator forces the decision of a transaction.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus_core::{
+    GroupId,
+    transaction::{Decision, Participant, TransactionCommand, TransactionId},
+};
+use tokio::time::sleep;
+
+use super::lean::on_three_nodes;
+use crate::{
+    answers::OpenTransaction,
+    base::known_bugs::KnownBug,
+    node::health::open_transactions::open_transactions,
+    testing::virtual_time::search::{program::NAMES, service::Host},
+    transactions::forced_decision::check_forced_decision,
+};
+
+const COMMITTED: TransactionId = TransactionId(1);
+const UNDECIDED: TransactionId = TransactionId(2);
+
+fn row_in_doubt() -> OpenTransaction {
+    let home = Some(NAMES.to_owned());
+    OpenTransaction { state: "in_doubt".into(), home, ..OpenTransaction::default() }
+}
+
+/// Returns the decisions that may be forced for a group in doubt, beside these other rows.
+async fn allowed(host: &Host, id: TransactionId, mut rows: Vec<OpenTransaction>) -> Vec<Decision> {
+    rows.push(row_in_doubt());
+    let mut allowed = Vec::new();
+    for decision in [Decision::Commit, Decision::Abort] {
+        if check_forced_decision(
+            &host.shared().transactions,
+            id,
+            &rows,
+            decision,
+            Duration::from_secs(1),
+        )
+        .await
+        .is_ok()
+        {
+            allowed.push(decision);
+        }
+    }
+    allowed
+}
+
+// Goal: the operator has a free choice only if the home is lost, and nothing shows a decision.
+// Method: the home keeps one commit on record, because its participant never answers.
+#[test]
+fn forced_decision_cannot_contradict_a_known_one() {
+    on_three_nodes(async |service, leader, _| {
+        sleep(Duration::from_secs(10)).await;
+        let host = service.running(leader);
+        let outdated = service.others(leader)[0];
+        service.machines.crash(outdated, false);
+        let node = host.shared();
+        let commit = TransactionCommand::Commit {
+            id: COMMITTED,
+            expires: service.machines.wall(leader) + Duration::from_secs(60),
+            waits: false,
+            key: None,
+            calls: Vec::new(),
+            participants: vec![Participant::Service("absent".into())],
+            replies: Bytes::new(),
+        };
+        node.transactions.send_to_group(GroupId::named(NAMES), &commit, None).await.unwrap();
+        assert_eq!(
+            allowed(&host, COMMITTED, Vec::new()).await,
+            [Decision::Commit],
+            "after a commit"
+        );
+        assert_eq!(allowed(&host, UNDECIDED, Vec::new()).await, []);
+
+        // The operator calls a node that has missed the commit, and cannot store it.
+        service.machines.crash(service.others(leader)[1], false);
+        sleep(Duration::from_secs(20)).await;
+        service.bring_back(outdated).await;
+        let host = service.running(outdated);
+        host.shared().groups.stop(NAMES);
+        sleep(Duration::from_secs(5)).await;
+        let rows_of_last_replica =
+            open_transactions(&host.shared(), Some(&COMMITTED.to_string())).await;
+        assert_eq!(allowed(&host, COMMITTED, rows_of_last_replica).await, [Decision::Commit]);
+        assert_eq!(
+            allowed(&host, UNDECIDED, Vec::new()).await,
+            [Decision::Commit, Decision::Abort]
+        );
+        let decision = Some("abort".into());
+        let overridden = OpenTransaction { state: "overridden".into(), decision, ..row_in_doubt() };
+        assert_eq!(allowed(&host, UNDECIDED, vec![overridden]).await, [Decision::Abort]);
+    });
+}
+
+#[test]
+#[should_panic(expected = "after a commit")]
+fn unchecked_forced_decision_aborts_a_committed_transaction() {
+    KnownBug::put_back(Some(KnownBug::ForcedDecisionUnchecked));
+    forced_decision_cannot_contradict_a_known_one();
+}
