@@ -67,8 +67,8 @@
 //! ```
 //!
 //! Return `Rejected` only if the service has refused the request, because a rejected step is not
-//! undone. Do not convert the `Result` of your own HTTP or database client with `.into()`, which
-//! would turn a timeout into `Rejected`.
+//! undone. `.into()` recognizes timeouts and broken connections only in the error types that
+//! [`StepOutcome`]'s conversion names, and turns any other error into `Rejected`.
 //!
 //! `node.sagas("orders").register::<PlaceOrder>().await?` hosts a group that replicates the logs of
 //! all sagas, under any protocol except `eventual`. The leader of the group carries out the sagas.
@@ -108,6 +108,7 @@ pub(crate) mod json;
 mod listed;
 mod lock;
 mod lock_keys;
+mod lost_reply;
 #[doc(hidden)]
 pub mod macro_support;
 mod nested;

@@ -1,12 +1,12 @@
 //! The outcomes of steps and of compensations.
 
-use std::{any::Any, fmt};
+use std::fmt;
 
 use bytes::Bytes;
 use consensus_core::saga as core;
 use serde::Serialize;
 
-use super::unknown;
+use super::{lost_reply::as_lost_reply, unknown};
 use crate::{base::error::Error, group::calls::encoding::encode_outcome};
 
 /// The maximum size of a step's output and of a saga's input, encoded. Both are kept in the log,
@@ -45,13 +45,15 @@ impl<T, E> StepOutcome<T, E> {
     }
 }
 
-/// Converts the reply of a service. Its errors are refusals, except for errors of the framework:
-/// see [`StepOutcome::called`].
+/// Converts the reply of a service. Its errors are refusals, except for errors of the framework
+/// (see [`StepOutcome::called`]), broken connections and timeouts. These are recognized in
+/// [`std::io::Error`], in the errors of tokio's `timeout`, ureq and tokio-postgres, and among the
+/// sources of a `Box<dyn Error>`.
 impl<T, E: 'static> From<Result<T, E>> for StepOutcome<T, E> {
     fn from(result: Result<T, E>) -> Self {
         match result {
             Ok(value) => Self::Done(value),
-            Err(error) => match (&error as &dyn Any).downcast_ref::<Error>() {
+            Err(error) => match as_lost_reply(&error) {
                 Some(error) => Self::unknown(error),
                 None => Self::Rejected(error),
             },
