@@ -5,12 +5,13 @@ use std::{
     io,
     net::SocketAddr,
     path::{Path, PathBuf},
+    process::ExitCode,
     sync::{Arc, Mutex},
     task::{Context, Poll},
 };
 
 use consensus_actors::{
-    disk::{Disk, File, Kind, Open, SystemDisk},
+    disk::{Disk, File, Kind, Open, SystemDisk, run_subcommand},
     network::{Connection, Dialing, Listener, Network},
     prelude::*,
 };
@@ -133,4 +134,32 @@ fn nodes_use_only_the_given_network_and_disk() {
     for (_, root) in &disks {
         assert!(root.path().join("not-on-this-machine/data/identity.json").exists());
     }
+}
+
+// Goal: `recover` and `backup restore` use the program's disk for all data directories.
+#[test]
+fn subcommands_use_the_given_disk() {
+    const RECOVERED: &str = "/not-on-this-machine/recovered";
+    const RESTORED: &str = "/not-on-this-machine/restored";
+    const BACKUP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../ops/tests/bank-format-1.backup");
+    let root = tempfile::tempdir().unwrap();
+    let disk = || Below(root.path().to_owned());
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let add_five = |data: &str| {
+        let node = Node::builder().cluster("own").data(data).disk(disk()).start().unwrap();
+        let add = async { node.host::<Total>("total").await?.add(5).deadline("30s").await };
+        let sum = runtime.block_on(add).unwrap();
+        node.stop();
+        sum
+    };
+
+    assert_eq!(add_five(DATA), 5);
+    let recover = ["program", "recover", DATA, "--into", RECOVERED, "--confirm", "own"];
+    assert_eq!(run_subcommand(disk(), recover), ExitCode::SUCCESS);
+    assert_eq!(add_five(RECOVERED), 10);
+
+    let restore = ["program", "backup", "restore", BACKUP, RESTORED];
+    assert_eq!(run_subcommand(disk(), restore), ExitCode::SUCCESS);
+    assert!(disk().real(Path::new(RESTORED)).join("seed/seed.json").exists());
+    assert!(!Path::new(RESTORED).exists());
 }

@@ -2,7 +2,8 @@
 //! [`NodeBuilder::disk`](crate::NodeBuilder::disk).
 //!
 //! A node uses [`SystemDisk`] by default. Implement [`Disk`] and [`File`] to store its files
-//! elsewhere, or to inject I/O errors in a test.
+//! elsewhere, or to inject I/O errors in a test. [`run_subcommand`] restores or recovers a cluster
+//! on such a disk.
 //!
 //! ```no_run
 //! use consensus_actors::{Node, Result, disk::Disk};
@@ -12,7 +13,10 @@
 //! }
 //! ```
 
-pub use crate::surroundings::{
-    SystemDisk,
-    disk::{Disk, File, Kind, Lock, Open},
+pub use crate::{
+    api::cli::on_disk::run_subcommand,
+    surroundings::{
+        SystemDisk,
+        disk::{Disk, File, Kind, Lock, Open},
+    },
 };

@@ -17,6 +17,7 @@ mod http;
 mod json;
 mod keys;
 mod members;
+pub(crate) mod on_disk;
 mod options;
 mod recover;
 #[cfg(test)]
@@ -42,6 +43,7 @@ use self::options::{Dev, OperatorVerb, Options, Verb};
 use crate::{
     base::error::{Error, Result},
     node::{Node, settings::PROGRAM_RELEASE},
+    surroundings::Surroundings,
 };
 
 /// The name and version of an application, for help texts and defaults.
@@ -71,10 +73,7 @@ fn run_verb(name: &'static str, version: &'static str, run: serve::Program<'_>) 
     let parsed = command.try_get_matches().and_then(|found| Options::from_arg_matches(&found));
     let options = match parsed {
         Ok(options) => options,
-        Err(error) => {
-            error.print().ok();
-            return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(USAGE));
-        }
+        Err(error) => return print_usage(&error),
     };
     if options.parse_only {
         return finish(parse_settings(&options).map(|()| ExitCode::SUCCESS));
@@ -87,6 +86,12 @@ fn run_verb(name: &'static str, version: &'static str, run: serve::Program<'_>) 
         Some(Verb::Operator(verb)) => operate(verb),
     };
     finish(done)
+}
+
+/// Prints the help, or what is wrong with the command line. Returns the exit code.
+fn print_usage(error: &clap::Error) -> ExitCode {
+    error.print().ok();
+    ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(USAGE))
 }
 
 /// Parses the values of a node's settings, which are only texts to clap.
@@ -131,8 +136,10 @@ fn operate(verb: OperatorVerb) -> Result<ExitCode> {
         OperatorVerb::Keys(verb) => keys::keys(verb),
         OperatorVerb::Evidence(verb) => keys::evidence(verb),
         OperatorVerb::Config(config) => config::config(&config),
-        OperatorVerb::Backup(verb) => backup::backup(verb),
-        OperatorVerb::Recover(options) => recover::recover(&options),
+        OperatorVerb::Backup(verb) => backup::backup(verb, &Surroundings::of_this_machine()),
+        OperatorVerb::Recover(options) => {
+            recover::recover(&options, &Surroundings::of_this_machine())
+        }
         OperatorVerb::Doctor(target) => Ok(doctor::doctor(&target)),
         OperatorVerb::Tls(verb) => tls::tls(verb),
     }

@@ -18,7 +18,7 @@ use crate::{
         backup::recover::{self, GroupCopy, Recovery, Survivor},
         seed::check_empty,
     },
-    surroundings::{DiskPath, Surroundings},
+    surroundings::Surroundings,
 };
 
 #[derive(Debug, Args)]
@@ -47,12 +47,12 @@ What may be lost:
 * A part of a transaction, or its idempotency key, if the copies of two groups differ in age.
 Commands at the end of a log may take effect, even if their callers got no answer.";
 
-pub(super) fn recover(options: &Recover) -> Result<ExitCode> {
+pub(super) fn recover(options: &Recover, surroundings: &Surroundings) -> Result<ExitCode> {
     let refuse =
         |message: &str| Err(Error::new(Code::Backup, format!("{message}; nothing was written")));
     let read_keys = |node| options.keys.as_ref().map(|keys| Keys::of_node(keys, node)).transpose();
     let open =
-        |path: &PathBuf| Survivor::open(&DiskPath::local(path), read_keys).map_err(failure(path));
+        |path: &PathBuf| Survivor::open(&surroundings.path(path), read_keys).map_err(failure(path));
     let survivors = options.directories.iter().map(open).collect::<Result<_>>()?;
     let recovery = match Recovery::plan(survivors) {
         Ok(recovery) => recovery,
@@ -78,14 +78,14 @@ pub(super) fn recover(options: &Recover) -> Result<ExitCode> {
     if has_unaccepted_losses {
         return refuse("a group has no usable copy: restore a backup, or add --drop-unusable");
     }
-    let data = DiskPath::local(into);
+    let data = surroundings.path(into);
     check_empty(&data).map_err(|error| Error::new(Code::Backup, error.to_string()))?;
     let answer = options.confirm.clone().or_else(ask_for_cluster_name);
     if answer.as_deref().map(str::trim) != Some(cluster.trim()) {
         return refuse("the cluster's name was not confirmed: type it, or add --confirm NAME");
     }
     let key_epoch = recovery.key_epoch();
-    recovery.write_seed(&Surroundings::of_this_machine(), &data).map_err(failure(into))?;
+    recovery.write_seed(surroundings, &data).map_err(failure(into))?;
     print_next_steps(into, &cluster, key_epoch);
     Ok(ExitCode::SUCCESS)
 }

@@ -177,7 +177,9 @@ impl IdentityFile {
         struct Format {
             format: u32,
         }
-        let Format { format } = serde_json::from_slice(&bytes).map_err(|e| damaged(&e))?;
+        let Format { format } = serde_json::from_slice(&bytes).map_err(|error| {
+            damaged(&format!("{error} (or another `Disk` has written it: see docs/storage.md)"))
+        })?;
         let identity_file = match format {
             FORMAT..=WITH_REGIONS => serde_json::from_slice(&bytes),
             _ => {

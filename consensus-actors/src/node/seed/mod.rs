@@ -160,7 +160,11 @@ impl Seed {
             return Ok(None);
         }
         let seed = Self::read(&directory).map_err(|error| {
-            let message = format!("{} cannot be read: {error}; copy it again", directory.display());
+            let message = format!(
+                "{} cannot be read: {error}; copy it again, or, if the program has its own `Disk`, \
+                 write it with `disk::run_subcommand`",
+                directory.display()
+            );
             Error::new(Code::Disk, message)
         })?;
         Ok(Some(seed))

@@ -38,7 +38,7 @@ use crate::{
         },
     },
     storage::operator_files::{SECRET, exit_without_drafts, write_atomically},
-    surroundings::{DiskPath, Surroundings},
+    surroundings::Surroundings,
 };
 
 /// The time limit for a whole backup.
@@ -83,7 +83,7 @@ pub(super) fn failure(path: &Path) -> impl Fn(io::Error) -> Error {
     move |error| Error::new(Code::Backup, format!("{}: {error}", path.display()))
 }
 
-pub(super) fn backup(verb: BackupVerb) -> Result<ExitCode> {
+pub(super) fn backup(verb: BackupVerb, surroundings: &Surroundings) -> Result<ExitCode> {
     match verb {
         BackupVerb::Save { file, pause_max, target } => return save(&file, pause_max, &target),
         BackupVerb::Check { file, output } => {
@@ -91,10 +91,9 @@ pub(super) fn backup(verb: BackupVerb) -> Result<ExitCode> {
             print_contents(&checked.map_err(failure(&file))?, output, say);
         }
         BackupVerb::Restore { file, dir, cluster } => {
-            let surroundings = Surroundings::of_this_machine();
-            let data = DiskPath::local(&dir);
+            let data = surroundings.path(&dir);
             let restored = open_input(&file)
-                .and_then(|parts| restore(parts, cluster.clone(), &surroundings, &data));
+                .and_then(|parts| restore(parts, cluster.clone(), surroundings, &data));
             let contents = restored.map_err(failure(&file))?;
             print_contents(&contents, Output::Table, say);
             let key_epoch = contents.header.key_epoch;
