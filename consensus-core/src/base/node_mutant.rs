@@ -86,4 +86,7 @@ crate::base::bug_switch::mutants! {
     /// An EPaxos node takes calls, and is the only one to fire timers, while it is far behind.
     LaggingNodeServes = "node-lagging-node-serves", "whole_nodes_show_known_bugs",
         "a node that catches up leaves the timers to the others";
+    /// Replicas compare their states only at the next interval after a converting update.
+    UpdateNotCompared = "node-update-not-compared", "whole_nodes_show_known_bugs",
+        "replicas compare their states right after a converting update";
 }

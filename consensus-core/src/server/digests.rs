@@ -2,10 +2,12 @@
 //!
 //! Replicas need the same index for that. A busy group uses the first entry of each interval, by
 //! the time in the log. An idle group uses its last entry.
+//! They also compare at the entry that ends a converting update, since each has run the `upcast` at
+//! another point of the log.
 
 use super::{Config, Effect, Effects, Event, Now, Server};
 use crate::{
-    base::time::WallTime,
+    base::{node_mutant::Mutant as NodeMutant, time::WallTime},
     contract::{
         log::Index,
         membership::{Membership, voters::NodeId},
@@ -18,7 +20,10 @@ pub(super) struct Digests {
     /// In milliseconds; zero if the state takes no part.
     interval: u64,
     reports: Reports,
-    is_computing: bool,
+    /// The number of digests that are being computed.
+    computing_count: usize,
+    /// The index of the entry that has ended a converting update.
+    update_index: Option<Index>,
     /// The applied index when the timer last fired.
     seen: Index,
     /// Why the replica has stopped serving.
@@ -31,7 +36,8 @@ impl Digests {
             node: config.node,
             interval: config.digest_every.as_millis() as u64,
             reports: Reports::default(),
-            is_computing: false,
+            computing_count: 0,
+            update_index: None,
             seen: Index::ZERO,
             divergence: config.divergence.clone(),
         }
@@ -55,17 +61,18 @@ impl Digests {
     }
 
     /// Notes that a digest is being computed. Returns false if none is needed, or one is under way.
-    pub(super) fn begin(&mut self, membership: &Membership) -> bool {
+    pub(super) fn begin(&mut self, index: Index, membership: &Membership) -> bool {
         let has_peers = membership.members().count() > 1 && !membership.is_witness(self.node);
-        if self.interval == 0 || !has_peers || self.is_computing {
+        let is_busy = self.computing_count > 0 && self.update_index != Some(index);
+        if self.interval == 0 || !has_peers || is_busy {
             return false;
         }
-        self.is_computing = true;
+        self.computing_count += 1;
         true
     }
 
     pub(super) fn end(&mut self) {
-        self.is_computing = false;
+        self.computing_count = self.computing_count.saturating_sub(1);
     }
 
     pub(super) fn latest(&self) -> Option<&Report> {
@@ -119,12 +126,49 @@ impl<C, R> Server<C, R> {
             Some(report) if report.index == applied.0 => {
                 out.push(Effect::SendDigest(Box::new(report.clone())))
             }
+            Some(_) | None if self.digests.computing_count > 0 => {}
             Some(_) | None => self.compute_digest(now, out),
         }
     }
 
+    /// Notes that the last entry has ended a converting update. Returns whether a digest is due.
+    #[cold]
+    pub(super) fn on_update_ended(&mut self) -> bool {
+        self.digests.update_index = Some(self.replica.applied());
+        !self.replica.node_bugs.has(NodeMutant::UpdateNotCompared)
+    }
+
+    /// Sends the digest from the end of an update again, unless there is a later one. Nodes restart
+    /// at that time and may miss it, and on disk the next one is a day away.
+    pub(super) fn repeat_digest_of_update(&self, out: &mut Effects<C, R>) {
+        if let Some(report) = self.digests.latest()
+            && self.digests.update_index == Some(Index(report.index))
+        {
+            out.push(Effect::SendDigest(Box::new(report.clone())));
+        }
+    }
+
+    pub(super) fn on_peer_digest(
+        &mut self,
+        now: Now<'_>,
+        peer: NodeId,
+        report: Report,
+        out: &mut Effects<C, R>,
+    ) {
+        // Only a new report is answered, so two replicas never answer each other for ever.
+        let known = self.digests.reports.latest(peer);
+        if known.is_none_or(|known| known.index < report.index) {
+            self.repeat_digest_of_update(out);
+        }
+        self.compare_digest(now, peer, report, out);
+    }
+
     pub(super) fn compute_digest(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
-        if self.has_state() && !self.is_stopped() && self.digests.begin(&now.node.membership()) {
+        let applied = self.replica.applied();
+        if self.has_state()
+            && !self.is_stopped()
+            && self.digests.begin(applied, &now.node.membership())
+        {
             out.push(Effect::ComputeDigest);
         }
     }
@@ -143,7 +187,7 @@ impl<C, R> Server<C, R> {
     }
 
     /// Takes a member's report, and stops serving if this replica differs from a majority.
-    pub(super) fn compare_digest(
+    fn compare_digest(
         &mut self,
         now: Now<'_>,
         from: NodeId,

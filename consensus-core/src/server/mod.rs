@@ -208,7 +208,7 @@ impl<C, R> Server<C, R> {
             Input::Tick => self.on_tick(now, out),
             Input::PeerRelease(peer, release) => self.on_peer_release(peer, *release, out),
             Input::PeerReachable(peer) => self.on_peer_reachable(peer, out),
-            Input::PeerDigest(peer, report) => self.compare_digest(now, peer, *report, out),
+            Input::PeerDigest(peer, report) => self.on_peer_digest(now, peer, *report, out),
             Input::DigestComputed(report) => self.on_digest_computed(now, report, out),
             Input::DigestTimer => self.on_digest_timer(now, out),
             Input::Restored(restored) => self.on_restored(now, restored, out),
@@ -616,6 +616,7 @@ impl<C, R> Server<C, R> {
         {
             let commands = entry.ticket.and_then(|ticket| self.decoded.take(ticket));
             let time_before = self.replica.now();
+            let was_converting = !self.replica.is_saveable();
             let reply = self.replica.apply_commands(entry, commands);
             if !self.replica.node_bugs.has(NodeMutant::FailedReadApplied)
                 && self.stop_if_read_failed(now, out)
@@ -633,6 +634,9 @@ impl<C, R> Server<C, R> {
             let applied = self.on_applied(now, entry, reply, out);
             // All replicas compute the digest after the same entry, so the step ends there.
             is_digest_due = self.digests.is_due(time_before, self.replica.now());
+            if was_converting && self.replica.is_saveable() {
+                is_digest_due |= self.on_update_ended();
+            }
             left = if is_digest_due { 0 } else { left.saturating_sub(applied) };
         }
         if entries.len() > 0 {

@@ -281,6 +281,9 @@ impl<C, R> Server<C, R> {
     pub(super) fn on_peer_reachable(&mut self, peer: NodeId, out: &mut Effects<C, R>) {
         self.releases.review_soon();
         out.push(Effect::SendRelease(Some(peer)));
+        if peer != self.config.node {
+            self.repeat_digest_of_update(out);
+        }
     }
 
     /// Reports a change of the group's versions, and reviews the releases if that is due.
