@@ -15,3 +15,10 @@ pub use crate::{
         transaction::invariants::check_coordinator,
     },
 };
+pub use crate::{
+    server::repair::{end_divergence, hold_for_repair},
+    state::replica::{
+        inspection::{Inspection, TableDigests},
+        repair::{REPAIRS_FROM, RepairStep},
+    },
+};

@@ -89,4 +89,13 @@ crate::base::bug_switch::mutants! {
     /// Replicas compare their states only at the next interval after a converting update.
     UpdateNotCompared = "node-update-not-compared", "whole_nodes_show_known_bugs",
         "replicas compare their states right after a converting update";
+    /// A repair replaces states although other entries have followed the one at which it read them.
+    StaleRepairApplied = "node-stale-repair-applied", "repair_never_undoes_a_command",
+        "a repair undoes no command";
+    /// A leader that has diverged answers the commands that it had proposed before.
+    DivergedLeaderAnswers = "node-diverged-leader-answers", "diverged_replica_follows_in_silence",
+        "a replica that has diverged answers nothing from its state";
+    /// A snapshot lacks the pieces of a repair that is under way.
+    RepairPiecesNotSaved = "node-repair-pieces-not-saved", "repair_goes_on_after_a_snapshot",
+        "a replica from a snapshot applies a repair as the others do";
 }

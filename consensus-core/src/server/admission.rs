@@ -29,7 +29,7 @@ const TRANSACTION_BYTES_MAX: usize = 128 << 10;
 
 pub(super) struct Admission {
     keys_max: usize,
-    /// The entries that wait until a backup's pause has ended, or the lent state is back.
+    /// The entries that wait for a backup, for a repair, or until the lent state is back.
     paused: Vec<Submission>,
 }
 
@@ -132,7 +132,8 @@ impl<C, R> Server<C, R> {
         if self.is_too_early_for_region(now, entry) || self.awaits_scoped_keys(now, entry) {
             return Err(Failure::Refused(SubmitError::NotLeader { leader: None }));
         }
-        if self.is_ambiguous_pass_over(entry) {
+        let is_untrusted_repair = !self.trusts_peers() && GroupCommand::is_repair(entry);
+        if self.is_ambiguous_pass_over(entry) || is_untrusted_repair {
             return Err(Failure::Refused(SubmitError::Unsupported));
         }
         self.admission.check(&self.replica, entry).map_err(Failure::Refused)?;

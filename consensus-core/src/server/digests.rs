@@ -26,6 +26,10 @@ pub(super) struct Digests {
     update_index: Option<Index>,
     /// The applied index when the timer last fired.
     seen: Index,
+    /// The last index at which replicas have differed.
+    differed_at: Index,
+    /// The last index at which an operator has found all replicas equal.
+    equal_at: Index,
     /// Why the replica has stopped serving.
     divergence: Option<String>,
 }
@@ -39,6 +43,8 @@ impl Digests {
             computing_count: 0,
             update_index: None,
             seen: Index::ZERO,
+            differed_at: Index::ZERO,
+            equal_at: Index::ZERO,
             divergence: config.divergence.clone(),
         }
     }
@@ -79,6 +85,16 @@ impl Digests {
         self.reports.latest(self.node)
     }
 
+    /// Forgets all differences before `index`. Returns false if there is a later one.
+    pub(super) fn on_found_equal(&mut self, index: Index) -> bool {
+        if self.differed_at > index {
+            return false;
+        }
+        self.equal_at = self.equal_at.max(index);
+        self.divergence = None;
+        true
+    }
+
     /// Keeps a member's report. Returns the verdict on this replica, if enough have reported.
     pub(super) fn compare(
         &mut self,
@@ -89,8 +105,12 @@ impl Digests {
         let index = Index(report.index);
         self.reports.record(from, report);
         let verdict = self.reports.verdict(self.node, index, membership)?;
-        if self.divergence.is_some() {
+        // A digest from before a repair may arrive after it.
+        if self.divergence.is_some() || index < self.equal_at {
             return None;
+        }
+        if verdict != Verdict::Agrees {
+            self.differed_at = self.differed_at.max(index);
         }
         if let Verdict::Diverged(fields) = &verdict {
             let place = if fields.is_empty() {
@@ -99,8 +119,8 @@ impl Digests {
                 format!(" in `{}`", fields.join("`, `"))
             };
             self.divergence = Some(format!(
-                "at index {index} its state differs from that of a majority{place}; make the \
-                 commands deterministic, and replace this node"
+                "at index {index} its state differs from that of a majority{place}; `doctor` says \
+                 how to repair it"
             ));
         }
         Some(verdict)

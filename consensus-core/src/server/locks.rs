@@ -171,7 +171,7 @@ impl<C, R> Server<C, R> {
     /// Proposes the entries whose locks have become free, and tries all waiting queries again.
     #[inline]
     pub(super) fn resume_unlocked(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
-        if self.locks.is_empty() {
+        if self.locks.is_empty() || self.has_diverged() {
             return;
         }
         for entry in self.locks.take_ready(&self.replica) {
@@ -198,7 +198,7 @@ impl<C, R> Server<C, R> {
         for ticket in self.locks.take_expired(now.time) {
             self.reply(now, ticket, Err(Rejection::Locked), out);
         }
-        if self.leads() {
+        if self.leads() && !self.has_diverged() {
             for action in self.locks.due_actions(now.time, &self.replica) {
                 out.push(Effect::Recover(Box::new(action)));
             }

@@ -28,6 +28,7 @@ mod outbox;
 mod reads;
 mod regions;
 mod releases;
+pub(crate) mod repair;
 mod snapshots;
 mod stamps;
 mod stopped;
@@ -106,6 +107,8 @@ pub struct Server<C, R> {
     region: regions::RegionWork,
     /// When a timer or a message is due next.
     wake_at: Option<Time>,
+    /// Until when new entries are held back for a repair.
+    held_until: Option<Time>,
     /// Whether this node has requested a barrier, and has no answer yet.
     awaits_barrier: bool,
     /// Whether entries are held until the host has written the changes of a replica on disk.
@@ -172,6 +175,7 @@ impl<C, R> Server<C, R> {
             outbox: Outbox::default(),
             region: Default::default(),
             wake_at: None,
+            held_until: None,
             awaits_barrier: false,
             is_waiting_for_disk: false,
             disk_problem: None,
@@ -230,6 +234,7 @@ impl<C, R> Server<C, R> {
 
     fn on_tick(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
         self.client.tick(now.time, &mut self.unsent.client);
+        self.held_until.take_if(|until| now.time >= *until);
         self.resume_paused(now, out);
         self.drop_abandoned_reads();
         self.tick_locks(now, out);
@@ -262,6 +267,7 @@ impl<C, R> Server<C, R> {
             || self.is_catching_up()
             || self.locks.needs_ticks(&self.replica)
             || self.admission.has_paused()
+            || self.held_until.is_some()
             || self.region.has_held()
     }
 
@@ -394,7 +400,10 @@ impl<C, R> Server<C, R> {
     /// Proposes an entry, refuses it, or lets it wait.
     fn admit(&mut self, now: Now<'_>, mut entry: Submission, out: &mut Effects<C, R>) {
         let is_paused = now.node.is_paused() && !self.has_bug(Mutant::PauseIgnored);
-        if self.is_lent() || self.admission.must_pause(is_paused, &entry.command) {
+        if self.is_lent()
+            || self.waits_for_repair(&entry.command)
+            || self.admission.must_pause(is_paused, &entry.command)
+        {
             return self.admission.pause(entry);
         }
         if self.waits_for_hand_over(&entry.command) {
@@ -488,11 +497,12 @@ impl<C, R> Server<C, R> {
     /// Passes the queued entries, reads and operators' requests to the protocol.
     #[inline]
     fn flush_to_protocol(&mut self, out: &mut Effects<C, R>) {
+        let holds_reads = self.holds_reads();
         let Unsent { submissions, reads, .. } = &mut self.unsent;
         if !submissions.is_empty() {
             out.push(Effect::Protocol(ProtocolInput::Submit(mem::take(submissions))));
         }
-        if !reads.is_empty() {
+        if !reads.is_empty() && !holds_reads {
             let reads = mem::take(reads);
             out.push(Effect::Protocol(self.read_input(reads)));
         }
@@ -562,7 +572,7 @@ impl<C, R> Server<C, R> {
         {
             match output {
                 Output::Apply(_) | Output::TakeSnapshot(_)
-                    if self.is_stopped() || self.is_waiting_for_disk =>
+                    if !self.follows_log() || self.is_waiting_for_disk =>
                 {
                     self.backlog.hold(output)
                 }
@@ -662,6 +672,10 @@ impl<C, R> Server<C, R> {
         match (entry.ticket, &entry.command, &reply) {
             // The membership may have changed.
             (_, None, _) => self.releases.review_soon(),
+            // The caller sends the command again, and another replica has its reply.
+            (Some(ticket), ..) if self.withholds_replies() => {
+                self.refuse(now, [ticket], &SubmitError::LeadershipLost, out)
+            }
             // The entry waits until the transaction has ended.
             (Some(ticket), Some(command), Some(Err(Rejection::Locked))) if !is_signed(ticket) => {
                 self.locks.on_finished(ticket);

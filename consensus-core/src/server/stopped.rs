@@ -1,19 +1,31 @@
-//! A replica that has stopped applying entries: at an entry, at a snapshot that it cannot read,
+//! A replica that has stopped serving: at an entry, at a snapshot that it cannot read,
 //! because its state has diverged, or because its changes cannot be written.
 
 use super::{Effect, Effects, Event, ProtocolInput, Server, State};
-use crate::state::replica::Mutant;
+use crate::{base::node_mutant::Mutant as NodeMutant, state::replica::Mutant};
 
 impl<C, R> Server<C, R> {
-    /// Returns whether the replica has stopped applying entries.
+    /// Returns whether the replica has stopped serving.
     pub fn is_stopped(&self) -> bool {
-        self.replica.stopped().is_some()
-            || matches!(self.state, State::Unreadable(_))
-            || self.has_diverged()
-            || self.disk_problem.is_some()
+        !self.follows_log() || self.has_diverged()
     }
 
-    /// Returns why the replica has stopped applying entries, if it has.
+    /// Returns whether the replica applies entries. One that has diverged still does, so that an
+    /// operator can compare and repair it, or find that it is the right one. PBFT has no repair.
+    pub(super) fn follows_log(&self) -> bool {
+        self.replica.stopped().is_none()
+            && !matches!(self.state, State::Unreadable(_))
+            && self.disk_problem.is_none()
+            && (!self.has_diverged() || self.trusts_peers())
+    }
+
+    /// Returns whether the replies of this replica may be wrong, so that no caller must get them.
+    #[inline]
+    pub(super) fn withholds_replies(&self) -> bool {
+        self.has_diverged() && !self.replica.node_bugs.has(NodeMutant::DivergedLeaderAnswers)
+    }
+
+    /// Returns why the replica has stopped serving, if it has.
     pub fn stop_reason(&self) -> Option<String> {
         match (self.digests.divergence(), &self.state) {
             (Some(reason), _) | (None, State::Unreadable(reason)) => Some(reason.clone()),

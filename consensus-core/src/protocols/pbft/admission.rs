@@ -105,6 +105,7 @@ impl State {
                     GroupCommand::Advance { .. }
                     | GroupCommand::DemandDecision { .. }
                     | GroupCommand::PassOver { .. }
+                    | GroupCommand::Repair(_)
                     | GroupCommand::HandOver(_),
                 ) => false,
             }

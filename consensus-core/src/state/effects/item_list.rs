@@ -15,7 +15,7 @@ type IsBefore<'a> = &'a dyn Fn(&Item) -> bool;
 pub struct ItemList {
     /// No chunk is empty.
     chunks: VecDeque<Arc<VecDeque<Item>>>,
-    pub(super) totals: Totals,
+    pub(crate) totals: Totals,
 }
 
 /// Running sums over some items. With them, limits are checked and replicas are compared without a
@@ -27,7 +27,7 @@ pub(crate) struct Totals {
     pub(crate) bytes: usize,
     /// The length in a snapshot, where each item follows its length of 4 bytes.
     pub(super) encoded_bytes: usize,
-    pub(super) digest: u64,
+    pub(crate) digest: u64,
 }
 
 impl Totals {

@@ -19,7 +19,7 @@ use crate::{
     contract::log::Index,
     state::{
         effects::EffectCommand,
-        replica::{Batch, EnvelopeRef, Versions},
+        replica::{Batch, EnvelopeRef, Versions, repair::RepairStep},
         spans::Step,
         transaction::{TransactionCommand, TransactionId},
     },
@@ -74,6 +74,9 @@ pub enum GroupCommand {
         /// The expiry of the transaction, as in the prepared branch.
         expires: WallTime,
     },
+    /// An entry with which an operator compares the replicas, or replaces states that differ.
+    #[doc(hidden)]
+    Repair(RepairStep),
 }
 
 impl GroupCommand {
@@ -99,6 +102,12 @@ impl GroupCommand {
     fn encoded_in_entry(entry: &[u8]) -> Option<&[u8]> {
         let command = EnvelopeRef::read(entry).ok()?.body.command()?;
         (Self::is_encoded_in(command) && Batch::in_command(command).is_none()).then_some(command)
+    }
+
+    /// Returns whether an entry has a [`Self::Repair`].
+    pub(crate) fn is_repair(entry: &[u8]) -> bool {
+        let command = Self::encoded_in_entry(entry);
+        command.is_some_and(|command| command.starts_with(&[MARK, RepairStep::TAG]))
     }
 
     /// Does what [`Self::in_entry`] does without a copy. The result keeps the entry in memory.
@@ -159,6 +168,10 @@ impl Encode for GroupCommand {
                 out.push(Step::TAG);
                 out.extend_from_slice(&to_compact(step));
             }
+            Self::Repair(step) => {
+                out.push(RepairStep::TAG);
+                out.extend_from_slice(&to_compact(step));
+            }
             Self::Transaction(command) => {
                 out.push(TRANSACTION_TAG);
                 command.encode(out);
@@ -193,6 +206,7 @@ impl Decode for GroupCommand {
                 let id = TransactionId::decode(input)?;
                 Ok(Self::DemandDecision { id, expires: WallTime(take_u64(input)?) })
             }
+            RepairStep::TAG => from_compact(&std::mem::take(input), "repair").map(Self::Repair),
             tag => Err(DecodeError::UnknownTag { what: "command of the framework", tag }),
         }
     }

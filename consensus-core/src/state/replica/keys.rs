@@ -40,6 +40,7 @@ use crate::{
         keyed::split_key,
         rows::Rows,
         spans::{Layout, Span},
+        transaction::KeyState,
     },
 };
 
@@ -249,6 +250,18 @@ impl Keys {
             let reply = old.reply(number, &record).map(Bytes::copy_from_slice);
             self.insert(if exists { &key } else { &plain }, record.digest, reply, record.at);
         }
+    }
+
+    /// Returns a hash of the keys from `time` on under which a transaction is committed.
+    pub(super) fn hash_committed(&self, time: WallTime) -> u64 {
+        let mut sum = 0_u64;
+        for (number, record) in self.log.iter_from(self.log.first_from(time)) {
+            let key = unpacked(&record.key);
+            if KeyState::is_committed_claim(&key, self.reply(number, &record).ok()) {
+                sum = sum.wrapping_add(twox_hash::XxHash3_64::oneshot(&key));
+            }
+        }
+        sum
     }
 
     /// Returns the length of what [`Self::write`] writes.

@@ -23,6 +23,7 @@ mod effect_commands;
 mod effect_queries;
 mod envelope;
 mod group_command;
+pub(crate) mod inspection;
 pub(crate) mod invariants;
 mod key_log;
 mod key_rows;
@@ -35,6 +36,7 @@ mod observer;
 mod pages;
 mod program;
 mod reading;
+pub(crate) mod repair;
 mod reply;
 mod saved;
 mod sessions;
@@ -137,6 +139,7 @@ pub struct Replica<S: ?Sized> {
     transactions: TransactionTable,
     effects: Tables,
     region: Option<Box<spans::RegionState>>,
+    repair: Option<Box<repair::Pieces>>,
     size_sample: Option<Box<size_sample::SizeSample>>,
     hand_over_bugs: Bugs<HandOverMutant>,
     pub(crate) node_bugs: Bugs<NodeMutant>,
@@ -164,6 +167,8 @@ enum Read {
     Group(Box<GroupCommand>),
     /// A step of a hand-over, with the page that it ends.
     Page(Box<(Step, pages::ReadPage)>),
+    /// The states that the last piece of a repair completes.
+    NewStates(Box<repair::NewStates>),
 }
 
 impl Replica<()> {
@@ -186,6 +191,7 @@ impl Replica<()> {
             transactions: TransactionTable::default(),
             effects: Tables::default(),
             region: None,
+            repair: None,
             size_sample: None,
             hand_over_bugs: Bugs::default(),
             node_bugs: Bugs::default(),
@@ -217,6 +223,7 @@ impl Replica<()> {
             transactions: self.transactions,
             effects: self.effects,
             region: self.region,
+            repair: self.repair,
             size_sample: self.size_sample,
             hand_over_bugs: self.hand_over_bugs,
             node_bugs: self.node_bugs,
@@ -265,6 +272,7 @@ impl AnyReplica {
             transactions: self.transactions.clone(),
             effects: self.effects.clone(),
             region: self.region.clone(),
+            repair: self.repair.clone(),
             size_sample: None,
             hand_over_bugs: self.hand_over_bugs,
             node_bugs: self.node_bugs,
@@ -515,6 +523,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 None => self.enter(command).and_then(|()| self.execute_single(&mut *commands)),
             },
             Read::Page(page) => self.execute_step(page.0, Some(page.1)),
+            Read::NewStates(states) => self.replace_states(*states),
             Read::Group(command) => self.execute_group_command(*command),
             Read::Session => Err(Rejection::Malformed),
         }
@@ -594,6 +603,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             GroupCommand::Raise { .. } if !self.may_raise() => {
                 encode_reply(&mut self.scratch, &self.versions.program, true)
             }
+            GroupCommand::Repair(step) => self.execute_repair_step(step),
             GroupCommand::HandOver(step) => self.execute_step(step, None),
             GroupCommand::Raise { to, fields } => {
                 if self.versions.framework < KEYS_STAY_FROM && to.framework >= KEYS_STAY_FROM {

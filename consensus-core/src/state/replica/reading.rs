@@ -68,11 +68,12 @@ impl<S: AnyState + ?Sized> Replica<S> {
             Some(Ok(GroupCommand::Effect(effect))) => {
                 return self.check_effect_command(&effect).map(|()| None);
             }
+            Some(Ok(GroupCommand::Repair(step))) => self.check_repair_step(&step)?,
             Some(_) | None => self.check_limits(command)?,
         }
         match self.read_command(command).map_err(|reason| reason.to_string())? {
             Read::User(command) => Ok(Some(command)),
-            Read::Session | Read::Group(_) | Read::Page(_) => Ok(None),
+            Read::Session | Read::Group(_) | Read::Page(_) | Read::NewStates(_) => Ok(None),
         }
     }
 
@@ -196,6 +197,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 }
             }
 
+            GroupCommand::Repair(step) => {
+                if let Some(states) = self.read_new_states(step)? {
+                    return Ok(states);
+                }
+            }
             GroupCommand::HandOver(step) => {
                 if let Action::Expect(_, rules) = &step.action {
                     self.check_versions(rules.versions)?;

@@ -9,8 +9,8 @@
 //!
 //! The versions are omitted while the group uses the first ones. Builds that support only the first
 //! versions ignore the bytes after the keys. The transactions are there from version 2 of the
-//! framework on, and the lifetime of keys follows them from version 5 on. A region that has had a
-//! hand-over adds its span.
+//! framework on, and the lifetime of keys follows them from version 5 on. The pieces of an
+//! unfinished repair come next. A region that has had a hand-over adds its span.
 
 use std::{
     io::{self, BufRead, Read, Write},
@@ -291,6 +291,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
         if versions.framework >= KEY_SETTINGS_FROM && !self.bugs.has(Mutant::KeyLifetimeNotSaved) {
             put_u64(out, self.key_lifetime.as_millis() as u64);
+            self.put_repair(out);
             if let Some(region) = &self.region {
                 out.extend_from_slice(&to_compact(region));
             }
@@ -316,6 +317,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
         if self.versions.framework >= KEY_SETTINGS_FROM && !input.is_empty() {
             self.key_lifetime = Duration::from_millis(take_u64(input)?);
+            self.take_repair(input)?;
             self.region = (!input.is_empty()).then(|| from_compact(input, "span")).transpose()?;
         }
         Ok(form)

@@ -79,6 +79,17 @@ pub(crate) enum KeyState {
     },
 }
 
+impl KeyState {
+    /// Returns whether a record in the table of keys is that of a committed transaction. `stored` is
+    /// `None` if the value was dropped, and only that of a commit is long enough for that.
+    pub(crate) fn is_committed_claim(key: &[u8], stored: Option<&[u8]>) -> bool {
+        let is_committed = |stored: &[u8]| {
+            matches!(Self::decode_all(Bytes::copy_from_slice(stored)), Ok(Self::Committed { .. }))
+        };
+        key.first() == Some(&CLAIM) && stored.is_none_or(is_committed)
+    }
+}
+
 impl Encode for KeyState {
     fn encode(&self, out: &mut Vec<u8>) {
         match self {

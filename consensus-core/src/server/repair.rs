@@ -1,0 +1,58 @@
+//! What a server does while an operator compares or repairs the replicas of its group.
+//!
+//! All replicas must be read at one index, and new states count only if no entry follows that index
+//! (`state/replica/repair.rs`). So the servers hold back other entries for a moment. Safety does not
+//! depend on that: if an entry slips through, the operator's node tries again.
+
+use bytes::Bytes;
+
+use super::{Effect, Effects, Event, Server};
+use crate::{
+    base::time::Time,
+    contract::log::Index,
+    state::{
+        divergence::Verdict,
+        replica::{EnvelopeRef, GroupCommand},
+    },
+};
+
+/// A hold ends after so many election timeouts, in case the operator's node has failed.
+const HOLD_TIMEOUTS: u32 = 2;
+
+/// Holds back new entries from the time `from` on. With `None`, the next tick admits them.
+pub fn hold_for_repair<C, R>(server: &mut Server<C, R>, from: Option<Time>) {
+    let duration = server.config.timeouts.retry_after * HOLD_TIMEOUTS;
+    server.held_until = from.map(|from| from + duration);
+}
+
+/// Lets a replica serve again, because all replicas were found equal at `index`. Returns false if
+/// they have differed since.
+pub fn end_divergence<C, R>(
+    server: &mut Server<C, R>,
+    index: Index,
+    out: &mut Effects<C, R>,
+) -> bool {
+    if !server.trusts_peers() || !server.digests.on_found_equal(index) {
+        return false;
+    }
+    out.push(Effect::Note(Event::Compared(index, Verdict::Agrees)));
+    server.report_stopped(out);
+    true
+}
+
+impl<C, R> Server<C, R> {
+    /// Returns whether an entry is held back. One that opens a session is not, since the repair may
+    /// need that session.
+    #[inline]
+    pub(super) fn waits_for_repair(&self, entry: &Bytes) -> bool {
+        self.held_until.is_some()
+            && !GroupCommand::is_repair(entry)
+            && EnvelopeRef::command(entry).is_some()
+    }
+
+    /// Returns whether reads are held back. Without a leader, a read can take an index of the log.
+    #[inline]
+    pub(super) fn holds_reads(&self) -> bool {
+        self.held_until.is_some() && self.config.is_leaderless
+    }
+}

@@ -1,0 +1,191 @@
+//! The entries with which an operator copies the states of one replica to all others.
+//!
+//! The operator's node marks an index of the log, reads the replicas at that index
+//! (`inspection.rs`), and sends the chosen states in pieces. A piece counts only if it directly
+//! follows the mark or the previous piece. So no command has run since the states were read, and a
+//! repair never undoes one.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{AnyState, MARK, Read, Replica, Reply, StopReason};
+use crate::{
+    base::{
+        codec::{
+            DecodeError, from_compact, put_all, put_bytes, take_all, take_bytes, take_u8,
+            to_compact,
+        },
+        node_mutant::Mutant as NodeMutant,
+    },
+    contract::log::Index,
+    state::transaction::Parts,
+};
+
+/// The first version of the framework that knows repairs.
+pub const REPAIRS_FROM: u32 = 8;
+
+/// An entry of a repair. Its reply is its index, or `None` if it has come too late to count.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RepairStep {
+    /// Gives the replicas an index at which they are compared, and changes nothing.
+    Mark,
+    /// A part of the encoded states.
+    Piece {
+        /// The index of the mark, or of the previous piece.
+        after: u64,
+        /// The part.
+        bytes: Bytes,
+        /// Whether the states are now complete, and replace those of the replica.
+        is_last: bool,
+    },
+}
+
+impl RepairStep {
+    /// The second byte of its encoding as a command.
+    pub(super) const TAG: u8 = 16;
+}
+
+/// What the pieces of a repair contain together.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Replacement {
+    /// The version in which the encoding of the states last changed.
+    pub(super) form: u32,
+    /// Each key with an encoded family that has only its state, or is empty if it has none. A group
+    /// without keys has its whole state under the empty key.
+    pub(super) states: Vec<(String, Bytes)>,
+}
+
+/// The decoded states of a [`Replacement`].
+pub(super) struct NewStates(Vec<(String, Box<dyn AnyState>)>);
+
+/// The pieces of a replacement that is not complete.
+#[derive(Clone, Debug)]
+pub(super) struct Pieces {
+    /// The index of the last piece. After any further entry, the pieces are void.
+    index: Index,
+    pieces: Vec<Bytes>,
+}
+
+impl<S: AnyState + ?Sized> Replica<S> {
+    /// Checks a step before it enters the log.
+    pub(super) fn check_repair_step(&self, step: &RepairStep) -> Result<(), String> {
+        if self.versions.framework < REPAIRS_FROM {
+            return Err("not all members of the group know repairs yet".to_owned());
+        }
+        // Its states could not be checked now, and might stop all replicas later.
+        if matches!(step, RepairStep::Piece { after, .. } if *after > self.applied.0) {
+            return Err("the piece of a repair follows an entry that is not applied".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Decodes the states if the next entry, which has this step, completes them. A replica that
+    /// cannot decode them thus stops before it has changed anything.
+    pub(super) fn read_new_states(&self, step: &RepairStep) -> Result<Option<Read>, StopReason> {
+        let RepairStep::Piece { after, bytes, is_last: true } = step else { return Ok(None) };
+        if *after != self.applied.0 && !self.node_bugs.has(NodeMutant::StaleRepairApplied) {
+            return Ok(None);
+        }
+        let mut encoded = self.pieces_up_to(self.applied).concat();
+        encoded.extend_from_slice(bytes);
+        let Replacement { form, states } =
+            from_compact(&encoded, "repair").map_err(StopReason::UnreadableEntry)?;
+
+        let mut decoded = Vec::new();
+        for (key, encoded) in states {
+            let state = self.decode_state(form, &encoded).map_err(|reason| {
+                StopReason::UnreadableCommand {
+                    command: "repair".to_owned(),
+                    version: self.versions.program,
+                    known: self.program.version(),
+                    reason: format!("the state of {key:?}: {reason}"),
+                }
+            })?;
+            decoded.push((key, state));
+        }
+        Ok(Some(Read::NewStates(Box::new(NewStates(decoded)))))
+    }
+
+    fn decode_state(&self, form: u32, mut encoded: &[u8]) -> Result<Box<dyn AnyState>, String> {
+        let mut state = (self.state_type.default)();
+        match catch_unwind(AssertUnwindSafe(|| state.read_from(form, &mut encoded))) {
+            Ok(Ok(())) => Ok(state),
+            Ok(Err(error)) => Err(error.to_string()),
+            Err(_) => Err("reading it panics".to_owned()),
+        }
+    }
+
+    /// Applies a step that completes no states.
+    pub(super) fn execute_repair_step(&mut self, step: RepairStep) -> Reply {
+        let previous = Index(self.applied.0 - 1);
+        let mut pieces = self.pieces_up_to(previous).to_vec();
+        self.repair = None;
+        if let RepairStep::Piece { after, bytes, .. } = step {
+            if after != previous.0 {
+                return Ok(to_compact(&None::<u64>));
+            }
+            pieces.push(bytes);
+            self.repair = Some(Box::new(Pieces { index: self.applied, pieces }));
+        }
+        Ok(to_compact(&Some(self.applied.0)))
+    }
+
+    /// Applies the last piece. Indexes follow the states, and timers stay as they are.
+    #[cold]
+    pub(super) fn replace_states(&mut self, NewStates(states): NewStates) -> Reply {
+        self.repair = None;
+        for (key, mut state) in states {
+            // A later release, with further fields, may be replaying this entry.
+            if let Some(kept) = &self.kept_fields {
+                state.keep_fields(kept);
+            }
+            if self.state_type.is_family {
+                self.machine.remove_state(&key);
+                self.machine.take_states(&mut *state);
+            } else {
+                self.machine.exchange(&mut *state);
+            }
+            if let Some(sample) = &mut self.size_sample {
+                sample.note_change(key.as_bytes());
+            }
+        }
+        // Watches and transactions that have read before this entry must read again.
+        self.transactions.note_change(&Parts::All, self.applied);
+        Ok(to_compact(&Some(self.applied.0)))
+    }
+
+    /// Returns the pieces so far, if the entry at `index` has the last of them.
+    fn pieces_up_to(&self, index: Index) -> &[Bytes] {
+        match &self.repair {
+            Some(repair) if repair.index == index => &repair.pieces,
+            Some(_) | None => &[],
+        }
+    }
+
+    /// Appends the pieces so far to a snapshot, if there are any. [`MARK`] tells them from the span
+    /// that may follow, which is in MessagePack.
+    pub(super) fn put_repair(&self, out: &mut Vec<u8>) {
+        let pieces = self.pieces_up_to(self.applied);
+        if !pieces.is_empty() && !self.node_bugs.has(NodeMutant::RepairPiecesNotSaved) {
+            out.push(MARK);
+            put_all(out, pieces.iter(), |out, piece| put_bytes(out, piece));
+        }
+    }
+
+    /// Reads what [`Self::put_repair`] wrote.
+    pub(super) fn take_repair(&mut self, input: &mut Bytes) -> Result<(), DecodeError> {
+        if input.first() != Some(&MARK) {
+            return Ok(());
+        }
+        take_u8(input)?;
+        let mut pieces = Vec::new();
+        take_all(input, |input| {
+            pieces.push(take_bytes(input)?);
+            Ok(())
+        })?;
+        self.repair = Some(Box::new(Pieces { index: self.applied, pieces }));
+        Ok(())
+    }
+}
