@@ -22,3 +22,12 @@ pub use crate::{
         repair::{REPAIRS_FROM, RepairStep},
     },
 };
+
+/// Puts a known bug back into a replica, for tests that must find it.
+#[cfg(feature = "mutants")]
+pub fn set_node_bug(
+    replica: &mut crate::state::replica::AnyReplica,
+    bug: crate::base::node_mutant::Mutant,
+) {
+    replica.node_bugs = crate::base::bug_switch::Bugs::only(bug);
+}

@@ -83,6 +83,9 @@ crate::base::bug_switch::mutants! {
     /// A follower also asks for a version of the framework that the leader cannot vouch for.
     FollowerRaisesFramework = "node-follower-raises-framework", "outdated_member_is_lost",
         "a follower that needs snapshots asks only for the version of the program";
+    /// A recovered region keeps the prepared calls for keys whose data it has dropped.
+    BranchOutlivesItsKeys = "node-branch-outlives-its-keys", "settled_copy_commits_only_its_keys",
+        "a transaction changes a key only in the copy that has the key's data";
     /// An EPaxos node takes calls, and is the only one to fire timers, while it is far behind.
     LaggingNodeServes = "node-lagging-node-serves", "whole_nodes_show_known_bugs",
         "a node that catches up leaves the timers to the others";

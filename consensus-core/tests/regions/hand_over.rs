@@ -6,11 +6,15 @@ use bytes::Bytes;
 use consensus_core::{
     Decided, GroupId, Time, WallTime,
     codec::Encode,
-    internal::check_hand_over,
+    internal::{check_hand_over, set_node_bug},
     msgpack::read_value,
-    ranges::{Action, HandOver, Layout, Mutant, Next, Phase, Plan, Progress, Span, Step, settle},
+    mutants::NodeMutant,
+    ranges::{
+        Action, HandOver, Layout, Mutant, Next, Ownership, Phase, Plan, Progress, Span, Step,
+        settle,
+    },
     replica::{Body, Envelope, GroupCommand, Rejection, Reply, RequestId, SessionId, Versions},
-    transaction::{Call, Participant, TransactionCommand, TransactionId},
+    transaction::{Call, Decision, Participant, TransactionCommand, TransactionId},
 };
 
 use crate::{
@@ -436,4 +440,38 @@ fn disks_of_any_two_moments_have_a_key_once_or_report_its_loss() {
         losses += gaps.len();
     }
     assert!(losses > 0);
+}
+
+#[test]
+fn settled_copy_commits_only_its_keys() {
+    // Goal: `recover` gets the root from before a split, with a prepared call for a key that has
+    // moved since. The commit must not create that key in the root again.
+    pins(NodeMutant::BranchOutlivesItsKeys, |bug| {
+        let id = TransactionId(1);
+        let calls = ["a", "c"].map(|key| Call::Command(command(key, Add(1)))).into();
+        let home = GroupId(7);
+        let prepare =
+            TransactionCommand::Prepare { id, home, expires: WallTime(9), waits: true, calls };
+        let commit = TransactionCommand::Finish { id, decision: Decision::Commit };
+        let mut early = Pair::new(None);
+        early.transact(0, prepare);
+        let mut late = early.clone();
+        late.transact(0, commit.clone());
+        late.finish();
+
+        let split_off = late.groups.get(NAMES[1]).ownership().cloned();
+        let (settlements, _) =
+            settle(Layout::Range, &[Some(Ownership::of_root(Layout::Range)), split_off]);
+        let root = early.groups.get(NAMES[0]);
+        if let Some(bug) = bug {
+            set_node_bug(root, bug);
+        }
+        root.settle(&settlements[0]);
+        early.transact(0, commit);
+
+        let root = early.groups.get(NAMES[0]);
+        assert_eq!(Vec::from_iter(states(root).keys()), ["a"]);
+        assert_eq!(states(root)["a"].numbers, [0, 1]);
+        assert!(!root.has_locks());
+    });
 }

@@ -37,6 +37,10 @@ const TIMES_COMPARED_FROM: u32 = 6;
 /// How far these times may be apart. It allows for the entry's way from one log to the other.
 const TIMES_APART_MS_MAX: u64 = 10_000;
 
+/// The first version of the framework in which a settlement removes prepared calls. A node may
+/// rebuild its state from an older seed, and must then get the same state as before.
+const BRANCHES_SETTLED_FROM: u32 = 8;
+
 /// What a replica of a region has for hand-overs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct RegionState {
@@ -540,6 +544,15 @@ impl<S: AnyState + ?Sized> Replica<S> {
             ..settlement.ownership()
         };
         self.effects.keep_messages(&kept);
+        if self.versions.framework >= BRANCHES_SETTLED_FROM
+            && !self.node_bugs.has(NodeMutant::BranchOutlivesItsKeys)
+        {
+            // A commit would run such a call on an empty state, and send its messages again.
+            let is_kept = |key: &str| {
+                kept.span.as_ref().is_some_and(|span| kept.layout.is_in(key.as_bytes(), span))
+            };
+            self.transactions.retain_keys(self.state_type, &is_kept);
+        }
         self.sweep(&mut kept, &mut WallTime::default(), usize::MAX);
         self.region = Some(RegionState::new(settlement.ownership()));
     }

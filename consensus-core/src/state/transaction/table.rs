@@ -498,6 +498,22 @@ impl TransactionTable {
         }
     }
 
+    /// Removes the prepared calls and the locks of all keys for which `is_kept` is false.
+    pub(crate) fn retain_keys(&mut self, state: &StateType, is_kept: &dyn Fn(&str) -> bool) {
+        let is_call_kept =
+            |call: &Call| state.key_if_readable(call).is_none_or(|key| is_kept(key.as_str()));
+        for (id, branch) in &mut self.branches {
+            let answered_calls = branch.calls.drain(..).zip(branch.replies.drain(..));
+            let (calls, replies) = answered_calls.filter(|(call, _)| is_call_kept(call)).unzip();
+            branch.calls = calls;
+            branch.replies = replies;
+            self.locks.unlock(*id, &branch.parts);
+            branch.parts = Parts::of_calls(state, &branch.calls);
+            self.locks.lock(*id, &branch.parts);
+        }
+        self.branches.retain(|_, branch| !branch.calls.is_empty());
+    }
+
     /// Drops the branches that have expired, as a known bug does.
     #[inline]
     pub(crate) fn expire(&mut self, now: WallTime) {
