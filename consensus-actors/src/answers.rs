@@ -243,8 +243,21 @@ pub(crate) struct EffectReport {
     pub(crate) streams: usize,
     pub(crate) messages: usize,
     pub(crate) message_age_ms: u64,
+    pub(crate) is_outbox_full: bool,
+    pub(crate) failing_sinks: Vec<FailingSink>,
     pub(crate) dead_letters: usize,
     pub(crate) is_suspended: bool,
+}
+
+/// A sink that has failed at a message which still waits.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct FailingSink {
+    pub(crate) name: String,
+    /// Whether its error says that the full outbox of the sending group has refused a call.
+    pub(crate) is_refused_by_sender: bool,
+    /// The error, unless it is the program's own.
+    pub(crate) error: Option<String>,
 }
 
 /// The number of keys that a lookup finds.

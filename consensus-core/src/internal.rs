@@ -8,8 +8,12 @@ pub use crate::{
         eventual::invariants::check_eventual_indexes,
         regions::invariants::{check_map, check_round},
     },
-    server::invariants::set_checks,
+    server::{
+        invariants::set_checks,
+        sink_calls::{set_call_from_sink, set_outbox_shrunk},
+    },
     state::{
+        effects::sinks::{SINK_REPLIES_FROM, SinkLimits},
         replica::invariants::{Checks, check_replica},
         spans::invariants::check_hand_over,
         transaction::invariants::check_coordinator,

@@ -107,6 +107,12 @@ pub(crate) enum KnownBug {
     RecoverTrustsWipedDisk,
     /// An operator can force the opposite of a transaction's known decision.
     ForcedDecisionUnchecked,
+    /// A full outbox refuses the transactions of sinks.
+    TransactionOfSinkRefused,
+    /// A sink is called although its sender cannot take the reply.
+    SinkCalledInVain,
+    /// A message is acknowledged although its reply could not be committed.
+    FailedReplyAcknowledged,
     /// A bug in `consensus-core`.
     #[cfg(test)]
     OfCore(NodeMutant),

@@ -1,23 +1,63 @@
-//! Carries the messages of a group's outbox to other groups and to the program's sinks.
+//! Carries the messages of a group's outbox to other groups and to the program's sinks, and the
+//! replies of sinks back to their senders.
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use consensus_core::{
     GroupId,
     client::Ask,
-    effects::Item,
+    effects::{EffectCommand, Item},
+    internal::SINK_REPLIES_FROM,
     server::{Delivery, Receiver},
 };
 use tokio::sync::{mpsc, oneshot};
 
-use super::{calls::call::Call, registry::Groups};
+use super::{
+    calls::{call::Call, key_sink::KeySink},
+    hosted::{Group, HostedType},
+    registry::Groups,
+};
 use crate::base::{
     error::{Code, Error, Result},
+    known_bugs::KnownBug,
     simulation,
 };
 
-/// The way to the handler of a sink. The server limits the messages in flight.
-pub(crate) type SinkSender = mpsc::UnboundedSender<(GroupId, Item, oneshot::Sender<Result>)>;
+/// The way to the handler of a sink.
+#[derive(Clone)]
+pub(crate) struct SinkHandle {
+    /// Each sending group keeps its calls within `concurrency`.
+    pub(crate) calls: mpsc::UnboundedSender<SinkCall>,
+    pub(crate) concurrency: usize,
+    /// If the sink replies: the name of the state machine whose command it returns.
+    pub(crate) replies_to: Option<&'static str>,
+}
+
+/// A message for the handler of a sink.
+pub(crate) struct SinkCall {
+    pub(crate) id: String,
+    pub(crate) message: Item,
+    /// Gets the encoded command with which the sink replies, if it does.
+    pub(crate) result: oneshot::Sender<Result<Option<Bytes>>>,
+}
+
+/// The group whose outbox has a delivery.
+pub(super) struct Sender {
+    pub(super) groups: Arc<Groups>,
+    /// The group itself, or the root of a region.
+    pub(super) root: GroupId,
+    pub(super) kind: &'static HostedType,
+    pub(super) framework_version: u32,
+}
+
+/// The result of a delivery.
+pub(super) enum Delivered {
+    /// The receiver has the messages up to this revision.
+    UpTo(u64),
+    /// A sink has replied with this command. Its message must stay until that is applied.
+    WithReply(Bytes),
+}
 
 /// Returns the id of a message or a dead letter. Its time tells it from one of another cluster.
 pub(crate) fn item_id(group: GroupId, item: &Item) -> String {
@@ -25,37 +65,87 @@ pub(crate) fn item_id(group: GroupId, item: &Item) -> String {
     format!("{hash:016x}-{}", item.revision())
 }
 
-/// Sends a delivery, and returns up to which revision its receiver has the messages.
-pub(super) async fn deliver(
-    groups: Arc<Groups>,
-    from: GroupId,
-    delivery: &Delivery,
-) -> Result<u64> {
-    if let Some(simulation) = simulation::hooks() {
-        simulation.hold_message(&delivery.last).await;
+impl Sender {
+    pub(super) async fn deliver(&self, delivery: &Delivery) -> Result<Delivered> {
+        if let Some(simulation) = simulation::hooks() {
+            simulation.hold_message(&delivery.last).await;
+        }
+        match &delivery.receiver {
+            Receiver::Group(id, command) => self.call_group(*id, command.clone()).await,
+            Receiver::Sink => self.call_sink(&delivery.last).await,
+        }
     }
-    let missing =
-        || Error::new(Code::UnknownGroup, "this node lacks the recipient; add it on all nodes");
-    match &delivery.receiver {
-        Receiver::Group(id, command) => {
-            let group = groups.name(*id).and_then(|name| groups.find(&name)).ok_or_else(missing)?;
-            if group.protocol.is_byzantine() {
-                return Err(Error::new(
-                    Code::WrongProtocol,
-                    "a group under pbft takes no messages",
-                ));
+
+    async fn call_group(&self, id: GroupId, command: Bytes) -> Result<Delivered> {
+        let group = self.find_group(id)?;
+        if group.protocol.is_byzantine() {
+            return Err(Error::new(Code::WrongProtocol, "a group under pbft takes no messages"));
+        }
+        Call::<u64>::new(group.sink(), Ok(Ask::Command(command))).await.map(Delivered::UpTo)
+    }
+
+    async fn call_sink(&self, message: &Item) -> Result<Delivered> {
+        let sink = self.groups.find_sink(&message.name_text()).ok_or_else(unknown_recipient)?;
+        if let Some(state) = sink.replies_to
+            && !KnownBug::SinkCalledInVain.is_back()
+        {
+            self.check_takes_replies_for(state)?;
+        }
+        let (result, handled) = oneshot::channel();
+        let call = SinkCall { id: item_id(self.root, message), message: message.clone(), result };
+        // If the handler is gone, `result` is dropped, which the next statement reports.
+        sink.calls.send(call).ok();
+        let reply = handled.await.map_err(|_| Error::application("the handler has panicked"))??;
+        if simulation::hooks().is_some_and(|simulation| simulation.repeats_sink_call(message)) {
+            return Ok(Delivered::UpTo(0));
+        }
+        Ok(reply.map_or_else(|| Delivered::UpTo(message.revision()), Delivered::WithReply))
+    }
+
+    /// Checks that a command of `state` can be this group's reply. It comes before the call, since
+    /// the sink would otherwise do work of which the sender never learns.
+    fn check_takes_replies_for(&self, state: &str) -> Result {
+        if state != self.kind.name {
+            let message = format!(
+                "the sink replies with a command of `{state}`, but the sender is a `{}`; reply \
+                 with a command of the sender",
+                self.kind.name
+            );
+            return Err(Error::new(Code::Config, message));
+        }
+        if self.framework_version < SINK_REPLIES_FROM {
+            let message = "a member runs a release in which sinks cannot reply; update all nodes";
+            return Err(Error::new(Code::NotYet, message));
+        }
+        Ok(())
+    }
+
+    /// Commits the reply to a message, in the region that has the sending key now. It succeeds once
+    /// the message has left the outbox, also if an earlier reply has removed it.
+    pub(super) async fn commit_reply(&self, message: &Item, reply: Bytes) -> Result {
+        let mut state = self.find_group(self.root)?.sink();
+        if self.kind.has_keys {
+            state = Arc::new(KeySink::new(state, &message.key_text()));
+        }
+        let revision = message.revision();
+        let completion: Call<u64> = Call::<()>::new(state, Ok(Ask::Command(reply)))
+            .wrapped(|command| EffectCommand::Complete { revision, command }.to_request());
+        let reason = match completion.await {
+            Ok(0) => "the sender has too many dead letters; see `dead-letters list`",
+            Ok(_) => return Ok(()),
+            Err(error) if error.code() == Code::InvalidArgument => {
+                "not all members can apply the command in the reply; update all nodes"
             }
-            Call::<u64>::new(group.sink(), Ok(Ask::Command(command.clone()))).await
-        }
-        Receiver::Sink => {
-            let (answer, answered) = oneshot::channel();
-            let sink = groups.find_sink(&delivery.last.name_text()).ok_or_else(missing)?;
-            // If the handler is gone, `answer` is dropped, which the next line reports.
-            sink.send((from, delivery.last.clone(), answer)).ok();
-            answered.await.map_err(|_| Error::application("the handler has panicked"))??;
-            let is_repeated = simulation::hooks()
-                .is_some_and(|simulation| simulation.repeats_sink_call(&delivery.last));
-            Ok(if is_repeated { 0 } else { delivery.last.revision() })
-        }
+            Err(error) => return Err(error),
+        };
+        Err(Error::new(Code::NotYet, reason))
     }
+
+    fn find_group(&self, id: GroupId) -> Result<Arc<Group>> {
+        self.groups.name(id).and_then(|name| self.groups.find(&name)).ok_or_else(unknown_recipient)
+    }
+}
+
+fn unknown_recipient() -> Error {
+    Error::new(Code::UnknownGroup, "this node lacks the recipient; add it on all nodes")
 }

@@ -16,7 +16,7 @@ use consensus_core::{
 
 use super::{
     calls::router::Router,
-    delivery::SinkSender,
+    delivery::SinkHandle,
     hosted::Group,
     replica::{Mail, ReplicaHandle},
 };
@@ -61,7 +61,7 @@ struct Tables {
     /// The regions that no longer exist on any node.
     deleted: BTreeSet<GroupId>,
     /// The program's handlers of messages.
-    sinks: SortedMap<String, SinkSender>,
+    sinks: SortedMap<String, SinkHandle>,
 }
 
 /// The actors behind an id. An eventual group has two ids with one name: its log and its data.
@@ -231,7 +231,7 @@ impl Groups {
         lock(&self.tables).deleted.contains(&id)
     }
 
-    pub(crate) fn add_sink(&self, name: &str, sink: SinkSender) -> Result {
+    pub(crate) fn add_sink(&self, name: &str, sink: SinkHandle) -> Result {
         let mut tables = lock(&self.tables);
         if tables.sinks.contains_key(name) {
             return Err(Error::new(
@@ -243,7 +243,7 @@ impl Groups {
         Ok(())
     }
 
-    pub(crate) fn find_sink(&self, name: &str) -> Option<SinkSender> {
+    pub(crate) fn find_sink(&self, name: &str) -> Option<SinkHandle> {
         lock(&self.tables).sinks.get(name).cloned()
     }
 

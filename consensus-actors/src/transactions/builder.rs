@@ -25,6 +25,7 @@ use crate::{
     group::calls::{
         call::{Call, InTransaction, Reads},
         encoding::{check_size, decode, idempotency_key, operation},
+        from_sink::is_in_sink,
         node_request::{NodeRequest, RemoteCall},
         pending_call::CallSink,
     },
@@ -361,7 +362,7 @@ pub(crate) async fn run(
     let coordinator = services.coordinator().ok_or_else(stopping)?;
     let timeout = timeout.unwrap_or(plan.home.info.deadline).min(TIMEOUT_MAX);
     let (answer, answered) = oneshot::channel();
-    send(coordinator, Run { plan, timeout, answer })?;
+    send(coordinator, Run { plan, timeout, is_from_sink: is_in_sink(), answer })?;
     let stopped = |_| Error::stopping(consensus_core::Outcome::Unknown);
     answered.await.map_err(stopped)?
 }

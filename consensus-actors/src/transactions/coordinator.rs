@@ -24,10 +24,11 @@ use super::{
 use crate::{
     base::{
         error::{Code, Error, Result},
+        known_bugs::KnownBug,
         runtime,
     },
     config::sharding::root_id,
-    group::write_pause::WritePause,
+    group::{calls::from_sink::as_sink, write_pause::WritePause},
     surroundings::Limits,
 };
 
@@ -56,6 +57,8 @@ pub(super) struct Coordination {
 pub(crate) struct Run {
     pub(crate) plan: Arc<Plan>,
     pub(crate) timeout: Duration,
+    /// Whether the handler of a sink commits the transaction.
+    pub(crate) is_from_sink: bool,
     /// Gets the replies, in the order of the calls.
     pub(crate) answer: oneshot::Sender<Result<Vec<Bytes>>>,
 }
@@ -102,15 +105,20 @@ impl Actor for Coordinator {
 impl Handler<Run> for Coordinator {
     type Result = ();
 
-    fn handle(&mut self, Run { plan, timeout, answer }: Run, _: &mut Self::Context) {
+    fn handle(&mut self, Run { plan, timeout, is_from_sink, answer }: Run, _: &mut Self::Context) {
         // actix also handles the waiting messages of an actor that it drops.
         if !runtime::is_running() {
             return;
         }
         let coordination = Rc::clone(&self.0);
-        runtime::spawn(async move {
+        let transaction = async move {
             answer.send(coordination.repeat(&plan, timeout).await).ok();
-        });
+        };
+        if is_from_sink && !KnownBug::TransactionOfSinkRefused.is_back() {
+            runtime::spawn(as_sink(transaction));
+        } else {
+            runtime::spawn(transaction);
+        }
     }
 }
 

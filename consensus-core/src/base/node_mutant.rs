@@ -86,6 +86,27 @@ crate::base::bug_switch::mutants! {
     /// A recovered region keeps the prepared calls for keys whose data it has dropped.
     BranchOutlivesItsKeys = "node-branch-outlives-its-keys", "settled_copy_commits_only_its_keys",
         "a transaction changes a key only in the copy that has the key's data";
+    /// A sink's reply is applied although its message has left the outbox.
+    ReplyAppliedAgain = "node-reply-applied-again", "whole_nodes_show_known_bugs",
+        "only one reply to a message counts";
+    /// A sink's reply completes the message of another key that has the same revision.
+    ReplyIgnoresKey = "node-reply-ignores-key", "reply_completes_only_a_message_of_its_key",
+        "a late reply does not complete a message that a merge has brought";
+    /// A sink's reply removes its message although the sending state is locked.
+    LockedReplyLost = "node-locked-reply-lost", "reply_waits_for_a_lock",
+        "a message stays in the outbox until its reply can be applied";
+    /// A sink's reply whose command fails is dropped.
+    RefusedReplyLost = "node-refused-reply-lost", "refused_reply_becomes_a_dead_letter",
+        "a reply that the sender refuses becomes a dead letter";
+    /// A full outbox refuses the replies of sinks.
+    FullOutboxRefusesReply = "node-full-outbox-refuses-reply", "whole_nodes_show_known_bugs",
+        "a sink that replies empties a full outbox";
+    /// A full outbox refuses the calls of sinks.
+    FullOutboxRefusesSink = "node-full-outbox-refuses-sink", "whole_nodes_show_known_bugs",
+        "a sink that calls back empties a full outbox";
+    /// A node marks the calls of sinks before all members know that mark.
+    SinkCallMarkedEarly = "node-sink-call-marked-early", "sinks_work_across_an_update",
+        "a leader with the previous release can read the calls of sinks";
     /// An EPaxos node takes calls, and is the only one to fire timers, while it is far behind.
     LaggingNodeServes = "node-lagging-node-serves", "whole_nodes_show_known_bugs",
         "a node that catches up leaves the timers to the others";

@@ -64,6 +64,8 @@ pub(super) struct Call<W> {
     pub(super) proven_at: Option<Time>,
     /// Whether the last attempt was refused because a transaction has locked what the call uses.
     pub(super) is_locked: bool,
+    /// Whether the handler of a sink makes the call.
+    pub(super) is_from_sink: bool,
     /// When to send the call again.
     pub(super) due: Option<Time>,
     /// Whether the call can be sent at once.
@@ -135,6 +137,7 @@ impl<W> Call<W> {
             leader_only: false,
             proven_at: None,
             is_locked: false,
+            is_from_sink: false,
             due: None,
             is_ready: true,
         }

@@ -209,6 +209,18 @@ impl<W> Client<W> {
             .flat_map(|call| call.earlier_callers.iter().chain(&call.caller))
     }
 
+    /// Notes that the handler of a sink makes a call.
+    pub(crate) fn set_from_sink(&mut self, id: CallId) {
+        if let Some(call) = self.calls.get_mut(id) {
+            call.is_from_sink = true;
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_from_sink(&self, id: CallId) -> bool {
+        self.calls.get(id).is_some_and(|call| call.is_from_sink)
+    }
+
     /// Returns the leader to which calls are sent.
     pub fn leader(&self) -> Option<NodeId> {
         self.routing.leader

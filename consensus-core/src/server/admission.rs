@@ -1,11 +1,17 @@
 //! Which requests the leader takes into the log, and which wait for the end of a pause.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use super::{Effect, Effects, Event, Now, Refusal, Server};
 use crate::{
+    base::node_mutant::Mutant as NodeMutant,
     client::{Ask, Failure, Request},
-    contract::{error::SubmitError, process::Submission},
+    contract::{
+        error::SubmitError,
+        process::{Submission, Ticket},
+    },
     state::{
         effects::EffectCommand,
         releases::{Duty, NotAdmitted},
@@ -31,11 +37,13 @@ pub(super) struct Admission {
     keys_max: usize,
     /// The entries that wait for a backup, for a repair, or until the lent state is back.
     paused: Vec<Submission>,
+    /// The unanswered requests that the handlers of sinks have made.
+    pub(super) tickets_of_sinks: BTreeSet<Ticket>,
 }
 
 impl Admission {
     pub(super) fn new(keys_max: usize) -> Self {
-        Self { keys_max, paused: Vec::new() }
+        Self { keys_max, paused: Vec::new(), tickets_of_sinks: BTreeSet::new() }
     }
 
     /// Returns whether a request exceeds its limit. Transactions and effects have a higher one.
@@ -53,13 +61,19 @@ impl Admission {
     }
 
     /// Checks that the group knows the kind of an entry, and has room for its idempotency key.
-    pub(super) fn check(&self, replica: &AnyReplica, entry: &Bytes) -> Result<(), SubmitError> {
+    pub(super) fn check(
+        &self,
+        replica: &AnyReplica,
+        entry: &Bytes,
+        is_from_sink: bool,
+    ) -> Result<(), SubmitError> {
         if !replica.knows_transactions() && is_transaction(entry) {
             // The group is raised soon, unless some member runs an earlier release.
             return Err(SubmitError::NotLeader { leader: None });
         }
         if !replica.knows_effects() || replica.is_outbox_full() {
-            check_effects(replica, &EnvelopeRef::command(entry).unwrap_or_default())?;
+            let request = EnvelopeRef::command(entry).unwrap_or_default();
+            check_effects(replica, &request, is_from_sink)?;
         }
         if replica.lacks_room_for_key(entry, self.keys_max)
             && !replica.bugs().has(Mutant::KeyLimitIgnored)
@@ -124,6 +138,7 @@ impl<C, R> Server<C, R> {
         &self,
         now: Now<'_>,
         entry: &Bytes,
+        is_from_sink: bool,
         out: &mut Effects<C, R>,
     ) -> Result<Option<Box<dyn Commands>>, Failure> {
         if self.config.is_first_release {
@@ -136,7 +151,7 @@ impl<C, R> Server<C, R> {
         if self.is_ambiguous_pass_over(entry) || is_untrusted_repair {
             return Err(Failure::Refused(SubmitError::Unsupported));
         }
-        self.admission.check(&self.replica, entry).map_err(Failure::Refused)?;
+        self.admission.check(&self.replica, entry, is_from_sink).map_err(Failure::Refused)?;
         let membership = || now.node.possible_members();
         let admitted =
             self.releases().admit_commands(&self.replica, self.config.node, membership, entry);
@@ -191,16 +206,23 @@ impl<C, R> Server<C, R> {
 }
 
 /// Refuses a request with effects while the group does not know them, or its outbox is full.
-fn check_effects(replica: &AnyReplica, request: &[u8]) -> Result<(), SubmitError> {
+fn check_effects(
+    replica: &AnyReplica,
+    request: &[u8],
+    is_from_sink: bool,
+) -> Result<(), SubmitError> {
     if replica.awaits_effects(request) {
         return Err(SubmitError::NotLeader { leader: None });
     }
-    // Two groups that refuse each other's messages would wait for ever.
-    let is_delivery = matches!(
-        EffectCommand::in_request(request),
-        Some(EffectCommand::Deliver { .. } | EffectCommand::DeliverWithin { .. })
-    );
-    if replica.is_outbox_full() && !is_delivery && replica.has_effects(request) {
+    // Some outbox waits for each of these, perhaps this one. A refusal could make it wait for ever.
+    let empties_an_outbox = match EffectCommand::in_request(request) {
+        Some(EffectCommand::Deliver { .. } | EffectCommand::DeliverWithin { .. }) => true,
+        Some(EffectCommand::Complete { .. }) => {
+            !replica.node_bugs.has(NodeMutant::FullOutboxRefusesReply)
+        }
+        Some(_) | None => is_from_sink,
+    };
+    if replica.is_outbox_full() && !empties_an_outbox && replica.has_effects(request) {
         return Err(SubmitError::Busy { limit: replica.effects().outbox().len() });
     }
     Ok(())

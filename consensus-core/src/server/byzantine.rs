@@ -39,8 +39,11 @@ impl<C, R> Server<C, R> {
             return;
         }
         self.stamp(now, out);
-        let failure =
-            request.body.commands.iter().find_map(|entry| self.check_entry(now, entry, out).err());
+        let failure = request
+            .body
+            .commands
+            .iter()
+            .find_map(|entry| self.check_entry(now, entry, false, out).err());
         out.push(match failure {
             None => Effect::Protocol(ProtocolInput::SubmitSigned(request)),
             Some(failure) => Effect::Note(Event::Ignored(failure)),

@@ -23,7 +23,7 @@ use crate::{
     protocols::{log_protocol::LogProtocol, pbft},
     state::{
         divergence::{Report, Verdict},
-        effects::Item,
+        effects::{Item, sinks::SinkLimits},
         releases::Release,
         replica::{
             AnyReplica, ClockReading, KEY_LIFETIME, KEYS_MAX, Observation, Observer, Reply,
@@ -182,6 +182,12 @@ pub trait NodeView {
 
     /// Returns the hosted group with this name, or the group of a family that has this key.
     fn find_group(&self, name: &str, key: Option<&str>) -> Option<GroupId>;
+
+    /// Returns how many calls of a sink may run at once; `None` if the node has no such sink yet.
+    fn sink_concurrency(&self, name: &str) -> Option<usize> {
+        let _ = name;
+        Some(SinkLimits::DEFAULT.concurrency)
+    }
 
     /// Returns the owners of the keys of a root.
     fn routes(&self, root: GroupId) -> Option<Arc<Routes>> {

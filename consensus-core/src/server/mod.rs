@@ -29,6 +29,7 @@ mod reads;
 mod regions;
 mod releases;
 pub(crate) mod repair;
+pub(crate) mod sink_calls;
 mod snapshots;
 mod stamps;
 mod stopped;
@@ -379,7 +380,17 @@ impl<C, R> Server<C, R> {
     }
 
     /// Takes a request for this node's protocol.
-    fn accept(&mut self, now: Now<'_>, ticket: Ticket, request: Request, out: &mut Effects<C, R>) {
+    fn accept(
+        &mut self,
+        now: Now<'_>,
+        ticket: Ticket,
+        mut request: Request,
+        out: &mut Effects<C, R>,
+    ) {
+        // No check can read an entry while it has that mark.
+        if let Request::Propose(entry) = &mut request {
+            self.take_mark_of_sink(ticket, entry);
+        }
         if Admission::is_too_large(&request, self.config.command_bytes_max) {
             return self.reply(now, ticket, Err(Rejection::Malformed), out);
         }
@@ -409,7 +420,8 @@ impl<C, R> Server<C, R> {
         if self.waits_for_hand_over(&entry.command) {
             return self.region.hold(now.time, entry);
         }
-        let commands = match self.check_entry(now, &entry.command, out) {
+        let is_from_sink = self.admission.tickets_of_sinks.contains(&entry.ticket);
+        let commands = match self.check_entry(now, &entry.command, is_from_sink, out) {
             Ok(commands) => commands,
             Err(failure) => return self.answer(now, entry.ticket, Err(failure), out),
         };
@@ -527,13 +539,14 @@ impl<C, R> Server<C, R> {
             ClientEffect::Finish { call, caller: None, result } => {
                 self.on_own_call_finished(now, call, result.ok(), out)
             }
-            ClientEffect::Request { to, attempt, call, request } => {
-                if let Request::Propose(entry) = &request {
+            ClientEffect::Request { to, attempt, call, mut request } => {
+                if let Request::Propose(entry) = &mut request {
                     if !self.releases.may_send(to, self.rules(), entry) {
                         // It is sent again later, when another node may lead.
                         return;
                     }
                     out.push(Effect::Note(Event::Attempted(call, entry.clone())));
+                    self.mark_if_from_sink(call, entry);
                 }
                 if to != self.config.node {
                     return out.push(Effect::Request(to, Attempted { attempt, request }));
@@ -717,6 +730,7 @@ impl<C, R> Server<C, R> {
         out: &mut Effects<C, R>,
     ) {
         self.locks.on_finished(ticket);
+        self.admission.tickets_of_sinks.remove(&ticket);
         let is_query = self.query(ticket).is_some();
         let failure = result.as_ref().err().cloned();
         out.push(Effect::Note(Event::Answered { ticket, is_query, failure }));

@@ -3,6 +3,9 @@
 //! It sorts them into queues: one for each receiving group, and for a sink one for each sending
 //! key. A queue has one delivery in flight, so it keeps its order and delays no other queue. A new
 //! leader begins again with all messages that are not acknowledged in the log.
+//!
+//! A delivery to a sink that replies is in flight until the log has the reply. That entry also
+//! removes the message, so no acknowledgement follows.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque, btree_map::Entry},
@@ -33,7 +36,7 @@ const GROUP_RETRY_MAX: Duration = Duration::from_secs(2);
 /// The time before and between reports of an unknown recipient.
 const REPORT_EVERY: Duration = Duration::from_secs(10);
 
-/// The maximum number of deliveries in flight to one recipient.
+/// The maximum number of deliveries in flight to the groups of one family.
 const IN_FLIGHT_MAX: usize = 64;
 
 /// The maximum number of revisions in an acknowledgement.
@@ -76,6 +79,8 @@ struct Recipient {
     /// The queues without a delivery in flight, each with the time for the next one.
     waiting: BTreeSet<(Time, QueueId)>,
     in_flight: Vec<InFlight>,
+    /// The limit of a sink for those, once the node has that sink.
+    sink_concurrency: Option<usize>,
 }
 
 /// A delivery that has no answer yet.
@@ -121,7 +126,8 @@ impl Outbox {
                 recipient.report_at.get_or_insert(now.time + REPORT_EVERY);
                 wake_at = Some(earliest(wake_at, now.time + RETRY_MIN));
             }
-            while recipient.in_flight.len() < IN_FLIGHT_MAX
+            let in_flight_max = recipient.in_flight_max(now, *kind, name);
+            while recipient.in_flight.len() < in_flight_max
                 && let Some((at, _)) = recipient.waiting.first()
             {
                 if *at > now.time {
@@ -215,6 +221,17 @@ impl Outbox {
 }
 
 impl Recipient {
+    fn in_flight_max(&mut self, now: Now<'_>, kind: Kind, name: &str) -> usize {
+        if kind != Kind::SinkMessage {
+            return IN_FLIGHT_MAX;
+        }
+        if self.sink_concurrency.is_none() {
+            self.sink_concurrency = now.node.sink_concurrency(name);
+        }
+        // The program may add the sink at any moment, and with any limit.
+        self.sink_concurrency.unwrap_or(1)
+    }
+
     /// Moves the unsorted messages into their queues, up to one whose group is unknown.
     fn sort(&mut self, now: Now<'_>, name: &str, replica: &AnyReplica) {
         // A queue must have all messages for its span, so new routes apply to all messages at once.

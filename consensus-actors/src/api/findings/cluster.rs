@@ -171,6 +171,9 @@ fn check_effects(node: &NodeStatus, group: &GroupState, out: &mut Findings) {
             "run `resume` once this cluster has taken the place of the old one",
         );
     }
+    if effects.is_outbox_full || effects.message_age_ms > LATE_MS {
+        super::sinks::check(name, node.node, effects, out);
+    }
     if effects.timer_overdue_ms > LATE_MS {
         out.add(
             format!("a timer of {name} is {} s late", effects.timer_overdue_ms / 1_000),

@@ -29,6 +29,7 @@ use crate::{
     group::{
         calls::{
             encoding::{command_request, decode, idempotency_key},
+            from_sink::is_in_sink,
             pending_call::{CallSink, PendingCall},
             session::Past,
         },
@@ -296,6 +297,7 @@ impl<R, K> Call<R, K> {
             after,
             eventual,
             may_batch,
+            is_from_sink: is_in_sink(),
             deadline,
             answer: super::pending_call::Responder::new(answer),
             parent: Parent::current(),

@@ -2,6 +2,7 @@
 
 pub(crate) mod call;
 pub(crate) mod encoding;
+pub(crate) mod from_sink;
 pub(crate) mod key_sink;
 pub(crate) mod node_request;
 pub(crate) mod pending_call;

@@ -6,6 +6,7 @@ use consensus_core::{CommitToken, GroupId, Outcome, client::Ask};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::{
+    from_sink::is_in_sink,
     router::{Retry, Router},
     session::SessionCall,
 };
@@ -26,6 +27,8 @@ pub(crate) struct PendingCall {
     pub(crate) eventual: EventualOptions,
     /// Whether the command may share an entry of the log with others.
     pub(crate) may_batch: bool,
+    /// Whether the handler of a sink makes the call.
+    pub(crate) is_from_sink: bool,
     pub(crate) parent: Parent,
     pub(crate) deadline: Option<Duration>,
     pub(crate) answer: Responder,
@@ -67,6 +70,7 @@ impl PendingCall {
             after: None,
             eventual: EventualOptions::default(),
             may_batch: false,
+            is_from_sink: is_in_sink(),
             parent,
             deadline: None,
             answer: Responder::new(answer),

@@ -145,6 +145,10 @@ impl NodeView for ReplicaContext {
         Some(self.groups.upgrade()?.router(root)?.routes())
     }
 
+    fn sink_concurrency(&self, name: &str) -> Option<usize> {
+        Some(self.groups.upgrade()?.find_sink(name)?.concurrency)
+    }
+
     fn find_group(&self, name: &str, key: Option<&str>) -> Option<GroupId> {
         self.groups.upgrade()?.id_of(name, key)
     }

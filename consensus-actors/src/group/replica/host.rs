@@ -8,6 +8,7 @@ use consensus_core::{
     client::{Answered, Attempted, CallError, CallId, Failure},
     codec::Encode,
     divergence::Verdict,
+    internal::set_call_from_sink,
     releases::Release,
     replica::{AnyReplica, BatchReplies, Rejection, Reply, Versions},
     server::{self, Effect, Event, Input, Now, ProtocolInput, ProtocolOutput, Refusal},
@@ -20,6 +21,7 @@ use super::{
     BoxedHost, Mail, Origin, ReplicaContext, ReplicaHandle,
     byzantine::{SignedReplies, report_evidence},
     change_notices::ChangeNotices,
+    deliveries::Failures,
     on_disk::OnDisk,
     slice::{LEADER_COMMANDS_MIN, Slice},
     snapshots::Snapshots,
@@ -36,7 +38,6 @@ use crate::{
             call::{Answer, lacks_leader},
             pending_call::PendingCall,
         },
-        delivery,
         region::RegionReplica,
         status::ReleaseStatus,
         streams::watches::Watches,
@@ -84,8 +85,7 @@ pub(crate) struct ReplicaHost {
     pub(super) notices: ChangeNotices,
     /// The time that the status has for the next timer or message.
     wake_at: Option<Time>,
-    /// When a failed delivery may be logged again.
-    next_warning: Time,
+    pub(super) failures: Failures,
     signed_replies: SignedReplies,
     /// Channels to notify when no caller on this node waits for an answer.
     idle: Vec<oneshot::Sender<()>>,
@@ -120,7 +120,7 @@ impl ReplicaHost {
             watches: Watches::default(),
             notices: ChangeNotices::default(),
             wake_at: None,
-            next_warning: Time::ZERO,
+            failures: Failures::default(),
             signed_replies: SignedReplies::default(),
             idle: Vec::new(),
             resigning: Vec::new(),
@@ -317,6 +317,7 @@ impl ReplicaHost {
                 after,
                 eventual,
                 may_batch,
+                is_from_sink,
                 deadline,
                 answer: caller,
                 parent,
@@ -326,9 +327,16 @@ impl ReplicaHost {
                 caller.send(Err(error));
                 continue;
             }
-            let may_batch = may_batch && !parent.is_traced();
+            // A full outbox admits or refuses a batch as a whole, so such a call gets its own entry.
+            let passes_full_outbox = is_from_sink && self.may_outbox_refuse(&ask);
+            let may_batch = may_batch && !parent.is_traced() && !passes_full_outbox;
             let parent = parent.named_after(&ask);
             self.step(now, Input::Call { ask, caller, deadline, may_batch });
+            if passes_full_outbox
+                && let Some(Effect::Note(Event::Started(call))) = self.effects.last()
+            {
+                set_call_from_sink(&mut self.server, *call);
+            }
             if parent.is_traced()
                 && let Some(Effect::Note(Event::Started(call))) = self.effects.last()
             {
@@ -488,6 +496,8 @@ impl ReplicaHost {
             streams: status.feed.followers(),
             messages: tables.outbox().len(),
             message_age_ms,
+            is_outbox_full: self.replica().is_outbox_full(),
+            failing_sinks: self.failing_sinks(),
             dead_letters: tables.dead_letters().len(),
             is_suspended: tables.is_suspended()
                 && (status.has_singletons()
@@ -658,32 +668,6 @@ impl ReplicaHost {
             .membership()
             .members()
             .find(|member| member != node && self.server.releases().of(*member).is_none())
-    }
-
-    fn deliver(&self, sent: server::Delivery) {
-        let Some(groups) = self.context.groups.upgrade() else { return };
-        if !runtime::is_running() {
-            return;
-        }
-        let from = crate::config::sharding::root_id(&self.context.name);
-        let me = self.me();
-        runtime::spawn(async move {
-            let result = delivery::deliver(groups, from, &sent).await;
-            me.run(move |host| {
-                if let Err(error) = &result
-                    && error.code() != Code::Moved
-                    && let now = host.context.clock.now()
-                    && now >= host.next_warning
-                {
-                    host.next_warning = now + Duration::from_secs(1);
-                    let group = &host.context.name;
-                    let to = sent.last.name_text();
-                    let id = delivery::item_id(from, &sent.last);
-                    tracing::warn!(%group, ?to, id, ?error, "a message will be sent again");
-                }
-                host.input(Input::Delivered { id: sent.id, upto: result.unwrap_or(0) });
-            });
-        });
     }
 
     /// Refuses reads that no role can confirm yet, so that their callers send them again. A caller on

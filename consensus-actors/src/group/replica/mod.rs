@@ -6,6 +6,7 @@
 mod byzantine;
 mod change_notices;
 mod context;
+mod deliveries;
 mod host;
 mod inbox;
 mod on_disk;

@@ -126,6 +126,25 @@ mod tests {
 
     use super::*;
 
+    // Goal: a client that may write cannot pose as a sink, by a reply or by the mark of its calls.
+    #[test]
+    fn requests_of_sinks_are_no_operations() {
+        let interface = Interface {
+            commands: &[Operation { name: "add", arguments: &[], doc: "" }],
+            queries: &[],
+        };
+        let is_operation = |command: bytes::Bytes, mark: u8| {
+            let body = Body::Keyed { key: "k".into(), digest: 0, command };
+            let mut entry = Envelope { at: WallTime(0), body }.encoded();
+            entry[0] |= mark;
+            operations(&Request::Propose(entry.into()), interface, false).is_some()
+        };
+        let command = bytes::Bytes::from_static(b"\x81\xa3add\x80");
+        assert!(is_operation(command.clone(), 0));
+        assert!(!is_operation(command.clone(), 0x20));
+        assert!(!is_operation(EffectCommand::Complete { revision: 1, command }.to_request(), 0));
+    }
+
     // Goal: a command cannot hide from the application's rule. Method: its other encodings.
     #[test]
     fn only_a_declared_name_is_an_operation() {

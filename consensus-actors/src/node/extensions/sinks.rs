@@ -2,25 +2,33 @@
 
 use std::{rc::Rc, time::Duration};
 
+use bytes::Bytes;
 use consensus_core::{
-    WallTime,
+    StateMachine, WallTime,
     effects::{Item, Sink},
+    internal::SinkLimits,
+    msgpack::read_value,
 };
 use serde::de::DeserializeOwned;
 use tokio::{sync::mpsc, time::timeout};
 
 use crate::{
     base::{
-        error::{Error, Result},
+        error::{Code, Error, Result},
         runtime::{LocalFuture, spawn_users},
         simulation::as_program,
     },
-    group::{calls::encoding::decode, delivery::item_id},
+    group::{
+        calls::{encoding::encode, from_sink::as_sink},
+        delivery::{SinkCall, SinkHandle},
+    },
     node::Node,
+    replicated::{Command, Replicated},
 };
 
-/// After this time a call of a handler is cancelled, and counts as failed.
-const CALL_TIME_LIMIT: Duration = Duration::from_secs(60);
+/// The highest concurrency of a sink. Its replies and calls must leave room for other callers among
+/// the 8,192 calls that a node can have in flight to a group.
+const CONCURRENCY_MAX: usize = 1_024;
 
 /// A message to a sink.
 #[derive(Clone, Debug)]
@@ -36,51 +44,113 @@ pub struct Message<M> {
     pub value: M,
 }
 
-type Handler = Box<dyn Fn(String, Item) -> LocalFuture<Result>>;
+/// Takes a message and its id, and returns the encoded reply, if the sink has one.
+type Handler = Box<dyn Fn(String, Item) -> LocalFuture<Result<Option<Bytes>>>>;
+
+/// Makes the handler on the sink's thread.
+type NewHandler = Box<dyn FnOnce() -> Handler + Send>;
 
 impl Node {
     /// Adds the handler of a sink: `node.sink(MAIL, async |mail| post(&mail.id, &mail.value).await)`.
     ///
     /// The leader of the sending group calls it for each message at least once, in order for each
-    /// sending key. After an error, a panic or a minute without a result, the call is repeated. The
-    /// handler has a thread of its own, on which calls for different keys run concurrently.
+    /// sending key. After an error, a panic or the sink's [time limit](Sink::time_limit), the call
+    /// is repeated. The handler has a thread of its own, on which calls for different keys run
+    /// concurrently.
     ///
     /// # Errors
-    /// [`Code::Config`](crate::Code::Config) if the node has a sink of this name.
+    /// [`Code::Config`] if the node has a sink of this name, or if the sink's limits are invalid.
     pub fn sink<M: DeserializeOwned>(
         &self,
         sink: Sink<M>,
         handler: impl AsyncFn(Message<M>) -> Result + Send + 'static,
     ) -> Result {
-        let erase = || -> Handler {
-            let handler = Rc::new(handler);
-            Box::new(move |id, item| {
-                let handler = Rc::clone(&handler);
-                Box::pin(async move {
-                    let key = item.key_text().into_owned();
-                    let value = decode(item.value())?;
-                    handler(Message { id, key, time: item.time(), value }).await
-                })
-            })
-        };
-        self.start_sink(sink.name(), Box::new(erase))
+        self.start_sink(sink.name(), SinkLimits::of(&sink), None, erase(handler, |()| Ok(None)))
     }
 
-    fn start_sink(&self, name: &str, handler: Box<dyn FnOnce() -> Handler + Send>) -> Result {
-        let (sender, mut messages) = mpsc::unbounded_channel();
-        self.shared.groups.add_sink(name, sender)?;
-        let run = || -> LocalFuture<()> {
-            Box::pin(async move {
-                let handler = handler();
-                while let Some((from, item, answer)) = messages.recv().await {
-                    let handling = as_program("sink", handler(item_id(from, &item), item));
-                    let handled = timeout(CALL_TIME_LIMIT, handling);
-                    spawn_users(async {
-                        _ = answer.send(handled.await.map_err(Error::application).flatten())
-                    });
-                }
-            })
-        };
+    /// Adds the handler of a sink that returns a command for the sending state, such as
+    /// `Ok(order::Charged { receipt })`.
+    ///
+    /// The handler is called as that of [`sink`](Self::sink) is, and so at least once. Exactly one
+    /// of its replies to a message is applied, before it gets that state's next message. The command
+    /// may be `internal`. If it returns an `Err` or panics, it becomes a dead letter.
+    ///
+    /// # Errors
+    /// Those of [`sink`](Self::sink).
+    pub fn sink_with_reply<M: DeserializeOwned, R: Command>(
+        &self,
+        sink: Sink<M>,
+        handler: impl AsyncFn(Message<M>) -> Result<R> + Send + 'static,
+    ) -> Result {
+        let handler = erase(handler, |reply: R| {
+            let command: <R::State as StateMachine>::Command = reply.into();
+            encode(&command).map(Some)
+        });
+        let replies_to = <R::State as Replicated>::NAME;
+        self.start_sink(sink.name(), SinkLimits::of(&sink), Some(replies_to), handler)
+    }
+
+    fn start_sink(
+        &self,
+        name: &str,
+        limits: SinkLimits,
+        replies_to: Option<&'static str>,
+        new_handler: NewHandler,
+    ) -> Result {
+        let SinkLimits { time, concurrency, .. } = limits;
+        if time.is_zero() || !(1..=CONCURRENCY_MAX).contains(&concurrency) {
+            let message = format!(
+                "the sink {name:?} has a time limit of {time:?} and a concurrency of \
+                 {concurrency}; give it a time above zero, and 1 to {CONCURRENCY_MAX} calls"
+            );
+            return Err(Error::new(Code::Config, message));
+        }
+        let (calls, received) = mpsc::unbounded_channel();
+        self.shared.groups.add_sink(name, SinkHandle { calls, concurrency, replies_to })?;
+        let run = move || -> LocalFuture<()> { Box::pin(serve(new_handler(), received, time)) };
         Ok(self.shared.surroundings.platform.run_on_own_thread("consensus-sink", Box::new(run))?)
     }
+}
+
+/// Hides the types of a handler's messages and replies.
+fn erase<M: DeserializeOwned, R: 'static>(
+    handler: impl AsyncFn(Message<M>) -> Result<R> + Send + 'static,
+    encode_reply: fn(R) -> Result<Option<Bytes>>,
+) -> NewHandler {
+    Box::new(move || -> Handler {
+        let handler = Rc::new(handler);
+        Box::new(move |id, item| {
+            let handler = Rc::clone(&handler);
+            Box::pin(async move {
+                let key = item.key_text().into_owned();
+                let value = read_value(item.value()).map_err(|error| undecodable(&error))?;
+                let reply = handler(Message { id, key, time: item.time(), value }).await?;
+                encode_reply(reply)
+            })
+        })
+    })
+}
+
+/// Starts a task for each call of a sink, until the node stops.
+async fn serve(handler: Handler, mut calls: mpsc::UnboundedReceiver<SinkCall>, limit: Duration) {
+    while let Some(SinkCall { id, message, result }) = calls.recv().await {
+        let handling = timeout(limit, as_program("sink", as_sink(handler(id, message))));
+        spawn_users(async move {
+            result.send(handling.await.unwrap_or_else(|_| Err(too_slow(limit)))).ok();
+        });
+    }
+}
+
+fn undecodable(reason: &dyn std::fmt::Display) -> Error {
+    let message = format!(
+        "the sink cannot decode the message: {reason}; give it a type that also reads the \
+         messages of earlier releases"
+    );
+    Error::new(Code::Undecodable, message)
+}
+
+fn too_slow(limit: Duration) -> Error {
+    let message =
+        format!("the handler took over {limit:?}; if it needs that, set `Sink::time_limit`");
+    Error::new(Code::Deadline, message).with_outcome(consensus_core::Outcome::Unknown)
 }

@@ -94,6 +94,7 @@ impl State {
                     | EffectCommand::Acknowledge(_)
                     | EffectCommand::DeliverWithin { .. }
                     | EffectCommand::AcknowledgeIn(..)
+                    | EffectCommand::Complete { .. }
                     | EffectCommand::CancelTimer { .. }
                     | EffectCommand::RetryLetter(_)
                     | EffectCommand::DropLetter(_) => false,

@@ -4,7 +4,7 @@ use std::{fmt, marker::PhantomData, time::Duration};
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{Emits, Item, Kind, NAME_BYTES_MAX};
+use super::{Emits, Item, Kind, NAME_BYTES_MAX, sinks::SinkLimits};
 use crate::{
     base::{
         msgpack::{read_value, write_command},
@@ -223,7 +223,11 @@ pub struct Target<T>(&'static str, PhantomData<fn() -> T>);
 pub struct KeyTarget<T>(Target<T>, String);
 
 /// A handler in the program that gets messages: `const MAIL: Sink<Mail> = Sink::named("mail");`.
-pub struct Sink<M>(&'static str, PhantomData<fn() -> M>);
+pub struct Sink<M> {
+    name: &'static str,
+    pub(super) limits: SinkLimits,
+    message: PhantomData<fn() -> M>,
+}
 
 impl<T> Target<T> {
     /// Names the group or family. Each node of the sender must host it.
@@ -250,12 +254,28 @@ impl<T> Target<T> {
 impl<M> Sink<M> {
     /// Names the sink. Each node of the sender must add a handler for it.
     pub const fn named(name: &'static str) -> Self {
-        Self(name, PhantomData)
+        Self { name, limits: SinkLimits::DEFAULT, message: PhantomData }
+    }
+
+    /// Sets the time after which a call of the handler is cancelled and repeated. The default is a
+    /// minute. Only the `Sink` with which the handler is added counts.
+    #[must_use]
+    pub const fn time_limit(mut self, limit: Duration) -> Self {
+        self.limits.time = limit;
+        self
+    }
+
+    /// Sets how many calls of the handler run at once for each sending group, from 1 to 1,024. The
+    /// default is 64. Only the `Sink` with which the handler is added counts.
+    #[must_use]
+    pub const fn concurrency(mut self, calls: usize) -> Self {
+        self.limits.concurrency = calls;
+        self
     }
 
     /// Returns the name.
     pub const fn name(&self) -> &'static str {
-        self.0
+        self.name
     }
 }
 
@@ -275,6 +295,6 @@ impl<T: StateMachine, M: Into<T::Command>> Recipient<M> for KeyTarget<T> {
 
 impl<M: Serialize + DeserializeOwned> Recipient<M> for Sink<M> {
     fn address(self, message: M) -> (Kind, &'static str, Vec<u8>) {
-        (Kind::SinkMessage, self.0, encode(&message))
+        (Kind::SinkMessage, self.name, encode(&message))
     }
 }

@@ -15,6 +15,7 @@ mod item_list;
 mod moves;
 mod options;
 mod requests;
+pub(crate) mod sinks;
 mod tables;
 mod timer_rows;
 mod timers;

@@ -66,6 +66,11 @@ pub enum EffectCommand {
     /// revisions may be those of other messages.
     #[doc(hidden)]
     AcknowledgeIn(u64, Vec<u64>),
+    /// Removes a message to a sink from the outbox, and applies the sink's reply to the sending
+    /// state. It does nothing if the message is gone. The entry's own reply is 0 if the message has
+    /// to stay because the dead letters are full, and otherwise 1.
+    #[doc(hidden)]
+    Complete { revision: u64, command: Bytes },
 }
 
 impl EffectCommand {
@@ -92,7 +97,11 @@ impl EffectCommand {
         if let Self::Deliver { messages, .. } | Self::DeliverWithin { messages, .. } = self {
             return messages.iter().map(Item::value).collect();
         }
-        if let Self::Fenced { command, .. } = self { vec![command] } else { Vec::new() }
+        if let Self::Fenced { command, .. } | Self::Complete { command, .. } = self {
+            vec![command]
+        } else {
+            Vec::new()
+        }
     }
 }
 

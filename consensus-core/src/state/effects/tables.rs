@@ -35,6 +35,9 @@ pub struct Tables {
     pub(super) events: ItemList,
     pub(crate) outbox: ItemList,
     pub(crate) dead_letters: ItemList,
+    /// Whether a simulation lets one message fill the outbox. That affects only what the leader
+    /// proposes, so replicas may differ in it.
+    pub(crate) is_outbox_shrunk: bool,
     pub(crate) bugs: Bugs<Mutant>,
 }
 

@@ -7,12 +7,12 @@ use bytes::Bytes;
 
 use super::{AnyState, Cause, GroupCommand, Mutant, Read, Rejection, Replica, Reply, StopReason};
 use crate::{
-    base::{codec::to_compact, time::WallTime},
+    base::{codec::to_compact, node_mutant::Mutant as NodeMutant, time::WallTime},
     contract::process::GroupId,
     state::{
         effects::{
             Collected, DEAD_LETTERS_LIMIT, EFFECTS_FROM, ENTRY_LIMIT, EXAMINED_MAX, EffectCommand,
-            Item, Kind, NAME_BYTES_MAX, Spans, Tables,
+            Item, Kind, NAME_BYTES_MAX, Spans, Tables, sinks::SINK_REPLIES_FROM,
         },
         keyed::{split_key, with_key},
         releases::check_each,
@@ -44,10 +44,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns whether the group refuses callers' commands that could send messages.
     #[inline]
     pub fn is_outbox_full(&self) -> bool {
-        self.state_type
-            .effects
-            .outbox
-            .is_some_and(|limit| limit.is_reached_by(&self.effects.outbox))
+        let Some(limit) = self.state_type.effects.outbox else { return false };
+        let Tables { outbox, is_outbox_shrunk, .. } = &self.effects;
+        limit.is_reached_by(outbox) || (*is_outbox_shrunk && !outbox.is_empty())
+    }
+
+    pub(crate) fn set_outbox_shrunk(&mut self, is_shrunk: bool) {
+        self.effects.is_outbox_shrunk = is_shrunk;
     }
 
     #[inline]
@@ -100,6 +103,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
     pub(super) fn check_effect_command(&self, command: &EffectCommand) -> Result<(), String> {
         let reason = match command {
             _ if !self.knows_effects() => "not all members of the group know effects yet",
+            EffectCommand::Complete { .. } if self.versions.framework < SINK_REPLIES_FROM => {
+                "not all members of the group know the replies of sinks yet"
+            }
             EffectCommand::Delete(_) if !self.state_type.effects.is_deletable => {
                 "the state lacks `#[replica(delete)]`"
             }
@@ -240,6 +246,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
             EffectCommand::Acknowledge(revisions) | EffectCommand::AcknowledgeIn(_, revisions) => {
                 self.acknowledge(&revisions)
             }
+            EffectCommand::Complete { revision, command } => {
+                self.complete(revision, &command)?.into()
+            }
             // The token 0 tells a singleton that it must not run yet.
             EffectCommand::Claim(_) if self.effects.is_suspended() => 0,
             // The new token fences off the commands of the singleton's earlier instances.
@@ -280,6 +289,38 @@ impl<S: AnyState + ?Sized> Replica<S> {
             }
         }
         removed
+    }
+
+    /// Applies a sink's reply as a message to the sending state, and removes the sink's message.
+    /// Only the first reply finds that message, so exactly one counts. Returns whether the message
+    /// is gone. It stays while the dead letters are full, and while its key is locked or frozen.
+    fn complete(&mut self, revision: u64, command: &[u8]) -> Result<bool, Rejection> {
+        // If the key has moved, its message is not gone, but in another region.
+        self.check_operation(command, true)?;
+        let (key, _) = split_key(command).filter(|_| self.state_type.is_family).unwrap_or_default();
+        // After a merge, the revision may be that of another key's message. The revisions of one
+        // key never repeat, so a reply stays valid wherever its key goes.
+        let is_awaited = self.effects.outbox.find(revision).is_some_and(|message| {
+            message.kind() == Kind::SinkMessage
+                && (message.key() == key || self.node_bugs.has(NodeMutant::ReplyIgnoresKey))
+        });
+        if !is_awaited && !self.node_bugs.has(NodeMutant::ReplyAppliedAgain) {
+            return Ok(true);
+        }
+        if DEAD_LETTERS_LIMIT.is_reached_by(&self.effects.dead_letters) {
+            return Ok(false);
+        }
+        let reply = Item::new(Kind::Message, self.now, key, &[], command);
+        match self.execute_message(&reply) {
+            Ok(Some(refusal)) if !self.node_bugs.has(NodeMutant::RefusedReplyLost) => {
+                self.store_dead_letter(&reply, &refusal);
+            }
+            Ok(_) => {}
+            Err(_) if self.node_bugs.has(NodeMutant::LockedReplyLost) => {}
+            Err(locked) => return Err(locked),
+        }
+        self.effects.outbox.remove_revision(revision);
+        Ok(true)
     }
 
     /// Applies a dead letter again, which is a message that its receiver has refused. Returns true

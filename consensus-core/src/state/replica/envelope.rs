@@ -20,6 +20,9 @@ pub const STAMP_AGE_MAX: Duration = Duration::from_secs(1);
 /// The bit in the first byte of an entry that commutes with the entries of other keys.
 pub(super) const COMMUTES: u8 = 0x10;
 
+/// The bit in the first byte of a request that a sink makes. No entry in a log has it.
+pub(crate) const FROM_SINK: u8 = 0x20;
+
 /// A client's session: the index of the entry that opened it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(pub u64);

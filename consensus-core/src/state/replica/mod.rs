@@ -60,7 +60,7 @@ pub use commands::{Commands, Decoded};
 pub use commuting::marked;
 pub(crate) use commuting::{commuting_key, is_marked, key_hash};
 pub use envelope::{Body, Envelope, RequestId, STAMP_AGE_MAX, SessionId};
-pub(crate) use envelope::{BodyRef, EnvelopeRef};
+pub(crate) use envelope::{BodyRef, EnvelopeRef, FROM_SINK};
 pub use group_command::GroupCommand;
 pub(crate) use group_command::MARK;
 pub use keys::{

@@ -95,6 +95,7 @@ fn inner_key(request: &[u8]) -> Option<Vec<u8>> {
         (Some(EffectCommand::Delete(key) | EffectCommand::CancelTimer { key, .. }), _)
         | (_, Some(EffectQuery::Events { key: Some(key), .. })) => Some(key.into()),
         (Some(EffectCommand::Fenced { command: inner, .. }), _)
+        | (Some(EffectCommand::Complete { command: inner, .. }), _)
         | (_, Some(EffectQuery::WithCursor(inner))) => Some(split_key(&inner)?.0.into()),
         _ => None,
     }

@@ -3,6 +3,8 @@
 mod actor;
 mod node;
 mod random;
+#[cfg(feature = "mutants")]
+mod sinks;
 
 use consensus_core::{
     GroupId, Index,

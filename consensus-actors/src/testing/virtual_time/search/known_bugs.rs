@@ -160,6 +160,10 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         | KnownBug::RecoverTrustsWipedDisk => false,
         // `scenarios/forced_decisions.rs` shows this one.
         KnownBug::ForcedDecisionUnchecked => false,
+        // `scenarios/sinks.rs` shows these.
+        KnownBug::TransactionOfSinkRefused
+        | KnownBug::SinkCalledInVain
+        | KnownBug::FailedReplyAcknowledged => false,
         KnownBug::OfCore(mutant) => can_show_mutant(mutant, plan),
     }
 }

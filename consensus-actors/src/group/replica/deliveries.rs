@@ -1,0 +1,147 @@
+//! Runs the deliveries that the server asks for, and remembers why sinks fail.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus_core::{
+    Time,
+    client::Ask,
+    effects::{Item, Kind},
+    operation_name,
+    replica::GroupCommand,
+    server::{Delivery, Input},
+    sorted::SortedMap,
+};
+use tokio::time::sleep;
+
+use super::{ReplicaHandle, ReplicaHost};
+use crate::{
+    answers::FailingSink,
+    base::{
+        error::{Code, Error},
+        known_bugs::KnownBug,
+        runtime,
+    },
+    config::sharding::root_id,
+    group::delivery::{Delivered, Sender, item_id},
+};
+
+/// The pause before a reply is proposed again.
+const REPLY_PAUSE: Duration = Duration::from_secs(1);
+
+/// The least time between two warnings about failed deliveries.
+const WARN_EVERY: Duration = Duration::from_secs(1);
+
+/// The deliveries that have failed.
+#[derive(Default)]
+pub(super) struct Failures {
+    next_warning: Time,
+    /// The last message at which each sink has failed, and the error.
+    of_sinks: SortedMap<String, (Item, Error)>,
+}
+
+impl ReplicaHost {
+    pub(super) fn deliver(&self, delivery: Delivery) {
+        let Some(groups) = self.context.groups.upgrade() else { return };
+        if !runtime::is_running() {
+            return;
+        }
+        let sender = Sender {
+            groups,
+            root: root_id(&self.context.name),
+            kind: self.context.kind,
+            framework_version: self.replica().versions().framework,
+        };
+        let me = self.me();
+        runtime::spawn(async move {
+            let result = sender.deliver(&delivery).await;
+            let Delivery { id, last, .. } = delivery;
+            let upto = match result {
+                Ok(Delivered::UpTo(revision)) => revision,
+                Ok(Delivered::WithReply(reply)) => complete(&me, &sender, &last, reply).await,
+                Err(error) => {
+                    me.run(|host| host.on_failed_delivery(last, error));
+                    0
+                }
+            };
+            me.input(Input::Delivered { id, upto });
+        });
+    }
+
+    fn on_failed_delivery(&mut self, message: Item, error: Error) {
+        if error.code() == Code::Moved {
+            return;
+        }
+        let to = message.name_text().into_owned();
+        let now = self.now();
+        if now >= self.failures.next_warning {
+            self.failures.next_warning = now + WARN_EVERY;
+            let group = &self.context.name;
+            let id = item_id(root_id(group), &message);
+            tracing::warn!(%group, ?to, id, ?error, "a message will be sent again");
+        }
+        if message.kind() == Kind::SinkMessage {
+            self.failures.of_sinks.insert(to, (message, error));
+        }
+    }
+
+    /// Returns whether a full outbox could refuse a call, or the batch that it would join now.
+    pub(super) fn may_outbox_refuse(&self, ask: &Ask) -> bool {
+        let (Ask::Command(command) | Ask::Keyed { command, .. }) = ask else { return false };
+        let effects = self.context.kind.state.effects;
+        let may_have_effects = GroupCommand::is_encoded_in(command)
+            || operation_name(command).is_some_and(|name| effects.commands.contains(&name));
+        (effects.outbox.is_some() && may_have_effects) || self.replica().is_outbox_full()
+    }
+
+    /// Returns whether this node leads, and has a message in its outbox.
+    fn must_deliver(&self, message: &Item) -> bool {
+        let outbox = self.replica().effects().outbox();
+        let is_waiting = outbox.after(message.revision().saturating_sub(1)).next() == Some(message);
+        is_waiting && self.server.leader() == Some(self.context.node)
+    }
+
+    /// Returns the sinks that have failed at a message which still waits.
+    pub(super) fn failing_sinks(&self) -> Vec<FailingSink> {
+        let failures = self.failures.of_sinks.iter();
+        let current = failures.filter(|(_, (message, _))| self.must_deliver(message));
+        current
+            .map(|(name, (_, error))| describe_failure(&self.context.name, name, error))
+            .collect()
+    }
+}
+
+/// Proposes a sink's reply until it is applied, or until another leader has to deliver the message.
+/// Returns the message's revision in the first case, and 0 in the second.
+///
+/// The delivery keeps its place among the sink's concurrent calls meanwhile. So a sink does not work
+/// through the outbox while none of its results can be stored.
+async fn complete(host: &ReplicaHandle, sender: &Sender, message: &Item, reply: Bytes) -> u64 {
+    while let Err(error) = sender.commit_reply(message, reply.clone()).await {
+        if KnownBug::FailedReplyAcknowledged.is_back() {
+            break;
+        }
+        let message = message.clone();
+        let must_repeat = host.ask(move |host| {
+            host.on_failed_delivery(message.clone(), error.with_prefix("the sink's reply waits: "));
+            host.must_deliver(&message)
+        });
+        if must_repeat.await != Some(true) {
+            return 0;
+        }
+        sleep(REPLY_PAUSE).await;
+    }
+    message.revision()
+}
+
+fn describe_failure(group: &str, name: &str, error: &Error) -> FailingSink {
+    let text = error.to_string();
+    // After a call over HTTP, this is a part of the program's own error, with escaped quotes.
+    let refusal = format!("the outbox of {group:?} is full");
+    FailingSink {
+        name: name.to_owned(),
+        is_refused_by_sender: text.replace('\\', "").contains(&refusal),
+        // The program's own errors may have secrets, such as a provider's URL with a token.
+        error: (error.code() != Code::Application).then_some(text),
+    }
+}

@@ -1,0 +1,62 @@
+//! How a leader learns that the handler of a sink makes a call.
+//!
+//! A full outbox waits for its sinks, so it must not refuse what they wait for. The caller's node
+//! marks each attempt of such a call. The leader removes the mark and remembers the ticket, so the
+//! log, the sessions and the idempotency keys see an ordinary command.
+
+use bytes::Bytes;
+
+use super::Server;
+use crate::{
+    base::node_mutant::Mutant as NodeMutant,
+    client::CallId,
+    contract::process::Ticket,
+    state::{effects::sinks::SINK_REPLIES_FROM, replica::FROM_SINK},
+};
+
+/// Notes that the handler of a sink makes a call. The call must not share its entry with others.
+pub fn set_call_from_sink<C, R>(server: &mut Server<C, R>, call: CallId) {
+    server.client.set_from_sink(call);
+}
+
+/// Lets one message fill the outbox, or ends that. It is a fault in the simulation of a service.
+pub fn set_outbox_shrunk<C, R>(server: &mut Server<C, R>, is_shrunk: bool) {
+    server.replica.set_outbox_shrunk(is_shrunk);
+}
+
+impl<C, R> Server<C, R> {
+    /// Marks an attempt if a sink makes its call, and every possible leader knows the mark.
+    #[inline]
+    pub(super) fn mark_if_from_sink(&self, call: CallId, entry: &mut Bytes) {
+        if !self.client.is_from_sink(call) {
+            return;
+        }
+        let is_mark_known = self.rules().versions().framework >= SINK_REPLIES_FROM;
+        if is_mark_known || self.replica.node_bugs.has(NodeMutant::SinkCallMarkedEarly) {
+            *entry = with_mark_toggled(entry);
+        }
+    }
+
+    /// Removes the mark from an entry. The ticket keeps it, because an entry that has waited
+    /// for a lock, a backup or a hand-over is checked again.
+    #[inline]
+    pub(super) fn take_mark_of_sink(&mut self, ticket: Ticket, entry: &mut Bytes) {
+        let is_marked = entry.first().is_some_and(|tag| tag & FROM_SINK != 0);
+        // A node that simulates an earlier release cannot read the mark.
+        if !is_marked || self.config.framework_version < SINK_REPLIES_FROM {
+            return;
+        }
+        if !self.replica.node_bugs.has(NodeMutant::FullOutboxRefusesSink) {
+            self.admission.tickets_of_sinks.insert(ticket);
+        }
+        *entry = with_mark_toggled(entry);
+    }
+}
+
+fn with_mark_toggled(entry: &[u8]) -> Bytes {
+    let mut toggled = entry.to_vec();
+    if let Some(tag) = toggled.first_mut() {
+        *tag ^= FROM_SINK;
+    }
+    toggled.into()
+}

@@ -1,0 +1,28 @@
+//! What the server and its host share about sinks.
+
+use std::time::Duration;
+
+use super::Sink;
+
+/// The first version of the framework in which a sink can reply, and in which a full outbox admits
+/// the calls of sinks.
+pub const SINK_REPLIES_FROM: u32 = 8;
+
+/// The limits of the calls of a sink's handler.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct SinkLimits {
+    /// After this time a call is cancelled, and counts as failed.
+    pub time: Duration,
+    /// The number of concurrent calls for each sending group.
+    pub concurrency: usize,
+}
+
+impl SinkLimits {
+    pub(crate) const DEFAULT: Self = Self { time: Duration::from_secs(60), concurrency: 64 };
+
+    /// Returns the limits that a program has chosen for a sink.
+    pub fn of<M>(sink: &Sink<M>) -> Self {
+        sink.limits
+    }
+}
