@@ -35,3 +35,4 @@ pub fn set_node_bug(
 ) {
     replica.node_bugs = crate::base::bug_switch::Bugs::only(bug);
 }
+pub use crate::protocols::pbft::key_history::next_keyring;

@@ -190,6 +190,48 @@ pub(crate) fn one_member_changes_at_a_time() {
     }
 }
 
+// Goal: after the owners have abandoned a change, groups agree on the next keyring, whether or not
+// they have made that change.
+#[test]
+fn abandoned_keyring_is_skipped() {
+    let intended = keyring(3, &[1, 2, 3, 6]);
+    let listed = [keyring(1, &[1, 2, 3, 4]), next_keyring(), Arc::clone(&intended)];
+    for mut replica in [Replica::new(2), switched(2, &next_keyring())] {
+        replica.input(Pbft::keys(history(2, &listed)));
+        assert_eq!(replica.process.state().approved(), Some(&intended));
+    }
+}
+
+// Goal: a new replica follows a group that has skipped the keyring in which the replica waits.
+#[test]
+fn new_replica_follows_past_its_keyring() {
+    let succession = succession_of(&mut switched(2, &keyring(3, &[1, 2, 3, 5])));
+    let mut new = Replica::joining(5, &[keyring(1, &[1, 2, 3, 4]), keyring(2, &[1, 2, 3, 4, 5])]);
+    new.receive(1, Transition::Succession(succession).into());
+    assert_eq!(epoch(&new), 3);
+}
+
+// Goal: a replica does not help to rotate its key to one whose secret it lacks.
+#[test]
+fn rotation_to_a_missing_secret_is_not_approved() {
+    let first = keyring(1, &[1, 2, 3, 4]);
+    let with_new_key = |rotated: u64| {
+        let key_of = |number| signer(if number == rotated { 20 } else { number }).public();
+        let replicas = (1..=4).map(|number| (id(number), key_of(number))).collect();
+        Arc::new(
+            Keyring::new(2, replicas, &Vec::from_iter(first.remote_clients().copied())).unwrap(),
+        )
+    };
+    for (rotated, is_approved) in [(3, true), (2, false)] {
+        let mut replica = Replica::new(2);
+        approve(&mut replica, 2, with_new_key(rotated));
+        replica.decide(batch_of(request_with(1, |body| body.wants_checkpoint = true)));
+        let checkpoint = save_snapshot(&mut replica);
+        confirm(&mut replica, checkpoint);
+        assert_eq!(has_approved(&replica), is_approved);
+    }
+}
+
 // Goal: of two competing keyrings, the first one in the log counts. Nothing after it is executed.
 #[test]
 pub(crate) fn first_stop_ends_the_epoch() {
@@ -288,6 +330,12 @@ pub(crate) fn forged_proofs_are_refused() {
 // Goal: the thief of all keys of an epoch that has ended cannot give a replica another state.
 #[test]
 pub(crate) fn retired_keys_prove_nothing() {
+    let latest = keyring(3, &[1, 2, 5, 6]);
+    let forged = succession_of(&mut switched(2, &latest));
+    let mut new = Replica::joining(6, &[keyring(1, &[1, 2, 3, 4]), next_keyring(), latest]);
+    new.receive(1, Transition::Succession(forged).into());
+    assert!(new.process.status().membership.is_empty());
+
     let mut replica = switched(2, &next_keyring());
     approve(&mut replica, 2, next_keyring());
     let mut thief = Replica::new(2);

@@ -15,7 +15,7 @@ use std::{sync::Arc, time::Duration};
 use super::{
     Pbft,
     epoch_proof::Stop,
-    key_history::KeyHistory,
+    key_history::{KeyHistory, next_keyring},
     keyring::Keyring,
     keys::Digest,
     message::{Approval, Message, Signed},
@@ -65,9 +65,11 @@ impl State {
     /// Returns the keyring that this node's owner approves as the next one.
     pub fn approved(&self) -> Option<&Arc<Keyring>> {
         let present = self.config.keyring();
-        let next = self.config.history().after(present.epoch())?;
-        let is_small = present.is_one_step_from(next) || self.config.has_bug(Mutant::LeapApproved);
-        is_small.then_some(next)
+        let history = self.config.history();
+        if self.config.has_bug(Mutant::LeapApproved) {
+            return history.after(present.epoch());
+        }
+        next_keyring(history, present)
     }
 
     /// Takes the keys that the node's owner has put in place of the former ones.
@@ -119,6 +121,10 @@ impl State {
             && !self.has_executed_stop()
             && !self.changes.approvals.contains_key(&self.config.id());
         if !is_due {
+            return;
+        }
+        // The replicas that approve a rotation may be the only quorum after it.
+        if is_rotation && self.config.history().secret_for(&next, self.config.id()).is_none() {
             return;
         }
         if self.has_passed_trial() || self.config.has_bug(Mutant::StopWithoutTrial) {

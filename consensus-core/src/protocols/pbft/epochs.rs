@@ -13,7 +13,7 @@
 //! 4. **Joint phase.** The outgoing replica remains a member until a quorum of the new replicas has
 //!    reported that it has the state. It does not vote, but offers its snapshot.
 
-use std::{mem, sync::Arc};
+use std::mem;
 
 use super::{
     Pbft,
@@ -175,24 +175,43 @@ impl State {
         } else {
             self.config.proofs().to_vec()
         };
-        let proofs = [&earlier, proofs_after(self.config.verifier(), offered)].concat();
+        let reached = earlier.last().map_or_else(|| self.config.keyring(), |proof| &proof.next);
+        let verifier = self.config.verifier().with_replicas_of(reached);
+        let proofs = [&earlier, proofs_after(&verifier, offered)].concat();
         (*proofs != **self.config.proofs()).then_some(proofs)
     }
 
     /// Returns the offered proofs of the changes that have led to this replica's keyring. A new node
     /// has no keys of its own for them, so it verifies them with those that its owner has listed.
+    ///
+    /// If the group has skipped this replica's keyring, the last proof leads to a later one.
     fn proofs_up_to_own_epoch(&self, offered: &[EpochProof]) -> Vec<EpochProof> {
         let mut proofs = Vec::new();
         let mut next = self.config.keyring();
-        while let Some(previous) = self.config.history().before(next.epoch())
-            && let Some(proof) = offered.iter().find(|proof| proof.next.epoch() == next.epoch())
-            && proof.next.digest() == next.digest()
-            && proof.ends(&self.config.verifier().with_replicas_of(previous))
-        {
+        while let Some(proof) = offered.iter().find(|proof| proof.next.epoch() >= next.epoch()) {
+            let skips_own_keyring = proofs.is_empty() && proof.next.epoch() > next.epoch();
+            let is_linked = skips_own_keyring || proof.next.digest() == next.digest();
+            if !is_linked || !self.is_proven_by_listed_keys(proof, next) {
+                break;
+            }
             proofs.insert(0, proof.clone());
-            next = previous;
+            next = &proof.previous;
         }
         proofs
+    }
+
+    /// Returns whether a proof ends a listed epoch that comes before `known`.
+    fn is_proven_by_listed_keys(&self, proof: &EpochProof, known: &Keyring) -> bool {
+        let history = self.config.history();
+        let Some(previous) = history.find(proof.previous.digest()) else { return false };
+        // Keys that were retired long ago may be stolen. So the signers must be the replicas of a
+        // keyring that the owner still trusts, apart from one.
+        let trusted = history.find(proof.next.digest()).map_or(known, |listed| &**listed);
+        let has_recent_signers =
+            previous.is_one_step_from(trusted) || self.config.has_bug(Mutant::RetiredKeysTrusted);
+        has_recent_signers
+            && previous.epoch() < known.epoch()
+            && proof.ends(&self.config.verifier().with_replicas_of(previous))
     }
 
     /// Enters the epoch of the last proof.
@@ -212,22 +231,26 @@ impl State {
         self.begin_epoch(out);
     }
 
-    /// Lets a blank replica move to its owner's latest keyring if a quorum of that keyring has signed
+    /// Lets a blank replica move to a later listed keyring if a quorum of that keyring has signed
     /// `checkpoint`. This replica has then begun a new group with an outdated list of keys.
     pub(super) fn correct_first_keyring(
         &mut self,
         checkpoint: &StableCheckpoint,
         out: &mut Effects<Pbft>,
     ) {
-        let latest = Arc::clone(self.config.history().latest());
-        if !self.is_blank() || latest.epoch() <= self.config.keyring().epoch() {
+        if !self.is_blank() {
             return;
         }
-        let mut next_config = self.config.clone();
-        next_config.set_keyring(&latest);
-        if next_config.proves_checkpoint(checkpoint) {
-            self.persist(Record::Keyring(latest.digest()), out);
-            self.set_keyring(&latest);
+        let listed = self.config.history().keyrings().iter();
+        let mut later = listed.filter(|keyring| keyring.epoch() > self.config.keyring().epoch());
+        let in_force = later.rfind(|keyring| {
+            let mut next_config = self.config.clone();
+            next_config.set_keyring(keyring);
+            next_config.proves_checkpoint(checkpoint)
+        });
+        if let Some(in_force) = in_force.cloned() {
+            self.persist(Record::Keyring(in_force.digest()), out);
+            self.set_keyring(&in_force);
             self.begin_epoch(out);
         }
     }

@@ -52,7 +52,7 @@ impl KeyHistory {
         self.keyrings.iter().find(|keyring| keyring.digest() == digest)
     }
 
-    /// Returns the keyring that the owner approves as the successor of an epoch.
+    /// Returns the keyring that is listed after an epoch.
     pub fn after(&self, epoch: u64) -> Option<&Arc<Keyring>> {
         self.keyrings.iter().find(|keyring| keyring.epoch() > epoch)
     }
@@ -73,4 +73,15 @@ impl KeyHistory {
         let keyring = self.keyrings.iter().rfind(|keyring| keyring.replica(node).is_some())?;
         self.secret_for(keyring, node)
     }
+}
+
+/// Returns the keyring that the owner approves as the successor of `present`: the latest one that
+/// changes at most one replica.
+///
+/// This lets owners abandon a change without taking back an approval, which a faulty replica could
+/// still use. They list a further keyring. A group skips the abandoned one unless it has entered it
+/// already, and all groups arrive at the same keyring either way.
+pub fn next_keyring<'a>(history: &'a KeyHistory, present: &Keyring) -> Option<&'a Arc<Keyring>> {
+    let mut later = history.keyrings.iter().filter(|listed| listed.epoch() > present.epoch());
+    later.rfind(|listed| present.is_one_step_from(listed))
 }

@@ -41,7 +41,7 @@ mod executing;
 mod faulty_replica;
 mod forgeries;
 mod invariants;
-mod key_history;
+pub(crate) mod key_history;
 mod keyring;
 mod keys;
 mod local_calls;
