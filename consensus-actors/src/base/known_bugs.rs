@@ -113,6 +113,16 @@ pub(crate) enum KnownBug {
     SinkCalledInVain,
     /// A message is acknowledged although its reply could not be committed.
     FailedReplyAcknowledged,
+    /// A new node waits in the last epoch of its `public.json`, even if an earlier one adds it.
+    NewNodeWaitsInLastEpoch,
+    /// Without a group under PBFT, one approval is enough for a change of members.
+    OneApprovalSuffices,
+    /// A change of members must be the first one that `public.json` lists, even if it is abandoned.
+    AbandonedEpochBlocks,
+    /// An owner can take back the approval of a quorum.
+    ApprovalTakenBack,
+    /// The epoch can change while only some nodes host a new group.
+    EpochChangesDuringDeployment,
     /// A bug in `consensus-core`.
     #[cfg(test)]
     OfCore(NodeMutant),

@@ -52,6 +52,10 @@ pub(super) enum KeysVerb {
         /// Generates a new key for this node.
         #[arg(long, value_name = "ID", group = "change", conflicts_with_all = ["add", "remove"])]
         rotate: Option<u64>,
+        /// Abandons the changes that are listed after this epoch, which is still in force.
+        #[arg(long, value_name = "EPOCH", group = "change",
+            conflicts_with_all = ["add", "remove", "rotate"])]
+        back_to: Option<u64>,
     },
     /// Makes a node read its keys again, and so approves the change in its public.json.
     Approve {
@@ -80,7 +84,10 @@ pub(super) fn keys(verb: KeysVerb) -> Result<ExitCode> {
         KeysVerb::Generate { directory, nodes, node, client } => {
             generate(&directory, nodes, node, &client)
         }
-        KeysVerb::Change { directory, add, remove, rotate } => {
+        KeysVerb::Change { directory, back_to: Some(epoch), .. } => {
+            change(&directory, KeyChange::BackTo(epoch))
+        }
+        KeysVerb::Change { directory, add, remove, rotate, back_to: None } => {
             let key_change = match (add, remove, rotate) {
                 (Some(new), Some(old), _) => KeyChange::Replace { old, new },
                 (Some(new), None, _) => KeyChange::Add(new),
@@ -109,6 +116,7 @@ fn change(directory: &Path, key_change: KeyChange) -> Result<ExitCode> {
                 "Start node {new} with --join before that, and run `replace {old} {new}` afterwards."
             )
         }
+        KeyChange::BackTo(_) => "Stop any node that was to be added.".to_owned(),
         KeyChange::Rotate(node) => format!("Begin with node {node}, which needs both of its keys."),
     };
     say(format_args!("Give each node {PUBLIC_FILE}, and run `keys approve` there. {last_step}"));

@@ -51,11 +51,16 @@ fn check_epochs(node: &NodeStatus, out: &mut Findings) {
             "give it the present public.json, and run `keys approve` there",
         );
     }
-    if let Some(approved) = statuses().find_map(|pbft| pbft.approved_epoch) {
+    let unfinished = statuses().find_map(|pbft| Some((pbft.epoch, pbft.approved_epoch?)));
+    if let Some((in_force, approved)) = unfinished {
         out.add(
-            format!("node {id} has approved epoch {approved}, which is not in force yet"),
+            format!(
+                "node {id} has approved epoch {approved}, which is not in force yet; its groups use \
+                 epoch {in_force}"
+            ),
             "run `keys approve` on the other nodes, and then `add`, `remove` or `replace`; a \
-             rotation needs only the approvals",
+             rotation needs only the approvals; if the new node or key is lost, follow \
+             docs/protocols/pbft.md#abandoning-a-change",
         );
     }
 }
@@ -74,6 +79,27 @@ fn check_same_keys(called: &NodeStatus, other: &NodeStatus, out: &mut Findings) 
                 called.node, other.node
             ),
             "delete no secret key, and follow docs/protocols/pbft.md#two-changes-at-once",
+        );
+    }
+}
+
+/// Reports a member that lacks the latest keys of another. Without a group under PBFT, it learns of
+/// them only from its owner.
+fn check_latest_keys(node: &NodeStatus, all: &[&NodeStatus], out: &mut Findings) {
+    let members = all.iter().filter(|other| other.standing == "member");
+    let latest = members.filter_map(|member| diagnosis(member).key_epoch).max();
+    if let Some((listed, latest)) = diagnosis(node).key_epoch.zip(latest)
+        && listed < latest
+        && node.standing == "member"
+        && node.groups.iter().all(|group| group.pbft.is_none())
+    {
+        out.add(
+            format!(
+                "the public.json of node {} has epoch {listed}, so it refuses the new keys of epoch \
+                 {latest}",
+                node.node
+            ),
+            "give it the latest public.json, and run `keys approve` there",
         );
     }
 }
@@ -249,6 +275,7 @@ impl<'a> Cluster<'a> {
             self.check_node(node, out);
             check_storage(node, out);
             check_epochs(node, out);
+            check_latest_keys(node, &self.nodes, out);
             check_same_keys(self.nodes[0], node, out);
             // A node that is no member has no current view of the groups.
             if node.standing != "member" {

@@ -17,8 +17,13 @@ use crate::{
 pub(crate) enum KeyChange {
     Add(u64),
     Remove(u64),
-    Replace { old: u64, new: u64 },
+    Replace {
+        old: u64,
+        new: u64,
+    },
     Rotate(u64),
+    /// Repeats the keys of an earlier epoch, which abandons the changes that are listed after it.
+    BackTo(u64),
 }
 
 /// The result of [`change_keys`].
@@ -41,17 +46,22 @@ pub(crate) fn change_keys(directory: &Path, change: KeyChange) -> Result<Changed
     if let KeyChange::Remove(old) | KeyChange::Replace { old, .. } = change {
         public.nodes.remove(&old);
     }
+    if let KeyChange::BackTo(epoch) = change {
+        public.nodes = public.earlier_nodes(epoch).expect("the epoch was checked").clone();
+    }
     let new_key = match change {
         KeyChange::Add(new) | KeyChange::Replace { new, .. } => {
             Some((new, node_file(directory, new)))
         }
         KeyChange::Rotate(node) => Some((node, rotated_file(directory, node, public.epoch))),
-        KeyChange::Remove(_) => None,
+        KeyChange::Remove(_) | KeyChange::BackTo(_) => None,
     };
     let mut secrets = Vec::new();
     if let Some((node, file)) = &new_key {
         if file.exists() {
-            return Err(Error::of_file(file, "this key exists already; delete it if it is unused"));
+            let reason = "this key exists already, so public.json may be outdated; take the file that \
+                          the nodes have, and move the key away only if that file does not list it";
+            return Err(Error::of_file(file, reason));
         }
         let (secret_text, public_text) = draw_key()?;
         public.nodes.insert(*node, public_text);
@@ -88,6 +98,15 @@ fn check(public: &PublicKeys, change: KeyChange) -> Result<(), String> {
         KeyChange::Remove(_) if node_count as u64 <= NODES_MIN => Err(format!(
             "at least {NODES_MIN} nodes must remain; use --add together with --remove to replace a node"
         )),
+        KeyChange::BackTo(epoch) => match public.earlier_nodes(epoch) {
+            None => {
+                Err(format!("there is no earlier epoch {epoch}; name the one that is in force"))
+            }
+            Some(nodes) if *nodes == public.nodes => Err(format!(
+                "the last epoch has the keys of epoch {epoch} already; approve this file"
+            )),
+            Some(_) => Ok(()),
+        },
         KeyChange::Add(_)
         | KeyChange::Remove(_)
         | KeyChange::Replace { .. }

@@ -47,6 +47,12 @@ pub(super) struct EarlierKeys {
     pub(super) nodes: SortedMap<u64, String>,
 }
 
+impl PublicKeys {
+    pub(super) fn earlier_nodes(&self, epoch: u64) -> Option<&SortedMap<u64, String>> {
+        self.earlier.iter().find(|earlier| earlier.epoch == epoch).map(|earlier| &earlier.nodes)
+    }
+}
+
 fn key_bytes(text: &str) -> Option<[u8; 32]> {
     hex::decode(text).ok()?.try_into().ok()
 }

@@ -100,7 +100,8 @@ async fn wait_for_unreachable_peers(identity: &Identity, time_limit: &mut Durati
 fn remove_unproven(identity: &Identity, info: &mut NodeInfo) {
     let Some(auth) = &identity.auth else { return };
     let known = identity.peer_table.peers();
-    let keyring = auth.keyring_in_force();
+    let is_joining = identity.peer_table.standing() != Standing::Member && !auth.has_run_pbft();
+    let keyring = if is_joining { auth.joining_keyring() } else { auth.keyring_in_force() };
     info.peers
         .retain(|peer| known.contains_key(&peer.node) || keyring.replica(peer.node).is_some());
     for peer in &mut info.peers {

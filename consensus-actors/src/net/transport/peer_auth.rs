@@ -7,7 +7,10 @@
 //! While the members change, two nodes may know different keyrings. So a node signs under several,
 //! and its peer needs only one of them.
 
-use std::sync::{Arc, Mutex};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex},
+};
 
 use bytes::Bytes;
 use consensus_core::{
@@ -126,6 +129,26 @@ impl PeerAuth {
         let known = lock(&self.known);
         let in_use = known.used.values().next_back();
         Arc::clone(in_use.unwrap_or_else(|| known.own.history.latest()))
+    }
+
+    /// Returns whether a group under PBFT runs on this node, or has records in its journal.
+    pub(crate) fn has_run_pbft(&self) -> bool {
+        !lock(&self.known).used.is_empty()
+    }
+
+    /// Returns the latest listed keyring that has exactly this node and `peers`.
+    pub(crate) fn keyring_with(&self, peers: &[NodeId]) -> Option<Arc<Keyring>> {
+        let members = BTreeSet::from_iter(peers.iter().copied().chain([self.node]));
+        let history = self.keys().history;
+        let mut listed = history.keyrings().iter();
+        listed.rfind(|keyring| keyring.replicas().eq(members.iter().copied())).cloned()
+    }
+
+    /// Returns the listed keyring that adds this node.
+    pub(crate) fn joining_keyring(&self) -> Arc<Keyring> {
+        let history = self.keys().history;
+        let first = history.keyrings().iter().find(|keyring| keyring.replica(self.node).is_some());
+        Arc::clone(first.expect("a node is listed in its own keys"))
     }
 
     /// Returns the latest keyring that the owner has listed or a group has used.

@@ -15,6 +15,7 @@ use crate::{
         abort::AbortOnPanic,
         clock::{Clock, NodeClock},
         error::{Code, Error, Result},
+        known_bugs::KnownBug,
     },
     config::{
         Layers, Settings,
@@ -251,7 +252,7 @@ impl NodeActor {
         config.tail_bytes = self.surroundings.limits.tail_bytes;
         #[cfg(test)]
         {
-            let mutant = crate::base::known_bugs::KnownBug::of_core();
+            let mutant = KnownBug::of_core();
             config.bug = mutant.map(consensus_core::mutants::Bug::Node);
         }
         Ok(config)
@@ -275,10 +276,28 @@ impl NodeActor {
         let mut config =
             ByzantineConfig::of_type(kind.state, keys.signer(&self.settings.cluster, group));
         config.history = keys.history;
-        config.epoch_in_force = Some(auth.keyring_in_force().epoch());
+        config.epoch_in_force = self.epoch_of_new_groups(auth);
         config.clock_error_max = settings.get(&CLOCK_ERROR_MAX);
         config.key_lifetime = settings.get(&IDEMPOTENCY_KEY_LIFETIME);
         Ok(Some(config))
+    }
+
+    /// Returns the epoch in which a group begins if it has no records; `None` for the latest listed
+    /// one. The owner may have listed changes that are not made yet, and a replica never goes back.
+    fn epoch_of_new_groups(&self, auth: &PeerAuth) -> Option<u64> {
+        if auth.has_run_pbft() || KnownBug::NewNodeWaitsInLastEpoch.is_back() {
+            return Some(auth.keyring_in_force().epoch());
+        }
+        let of_members = auth.keyring_with(&self.peer_table.peer_ids());
+        let keyring = if self.founders.is_empty() {
+            let is_member = self.peer_table.standing() == Standing::Member;
+            of_members.filter(|_| is_member).unwrap_or_else(|| auth.joining_keyring())
+        } else {
+            of_members?
+        };
+        // The file of a restored cluster may still list the epochs of the old one.
+        let is_restored = self.seed.as_ref().is_some_and(|seed| seed.key_epoch.is_some());
+        (!is_restored).then(|| keyring.epoch())
     }
 
     pub(in crate::node) fn draw(&self) -> Result<u64> {

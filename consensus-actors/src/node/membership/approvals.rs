@@ -1,20 +1,24 @@
 //! The owners' approvals of a change, in a cluster with keys.
 //!
 //! An owner approves by giving their node the next `public.json`. The groups under PBFT count the
-//! signed approvals themselves. The checks here only tell an operator early what is missing.
+//! signed approvals themselves. The checks here keep an owner from approving by mistake, and
+//! `approved_changes.rs` compares the request of an operator with what is approved.
 
 use std::{sync::Arc, time::Duration};
 
 use consensus_core::{
-    ChangeError, NodeId,
+    NodeId,
+    internal::next_keyring,
     pbft::{KeyHistory, Keyring},
 };
 use tokio::time::timeout;
 
-use super::request::MembershipRequest;
 use crate::{
     answers::Change,
-    base::error::{Code, Error, Result},
+    base::{
+        error::{Code, Error, Result},
+        known_bugs::KnownBug,
+    },
     config::table::KEYS,
     group::status::EpochKeys,
     net::{
@@ -23,12 +27,16 @@ use crate::{
     },
     node::{
         Shared,
+        directory::is_pending,
         peer_questions::{Question, answering_peers},
     },
 };
 
 /// How long a peer may take to say whether its owner has approved.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The section of the manual on a change that cannot or should not be completed.
+pub(super) const ABANDONING: &str = "docs/protocols/pbft.md#abandoning-a-change";
 
 /// Reads this node's directory of keys again.
 pub(crate) fn read_keys(node: &Shared) -> Result<Keys> {
@@ -44,8 +52,13 @@ fn without_keys() -> Error {
 pub(crate) async fn approve(node: &Shared, keys: Keys, is_preview: bool) -> Result<Change> {
     let auth = node.identity.auth.as_ref().ok_or_else(without_keys)?;
     check_continues(node, auth, &keys.history)?;
-    let present = auth.keyring_in_force();
+    let present = present_keyring(node, auth);
     let mut effects = describe_epochs(&present, &keys.history)?;
+    check_keeps_approvals(node, &present, &auth.keys().history, &keys.history).await?;
+    let next = next_keyring(&keys.history, &present).cloned();
+    if next.is_some() {
+        check_groups_have_begun(node)?;
+    }
     let former = auth.keys().keyring;
     effects.extend(describe_clients(&former, &keys.keyring));
     if effects.is_empty() {
@@ -62,34 +75,132 @@ pub(crate) async fn approve(node: &Shared, keys: Keys, is_preview: bool) -> Resu
             former.epoch()
         ));
     }
-    let next = keys.history.after(present.epoch()).cloned();
+    if present.replica(node.id).is_some() && keys.history.secret_for(&present, node.id).is_none() {
+        effects.push(format!(
+            "the secret key of epoch {} is not in this node's folder, so keep the node running until \
+             the next epoch is in force",
+            present.epoch()
+        ));
+    }
+    let latest = Arc::clone(&keys.keyring);
     if !is_preview {
         install(node, auth, keys);
     }
-    if let Some(next) = next {
-        let approvals = describe_approvals(&approvers(node, &present, &next).await, &present);
-        effects.push(format!("with this one, {approvals}"));
+    if !auth.has_run_pbft() {
+        let missing = missing_approvers(node, &latest).await;
+        effects.extend((!missing.is_empty()).then(|| describe_missing(&missing)));
+    } else if let Some(next) = next {
+        let approvers = approvers(node, &present, &next).await;
+        effects.extend(warn_of_withheld_key(&present, &next, &approvers));
+        effects.push(format!("with this one, {}", describe_approvals(&approvers, &present)));
     }
     Ok(Change { done: !is_preview, effect: effects.join("; "), groups: None })
 }
 
-/// Describes each listed epoch after the present one, since the owner approves all of them.
+/// Returns the keyring in force. Without a group under PBFT, only the members show which it is.
+fn present_keyring(node: &Shared, auth: &PeerAuth) -> Arc<Keyring> {
+    let of_members = auth.keyring_with(&node.identity.peer_table.peer_ids());
+    of_members.filter(|_| !auth.has_run_pbft()).unwrap_or_else(|| auth.keyring_in_force())
+}
+
+/// Describes each epoch that would follow the present one, since the owner approves all of them.
+/// Refuses a file whose last epoch cannot be reached, or which brings a retired key back.
 fn describe_epochs(present: &Keyring, history: &KeyHistory) -> Result<Vec<String>> {
     let mut descriptions = Vec::new();
     let mut previous = present;
-    while let Some(next) = history.after(previous.epoch()) {
+    while let Some(listed_next) = history.after(previous.epoch()) {
+        let next = next_keyring(history, previous).unwrap_or(listed_next);
         let description = format!("epoch {} {}", next.epoch(), describe_difference(previous, next));
-        if !previous.is_one_step_from(next) {
+        let refusal = |reason: &str| {
             let message = format!(
-                "{description}; an epoch may change only one node, so put the previous public.json \
-                 back, and make the next one from it with `keys change`"
+                "{description}; {reason}, so put the previous public.json back, and make the next \
+                 one from it with `keys change`"
             );
-            return Err(Error::new(Code::BadChange, message));
+            Err(Error::new(Code::BadChange, message))
+        };
+        if !previous.is_one_step_from(next) {
+            return refusal("an epoch may change only one node");
+        }
+        if has_retired_key(history, previous, next) {
+            return refusal(
+                "that key is retired, and a change that is in force cannot be abandoned",
+            );
+        }
+        if next.epoch() > listed_next.epoch() {
+            descriptions.push(format!(
+                "the epochs between {} and {} are skipped",
+                previous.epoch(),
+                next.epoch()
+            ));
         }
         descriptions.push(description);
         previous = next;
     }
     Ok(descriptions)
+}
+
+/// Returns whether `next` has a key that was given up before `previous`. It may be stolen.
+fn has_retired_key(history: &KeyHistory, previous: &Keyring, next: &Keyring) -> bool {
+    let earlier = || history.keyrings().iter().filter(|listed| listed.epoch() < previous.epoch());
+    let mut changed = next.replicas().filter(|node| previous.replica(*node) != next.replica(*node));
+    changed.any(|node| earlier().any(|listed| listed.replica(node) == next.replica(node)))
+}
+
+/// Names a node that gets a new key which it has not read. That is no reason to refuse, because a
+/// thief of its old key could then block the rotation.
+fn warn_of_withheld_key(present: &Keyring, next: &Keyring, approvers: &[NodeId]) -> Option<String> {
+    let mut staying = present.replicas().filter(|node| next.replica(*node).is_some());
+    let rotated = staying.find(|node| present.replica(*node) != next.replica(*node))?;
+    (!approvers.contains(&rotated)).then(|| {
+        format!("{rotated} has not read its new key, and will count as faulty until it does")
+    })
+}
+
+/// Refuses a file that lacks a keyring which a quorum has approved. Some groups could change to that
+/// keyring, and others to the new file's.
+async fn check_keeps_approvals(
+    node: &Shared,
+    present: &Keyring,
+    former: &KeyHistory,
+    new: &KeyHistory,
+) -> Result {
+    if KnownBug::ApprovalTakenBack.is_back() {
+        return Ok(());
+    }
+    for keyring in former.keyrings() {
+        let is_past = keyring.epoch() <= present.epoch() && keyring.digest() != present.digest();
+        if is_past || new.find(keyring.digest()).is_some() {
+            continue;
+        }
+        if approvers(node, present, keyring).await.len() >= present.quorum() {
+            let message = format!(
+                "this public.json lacks the keys of epoch {} that a quorum has approved; put the \
+                 previous file back, and make the next one from it with `keys change` \
+                 ({ABANDONING})",
+                keyring.epoch()
+            );
+            return Err(Error::new(Code::BadChange, message));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses to change the epoch while a new group waits for more nodes to host it. Those would begin
+/// it in the next epoch, and neither part of the group might have a quorum.
+pub(crate) fn check_groups_have_begun(node: &Shared) -> Result {
+    if KnownBug::EpochChangesDuringDeployment.is_back() {
+        return Ok(());
+    }
+    for (name, group) in node.groups.all().iter() {
+        if group.protocol.is_byzantine() && is_pending(node, name, group) {
+            let message = format!(
+                "the new group {name:?} has not begun on this node; deploy the program that hosts \
+                 it on the other nodes, and then call again"
+            );
+            return Err(Error::new(Code::Starting, message));
+        }
+    }
+    Ok(())
 }
 
 /// Describes the client keys that only one of two keyrings has.
@@ -155,70 +266,65 @@ fn describe_difference(previous: &Keyring, next: &Keyring) -> String {
     if parts.is_empty() { "has the same nodes and keys".to_owned() } else { parts.join(", and ") }
 }
 
-fn describe_approvals(approvers: &[NodeId], present: &Keyring) -> String {
-    let names = Vec::from_iter(approvers.iter().map(NodeId::to_string));
+pub(super) fn describe_approvals(approvers: &[NodeId], present: &Keyring) -> String {
     let count = approvers.len();
     let quorum = present.quorum();
-    format!("{count} of the {quorum} necessary approvals are there ({})", names.join(", "))
+    format!("{count} of the {quorum} necessary approvals are there ({})", names(approvers))
 }
 
-/// Answers the question of a peer whether this node's owner has approved a keyring.
+pub(super) fn describe_missing(missing: &[NodeId]) -> String {
+    format!("each running member must approve, and these have not: {}", names(missing))
+}
+
+fn names(nodes: &[NodeId]) -> String {
+    Vec::from_iter(nodes.iter().map(NodeId::to_string)).join(", ")
+}
+
+/// Answers the question of a peer whether this node's owner has approved a keyring. The answer is
+/// no if this node would skip that keyring, or cannot change its epoch yet.
 pub(in crate::node) fn has_approved(node: &Shared, digest: [u8; 32]) -> bool {
     let Some(auth) = &node.identity.auth else { return false };
     let history = auth.keys().history;
-    history.keyrings().iter().any(|keyring| *keyring.digest().as_bytes() == digest)
+    let mut listed = history.keyrings().iter();
+    let Some(asked) = listed.find(|keyring| *keyring.digest().as_bytes() == digest) else {
+        return false;
+    };
+    let present = auth.keyring_in_force();
+    if asked.epoch() <= present.epoch() {
+        return true;
+    }
+    let is_ahead =
+        next_keyring(&history, &present).is_some_and(|next| next.epoch() <= asked.epoch());
+    is_ahead && check_groups_have_begun(node).is_ok()
 }
 
 /// Returns the replicas of `present` that are up, and say that their owners have approved `next`.
-async fn approvers(node: &Shared, present: &Keyring, next: &Keyring) -> Vec<NodeId> {
-    let question = Question::HasApproved(*next.digest().as_bytes());
-    let peers = answering_peers(node);
+/// This node counts as one of them.
+pub(super) async fn approvers(node: &Shared, present: &Keyring, next: &Keyring) -> Vec<NodeId> {
     let mut approvers = Vec::new();
     for replica in present.replicas() {
-        let can_answer = peers.contains(&replica)
-            && node.identity.features.has(replica, Feature::Epochs) == Some(true);
-        let has_approved = if can_answer {
-            timeout(ANSWER_TIMEOUT, node.questions.ask(replica, &question)).await == Ok(Some(true))
-        } else {
-            replica == node.id
-        };
-        if has_approved {
+        if replica == node.id || has_peer_approved(node, replica, next).await {
             approvers.push(replica);
         }
     }
     approvers
 }
 
-/// Checks that the keys allow a change, and that enough owners have approved it.
-pub(super) async fn check_approved(
-    node: &Shared,
-    auth: &PeerAuth,
-    change_request: &MembershipRequest,
-    only: Option<&str>,
-) -> Result {
-    if only.is_some() || change_request.needed_capability().is_some() {
-        let message = "in a cluster with keys, each node in public.json votes in all groups; add \
-                       nodes as voters, and leave out --group";
-        return Err(Error::new(Code::BadChange, message));
+/// Returns the running peers that do not say that their owners have approved `next`.
+pub(super) async fn missing_approvers(node: &Shared, next: &Keyring) -> Vec<NodeId> {
+    let mut missing = Vec::new();
+    for peer in node.identity.peer_table.peer_ids() {
+        if node.identity.is_up(peer) && !has_peer_approved(node, peer, next).await {
+            missing.push(peer);
+        }
     }
-    let latest = auth.latest_keyring();
-    let is_listed = |node: NodeId| latest.replica(node).is_some();
-    let lacks_new_node = change_request.new_node().is_some_and(|(new, _)| !is_listed(new));
-    if lacks_new_node || change_request.removed_member().is_some_and(is_listed) {
-        let message = format!("{change_request}: {}", ChangeError::NotApproved);
-        return Err(Error::new(Code::BadChange, message));
-    }
-    // A group that has made the change shows that a quorum has approved it.
-    let present = auth.keyring_in_force();
-    let Some(next) = auth.keys().history.after(present.epoch()).cloned() else { return Ok(()) };
-    let approvers = approvers(node, &present, &next).await;
-    if approvers.len() >= present.quorum() {
-        return Ok(());
-    }
-    let message = format!(
-        "{change_request}: {}; put this node's public.json on the other nodes, and run `keys \
-         approve` on each of them",
-        describe_approvals(&approvers, &present)
-    );
-    Err(Error::new(Code::BadChange, message))
+    missing
+}
+
+async fn has_peer_approved(node: &Shared, peer: NodeId, next: &Keyring) -> bool {
+    let can_answer = answering_peers(node).contains(&peer)
+        && node.identity.features.has(peer, Feature::Epochs) == Some(true);
+    let question = Question::HasApproved(*next.digest().as_bytes());
+    can_answer
+        && timeout(ANSWER_TIMEOUT, node.questions.ask(peer, &question)).await == Ok(Some(true))
 }

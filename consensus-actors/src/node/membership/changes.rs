@@ -9,7 +9,7 @@ use consensus_core::{
 use tokio::time::Instant;
 
 use super::{
-    approvals::check_approved,
+    approved_changes::{change_in, check_approved},
     request::{Effect, MemberRole, MembershipRequest},
 };
 use crate::{
@@ -255,7 +255,8 @@ async fn change_under_pbft(
     let until = Instant::now() + crate::base::duration::bounded(timeout);
     let has_switched = || change.is_done(&group.status().membership.after_joint());
     if !has_switched()
-        && let Err(error) = group.admin(Admin::Change(change.clone()), Some(timeout)).await
+        && let Err(error) =
+            group.admin(Admin::Change(change_in(group, &change)), Some(timeout)).await
         && !has_switched()
     {
         return Err(error);

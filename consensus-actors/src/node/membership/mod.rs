@@ -1,6 +1,7 @@
 //! Lists the cluster's members, and checks and makes an operator's changes to them.
 
 pub(crate) mod approvals;
+mod approved_changes;
 pub(crate) mod changes;
 pub(crate) mod list;
 pub(crate) mod request;

@@ -164,6 +164,11 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::TransactionOfSinkRefused
         | KnownBug::SinkCalledInVain
         | KnownBug::FailedReplyAcknowledged => false,
+        KnownBug::NewNodeWaitsInLastEpoch
+        | KnownBug::OneApprovalSuffices
+        | KnownBug::AbandonedEpochBlocks
+        | KnownBug::ApprovalTakenBack
+        | KnownBug::EpochChangesDuringDeployment => plan.protocol == Protocol::Pbft,
         KnownBug::OfCore(mutant) => can_show_mutant(mutant, plan),
     }
 }

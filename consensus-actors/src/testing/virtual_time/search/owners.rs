@@ -65,9 +65,12 @@ impl Owners {
     }
 }
 
-/// After a restart, a node without records would begin its groups with the new keyring.
+/// After a restart, a node without records would begin its groups with a rotated key. A node also
+/// refuses to approve while a new group has not begun.
 fn can_approve(host: &Host) -> bool {
-    host.shared().groups.all().values().any(|group| group.status().last.0 > 0)
+    let node = host.shared();
+    let has_records = node.groups.all().values().any(|group| group.status().last.0 > 0);
+    has_records && approvals::check_groups_have_begun(&node).is_ok()
 }
 
 /// Returns whether a node would use a key that its owner generates now: it approves the key at once,

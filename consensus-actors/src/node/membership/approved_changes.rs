@@ -1,0 +1,195 @@
+//! Checks that an operator requests the change of members that the owners have approved.
+//!
+//! Groups under PBFT enforce this themselves, so there the checks only say early what is missing. In
+//! a cluster that has keys but no such group, nothing else enforces it.
+
+use std::{fmt, sync::Arc};
+
+use consensus_core::{Change, ChangeError, NodeId, internal::next_keyring, pbft::Keyring};
+
+use super::{
+    approvals::{
+        ABANDONING, approvers, check_groups_have_begun, describe_approvals, describe_missing,
+        missing_approvers,
+    },
+    request::MembershipRequest,
+};
+use crate::{
+    base::{
+        error::{Code, Error, Result},
+        known_bugs::KnownBug,
+    },
+    group::{hosted::Group, status::EpochKeys},
+    net::transport::PeerAuth,
+    node::Shared,
+};
+
+const APPROVE_ELSEWHERE: &str =
+    "put this node's public.json on the other nodes, and run `keys approve` on each of them";
+
+/// The nodes that leave and join from one epoch to the next. It is displayed as what an operator
+/// must run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Step {
+    leaving: Option<NodeId>,
+    joining: Option<NodeId>,
+}
+
+impl Step {
+    fn between(present: &Keyring, next: &Keyring) -> Self {
+        Self {
+            leaving: present.replicas().find(|node| next.replica(*node).is_none()),
+            joining: next.replicas().find(|node| present.replica(*node).is_none()),
+        }
+    }
+
+    fn of_request(change_request: &MembershipRequest) -> Self {
+        Self {
+            leaving: change_request.removed_member(),
+            joining: change_request.new_node().map(|(node, _)| node),
+        }
+    }
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.leaving, self.joining) {
+            (Some(old), Some(new)) => write!(f, "`replace {} {}`", old.number(), new.number()),
+            (Some(old), None) => write!(f, "`remove {}`", old.number()),
+            (None, Some(new)) => write!(f, "`add {}`", new.number()),
+            (None, None) => f.write_str("`keys approve` on the other nodes"),
+        }
+    }
+}
+
+/// Checks that the keys allow a change, and that enough owners have approved it.
+pub(super) async fn check_approved(
+    node: &Shared,
+    auth: &PeerAuth,
+    change_request: &MembershipRequest,
+    only: Option<&str>,
+) -> Result {
+    if only.is_some() || change_request.needed_capability().is_some() {
+        let message = "in a cluster with keys, each node in public.json votes in all groups; add \
+                       nodes as voters, and leave out --group";
+        return Err(Error::new(Code::BadChange, message));
+    }
+    let requested = Step::of_request(change_request);
+    let checked = if let Some(keys) = earliest_keys_without(node, &change_request.change()) {
+        check_groups_have_begun(node)?;
+        check_next_epoch(node, auth, keys.keyring(), requested).await
+    } else if auth.has_run_pbft() {
+        check_other_groups_follow(node, &auth.keyring_in_force(), requested)
+    } else {
+        check_without_pbft(node, &auth.latest_keyring(), requested).await
+    };
+    checked.map_err(|reason| Error::new(Code::BadChange, format!("{change_request}: {reason}")))
+}
+
+/// Returns the earliest keys among the groups under PBFT that have yet to make a change.
+fn earliest_keys_without(node: &Shared, change: &Change) -> Option<Arc<EpochKeys>> {
+    let groups = node.groups.all().into_values();
+    let unchanged = groups.filter(|group| {
+        // The replica of a new node has no members until it has caught up.
+        let members = group.status().membership;
+        !members.is_empty() && !change.is_done(&members.after_joint())
+    });
+    let keys = unchanged.filter_map(|group| group.log.status.epoch_keys());
+    keys.min_by_key(|keys| keys.keyring().epoch())
+}
+
+/// Checks that a request leads to the epoch after `present`, and that a quorum has approved that.
+async fn check_next_epoch(
+    node: &Shared,
+    auth: &PeerAuth,
+    present: &Keyring,
+    requested: Step,
+) -> Result<(), String> {
+    let history = auth.keys().history;
+    let next = if KnownBug::AbandonedEpochBlocks.is_back() {
+        history.after(present.epoch())
+    } else {
+        next_keyring(&history, present)
+    };
+    let next = next.ok_or_else(|| ChangeError::NotApproved.to_string())?;
+    let approved = Step::between(present, next);
+    if requested != approved {
+        return Err(format!(
+            "epoch {} of this node's public.json comes next; run {approved}, or see {ABANDONING}",
+            next.epoch()
+        ));
+    }
+    // A group that has made the change shows that a quorum has approved it.
+    if auth.keyring_in_force().epoch() >= next.epoch() {
+        return Ok(());
+    }
+    let approvers = approvers(node, present, next).await;
+    if approvers.len() < present.quorum() {
+        return Err(format!("{}; {APPROVE_ELSEWHERE}", describe_approvals(&approvers, present)));
+    }
+    Ok(())
+}
+
+/// Checks that a request leads the other groups to the members that those under PBFT have. They may
+/// have missed an earlier change, whose new node was lost halfway.
+fn check_other_groups_follow(
+    node: &Shared,
+    in_force: &Keyring,
+    requested: Step,
+) -> Result<(), String> {
+    check_listed(in_force, requested)?;
+    let state = node.directory.as_ref().and_then(|directory| directory.state());
+    let Some((state, new)) = state.zip(requested.joining) else { return Ok(()) };
+    let members = state.members();
+    if members.is_member(new) || requested.leaving.is_some_and(|old| members.is_member(old)) {
+        return Ok(());
+    }
+    let Some(unlisted) = members.members().find(|member| in_force.replica(*member).is_none())
+    else {
+        return Ok(());
+    };
+    let remaining = Step { leaving: Some(unlisted), joining: Some(new) };
+    Err(format!(
+        "the groups under pbft have {new}, but the others still have {unlisted}; run {remaining}"
+    ))
+}
+
+/// Checks that each running member that stays has the latest keyring. Without PBFT, no proof tells a
+/// node of a new key, so a member without that keyring would refuse the new node.
+async fn check_without_pbft(
+    node: &Shared,
+    latest: &Keyring,
+    requested: Step,
+) -> Result<(), String> {
+    check_listed(latest, requested)?;
+    let mut missing = missing_approvers(node, latest).await;
+    missing.retain(|peer| ![requested.leaving, requested.joining].contains(&Some(*peer)));
+    if missing.is_empty() || KnownBug::OneApprovalSuffices.is_back() {
+        return Ok(());
+    }
+    Err(format!("{}; {APPROVE_ELSEWHERE}", describe_missing(&missing)))
+}
+
+/// Checks that a keyring has the node that joins, and lacks the one that leaves.
+fn check_listed(keyring: &Keyring, requested: Step) -> Result<(), String> {
+    let is_listed = |node: NodeId| keyring.replica(node).is_some();
+    if requested.joining.is_none_or(is_listed) && !requested.leaving.is_some_and(is_listed) {
+        return Ok(());
+    }
+    Err(ChangeError::NotApproved.to_string())
+}
+
+/// Returns the form that a change takes in one group under PBFT. A group that has made an abandoned
+/// replacement must replace that change's node, and not the one that the other groups still have.
+pub(super) fn change_in(group: &Group, change: &Change) -> Change {
+    if let Change::Replace { old, new, contact } = change
+        && group.status().membership.is_retired(*old)
+        && let Some(keys) = group.log.status.epoch_keys()
+        && let Some(next) = &keys.approved
+        && let Some(leaving) = Step::between(keys.keyring(), next).leaving
+        && keys.keyring().replica(*new).is_none()
+    {
+        return Change::Replace { old: leaving, new: *new, contact: contact.clone() };
+    }
+    change.clone()
+}
