@@ -1,6 +1,5 @@
 """Backups, restores, and recovery without a majority."""
 
-import json
 from pathlib import Path
 
 from cluster import OPS, Case, Writer, cli, eventually, kill, run, start
@@ -14,11 +13,6 @@ def balances(node):
 
 def files(directory):
     return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
-
-
-def raise_epoch():
-    keys = json.loads(Path("keys/public.json").read_text())
-    Path("keys/public.json").write_text(json.dumps({**keys, "epoch": keys["epoch"] + 1}))
 
 
 class Backup(Case):
@@ -86,8 +80,8 @@ class Backup(Case):
         def found(seed):
             nodes = self.cluster(count, seed, **settings)
             if keys:
-                self.assertIn('"epoch"', run(*nodes[0].command(), code=2))
-                raise_epoch()
+                self.assertIn("keys renew", run(*nodes[0].command(), code=2))
+                cli("keys", "renew", "keys", "--data", nodes[0].data)
             start(nodes)
             self.assertEqual(add_once(nodes[1]), 1)
             self.assertEqual(nodes[1].get("/v1/decisions/shards", 99, method="PUT")["value"], 16)

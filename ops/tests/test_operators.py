@@ -16,7 +16,6 @@ import time
 from pathlib import Path
 
 from cluster import Case, cli, eventually, split_or_merge, start
-from test_backup import raise_epoch
 
 ACCOUNTS = ["alice", "bob", "carol", "dave"]
 LOGS = ["diary", "bank.1-of-2", "bank.2-of-2", "trips", "carts", "notes", "relays.1-of-2", "relays.2-of-2"]
@@ -121,7 +120,8 @@ class Scene:
         self.protocol = protocol
         count = 4 if protocol == "pbft" else self.actions.choice([1, 3, 3] if seed else [3])
         settings = {"keys": Path("keys").resolve()} if protocol == "pbft" else {}
-        raise_epoch()
+        if seed and protocol == "pbft":
+            cli("keys", "renew", "keys", "--data", seed)
         nodes = self.case.cluster(count, seed, program="mixed", protocol=protocol, version_max=self.version, **settings)
         self.nodes = self.start(nodes)
         if seed:

@@ -9,13 +9,15 @@ use clap::Subcommand;
 
 use super::{change::post_confirmed, options::Target, say, warn};
 use crate::{
-    base::error::Result,
+    base::error::{Error, Result},
     config::constants::NODES_MIN,
     net::keys::{
         change::{ChangedKeys, KeyChange, change_keys},
         evidence::EvidenceFile,
         files::{PUBLIC_FILE, generate_keys, read_keyrings},
     },
+    node::seed::Seed,
+    surroundings::DiskPath,
 };
 
 #[derive(Debug, Subcommand)]
@@ -57,6 +59,15 @@ pub(super) enum KeysVerb {
             conflicts_with_all = ["add", "remove", "rotate"])]
         back_to: Option<u64>,
     },
+    /// Writes the first epoch of a restored or recovered cluster into DIR/public.json.
+    Renew {
+        /// The directory with the public.json that lists the nodes of the new cluster.
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+        /// The data directory that `backup restore` or `recover` has written, or a copy of it.
+        #[arg(long, value_name = "DIR")]
+        data: PathBuf,
+    },
     /// Makes a node read its keys again, and so approves the change in its public.json.
     Approve {
         /// Does not ask for confirmation.
@@ -96,6 +107,7 @@ pub(super) fn keys(verb: KeysVerb) -> Result<ExitCode> {
             };
             change(&directory, key_change)
         }
+        KeysVerb::Renew { directory, data } => renew(&directory, &data),
         KeysVerb::Approve { yes, target } => post_confirmed("/v1/keys/approve", yes, target),
     }
 }
@@ -120,6 +132,28 @@ fn change(directory: &Path, key_change: KeyChange) -> Result<ExitCode> {
         KeyChange::Rotate(node) => format!("Begin with node {node}, which needs both of its keys."),
     };
     say(format_args!("Give each node {PUBLIC_FILE}, and run `keys approve` there. {last_step}"));
+    Ok(ExitCode::SUCCESS)
+}
+
+fn renew(directory: &Path, data: &Path) -> Result<ExitCode> {
+    let seed = Seed::open(&DiskPath::local(data))?.ok_or_else(|| {
+        Error::of_file(
+            data,
+            "this directory is not from `backup restore` or `recover`; name that one",
+        )
+    })?;
+    let Some(renewal) = seed.key_renewal() else {
+        say("The old cluster had no keys, so there is nothing to renew.");
+        return Ok(ExitCode::SUCCESS);
+    };
+    if let Some(copy) = renewal.write(directory)? {
+        say(format_args!("former  {}", copy.display()));
+    }
+    say(format_args!(
+        "public  {} (from epoch {})\n\nGive {PUBLIC_FILE} to each node and client of the new cluster.",
+        directory.join(PUBLIC_FILE).display(),
+        renewal.epoch()
+    ));
     Ok(ExitCode::SUCCESS)
 }
 

@@ -113,3 +113,26 @@ fn check(public: &PublicKeys, change: KeyChange) -> Result<(), String> {
         | KeyChange::Rotate(_) => Ok(()),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::net::keys::files::generate_keys;
+
+    // Goal: going back keeps the abandoned epochs in the file, and repeating it does not revive them.
+    #[test]
+    fn going_back_adds_an_epoch() {
+        let folder = tempfile::tempdir().unwrap();
+        let directory = folder.path();
+        generate_keys(directory, 1..=4, &[]).unwrap();
+        change_keys(directory, KeyChange::Add(5)).unwrap();
+        change_keys(directory, KeyChange::Rotate(2)).unwrap();
+        change_keys(directory, KeyChange::BackTo(1)).unwrap();
+        for refused in [KeyChange::BackTo(1), KeyChange::BackTo(9), KeyChange::Add(5)] {
+            assert!(change_keys(directory, refused).is_err(), "{refused:?}");
+        }
+        let public = read_public(&directory.join(PUBLIC_FILE)).unwrap();
+        assert_eq!((public.epoch, public.earlier.len()), (4, 3));
+        assert_eq!(public.earlier_nodes(1), Some(&public.nodes));
+    }
+}

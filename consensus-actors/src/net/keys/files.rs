@@ -129,6 +129,15 @@ pub(super) fn rotated_file(directory: &Path, node: u64, epoch: u64) -> PathBuf {
     directory.join(format!("node-{node}.epoch-{epoch}.key"))
 }
 
+/// Returns the files of all keys that a node has got by rotations, in any epoch.
+pub(super) fn rotated_files(directory: &Path, node: u64) -> Vec<PathBuf> {
+    let prefix = format!("node-{node}.epoch-");
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let is_rotated_key = |name: &str| name.starts_with(&prefix) && name.ends_with(".key");
+    let keys = entries.filter(|entry| entry.file_name().to_str().is_some_and(is_rotated_key));
+    keys.map(|entry| entry.path()).collect()
+}
+
 /// Returns the texts of a new secret key and of its public key.
 pub(super) fn draw_key() -> Result<(String, String)> {
     let mut bytes = [0; 32];

@@ -3,6 +3,7 @@
 pub(crate) mod change;
 pub(crate) mod evidence;
 pub(crate) mod files;
+pub(crate) mod renewal;
 pub(crate) mod signed_calls;
 
 use std::{
@@ -15,7 +16,9 @@ use consensus_core::{
     pbft::{KeyHistory, Keyring, SecretKey, Signer, Verifier},
 };
 
-use self::files::{PUBLIC_FILE, node_file, read_keyrings, read_secret, rotated_file};
+use self::files::{
+    PUBLIC_FILE, node_file, read_keyrings, read_secret, rotated_file, rotated_files,
+};
 use crate::base::error::{Error, Result};
 
 /// The secret key of a node or a client, and the public keys of all.
@@ -33,24 +36,37 @@ impl Keys {
     pub(crate) fn of_node(directory: &Path, node: NodeId) -> Result<Self> {
         let keyrings = read_keyrings(directory)?;
         let first_file = node_file(directory, node.number());
-        let rotated_files =
+        let of_epochs =
             keyrings.iter().map(|keyring| rotated_file(directory, node.number(), keyring.epoch()));
-        let mut files = Vec::from_iter(rotated_files.filter(|file| file.exists()));
-        // The first key may be deleted after a rotation.
-        if files.is_empty() || first_file.exists() {
-            files.insert(0, first_file);
+        let mut listed_files = Vec::from_iter(of_epochs.chain([first_file.clone()]));
+        // Former keys are deleted after a rotation.
+        listed_files.retain(|file| file.exists());
+        let mut secrets: Vec<_> =
+            listed_files.iter().map(|file| read_secret(file)).collect::<Result<_>>()?;
+
+        // After a restore, a key is named for an epoch that is no longer listed. Such a file may
+        // also be unused, so its error matters only if the node's key is missing.
+        let mut unreadable = None;
+        for file in rotated_files(directory, node.number()) {
+            if listed_files.contains(&file) {
+                continue;
+            }
+            match read_secret(&file) {
+                Ok(secret) => secrets.push(secret),
+                Err(error) => unreadable = Some(error),
+            }
         }
-        let secrets = files.iter().map(|file| read_secret(file)).collect::<Result<_>>()?;
-        let history = KeyHistory::new(keyrings, secrets)
-            .map_err(|error| Error::of_file(&directory.join(PUBLIC_FILE), error))?;
+        if secrets.is_empty() && unreadable.is_none() {
+            unreadable = read_secret(&first_file).err();
+        }
+        let history = history_in(directory, keyrings, secrets)?;
         Self::of_history(history, node).ok_or_else(|| {
-            Error::of_file(
-                &files[files.len() - 1],
-                format!(
-                    "{PUBLIC_FILE} does not list this key for {node}; use the files of one \
-                     cluster, and the node's newest key"
-                ),
-            )
+            let reason = format!(
+                "no secret key here is the one that {PUBLIC_FILE} lists for {node}; use the newest \
+                 files of one cluster, or run `keys change DIR --rotate {}` if that key is lost",
+                node.number()
+            );
+            unreadable.unwrap_or_else(|| Error::of_file(directory, reason))
         })
     }
 
@@ -95,6 +111,15 @@ impl Keys {
     pub(crate) fn signer(&self, cluster: &str, group: GroupId) -> Signer {
         Signer::new(self.secret.clone(), verifier(&self.keyring, cluster, group))
     }
+}
+
+fn history_in(
+    directory: &Path,
+    keyrings: Vec<Arc<Keyring>>,
+    secrets: Vec<SecretKey>,
+) -> Result<KeyHistory> {
+    KeyHistory::new(keyrings, secrets)
+        .map_err(|error| Error::of_file(&directory.join(PUBLIC_FILE), error))
 }
 
 /// Returns the key that a node within this process gets in an epoch. It is not secret.

@@ -314,13 +314,19 @@ impl NodeActor {
     ) -> Result<(), String> {
         let Some(seed) = &self.seed else { return Ok(()) };
         if P::BYZANTINE
-            && let Some((auth, old)) = self.auth.as_ref().zip(seed.key_epoch)
-            && auth.keys().keyring.epoch() <= old
+            && let Some((auth, renewal)) = self.auth.as_ref().zip(seed.key_renewal())
         {
-            return Err(format!(
-                "signatures of the old cluster would still be valid here; set \"epoch\" in \
-                 public.json above {old} on all nodes and clients"
-            ));
+            // A group that the seed lacks may have been deployed long after the restore.
+            let has_run = auth.has_run_pbft()
+                || self.recovered.records.contains_key(&new.storage())
+                || self.seed_of(new).is_none();
+            if renewal.is_needed(&auth.keys().history, has_run) {
+                return Err(format!(
+                    "signatures of another cluster would still be valid in this epoch; run `keys \
+                     renew DIR --data {}`, and give its public.json to all nodes and clients",
+                    self.settings.data.display()
+                ));
+            }
         }
         if self.seed_of(new).is_some() {
             config.restored_index = Index(seed.first_index);

@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     base::error::{Code, Error, Result},
+    net::keys::renewal::Renewal,
     node::data_directory::{
         family_file::FAMILIES_FILE, missing_journal::is_empty_directory, region_file::Splits,
     },
@@ -62,6 +63,12 @@ pub(crate) struct Seed {
 }
 
 impl Seed {
+    /// Returns how the keys must be renewed for the new cluster, if the old one had keys.
+    pub(crate) fn key_renewal(&self) -> Option<Renewal> {
+        // The first index is the time of the restore in microseconds.
+        Some(Renewal { old_epoch: self.key_epoch?, restored_at_ms: self.first_index / 1_000 })
+    }
+
     /// Writes a seed into an empty data directory, of which each founder of the new cluster then
     /// gets a copy. `fill` adds the groups and decisions. After an error the directory is empty
     /// again.

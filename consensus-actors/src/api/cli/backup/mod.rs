@@ -254,8 +254,11 @@ fn print_contents(contents: &Contents, output: Output, print: fn(String)) {
 
 /// `key_epoch` is the epoch of the old cluster's keys, if it had any.
 pub(super) fn print_next_steps(dir: &Path, cluster: &str, key_epoch: Option<u64>) {
-    let new_epoch = key_epoch.map(|epoch| {
-        format!("\n   Set \"epoch\" in public.json above {epoch}, on all nodes and clients.")
+    let new_epoch = key_epoch.map(|_| {
+        format!(
+            "\n   Run `keys renew DIR --data {}`, and give its public.json to all nodes and clients.",
+            dir.display()
+        )
     });
     let new_epoch = new_epoch.unwrap_or_default();
     say(format_args!(
