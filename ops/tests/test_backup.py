@@ -115,7 +115,7 @@ class Backup(Case):
             kill(nodes)
             recover, kept = ["recover", left.data, nodes[-1].data, "--into", seed, *keys], files(left.data)
             if keys:
-                self.assertIn("add --keys", cli("recover", left.data, code=1))
+                self.assertIn("add --keys", cli("recover", left.data, "--drop-unusable", code=1))
                 cli("recover", left.data, *keys)
             self.assertIn("not confirmed", cli(*recover, input="prod\n", code=1))
             self.assertRegex(cli(*recover, input="test\n"), r"hits +n1 .* ago +used")

@@ -123,6 +123,8 @@ pub(crate) enum KnownBug {
     ApprovalTakenBack,
     /// The epoch can change while only some nodes host a new group.
     EpochChangesDuringDeployment,
+    /// `recover` offers to drop a group for which it only lacks the keys.
+    UnreadableCopyIsLost,
     /// A bug in `consensus-core`.
     #[cfg(test)]
     OfCore(NodeMutant),

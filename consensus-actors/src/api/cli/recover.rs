@@ -36,7 +36,7 @@ pub(super) struct Recover {
     /// then starts empty.
     #[arg(long, visible_alias = "accept-loss")]
     drop_unusable: bool,
-    /// With pbft: the directory with public.json and the keys of these nodes.
+    /// With pbft: the directory with the public.json of these nodes. No secret key is needed.
     #[arg(long, value_name = "DIR", env = "CONSENSUS_KEYS")]
     keys: Option<PathBuf>,
 }
@@ -50,7 +50,7 @@ Commands at the end of a log may take effect, even if their callers got no answe
 pub(super) fn recover(options: &Recover, surroundings: &Surroundings) -> Result<ExitCode> {
     let refuse =
         |message: &str| Err(Error::new(Code::Backup, format!("{message}; nothing was written")));
-    let read_keys = |node| options.keys.as_ref().map(|keys| Keys::of_node(keys, node)).transpose();
+    let read_keys = |_| options.keys.as_deref().map(Keys::of_reader).transpose();
     let open =
         |path: &PathBuf| Survivor::open(&surroundings.path(path), read_keys).map_err(failure(path));
     let survivors = options.directories.iter().map(open).collect::<Result<_>>()?;

@@ -70,6 +70,18 @@ impl Keys {
         })
     }
 
+    /// Reads only the public keys, for a tool that reads logs.
+    pub(crate) fn of_reader(directory: &Path) -> Result<Self> {
+        let history = history_in(directory, read_keyrings(directory)?, Vec::new())?;
+        Ok(Self::without_secret(history))
+    }
+
+    /// Returns keys whose secret is a placeholder, so that no node accepts what they sign.
+    pub(crate) fn without_secret(history: KeyHistory) -> Self {
+        let secret = SecretKey::from_bytes(&[0; 32]);
+        Self { keyring: Arc::clone(history.latest()), secret, history }
+    }
+
     /// Returns the keys of a node; `None` if the history lacks the node's latest secret key.
     pub(crate) fn of_history(history: KeyHistory, node: NodeId) -> Option<Self> {
         let secret = history.latest_secret(node)?.clone();

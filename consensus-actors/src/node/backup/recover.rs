@@ -7,7 +7,8 @@ use std::{
 
 use bytes::Bytes;
 use consensus_core::{
-    Decided, GroupId, Index, LogConfig, LogProtocol, NodeId, StoredLog, Token, WallTime,
+    Decided, GroupId, Index, LogConfig, LogProtocol, NodeId, RecoverError, StoredLog, Token,
+    WallTime,
     codec::{Decode, Encode},
     colocated_roles::Entry,
     decisions::Named,
@@ -16,7 +17,7 @@ use consensus_core::{
     fast_paxos,
     journal::{self, Journal, JournalId, Recovered},
     paxos,
-    pbft::ByzantineConfig,
+    pbft::{self, ByzantineConfig},
     regions::{RegionMap, ReplicaId},
     replica::{AnyReplica, Body, Envelope, Replica, StateType},
     snapshot::{self, Manifest, Store},
@@ -92,6 +93,29 @@ enum Base {
     Rows(Box<AnyReplica>),
 }
 
+/// Why this program cannot read a copy that may well be intact. Such a copy never counts as lost.
+#[derive(Debug, thiserror::Error)]
+enum Unreadable {
+    #[error("it has a group under pbft; add --keys DIR with the cluster's public.json")]
+    WithoutKeys,
+    #[error(
+        "its node has run with other keys; give --keys a directory with the public.json of that \
+         node, of which `keys renew` keeps a copy"
+    )]
+    OtherKeys,
+    #[error(
+        "it has a group whose protocol this program lacks; use the program that has written it"
+    )]
+    UnknownProtocol,
+}
+
+impl Unreadable {
+    fn is_cause_of(error: &io::Error) -> bool {
+        let is_cause = error.get_ref().is_some_and(|cause| cause.is::<Self>());
+        is_cause && !KnownBug::UnreadableCopyIsLost.is_back()
+    }
+}
+
 impl Survivor {
     /// Reads a stopped node's copy of each group from its data directory, without changing it. A
     /// group that cannot be read is kept with its error, since another disk may have a usable copy.
@@ -157,7 +181,10 @@ impl Survivor {
             } else {
                 survivor.read_group(group)
             };
-            survivor.groups.insert(group, copy);
+            match copy {
+                Err(error) if Unreadable::is_cause_of(&error) => return Err(error),
+                copy => survivor.groups.insert(group, copy),
+            };
         }
         if survivor.groups.values().all(is_absent)
             && is_absent(&survivor.read_group(directory_id()))
@@ -232,7 +259,7 @@ impl Survivor {
             first_record
                 .is_none_or(|(_, record)| with_protocol!(protocol, P => P::has_written(record)))
         });
-        let protocol = protocol.ok_or_else(|| io::Error::other("its protocol is unknown"))?;
+        let protocol = protocol.ok_or_else(|| io::Error::other(Unreadable::UnknownProtocol))?;
         // Only a replica that has founded its group begins with the seed.
         let seed =
             self.seed.as_ref().filter(|seed| seed.groups.contains(&group) && generation <= 1);
@@ -276,17 +303,24 @@ impl Survivor {
         }
         // PBFT cannot be configured without keys, although it only reads here and casts no vote.
         if P::BYZANTINE {
-            let keys = self
-                .keys
-                .as_ref()
-                .ok_or_else(|| io::Error::other("it uses pbft; add --keys DIR"))?;
+            let keys =
+                self.keys.as_ref().ok_or_else(|| io::Error::other(Unreadable::WithoutKeys))?;
             let signer = keys.signer(&self.identity.cluster, config.group);
             let mut byzantine = ByzantineConfig::accepting_all(signer);
             byzantine.history = keys.history.clone();
             config.byzantine = Some(byzantine);
         }
-        let protocol_config = P::configure(&config).map_err(io::Error::other)?;
-        P::stored_log(protocol_config, decode(&records)?).map_err(io::Error::other)
+        let protocol_config =
+            P::configure(&config).map_err(|error| match error.downcast_ref() {
+                Some(pbft::ConfigError::OtherMembers) => io::Error::other(Unreadable::OtherKeys),
+                _ => io::Error::other(error),
+            })?;
+        P::stored_log(protocol_config, decode(&records)?).map_err(|error| {
+            if error == RecoverError::OtherKeys {
+                return io::Error::other(Unreadable::OtherKeys);
+            }
+            io::Error::other(error)
+        })
     }
 
     /// Returns the checkpoint of a replica on disk, unless it is older than `log`. If it is newer,

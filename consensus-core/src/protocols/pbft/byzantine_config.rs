@@ -26,6 +26,8 @@ pub struct ByzantineConfig {
     pub watermark_every: u64,
     /// Returns whether this program can read all these entries.
     pub can_read: fn(&[Bytes]) -> bool,
+    /// Whether the replica's own secret key must be there. A tool that only reads needs none.
+    pub(super) needs_secret: bool,
 }
 
 /// The default and maximum of `watermark_every`. It keeps a new view within one frame.
@@ -39,7 +41,7 @@ impl ByzantineConfig {
 
     /// Returns the same as [`Self::new`], for any type.
     pub fn of_type(state: &StateType, signer: Signer) -> Self {
-        Self { can_read: state.can_read, ..Self::accepting_all(signer) }
+        Self { can_read: state.can_read, needs_secret: true, ..Self::accepting_all(signer) }
     }
 
     /// Returns the defaults for a tool that reads a log and votes for nothing.
@@ -52,6 +54,7 @@ impl ByzantineConfig {
             key_lifetime: crate::state::replica::KEY_LIFETIME,
             watermark_every: WATERMARK_EVERY,
             can_read: |_| true,
+            needs_secret: false,
         }
     }
 }

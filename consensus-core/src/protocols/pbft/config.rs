@@ -61,7 +61,7 @@ impl Config {
         if !log.membership.is_empty() && !byzantine.history.keyrings().iter().any(has_members) {
             return Err(ConfigError::OtherMembers);
         }
-        if byzantine.history.latest_secret(log.id).is_none() {
+        if byzantine.needs_secret && byzantine.history.latest_secret(log.id).is_none() {
             return Err(ConfigError::WrongKey);
         }
         if !(1..=WATERMARK_EVERY).contains(&byzantine.watermark_every) {

@@ -168,6 +168,7 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         | KnownBug::OneApprovalSuffices
         | KnownBug::AbandonedEpochBlocks
         | KnownBug::ApprovalTakenBack
+        | KnownBug::UnreadableCopyIsLost
         | KnownBug::EpochChangesDuringDeployment => plan.protocol == Protocol::Pbft,
         KnownBug::OfCore(mutant) => can_show_mutant(mutant, plan),
     }

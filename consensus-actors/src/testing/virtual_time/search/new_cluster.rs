@@ -63,7 +63,9 @@ pub(super) fn recover(old: &Rc<Service>, random: &mut Random) -> Rc<Service> {
     let mut lost_disks = usize::from(!had_all_disks);
     for node in nodes {
         let data = old.machines.surroundings(node).path(DATA);
-        let keys = |_| Ok((old.plan.protocol == Protocol::Pbft).then(|| old.keys_of(node)));
+        let keys = |_| {
+            Ok((old.plan.protocol == Protocol::Pbft).then(|| old.owners.borrow().public_keys()))
+        };
         match Survivor::open(&data, keys) {
             Ok(survivor) if survivors.len() < wanted => survivors.push(survivor),
             Ok(_) => lost_disks += 1,

@@ -55,6 +55,12 @@ impl Owners {
         self.listed_counts.insert(node, self.keyrings.len());
     }
 
+    /// Returns all keyrings without any secret key, as `recover` reads them.
+    pub(super) fn public_keys(&self) -> Keys {
+        let history = KeyHistory::new(self.keyrings.clone(), Vec::new());
+        Keys::without_secret(history.expect("the epochs ascend"))
+    }
+
     /// Returns the keys on the disk of a node.
     pub(super) fn keys_of(&self, node: u64) -> Keys {
         let listed = &self.keyrings[..self.listed_counts.get(&node).copied().unwrap_or(1)];
