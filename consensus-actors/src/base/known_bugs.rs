@@ -125,6 +125,10 @@ pub(crate) enum KnownBug {
     EpochChangesDuringDeployment,
     /// `recover` offers to drop a group for which it only lacks the keys.
     UnreadableCopyIsLost,
+    /// A Multi-Paxos node uses its own `phase1`, whatever the other nodes have.
+    OwnQuorumsUsed,
+    /// A Multi-Paxos node reports another `phase1` after a restart.
+    FirstPhase1Forgotten,
     /// A bug in `consensus-core`.
     #[cfg(test)]
     OfCore(NodeMutant),

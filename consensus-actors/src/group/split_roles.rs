@@ -112,6 +112,11 @@ where
         Ok(Self { node, parts, slots, threads: threads.collect::<io::Result<_>>()? })
     }
 
+    /// Returns the slot of the first part, which has the proposer.
+    pub(crate) fn proposer(&self) -> Arc<RoleSlot<ColocatedRoles<R>>> {
+        Arc::clone(&self.slots[0])
+    }
+
     /// Starts the actor of each part, on its own thread if the placement says so.
     pub(crate) fn start(
         self: &Arc<Self>,

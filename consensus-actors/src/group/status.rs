@@ -10,8 +10,10 @@ use std::{
 };
 
 use consensus_core::{
-    Index, Membership, NodeId, Status, Time, WallTime,
+    Index, Members, Membership, NodeId, Status, Time, WallTime,
     divergence::Verdict,
+    internal::QuorumRule,
+    paxos::Quorums,
     pbft::{EpochProof, Keyring, Signer},
     replica::Versions,
     server::TransactionStatus,
@@ -66,6 +68,8 @@ pub(crate) struct GroupStatus {
     /// Under EPaxos: the instances of this node on the fast path, and all of them.
     pub(crate) paths: Mutex<Option<[u64; 2]>>,
     pub(crate) interferes_by_key: bool,
+    /// Set under Multi-Paxos, unless the group is sharded.
+    pub(crate) quorum_rule: Mutex<Option<QuorumRule>>,
     comparison: Mutex<Option<(Index, Verdict)>>,
     /// The membership with which this node started the group, once it has.
     first_members: OnceLock<Membership>,
@@ -138,6 +142,7 @@ impl GroupStatus {
             now,
             snapshots,
             storage: Mutex::default(),
+            quorum_rule: Mutex::default(),
             is_checking_upcast: AtomicBool::new(false),
             release,
             has_calls,
@@ -178,6 +183,12 @@ impl GroupStatus {
 
     pub(crate) fn awaits_roles(&self) -> bool {
         self.awaits_roles.load(Ordering::Acquire)
+    }
+
+    /// Returns how many of these voters an election and a commit need, if the group can have other
+    /// sizes than its protocol's usual ones.
+    pub(crate) fn quorum_sizes(&self, voters: &Members) -> Option<Quorums> {
+        lock(&self.quorum_rule).as_ref()?.expected(voters)
     }
 
     pub(crate) fn set_added_later(&self) {

@@ -31,6 +31,9 @@ pub(crate) enum Question {
     /// Answered with whether the peer's owner has approved the keyring with this digest. Only for
     /// peers with [`Feature::Epochs`].
     HasApproved([u8; 32]),
+    /// Answered with the `phase1` with which each of these groups has first run on the peer. Only for
+    /// peers with [`Feature::Quorums`].
+    Phase1(Vec<String>),
 }
 
 /// Returns the id under which the questions are sent. No group has this name.

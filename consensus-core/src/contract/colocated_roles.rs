@@ -205,6 +205,10 @@ impl<R: Roles> ColocatedRoles<R> {
         self.members.iter().find(|(at, _)| *at == seat).map(|(_, role)| role)
     }
 
+    pub(crate) fn role_mut(&mut self, seat: RoleId) -> Option<&mut R> {
+        self.members.iter_mut().find(|(at, _)| *at == seat).map(|(_, role)| role)
+    }
+
     /// Passes `input` to the role `seat`, and handles its effects.
     fn step_role(&mut self, seat: RoleId, now: Time, input: Input<R>, out: &mut Effects<Self>) {
         let role = self.members.iter_mut().find(|(at, _)| *at == seat);

@@ -339,6 +339,8 @@ pub struct LogConfig {
     pub phase1: Option<usize>,
     /// How many nodes must store a command; `None` for a majority.
     pub phase2: Option<usize>,
+    /// Set if other nodes may have other sizes, which the host then reports.
+    pub(crate) quorum_rule: Option<super::multi_paxos::quorum_rule::QuorumRule>,
     /// The bytes of commands after which a message is full.
     pub append_bytes_max: usize,
     /// How many messages to a follower may be unanswered.
@@ -406,6 +408,7 @@ impl LogConfig {
             priority: PRIORITY_DEFAULT,
             phase1: None,
             phase2: None,
+            quorum_rule: None,
             // A message of this size stays far below the transport's limit of 4 MiB for a frame.
             append_bytes_max: 1 << 20,
             // Enough to fill a round trip. It also limits the memory for a follower that falls

@@ -39,10 +39,12 @@ pub(crate) enum Feature {
     SagaErrors,
     /// The node can follow a change of the members under EPaxos and PBFT.
     Epochs,
+    /// The node answers the question for its `phase1`.
+    Quorums,
 }
 
 impl Feature {
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 14] = [
         Self::Reports,
         Self::Releases,
         Self::Participants,
@@ -56,6 +58,7 @@ impl Feature {
         Self::Detours,
         Self::SagaErrors,
         Self::Epochs,
+        Self::Quorums,
     ];
 
     pub(super) fn name(self) -> &'static str {
@@ -73,11 +76,12 @@ impl Feature {
             Self::Detours => "detours",
             Self::SagaErrors => "saga-errors",
             Self::Epochs => "epochs",
+            Self::Quorums => "quorums",
         }
     }
 
     /// Returns the version of the framework from which a simulated node has this feature.
-    pub(super) fn since(self) -> u32 {
+    pub(crate) fn since(self) -> u32 {
         match self {
             Self::Reports
             | Self::Releases
@@ -89,6 +93,7 @@ impl Feature {
             | Self::Directory
             | Self::Regions => 0,
             Self::LongItems | Self::Detours | Self::SagaErrors | Self::Epochs => 6,
+            Self::Quorums => 8,
         }
     }
 

@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeMap, io};
 
-use consensus_core::{GroupId, Membership, NodeId, is_default, sorted::SortedMap};
+use consensus_core::{
+    GroupId, Membership, NodeId, internal::Phase1, is_default, sorted::SortedMap,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -63,6 +65,24 @@ pub(crate) struct IdentityFile {
     /// The node never votes in an earlier set of acceptors again.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) first_open_set: u64,
+    /// The settings of each group that bind the node's later processes.
+    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
+    pub(in crate::node) groups: SortedMap<String, StoredSettings>,
+}
+
+/// The settings of a group on which other nodes rely.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(in crate::node) struct StoredSettings {
+    /// Under Multi-Paxos, the value with which the group first ran on this node.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(in crate::node) phase1: Option<Phase1>,
+    /// For how long the node promises a leader with a lease to vote for no other.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(in crate::node) promise_ms: u64,
+    /// Under PBFT, the number and the bytes of the retained events.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(in crate::node) retain: Option<(usize, usize)>,
 }
 
 /// Whether the journal was begun.
@@ -102,6 +122,7 @@ impl IdentityFile {
             seed: None,
             first_members: Vec::new(),
             first_open_set: 0,
+            groups: SortedMap::new(),
         }
     }
 

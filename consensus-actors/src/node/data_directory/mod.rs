@@ -35,7 +35,7 @@ use crate::{
         disk::{File, Lock},
     },
 };
-use identity_file::{IdentityFile, JournalState, SavedPeer};
+use identity_file::{IdentityFile, JournalState, SavedPeer, StoredSettings};
 
 const IDENTITY: &str = "identity.json";
 
@@ -181,6 +181,10 @@ impl IdentityStore {
 
     pub(super) fn read(&self) -> IdentityFile {
         lock(&self.identity_file).clone()
+    }
+
+    pub(super) fn settings_of(&self, group: &str) -> StoredSettings {
+        lock(&self.identity_file).groups.get(group).copied().unwrap_or_default()
     }
 
     /// Makes a change durable.

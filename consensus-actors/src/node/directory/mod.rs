@@ -31,7 +31,10 @@ use crate::{
     config::{Settings, constants::directory_id},
     group::hosted::{Group, Log},
     net::transport::{Feature, GroupReceiver, Identity, Item, Kind},
-    node::{Shared, data_directory::IdentityStore, regions::Regions, seed::Seed},
+    node::{
+        Shared, data_directory::IdentityStore, hosting::quorums::QuorumReports, regions::Regions,
+        seed::Seed,
+    },
     replicated::{Replicated, client::Client},
     surroundings::Surroundings,
 };
@@ -49,6 +52,7 @@ pub(crate) struct LocalDirectory {
     identity: Identity,
     pub(super) store: IdentityStore,
     pub(crate) regions: Regions,
+    pub(super) quorums: QuorumReports,
     /// Empty on a node that has joined.
     pub(super) founders: Membership,
     /// Whether the node has started without the data of any group.
@@ -89,6 +93,7 @@ impl LocalDirectory {
             identity: identity.clone(),
             regions: Regions::open(settings, surroundings, seed)?,
             store,
+            quorums: QuorumReports::default(),
             founders: first_membership(&file.founders),
             is_new,
             origins: Mutex::new(origins),

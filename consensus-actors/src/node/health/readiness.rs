@@ -9,10 +9,7 @@ use consensus_core::{NodeId, pbft::Keyring, sorted::SortedMap};
 
 use crate::{
     base::known_bugs::KnownBug,
-    config::{
-        sharding::family_of,
-        table::{CLOCK_ERROR_MAX, PHASE2},
-    },
+    config::{sharding::family_of, table::CLOCK_ERROR_MAX},
     group::hosted::Group,
     net::transport::{PeerHealth, REMOVED, Standing},
     node::{
@@ -135,7 +132,7 @@ pub(in crate::node) fn obstacle(
     if group.is_eventual() || voters.is_empty() {
         return None;
     }
-    let phase2 = || node.settings.lock().group(name).find(&PHASE2).map(|size| size as usize);
+    let phase2 = || group.log.status.quorum_sizes(voters).map(|sizes| sizes.accept());
     let quorum = byzantine.as_ref().map(|byzantine| byzantine.keys.keyring().quorum());
     let quorum = quorum.or_else(phase2).unwrap_or_else(|| voters.majority());
     let is_full = |voter: &NodeId| match peers.get(voter) {

@@ -6,5 +6,6 @@ mod first_files;
 pub(crate) mod group;
 pub(crate) mod group_config;
 pub(crate) mod node_actor;
+pub(crate) mod quorums;
 mod start_eventual;
 pub(crate) mod start_group;

@@ -1,7 +1,7 @@
 //! Starts the actors of a group from its records in the journal, and makes the group available to
 //! its callers.
 
-use std::{sync::Arc, time::Duration};
+use std::{any::Any, sync::Arc, time::Duration};
 
 use actix::Arbiter;
 use consensus_core::{
@@ -190,9 +190,11 @@ impl NodeActor {
     /// Starts a group whose roles share one slot.
     pub(in crate::node) fn start_on_one_slot<P: HostedLog>(
         &mut self,
-        log_config: LogConfig,
+        mut log_config: LogConfig,
         new: NewGroup,
     ) -> Result<Log> {
+        let subscription =
+            if P::FLEXIBLE_QUORUMS { self.prepare_quorums(&mut log_config, &new)? } else { None };
         let name = new.name.clone();
         let group = new.storage();
         let config = configure::<P>(&log_config, &name)?;
@@ -205,7 +207,8 @@ impl NodeActor {
         let cut = process.snapshot();
         let records = self.records.clone();
         let clock = self.time.clone();
-        self.connect(
+        let proposer = (Arc::clone(&slot) as Arc<dyn Any + Send + Sync>).downcast();
+        let log = self.connect(
             Arc::clone(&slot),
             new,
             cut,
@@ -221,16 +224,22 @@ impl NodeActor {
                 let sink = crate::group::faulty::wrap_sink::<P>(labels.node, &faulty_config, sink);
                 RoleContext::start(process, slot, clock, durable, sink, labels);
             },
-        )
+        )?;
+        if let Some(subscription) = subscription {
+            let proposer = proposer.expect("only Multi-Paxos has flexible quorums");
+            self.follow_quorums(subscription, proposer, &log.status);
+        }
+        Ok(log)
     }
 
     /// Starts a group of Multi-Paxos whose roles have several slots on this node.
     pub(super) fn start_on_several_slots(
         &mut self,
-        log_config: LogConfig,
+        mut log_config: LogConfig,
         parts: &'static [Part],
         new: NewGroup,
     ) -> Result<Log> {
+        let subscription = self.prepare_quorums(&mut log_config, &new)?;
         let name = new.name.clone();
         let group = new.storage();
         let config = configure::<MultiPaxos>(&log_config, &name)?;
@@ -242,7 +251,8 @@ impl NodeActor {
         let cut = rebuilt.processes().find_map(LogProtocol::snapshot);
         let records = self.records.clone();
         let clock = self.time.clone();
-        self.connect(
+        let proposer = slots.proposer();
+        let log = self.connect(
             Arc::clone(&slots),
             new,
             cut,
@@ -255,7 +265,11 @@ impl NodeActor {
                 let rebuilt = late.unwrap_or(rebuilt);
                 slots.start(rebuilt, channels, records, publisher, &clock, &labels);
             },
-        )
+        )?;
+        if let Some(subscription) = subscription {
+            self.follow_quorums(subscription, proposer, &log.status);
+        }
+        Ok(log)
     }
 
     fn byzantine_context(&self, signer: Signer, status: &GroupStatus) -> ByzantineContext {

@@ -83,7 +83,7 @@ use crate::{
             peer_disk_file::PeerDiskFile,
         },
         directory::{self, LocalDirectory},
-        hosting::node_actor::Shutdown,
+        hosting::{node_actor::Shutdown, quorums},
         regions,
         seed::Seed,
     },
@@ -368,6 +368,7 @@ fn spawn_upkeep(shared: &Arc<Shared>, previous_address: Option<String>) -> Vec<J
     ];
     if let Some(directory) = shared.directory.clone() {
         tasks.extend(regions::spawn_tasks(shared, &directory));
+        tasks.push(runtime::spawn(quorums::run(Arc::clone(shared), Arc::clone(&directory))));
         tasks.push(runtime::spawn(directory::run(Arc::clone(shared), directory)));
     }
     shared.identity.reports.watch_journal(shared.records.clone());

@@ -14,6 +14,7 @@ use crate::{
         backup::copies::serve_copies,
         directory::upkeep,
         health::{diagnosis, open_transactions::transactions_for_peer, overview::own_overview},
+        hosting::quorums,
         membership::approvals::has_approved,
         peer_questions::Question,
     },
@@ -43,6 +44,7 @@ async fn answer_question(node: Arc<Shared>, question: Question, reply_to: ReplyT
             reply_to.send(&node.sagas.last_errors(&group, sagas).await);
         }
         Question::HasApproved(digest) => reply_to.send(&has_approved(&node, digest)),
+        Question::Phase1(groups) => reply_to.send(&quorums::own_reports(&node, groups)),
         Question::Diagnosis => send_json(reply_to, &diagnosis::of_node(&node).await),
         Question::Overview(group) => send_json(reply_to, &own_overview(&node, &group)),
     }

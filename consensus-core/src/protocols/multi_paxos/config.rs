@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use super::{ACCEPTOR, LEARNER, PROPOSER, mutant::Mutant};
+use super::{
+    ACCEPTOR, LEARNER, PROPOSER,
+    mutant::Mutant,
+    quorum_rule::{QuorumRule, SafeSizes},
+};
 use crate::{
     base::{bug_switch::Bugs, node_mutant::Mutant as NodeMutant},
     contract::{
@@ -37,6 +41,10 @@ pub struct Config {
     membership: Membership,
     prepare: Option<usize>,
     accept: Option<usize>,
+    /// Without a rule, all nodes have the two sizes above.
+    quorum_rule: Option<QuorumRule>,
+    /// What the rule gives for the membership. Each answer of an acceptor needs it.
+    safe_sizes: Option<SafeSizes>,
     catch_up_slack: u64,
     election_timeout: Duration,
     heartbeat: Duration,
@@ -74,6 +82,8 @@ impl Config {
                 membership,
                 prepare: None,
                 accept: None,
+                quorum_rule: None,
+                safe_sizes: None,
                 catch_up_slack: 1_000,
                 election_timeout: Duration::from_secs(1),
                 heartbeat: Duration::from_millis(100),
@@ -126,10 +136,29 @@ impl Config {
     /// Replaces the membership.
     pub(super) fn reconfigure(&mut self, membership: Membership) {
         self.membership = membership;
+        self.update_safe_sizes();
+    }
+
+    pub(super) fn set_quorum_rule(&mut self, rule: Option<QuorumRule>) {
+        self.quorum_rule = rule;
+        self.update_safe_sizes();
+    }
+
+    fn update_safe_sizes(&mut self) {
+        let voters = self.membership.voters();
+        self.safe_sizes = self.quorum_rule.as_ref().and_then(|rule| rule.safe(voters));
+    }
+
+    /// Returns the fewest promises with which another proposer may lead.
+    pub(super) fn rival_prepare(&self) -> usize {
+        self.safe_sizes.map_or_else(|| self.quorums().prepare(), |sizes| sizes.rival_prepare)
     }
 
     /// Returns how many acceptors each phase needs.
     pub fn quorums(&self) -> Quorums {
+        if let Some(sizes) = self.safe_sizes {
+            return sizes.own;
+        }
         let majorities = Quorums::majorities(self.membership.voters());
         // A membership for which these sizes are invalid is never chosen.
         self.quorums_of(&self.membership).unwrap_or(majorities)
@@ -144,7 +173,9 @@ impl Config {
         membership: &Membership,
     ) -> Result<Quorums, paxos::ConfigError> {
         let (prepare, accept) = self.quorum_sizes(membership);
-        Quorums::new(membership.voters(), prepare, accept)
+        let configured = Quorums::new(membership.voters(), prepare, accept)?;
+        let by_rule = self.quorum_rule.as_ref().and_then(|rule| rule.expected(membership.voters()));
+        Ok(by_rule.unwrap_or(configured))
     }
 
     /// Returns the sizes of both quorums under `membership`, even if they are invalid for it.

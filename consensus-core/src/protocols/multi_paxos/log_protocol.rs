@@ -84,6 +84,7 @@ impl LogProtocol for ColocatedRoles<Role> {
         };
         let mut built = builder.build()?;
         built.node_bugs = config.node_bugs();
+        built.set_quorum_rule(config.quorum_rule.clone());
         Ok(built)
     }
 

@@ -33,6 +33,7 @@ mod log_protocol;
 mod message;
 mod mutant;
 mod proposer;
+pub(crate) mod quorum_rule;
 mod record;
 mod stored_log;
 mod values;

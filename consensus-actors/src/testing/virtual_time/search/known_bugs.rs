@@ -52,6 +52,8 @@ pub(super) fn all() -> impl Iterator<Item = KnownBug> {
         KnownBug::SpillSurvivesRestart,
         KnownBug::SnapshotRemovedEarly,
         KnownBug::LateJobCounts,
+        KnownBug::FirstPhase1Forgotten,
+        KnownBug::OwnQuorumsUsed,
     ];
     let of_core = NodeMutant::ALL.iter().copied();
     let of_core = of_core.filter(|mutant| is_hunted(*mutant));
@@ -170,6 +172,8 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         | KnownBug::ApprovalTakenBack
         | KnownBug::UnreadableCopyIsLost
         | KnownBug::EpochChangesDuringDeployment => plan.protocol == Protocol::Pbft,
+        KnownBug::OwnQuorumsUsed => plan.quorums.is_some(),
+        KnownBug::FirstPhase1Forgotten => plan.quorums.is_some(),
         KnownBug::OfCore(mutant) => can_show_mutant(mutant, plan),
     }
 }

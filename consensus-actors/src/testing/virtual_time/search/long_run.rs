@@ -35,13 +35,14 @@ pub(super) async fn play(service: &Rc<Service>, random: &mut Random) {
     service.machines.count("long run");
 }
 
-/// Checks that the cluster answers without any minority of its nodes. So each node's disk and vote
-/// are needed once.
+/// Checks that the cluster answers without any minority that an election can spare. So each node's
+/// disk and vote are needed once.
 async fn check_without_minorities(service: &Rc<Service>) {
     let mut nodes = service.nodes();
+    let needed = service.plan.quorums.map_or(nodes.len() / 2 + 1, |(phase1, _)| phase1 as usize);
     for _ in 0..nodes.len() {
         nodes.rotate_left(1);
-        let minority = &nodes[..(nodes.len() - 1) / 2];
+        let minority = &nodes[..nodes.len() - needed];
         tracing::info!(target: "phase", "the nodes {minority:?} are away");
         minority.iter().for_each(|node| service.machines.crash(*node, false));
         let added = NameCaller::on(service, &service.hosts()[0]).add().await;

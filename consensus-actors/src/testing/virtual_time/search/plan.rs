@@ -111,6 +111,8 @@ pub(super) struct Plan {
     pub(super) has_name_list: bool,
     pub(super) has_trips: bool,
     pub(super) has_leases: bool,
+    /// The settings `phase1` and `phase2`. Only a lean cluster has them.
+    pub(super) quorums: Option<(u64, u64)>,
     /// By how much the wall clocks of the founders are fast at their first start.
     pub(super) first_clock_error_ms: i64,
     /// The founder that lies in the messages of PBFT, until the progress is checked.
@@ -217,6 +219,7 @@ impl Plan {
             has_name_list: false,
             has_trips: false,
             has_leases: false,
+            quorums: None,
             first_clock_error_ms: 0,
             liar: None,
             begins_outdated: false,
@@ -268,7 +271,10 @@ impl Plan {
     fn of_long_run(protocol: Protocol, random: &mut Random) -> Self {
         let nodes = random.pick(&[3, 3, 3, 5]);
         let faults = FAULTS.into_iter().filter(|_| random.chance(600)).collect();
-        Self { protocol, faults, ..Self::lean(nodes) }
+        let has_quorums = protocol == Protocol::MultiPaxos && random.chance(600);
+        let phase2 = if has_quorums { Some(random.between(1, nodes / 2)) } else { None };
+        let quorums = phase2.map(|phase2| (nodes + 1 - phase2, phase2));
+        Self { protocol, faults, quorums, ..Self::lean(nodes) }
     }
 
     fn of_whole_program(seed: u64, protocol: Protocol, random: &mut Random) -> Self {

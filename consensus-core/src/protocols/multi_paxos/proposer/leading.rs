@@ -243,7 +243,7 @@ impl Leading {
     }
 
     /// Notes which slots are chosen, and notifies the node's learner.
-    fn choose(&mut self, state: &mut State, now: Time, out: &mut Effects<Role>) {
+    pub(super) fn choose(&mut self, state: &mut State, now: Time, out: &mut Effects<Role>) {
         let before = self.chosen();
         let own = state.config.id();
         let missed = self.batches.choose(state.config.needed_to_choose(), own);

@@ -46,7 +46,7 @@ use crate::{
     },
     protocols::{
         leadership::FollowerReads,
-        multi_paxos::{Ballot, Config},
+        multi_paxos::{Ballot, Config, quorum_rule::QuorumRule},
     },
 };
 
@@ -55,6 +55,8 @@ use crate::{
 pub struct Proposer {
     state: State,
     role_state: ProposerState,
+    /// Whether the sizes of the quorums have changed since the last tick.
+    has_new_quorums: bool,
 }
 
 /// The present state of a proposer.
@@ -106,7 +108,14 @@ impl Proposer {
         records: impl IntoIterator<Item = (Token, Record)>,
     ) -> Result<Self, RecoverError> {
         let state = State::recover(config, now, records)?;
-        Ok(Self { state, role_state: ProposerState::Follower(FollowerReads::default()) })
+        let role_state = ProposerState::Follower(FollowerReads::default());
+        Ok(Self { state, role_state, has_new_quorums: false })
+    }
+
+    pub(super) fn set_quorum_rule(&mut self, rule: Option<QuorumRule>) {
+        let before = self.state.config.quorums();
+        self.state.config.set_quorum_rule(rule);
+        self.has_new_quorums |= self.state.config.quorums() != before;
     }
 
     /// Returns its configuration.
@@ -205,6 +214,14 @@ impl Proposer {
     }
 
     fn on_tick(&mut self, now: Time, out: &mut Effects<Role>) -> Next {
+        // The answers that have arrived may be enough now, and no further one may come.
+        if std::mem::take(&mut self.has_new_quorums) {
+            match &mut self.role_state {
+                ProposerState::Preparing(preparing) => return preparing.lead(&self.state, out),
+                ProposerState::Leading(leading) => leading.choose(&mut self.state, now, out),
+                ProposerState::Follower(_) | ProposerState::PreVote(_) => {}
+            }
+        }
         self.state.expire_transfer(now, out);
         match &mut self.role_state {
             ProposerState::Follower(follower_reads) => {

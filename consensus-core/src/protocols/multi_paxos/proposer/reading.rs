@@ -44,7 +44,7 @@ impl Config {
         // The acceptors before this position are fewer than a phase 1 quorum.
         let short_by = usize::from(self.has_bug(off_by_one));
         values
-            .get((self.quorums().prepare() - 1 + short_by).min(values.len() - 1))
+            .get((self.rival_prepare() - 1 + short_by).min(values.len() - 1))
             .copied()
             .unwrap_or_default()
     }
