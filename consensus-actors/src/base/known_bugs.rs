@@ -129,6 +129,8 @@ pub(crate) enum KnownBug {
     OwnQuorumsUsed,
     /// A Multi-Paxos node reports another `phase1` after a restart.
     FirstPhase1Forgotten,
+    /// A voter that restarts with a shorter election timeout breaks the lease of its leader.
+    LongerPromiseForgotten,
     /// A bug in `consensus-core`.
     #[cfg(test)]
     OfCore(NodeMutant),

@@ -22,7 +22,10 @@ use consensus_core::{
     journal::Recovered,
     sorted::SortedMap,
 };
-use tokio::sync::{Notify, oneshot};
+use tokio::{
+    sync::{Notify, oneshot},
+    time::Instant,
+};
 pub(super) use upkeep::run;
 use waiting::WaitingGroup;
 
@@ -51,6 +54,8 @@ impl Replicated for Directory {
 pub(crate) struct LocalDirectory {
     identity: Identity,
     pub(super) store: IdentityStore,
+    /// A time at which this process held the data directory, so that all earlier ones had ended.
+    pub(super) opened_at: Instant,
     pub(crate) regions: Regions,
     pub(super) quorums: QuorumReports,
     /// Empty on a node that has joined.
@@ -94,6 +99,7 @@ impl LocalDirectory {
             regions: Regions::open(settings, surroundings, seed)?,
             store,
             quorums: QuorumReports::default(),
+            opened_at: Instant::now(),
             founders: first_membership(&file.founders),
             is_new,
             origins: Mutex::new(origins),

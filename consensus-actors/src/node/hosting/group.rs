@@ -5,6 +5,7 @@ use std::{future::IntoFuture, marker::PhantomData, pin::Pin, sync::Arc, time::Du
 use actix::ArbiterHandle;
 
 use super::{
+    changed_settings,
     node_actor::{Host, Started},
     start_group::NewGroup,
 };
@@ -174,6 +175,7 @@ impl HostingPlan {
                 return Err(Error::new(Code::Config, message));
             }
             let layers = layers?;
+            changed_settings::adopt(&shared, &name, kind, &layers).await?;
             let host = Host {
                 new: NewGroup { thread, family: family.clone(), ..NewGroup::new(&name, kind) },
                 layers: layers.clone(),

@@ -1,5 +1,6 @@
 //! Hosts groups and families: checks their settings, and starts their replicas and roles.
 
+mod changed_settings;
 pub(crate) mod family;
 pub(crate) mod family_size;
 mod first_files;

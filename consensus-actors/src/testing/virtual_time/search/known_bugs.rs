@@ -52,6 +52,7 @@ pub(super) fn all() -> impl Iterator<Item = KnownBug> {
         KnownBug::SpillSurvivesRestart,
         KnownBug::SnapshotRemovedEarly,
         KnownBug::LateJobCounts,
+        KnownBug::LongerPromiseForgotten,
         KnownBug::FirstPhase1Forgotten,
         KnownBug::OwnQuorumsUsed,
     ];
@@ -174,6 +175,7 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         | KnownBug::EpochChangesDuringDeployment => plan.protocol == Protocol::Pbft,
         KnownBug::OwnQuorumsUsed => plan.quorums.is_some(),
         KnownBug::FirstPhase1Forgotten => plan.quorums.is_some(),
+        KnownBug::LongerPromiseForgotten => plan.is_lean && plan.has_leases,
         KnownBug::OfCore(mutant) => can_show_mutant(mutant, plan),
     }
 }
