@@ -131,6 +131,8 @@ pub(crate) enum KnownBug {
     FirstPhase1Forgotten,
     /// A voter that restarts with a shorter election timeout breaks the lease of its leader.
     LongerPromiseForgotten,
+    /// Nodes that have begun with different `peers` accept each other.
+    OtherFoundersAccepted,
     /// A bug in `consensus-core`.
     #[cfg(test)]
     OfCore(NodeMutant),

@@ -107,6 +107,9 @@ struct Hello {
     /// The node that relays this connection.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     relay: Option<NodeId>,
+    /// The nodes with which the caller has founded its cluster. Earlier releases name none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    founders: Vec<NodeId>,
 }
 
 /// The purpose of a call.
@@ -196,6 +199,8 @@ pub(crate) struct Identity {
     pub(crate) limits: Limits,
     pub(crate) cluster: Arc<str>,
     pub(crate) seed_id: SeedId,
+    /// The nodes in `peers` at the first start, in ascending order. Empty if this node has joined.
+    pub(crate) founders: Arc<[NodeId]>,
     pub(crate) node: NodeId,
     pub(crate) incarnation: u128,
     /// The address at which other nodes reach this one. `None` if it does not listen.
@@ -287,6 +292,29 @@ impl Identity {
             && !KnownBug::ReplacedClusterServes.is_back()
     }
 
+    /// Checks that a peer has begun with the same nodes as this one. Otherwise, their majorities need
+    /// not overlap.
+    fn check_founders(&self, peer: NodeId, theirs: &[NodeId]) -> Result<(), PeerRejection> {
+        let ours = &*self.founders;
+        if ours.is_empty() || theirs.is_empty() || ours == theirs {
+            return Ok(());
+        }
+        // Nodes that have met under an earlier release may have agreed on their members since.
+        let peers = self.peer_table.peers();
+        let is_first_meeting = peers.get(&peer).is_some_and(|known| known.incarnation.is_none());
+        if !is_first_meeting || KnownBug::OtherFoundersAccepted.is_back() {
+            return Ok(());
+        }
+        let [theirs, ours] = [theirs, ours]
+            .map(|nodes| Vec::from_iter(nodes.iter().map(NodeId::to_string)).join(", "));
+        let reason = format!(
+            "{peer} began with the nodes {theirs}, and {} with {ours}; give all initial nodes the \
+             same --peers, and an empty data directory to each node whose list was wrong",
+            self.node
+        );
+        Err(PeerRejection::new(Cause::Mistaken, reason))
+    }
+
     fn proofs_for(&self, peer: NodeId) -> IdProofs {
         self.auth.as_ref().map(|auth| auth.proofs(peer)).unwrap_or_default()
     }
@@ -308,6 +336,7 @@ impl Identity {
             later_proofs: proofs.later,
             voucher: to.and_then(|to| self.voucher_for(to)),
             relay: None,
+            founders: self.founders.to_vec(),
         }
     }
 
@@ -635,6 +664,10 @@ fn check_hello(hello: Hello, identity: &Identity) -> Result<(), PeerRejection> {
         let addressee = if hello.wish == Wish::Look { hello.from } else { node };
         let proofs = IdProofs { first: hello.proof, later: hello.later_proofs };
         auth.check(hello.from, addressee, &proofs)?;
+    }
+    if let Err(rejection) = identity.check_founders(hello.from, &hello.founders) {
+        // The caller may look, but its incarnation is not stored, so that it can begin again.
+        return if hello.wish == Wish::Look { Ok(()) } else { Err(rejection) };
     }
     let claim = Claim { node: hello.from, incarnation: hello.incarnation, address: hello.address };
     match hello.wish {

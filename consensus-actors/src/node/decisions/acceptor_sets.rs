@@ -37,6 +37,11 @@ pub(crate) fn id_in_set(protocol: GroupId, set: u64) -> GroupId {
     if set == 0 { protocol } else { GroupId::named(&format!("{:016x}/{set}", protocol.0)) }
 }
 
+/// Returns the id under which a node lists `decisions.protocol` among the protocols of its groups.
+pub(in crate::node) fn protocol_id() -> GroupId {
+    GroupId::named("/decisions.protocol")
+}
+
 /// The sets of acceptors, as this node knows them.
 pub(crate) struct AcceptorSets {
     seed: Option<Arc<Seed>>,
@@ -122,6 +127,8 @@ impl NodeActor {
     /// Starts a founder's roles in the first set, unless it is sealed. Other sets wait for the
     /// directory.
     pub(in crate::node) fn start_first_acceptors(&mut self) -> Result {
+        self.peer_table
+            .record_protocol(protocol_id(), self.settings.get(&DECISIONS_PROTOCOL).name());
         let first_open =
             self.directory.as_ref().map_or(0, |directory| directory.store.read().first_open_set);
         lock(&self.acceptors.sets).first_open = first_open;

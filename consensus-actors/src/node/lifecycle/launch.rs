@@ -460,6 +460,7 @@ fn build_identity(
             seed.map(|seed| seed.first_index),
             Arc::new(move |id| store.adopt_seed(id)),
         ),
+        founders: identity_file.founders.keys().copied().collect(),
         node: identity_file.node,
         incarnation: identity_file.incarnation,
         address: identity_file.address.as_deref().map(Arc::from),

@@ -24,6 +24,7 @@ use crate::{
     net::transport::{Feature, NodeInfo, PeerRejection, Standing, query_address},
     node::{
         Shared,
+        decisions::acceptor_sets::protocol_id,
         directory::{
             is_pending, is_waiting,
             upkeep::{self, await_directory, change_directory, lost_acceptors},
@@ -611,13 +612,28 @@ async fn check_new_node(
              key that is listed there, and start it with --keys and --join"
         ));
     }
-    let ours = node.identity.peer_table.protocols();
-    let mut both = info.protocols.iter().filter_map(|(id, theirs)| Some((ours.get(id)?, theirs)));
-    if let Some((ours, theirs)) = both.find(|(ours, theirs)| ours != theirs) {
-        return refused(format!(
-            "{id} at {address} uses the protocol {theirs} for a group that uses {ours} here; start \
-             it with --protocol {ours} and an empty data directory, then call again"
-        ));
+    check_protocols(node, &info, address)
+}
+
+/// Checks that a new node has the protocols of this one, without which its votes would not count.
+fn check_protocols(node: &Shared, info: &NodeInfo, address: &str) -> Result {
+    let id = info.node;
+    for (group, ours) in node.identity.peer_table.protocols() {
+        let Some(theirs) = info.protocols.get(&group).filter(|theirs| **theirs != ours) else {
+            continue;
+        };
+        let message = if group == protocol_id() {
+            format!(
+                "{id} at {address} makes decisions with {theirs}, and this node with {ours}; start \
+                 it with --decisions-protocol {ours}, then call again"
+            )
+        } else {
+            format!(
+                "{id} at {address} uses the protocol {theirs} for a group that uses {ours} here; \
+                 start it with --protocol {ours} and an empty data directory, then call again"
+            )
+        };
+        return Err(Error::new(Code::CannotJoin, message));
     }
     Ok(())
 }

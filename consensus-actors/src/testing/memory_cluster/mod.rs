@@ -234,6 +234,7 @@ fn run(
             // These nodes have no disks, and send no greetings.
             let disks = Disks::new(Greeting { process: Process(0), began: 0 }, SortedMap::new());
             let identity = Identity {
+                founders: Arc::default(),
                 seed_id: Default::default(),
                 limits: Limits::REAL,
                 cluster: settings.cluster.as_str().into(),

@@ -39,6 +39,7 @@ fn identity(node: u64, peer: u64) -> Identity {
     let reports =
         Reports::new(NodeClock::start(Arc::new(MachineTimeSource)), Arc::default(), disks());
     Identity {
+        founders: Arc::default(),
         auth: None,
         seed_id: Default::default(),
         limits: Limits::REAL,

@@ -176,6 +176,8 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::OwnQuorumsUsed => plan.quorums.is_some(),
         KnownBug::FirstPhase1Forgotten => plan.quorums.is_some(),
         KnownBug::LongerPromiseForgotten => plan.is_lean && plan.has_leases,
+        // All founders of a random run have the same list, so a scenario shows this one.
+        KnownBug::OtherFoundersAccepted => false,
         KnownBug::OfCore(mutant) => can_show_mutant(mutant, plan),
     }
 }
