@@ -216,6 +216,8 @@ pub(crate) struct Diagnosis {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) key_digest: Option<String>,
     pub(crate) clock_error_max_ms: u64,
+    /// The settings that nodes should share, by group or family. Those of the node have no name.
+    pub(crate) settings: SortedMap<String, SortedMap<String, String>>,
     pub(crate) program_release: Option<String>,
 }
 
@@ -223,6 +225,9 @@ pub(crate) struct Diagnosis {
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Probe {
+    /// How many voters elect a leader, if the node's setting `phase1` says otherwise.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) phase1_in_force: Option<usize>,
     pub(crate) is_pending: bool,
     pub(crate) obstacle: Option<String>,
     pub(crate) answers: Option<bool>,

@@ -8,6 +8,7 @@ use super::{
     key::{Key, Scope},
     layers::Layers,
     table::{ID, TABLE},
+    variation::{Change, Differ},
 };
 
 /// Returns the text of a setting for the page.
@@ -28,7 +29,28 @@ fn entry(key: &Key) -> String {
     let variable = key.variable();
     let value = key.kind.placeholder();
     writeln!(text, "For {scope}: `{flag} {value}`, `{variable}`{default}.").expect("a text grows");
+    if key.is_for_nodes() {
+        text += &variation(key);
+    }
     text
+}
+
+/// Says whether a setting may differ between nodes, and whether it may change.
+fn variation(key: &Key) -> String {
+    let differ = match key.differ {
+        Differ::Yes if key.change == Change::Yes => {
+            return "It may differ between nodes, and may change.\n".to_owned();
+        }
+        Differ::Yes => "It may differ between nodes.".to_owned(),
+        Differ::Tolerated(effect) => format!("`doctor` reports it if nodes differ. {effect}"),
+        Differ::No(guard) => format!("It cannot differ between nodes. {guard}"),
+    };
+    let change = match key.change {
+        Change::Yes => "It may change.".to_owned(),
+        Change::Guarded(guard) => format!("It may change within limits. {guard}"),
+        Change::No(guard) => format!("It cannot change. {guard}"),
+    };
+    format!("\n* {differ}\n* {change}\n")
 }
 
 // Goal: the page lists every setting with its current description.

@@ -2,7 +2,10 @@
 
 use std::marker::PhantomData;
 
-use super::kind::{Kind, Typed, Value};
+use super::{
+    kind::{Kind, Typed, Value},
+    variation::{Change, Differ},
+};
 
 /// What a setting applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +33,8 @@ pub(crate) struct Key {
     pub(crate) advice_for_dev: Option<&'static str>,
     /// Whether `serve` fails if no value is set.
     pub(crate) required: bool,
+    pub(crate) differ: Differ,
+    pub(crate) change: Change,
     /// Returns an error if a value of the right kind is invalid.
     pub(super) check: fn(&Value) -> Result<(), String>,
     doc: &'static str,
@@ -46,6 +51,8 @@ impl Key {
             dev: None,
             advice_for_dev: None,
             required: false,
+            differ: Differ::Yes,
+            change: Change::Yes,
             check: |_| Ok(()),
             doc: "",
         }
@@ -79,6 +86,10 @@ impl Key {
 
     pub(super) const fn check(self, check: fn(&Value) -> Result<(), String>) -> Self {
         Self { check, ..self }
+    }
+
+    pub(super) const fn varies(self, differ: Differ, change: Change) -> Self {
+        Self { differ, change, ..self }
     }
 
     /// Completes the definition with its doc comment.

@@ -15,6 +15,8 @@
 //!    how values are written. Use `Key::node` or `Key::group`, depending on what the setting
 //!    applies to, and `default`, `dev` and `check` as needed. The subcommand `dev` passes the
 //!    setting on to its nodes, unless it is marked with `chosen_by_dev`.
+//!    After `=>`, say whether it may differ between nodes and whether it may change
+//!    ([`variation`]). If either can do harm, add a guard, and the mistake to the search.
 //! 2. Read the value with `settings.get(&HEARTBEAT)` or `settings.group(name).get(&KEY)`, or with
 //!    `find` if there is no default. A value that is returned has passed its check.
 //! 3. If values must fit together, add a rule to [`rules`].
@@ -46,6 +48,7 @@ mod source;
 pub(crate) mod table;
 #[cfg(test)]
 mod tests;
+pub(crate) mod variation;
 
 pub(crate) use environment::PREFIX as VARIABLE_PREFIX;
 pub(crate) use key::{Key, Setting};

@@ -11,14 +11,15 @@ use consensus_core::{NodeId, sorted::SortedMap};
 use rustls::pki_types::DnsName;
 
 use super::{
-    key::Setting,
+    key::{Scope, Setting},
     kind::{Address, Addresses, Typed},
     layers::{Layers, Origin, Selector, Sourced},
     rules,
     table::{
         ACCESS, ADVERTISE, CLUSTER, DATA, HTTP, HTTP_TLS, ID, JOIN, KEYS, LISTEN, PEERS, PROTOCOL,
-        PUBLIC_HTTP, PUBLIC_TLS_DIR, TLS_DIR, TLS_MODE,
+        PUBLIC_HTTP, PUBLIC_TLS_DIR, TABLE, TLS_DIR, TLS_MODE,
     },
+    variation::Differ,
 };
 use crate::{
     base::error::{Code, Error, Result},
@@ -183,6 +184,20 @@ impl Settings {
     /// Returns the effective settings, as [`Layers::json`] does.
     pub(crate) fn shown(&self) -> super::effective::ShownSettings {
         self.layers.shown()
+    }
+
+    /// Returns the values that `doctor` compares between nodes: those of a group, or of the node.
+    pub(crate) fn compared(&self, group: Option<&str>) -> SortedMap<String, String> {
+        let scope = if group.is_some() { Scope::Group } else { Scope::Node };
+        let mut values = SortedMap::new();
+        for key in TABLE {
+            if key.scope == scope && matches!(key.differ, Differ::Tolerated(_)) {
+                let found = self.layers.find(key, self.selector(group));
+                let value = found.map_or_else(|| "unset".into(), |found| found.value.to_string());
+                values.insert(key.name.to_owned(), value);
+            }
+        }
+        values
     }
 
     /// Returns the groups that have settings of their own but are not in `known`, with the first

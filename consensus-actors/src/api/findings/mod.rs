@@ -2,6 +2,7 @@
 
 pub(crate) mod cluster;
 mod regions;
+mod settings;
 mod sinks;
 
 use serde::Serialize;

@@ -13,8 +13,8 @@ use super::{
 };
 use crate::{
     answers::{Diagnoses, Diagnosis, NodeStatus, Peer, Probe, RegionList, numbers},
-    base::runtime,
-    config::table::CLOCK_ERROR_MAX,
+    base::{runtime, sync::lock},
+    config::{sharding::family_of, table::CLOCK_ERROR_MAX},
     group::hosted::Group,
     net::transport::{Feature, PeerHealth},
     node::{
@@ -88,9 +88,32 @@ pub(in crate::node) async fn of_node(node: &Shared) -> NodeStatus {
         key_epoch: listed_keys.as_ref().map(|keyring| keyring.epoch()),
         key_digest: listed_keys.map(|keyring| hex::encode(keyring.digest().as_bytes())),
         clock_error_max_ms: node.settings.current().get(&CLOCK_ERROR_MAX).as_millis() as u64,
+        settings: compared_settings(node),
         program_release: PROGRAM_RELEASE.get().map(|release| (*release).into()),
     });
     status
+}
+
+/// Returns the settings that nodes should share. The first group of a family stands for all.
+fn compared_settings(node: &Shared) -> SortedMap<String, SortedMap<String, String>> {
+    let settings = node.settings.current();
+    let mut compared = SortedMap::new();
+    compared.insert(String::new(), settings.compared(None));
+    for group in node.groups.all().keys() {
+        let name = family_of(group).unwrap_or(group);
+        if !compared.contains_key(name) {
+            compared.insert(name.to_owned(), settings.compared(Some(group)));
+        }
+    }
+    compared
+}
+
+/// Returns how many voters elect a leader, if this node's setting says otherwise.
+fn unexpected_phase1(group: &Group) -> Option<usize> {
+    let membership = group.status().membership;
+    let rule = lock(&group.log.status.quorum_rule).clone()?;
+    let in_force = rule.expected(membership.voters())?.prepare();
+    (in_force != rule.phase1.among(membership.voters())).then_some(in_force)
 }
 
 /// Finds out whether a group can commit: its voters can write, and confirm a linearizable read.
@@ -113,6 +136,7 @@ fn probe(
         && group.log.status.versions().framework >= TRANSACTIONS_FROM;
     let read = can_read.then(|| timeout(PROBE_TIMEOUT, group.read_index()));
     let removed = numbers(status.membership.retired());
+    let phase1_in_force = unexpected_phase1(group);
     let keys = group.key_report();
     let effects = group.effect_report();
     async move {
@@ -121,6 +145,7 @@ fn probe(
             None => None,
         };
         let probed = Probe {
+            phase1_in_force,
             is_pending,
             obstacle,
             answers,

@@ -307,6 +307,8 @@ async fn check_doctor(service: &Service, host: &Host) -> Result<(), String> {
     let has_branches_in_doubt = !lock(&service.outside).desks.prepared().is_empty();
     let is_true = |problem: &str| {
         TRUE_FINDINGS.iter().any(|words| problem.contains(words))
+            // `Service::configure` gives every third node another value.
+            || problem.contains("differ in `clock_slew`")
             || service.plan.has_wrong_clocks() && problem.contains("ahead of the clocks")
             || service
                 .plan
