@@ -666,6 +666,40 @@ pub(crate) struct Transferred {
     pub(crate) leader: Option<u64>,
 }
 
+/// How the replicas of a group differ.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Compared {
+    /// The nodes whose replicas were compared.
+    pub(crate) nodes: Vec<u64>,
+    /// The number of states that differ.
+    pub(crate) differing: usize,
+    /// The first of them.
+    pub(crate) keys: Vec<DifferingKey>,
+    /// What else differs, and prevents a repair.
+    pub(crate) other_difference: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct DifferingKey {
+    /// `None` in a group without keys.
+    pub(crate) key: Option<String>,
+    pub(crate) variants: Vec<StateVariant>,
+}
+
+/// The state that some nodes have.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct StateVariant {
+    pub(crate) nodes: Vec<u64>,
+    /// The fields that differ, as texts. `None` if the key has no state on these nodes.
+    pub(crate) fields: Option<SortedMap<String, String>>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Repaired {
+    /// The number of states that were replaced.
+    pub(crate) replaced: usize,
+}
+
 #[derive(Serialize)]
 pub(crate) struct PassedOver {
     pub(crate) passed_over: u64,

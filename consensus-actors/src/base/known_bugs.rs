@@ -133,6 +133,10 @@ pub(crate) enum KnownBug {
     LongerPromiseForgotten,
     /// Nodes that have begun with different `peers` accept each other.
     OtherFoundersAccepted,
+    /// A repair goes on although messages, timers, counters or transactions differ.
+    RepairIgnoresTables,
+    /// After a repair, a restart begins at a snapshot from before it.
+    RepairTakesNoSnapshot,
     /// A bug in `consensus-core`.
     #[cfg(test)]
     OfCore(NodeMutant),

@@ -43,6 +43,9 @@ pub(crate) mod membership;
 // Saves, restores and recovers a cluster.
 pub(crate) mod backup;
 
+// Compares the replicas of a group, and repairs those that differ.
+pub(crate) mod repair;
+
 // Readiness, status and diagnosis.
 pub(crate) mod health;
 

@@ -31,9 +31,35 @@ pub(crate) enum Question {
     /// Answered with whether the peer's owner has approved the keyring with this digest. Only for
     /// peers with [`Feature::Epochs`].
     HasApproved([u8; 32]),
+    /// A request to the peer's replica of a group that knows repairs.
+    Repair { group: String, request: RepairRequest },
     /// Answered with the `phase1` with which each of these groups has first run on the peer. Only for
     /// peers with [`Feature::Quorums`].
     Phase1(Vec<String>),
+}
+
+/// What the node that compares or repairs a group asks of each replica.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum RepairRequest {
+    /// Hold back new entries, or admit them again.
+    Hold(bool),
+    /// Read the replica when it has applied exactly this index.
+    Read(u64, Reading),
+    /// All replicas were equal at this index: take a snapshot, and serve again.
+    Resume(u64),
+}
+
+/// What is read of a replica.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum Reading {
+    /// The hash of the transactions that are committed under idempotency keys.
+    Commits,
+    /// The hashes of some states from the key `first` on, or of that key alone.
+    Page { first: String, is_alone: bool },
+    /// The fields of these states, as texts.
+    Fields(Vec<String>),
+    /// The first of these states, encoded for the log.
+    States(Vec<String>),
 }
 
 /// Returns the id under which the questions are sent. No group has this name.

@@ -28,6 +28,16 @@ pub(crate) fn mark_diverged(data: &DiskPath, group: GroupId, reason: &str) -> io
     replace_file(data, &divergence_marker_name(group), reason.as_bytes())
 }
 
+/// Removes that file, if it exists.
+pub(crate) fn unmark_diverged(data: &DiskPath, group: GroupId) -> io::Result<()> {
+    let marker = divergence_marker(data, group);
+    if marker.exists() {
+        marker.remove()?;
+        data.sync_directory()?;
+    }
+    Ok(())
+}
+
 fn divergence_marker_name(group: GroupId) -> String {
     format!("diverged-{:016x}.txt", group.0)
 }

@@ -23,6 +23,7 @@ mod recover;
 #[cfg(test)]
 mod reference_tests;
 mod regions;
+mod replicas;
 mod saga;
 mod scan;
 mod serve;
@@ -132,6 +133,7 @@ fn operate(verb: OperatorVerb) -> Result<ExitCode> {
         OperatorVerb::Tx(options) => tx::tx(&options),
         OperatorVerb::TransferLeader(transfer) => admin::transfer_leader(&transfer),
         OperatorVerb::PassOver(options) => admin::pass_over(&options),
+        OperatorVerb::Replicas(verb) => replicas::replicas(verb),
         OperatorVerb::Snapshot(options) => snapshot::snapshot(&options),
         OperatorVerb::Keys(verb) => keys::keys(verb),
         OperatorVerb::Evidence(verb) => keys::evidence(verb),

@@ -11,6 +11,7 @@ use crate::{
         to_json,
     },
     base::error::ACCEPTORS_LOST,
+    config::sharding::family_of,
     net::tls::WARN_DAYS,
     storage::rows::{AWAITS_PEER, FILE_DELETED, RowError},
 };
@@ -136,6 +137,19 @@ fn check_storage(node: &NodeStatus, out: &mut Findings) {
         };
         out.add(format!("node {} cannot write a file of {family}: {problem}", node.node), fix);
     }
+}
+
+fn fix_for_divergence(name: &str, group: &GroupState) -> String {
+    if group.pbft.is_some() {
+        return "correct the `upcast` or the commands, and follow docs/divergence.md#under-pbft"
+            .to_owned();
+    }
+    let name = family_of(name).unwrap_or(name);
+    format!(
+        "`replicas compare {name}` lists the keys; choose the node that is right, and run \
+         `replicas repair {name} --from NODE`; the usual cause is an `upcast`, or a command that \
+         is not deterministic"
+    )
 }
 
 /// Returns what helps a replica that has stopped. Nodes report their reason only as a text.
@@ -631,10 +645,7 @@ impl<'a> Cluster<'a> {
         match (group.stopped.as_deref(), compared) {
             (Some(reason), result) => {
                 let fix = match result {
-                    Some("diverged") if find_group(self.nodes[0], name).is_none() => {
-                        format!("`regions move {name} {node} OTHER_NODE`")
-                    }
-                    Some("diverged") => self.replace(node),
+                    Some("diverged") => fix_for_divergence(name, group),
                     _ => fix_for_stop(reason).to_owned(),
                 };
                 out.add(format!("{name} has stopped on node {node}: {reason}"), fix);
@@ -644,7 +655,7 @@ impl<'a> Cluster<'a> {
                     "the replicas of {name} differ in {}",
                     to_json(&group.comparison.as_ref().map(|comparison| &comparison.fields))
                 ),
-                "correct the commands; `backup save` from the best node, then `backup restore`",
+                fix_for_divergence(name, group),
             ),
             (None, _) => {}
         }

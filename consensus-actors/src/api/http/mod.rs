@@ -39,6 +39,7 @@ mod origin;
 mod problem;
 mod reading;
 mod regions;
+mod replicas;
 pub(crate) mod routes;
 mod sagas;
 mod scan;

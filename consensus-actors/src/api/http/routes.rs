@@ -204,6 +204,12 @@ routes! {
     transfer_leader("to"): POST "/v1/groups/{group}/transfer", Some(Operate) => admin::transfer;
     /// Skips an unreadable log entry that has stopped the group.
     skip_entry("index"): POST "/v1/groups/{group}/pass-over", Some(Operate) => admin::pass_over;
+    /// Lists the keys in which the replicas of a group or family differ.
+    compare_replicas("key", "limit"):
+        POST "/v1/groups/{group}/compare", Some(Operate) => replicas::compare;
+    /// Replaces the states that differ with those on the node `from`.
+    repair_replicas("from", "key"):
+        POST "/v1/groups/{group}/repair", Some(Operate) => replicas::repair;
     /// Lists the snapshots on this node.
     list_snapshots(): GET "/v1/groups/{group}/snapshots", Some(Read) => snapshots::list;
     /// Takes a snapshot on this node, of a group or of all groups of a family.

@@ -8,6 +8,7 @@ use consensus_core::{
     client::{Answered, Attempted, CallError, CallId, Failure},
     codec::Encode,
     divergence::Verdict,
+    internal,
     internal::set_call_from_sink,
     releases::Release,
     replica::{AnyReplica, BatchReplies, Rejection, Reply, Versions},
@@ -733,6 +734,23 @@ impl ReplicaHost {
                 self.post(peer, Kind::Release, self.server.releases().own().encoded());
             }
         }
+    }
+
+    /// Holds back new entries for a repair, or admits them again.
+    pub(crate) fn hold_for_repair(&mut self, is_held: bool) {
+        let from = is_held.then(|| self.now());
+        internal::hold_for_repair(&mut self.server, from);
+        self.input(Input::Tick);
+    }
+
+    /// Lets the replica serve again, because all replicas were found equal at `index`.
+    pub(crate) fn end_divergence(&mut self, index: Index) -> Result<(), String> {
+        if !internal::end_divergence(&mut self.server, index, &mut self.effects) {
+            return Err("it differs again; correct the commands first".to_owned());
+        }
+        self.carry_out(self.now());
+        let Some(data) = &self.context.data else { return Ok(()) };
+        group_files::unmark_diverged(data, self.context.storage).map_err(|error| error.to_string())
     }
 
     fn mark_diverged(&self, reason: &str) {

@@ -352,6 +352,12 @@ impl ReplicaHost {
             || self.platform().memory().without(self.replica().key_bytes()).has_room_for_copy()
     }
 
+    /// Calls `read` on a worker, with the replica as it is now. The replica must have its state.
+    pub(crate) fn read_on_worker(&mut self, read: Box<dyn FnOnce(&AnyReplica) + Send>) {
+        let workers = Arc::clone(&self.context.workers);
+        self.view_state(Box::new(move |view| workers(Box::new(move || read(view.replica())))));
+    }
+
     /// Calls `receive`, on any thread, with the state as it is now.
     fn view_state(&mut self, receive: Box<dyn FnOnce(StateView) + Send>) {
         let is_limited = self.context.data.is_some();

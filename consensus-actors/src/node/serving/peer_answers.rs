@@ -17,6 +17,7 @@ use crate::{
         hosting::quorums,
         membership::approvals::has_approved,
         peer_questions::Question,
+        repair,
     },
 };
 
@@ -45,6 +46,9 @@ async fn answer_question(node: Arc<Shared>, question: Question, reply_to: ReplyT
         }
         Question::HasApproved(digest) => reply_to.send(&has_approved(&node, digest)),
         Question::Phase1(groups) => reply_to.send(&quorums::own_reports(&node, groups)),
+        Question::Repair { group, request } => {
+            reply_to.send(&repair::serve(&node, &group, request).await);
+        }
         Question::Diagnosis => send_json(reply_to, &diagnosis::of_node(&node).await),
         Question::Overview(group) => send_json(reply_to, &own_overview(&node, &group)),
     }

@@ -94,6 +94,9 @@ pub(super) enum OperatorVerb {
     /// This command can also be written `skip-entry`.
     #[command(visible_alias = "skip-entry")]
     PassOver(PassOver),
+    /// Lists the keys in which the replicas of a group differ, or repairs them.
+    #[command(subcommand)]
+    Replicas(super::replicas::ReplicasVerb),
     /// Takes a snapshot of a group on a node, or lists the node's snapshots.
     Snapshot(Snapshot),
     /// Saves, checks and restores a backup of all groups.

@@ -178,6 +178,8 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::LongerPromiseForgotten => plan.is_lean && plan.has_leases,
         // All founders of a random run have the same list, so a scenario shows this one.
         KnownBug::OtherFoundersAccepted => false,
+        // `scenarios/repairs.rs` shows these.
+        KnownBug::RepairIgnoresTables | KnownBug::RepairTakesNoSnapshot => false,
         KnownBug::OfCore(mutant) => can_show_mutant(mutant, plan),
     }
 }
