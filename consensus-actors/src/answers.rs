@@ -231,6 +231,9 @@ pub(crate) struct Probe {
     pub(crate) is_pending: bool,
     pub(crate) obstacle: Option<String>,
     pub(crate) answers: Option<bool>,
+    /// How many voters count for the group's quorums, and how many of them it needs.
+    pub(crate) voters: usize,
+    pub(crate) quorum: Option<usize>,
     pub(crate) removed: Vec<u64>,
     pub(crate) idempotency_keys: Option<KeyReport>,
     pub(crate) effects: Option<EffectReport>,

@@ -5,7 +5,7 @@
 pub use crate::{
     base::invariant::{Checked, Violation, assert_holds, require},
     protocols::{
-        eventual::invariants::check_eventual_indexes,
+        eventual::{invariants::check_eventual_indexes, rounds::pull_times},
         multi_paxos::quorum_rule::{Phase1, QuorumRule, set_quorum_rule},
         regions::invariants::{check_map, check_round},
     },

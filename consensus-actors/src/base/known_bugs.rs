@@ -137,6 +137,18 @@ pub(crate) enum KnownBug {
     RepairIgnoresTables,
     /// After a repair, a restart begins at a snapshot from before it.
     RepairTakesNoSnapshot,
+    /// A change of members is reported as done as soon as the groups have committed it.
+    DoneBeforeNodeServes,
+    /// A running node leaves an eventual group before the other voters have its data.
+    EventualNodeLeavesEarly,
+    /// A node acknowledges writes at the level `one` after its data was handed over.
+    LeavingNodeWritesAlone,
+    /// The margin of a change is that of a majority of all voters, whatever the quorums are.
+    MarginOfMajorities,
+    /// A change of members ignores the groups that the called node does not host.
+    ChangeMissesGroup,
+    /// The successor of a node that was removed before joins as a learner.
+    SuccessorStaysLearner,
     /// A bug in `consensus-core`.
     #[cfg(test)]
     OfCore(NodeMutant),

@@ -31,6 +31,9 @@ pub(crate) enum Question {
     /// Answered with whether the peer's owner has approved the keyring with this digest. Only for
     /// peers with [`Feature::Epochs`].
     HasApproved([u8; 32]),
+    /// Answered with the members of the peer's groups. It also announces the removal of a node. Only
+    /// for peers with [`Feature::Surveys`].
+    Survey { leaving: Option<NodeId> },
     /// A request to the peer's replica of a group that knows repairs.
     Repair { group: String, request: RepairRequest },
     /// Answered with the `phase1` with which each of these groups has first run on the peer. Only for

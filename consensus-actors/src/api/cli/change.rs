@@ -147,17 +147,18 @@ fn change(mut request: Request, options: &Changing) -> Result<ExitCode> {
         }
         let is_over = Instant::now() >= until;
         let Change { done: is_done, effect, groups } = typed(&body)?;
-        if is_done || is_over {
-            return Ok(finish(&body, is_done, output));
-        }
-        if output == Output::Table {
-            // Only the move of regions answers without groups.
+        if !is_done && output == Output::Table {
+            // Unless a group is still changing, the answer says what the change waits for.
+            let is_group_changing = groups.iter().flatten().any(|group| !group.done);
             let line =
-                if groups.is_none() { Some(effect) } else { catch_up_progress(addr, &request)? };
+                if is_group_changing { catch_up_progress(addr, &request)? } else { Some(effect) };
             if let Some(line) = line.filter(|line| *line != shown) {
                 say(&line);
                 shown = line;
             }
+        }
+        if is_done || is_over {
+            return Ok(finish(&body, is_done, output));
         }
         thread::sleep(CHECK_INTERVAL);
     }

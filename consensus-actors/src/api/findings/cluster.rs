@@ -517,6 +517,18 @@ impl<'a> Cluster<'a> {
                         format!("with fewer than three voters, one failure stops {name}"),
                         format!("`add ID --group {name}`"),
                     );
+                } else if let Some(probe) = probe(node, name)
+                    && probe.quorum == Some(probe.voters)
+                {
+                    out.add(
+                        format!(
+                            "a quorum of {name} needs all {} voters that store its data, so \
+                             one failure can stop it",
+                            probe.voters
+                        ),
+                        "add a voter that is no witness; with `phase1` or `phase2`, see \
+                         docs/protocols/multi-paxos.md#quorums",
+                    );
                 }
             }
         }
@@ -631,13 +643,16 @@ impl<'a> Cluster<'a> {
         if voters.clone().any(|member| !member.up && member.is_misconfigured) {
             return "correct the settings of the nodes that are refused".to_owned();
         }
-        let down = voters.clone().filter(|member| !member.up).count() as u64;
-        let tolerated = group.pbft.as_ref().map(|pbft| pbft.faulty_max as u64);
-        if down <= tolerated.unwrap_or_else(|| (voters.count() as u64).saturating_sub(1) / 2) {
+        let running = voters.clone().filter(|member| member.up).count();
+        // The leader of an eventual group is that of its log, in which witnesses vote too.
+        let reported = probe(self.nodes[0], name).filter(|_| group.eventual.is_none());
+        let faulty_max = group.pbft.as_ref().map_or(0, |pbft| pbft.faulty_max);
+        let usual_quorum = (voters.count() + faulty_max) / 2 + 1;
+        if running >= reported.and_then(|probe| probe.quorum).unwrap_or(usual_quorum) {
             return "enough nodes are up: fix the other findings, and read their logs".to_owned();
         }
-        let keys = if tolerated.is_some() { " --keys DIR" } else { "" };
-        format!("start the missing nodes; if a majority is lost, `recover DIR{keys}`")
+        let keys = if group.pbft.is_some() { " --keys DIR" } else { "" };
+        format!("start the missing nodes; if they are lost, `recover DIR{keys}`")
     }
 
     fn check_state(&self, node: &u64, name: &str, group: &GroupState, out: &mut Findings) {

@@ -4,6 +4,7 @@ use std::{
     collections::BTreeMap,
     future::IntoFuture,
     mem,
+    ops::Range,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -13,9 +14,10 @@ use bytes::Bytes;
 use consensus_core::{
     GroupId, NodeId, Ticket, Time,
     codec::Encode,
-    eventual::{Effect, Failure, Input, Level, Metadata, Replica, Request},
-    internal::{assert_holds, check_eventual_indexes},
+    eventual::{Action, Effect, Failure, Input, Level, Metadata, Replica, Request},
+    internal::{assert_holds, check_eventual_indexes, pull_times},
 };
+use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use super::{
@@ -23,7 +25,7 @@ use super::{
     request::Addressee,
 };
 use crate::{
-    base::{abort::AbortOnPanic, clock::NodeClock, invariants, sync::lock},
+    base::{abort::AbortOnPanic, clock::NodeClock, invariants, known_bugs::KnownBug, sync::lock},
     group::calls::{call::Call, pending_call::CallSink},
     net::transport::{
         Feature, Features, Item, Kind, Links, PeerTable, Standing, fragments::push_message,
@@ -36,6 +38,9 @@ const STATUS_EVERY: Duration = Duration::from_millis(100);
 
 /// The maximum number of calls that wait until a new group has begun.
 const EARLY_CALLS_MAX: usize = 8_192;
+
+/// For how long a node expects its removal after it was last told of it. An operator may give up.
+const LEAVING_FOR: Duration = Duration::from_secs(30);
 
 /// What the actor needs of its node.
 pub(crate) struct Services {
@@ -62,6 +67,8 @@ pub(crate) struct EventualReplica {
     published_at: Time,
     /// Whether the cluster refuses this node. Its writes would reach no other replica.
     is_excluded: bool,
+    /// The time in which this node is about to be removed, and so acknowledges no write alone.
+    leaving: Range<Time>,
     /// The calls that wait until the group has begun, with their deadlines; `None` once it has.
     early: Option<Vec<(Time, Request, Caller)>>,
     idle: Vec<oneshot::Sender<()>>,
@@ -85,6 +92,7 @@ impl EventualReplica {
             ticket: Ticket(0),
             published_at: Time::ZERO,
             is_excluded: false,
+            leaving: Time::ZERO..Time::ZERO,
             idle: Vec::new(),
         };
         (actor, shared)
@@ -92,7 +100,13 @@ impl EventualReplica {
 
     fn start_calls(&mut self, waiting: Vec<(Request, Caller)>) {
         let mut calls = Vec::with_capacity(waiting.len());
-        for (request, caller) in waiting {
+        let is_leaving = self.leaving.contains(&self.services.clock.now())
+            && !KnownBug::LeavingNodeWritesAlone.is_back();
+        for (mut request, caller) in waiting {
+            let is_write = !matches!(request.action, Action::Query(_));
+            if is_leaving && is_write && request.level == Level::One {
+                request.level = Level::Quorum;
+            }
             if self.is_excluded {
                 caller.answer(&self.services.group, Err(Failure::NoReplica));
             } else if let Some(early) =
@@ -256,6 +270,27 @@ impl Message for CopyRecords {
     type Result = Vec<(Bytes, Bytes)>;
 }
 
+/// Requests a [`DataReport`], and announces the removal of a node.
+pub(crate) struct ReportData {
+    pub(crate) here: NodeId,
+    pub(crate) leaving: Option<NodeId>,
+}
+
+impl Message for ReportData {
+    type Result = DataReport;
+}
+
+/// How far a replica has followed a change of the members.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct DataReport {
+    pub(crate) voters: Vec<NodeId>,
+    pub(crate) is_counted: bool,
+    /// The replica has all that the leaving node had so long ago.
+    pub(crate) pulled_ago: Option<Duration>,
+    /// For so long, this replica has acknowledged no write alone.
+    pub(crate) leaving_for: Option<Duration>,
+}
+
 /// Ends the actor.
 pub(crate) struct Stop;
 
@@ -323,6 +358,32 @@ impl Handler<CopyRecords> for EventualReplica {
     fn handle(&mut self, _: CopyRecords, _: &mut Self::Context) -> Self::Result {
         let _guard = AbortOnPanic("eventual replica");
         MessageResult(self.core.records())
+    }
+}
+
+impl Handler<ReportData> for EventualReplica {
+    type Result = MessageResult<ReportData>;
+
+    fn handle(&mut self, request: ReportData, _: &mut Self::Context) -> Self::Result {
+        let _guard = AbortOnPanic("eventual replica");
+        let ReportData { here, leaving } = request;
+        let now = self.services.clock.now();
+        let status = self.core.status();
+        // While this node votes, its successor may still be copying, and there may be no quorum.
+        if leaving == Some(here) && !status.voters.contains(&here) {
+            let since = if self.leaving.contains(&now) { self.leaving.start } else { now };
+            self.leaving = since..now + LEAVING_FOR;
+        }
+        let pull = pull_times(&self.core).into_iter().find(|(peer, _)| Some(*peer) == leaving);
+        let report = DataReport {
+            voters: status.voters.clone(),
+            is_counted: status.is_counted,
+            pulled_ago: pull.map(|(_, began)| now.since(began)),
+            leaving_for: self.leaving.contains(&now).then(|| now.since(self.leaving.start)),
+        };
+        // What an operator reads next must not be older than this report.
+        *lock(&self.shared.status) = status;
+        MessageResult(report)
     }
 }
 

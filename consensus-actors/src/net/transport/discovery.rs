@@ -49,6 +49,22 @@ pub(crate) async fn query_address(
     timeout(ANSWER_TIMEOUT, asked).await?
 }
 
+/// Returns why the node `peer` at `address` does not serve its groups, or the group `only`.
+pub(crate) async fn query_obstacle(
+    network: &Arc<Dialer>,
+    identity: &Identity,
+    peer: consensus_core::NodeId,
+    address: &str,
+    only: Option<&str>,
+) -> Option<String> {
+    let asked = async {
+        let mut stream = network.dial(address).await?;
+        handshake::query_readiness(&mut stream, identity, peer, only).await
+    };
+    let answer = timeout(ANSWER_TIMEOUT, asked).await.unwrap_or_else(|late| Err(late.into()));
+    answer.unwrap_or_else(|error| Some(format!("it cannot be reached at {address} ({error})")))
+}
+
 /// Looks for another process of this node at the address where the node listened before it was
 /// restarted, until there is none. If there is one, one of the two processes runs on a copy of the
 /// data directory.

@@ -39,12 +39,14 @@ pub(crate) enum Feature {
     SagaErrors,
     /// The node can follow a change of the members under EPaxos and PBFT.
     Epochs,
+    /// The node answers the question for the members of its groups.
+    Surveys,
     /// The node answers the question for its `phase1`.
     Quorums,
 }
 
 impl Feature {
-    const ALL: [Self; 14] = [
+    const ALL: [Self; 15] = [
         Self::Reports,
         Self::Releases,
         Self::Participants,
@@ -58,6 +60,7 @@ impl Feature {
         Self::Detours,
         Self::SagaErrors,
         Self::Epochs,
+        Self::Surveys,
         Self::Quorums,
     ];
 
@@ -76,6 +79,7 @@ impl Feature {
             Self::Detours => "detours",
             Self::SagaErrors => "saga-errors",
             Self::Epochs => "epochs",
+            Self::Surveys => "surveys",
             Self::Quorums => "quorums",
         }
     }
@@ -93,7 +97,7 @@ impl Feature {
             | Self::Directory
             | Self::Regions => 0,
             Self::LongItems | Self::Detours | Self::SagaErrors | Self::Epochs => 6,
-            Self::Quorums => 8,
+            Self::Quorums | Self::Surveys => 8,
         }
     }
 

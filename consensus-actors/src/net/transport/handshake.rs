@@ -110,6 +110,15 @@ struct Hello {
     /// The nodes with which the caller has founded its cluster. Earlier releases name none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     founders: Vec<NodeId>,
+    /// Set by a caller that only wants to know whether the node serves. Earlier releases ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    readiness: Option<ReadinessOf>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct ReadinessOf {
+    /// The only group that counts.
+    group: Option<String>,
 }
 
 /// The purpose of a call.
@@ -141,6 +150,11 @@ enum Welcome {
         later_proofs: Vec<(u64, Bytes)>,
     },
     Shown(NodeInfo),
+    Readiness {
+        node: NodeId,
+        /// Why the node does not serve.
+        obstacle: Option<String>,
+    },
     /// All further bytes go to the node that the caller wants to be connected to.
     Relaying,
     Refused {
@@ -336,6 +350,7 @@ impl Identity {
             later_proofs: proofs.later,
             voucher: to.and_then(|to| self.voucher_for(to)),
             relay: None,
+            readiness: None,
             founders: self.founders.to_vec(),
         }
     }
@@ -468,7 +483,9 @@ pub(super) async fn call(
             let reason = if cause == Cause::Superseded { superseded_message(peer) } else { reason };
             Err(PeerRejection::by_peer(cause, reason).into_io())
         }
-        Welcome::Shown(_) | Welcome::Relaying => Err(unexpected_answer()),
+        Welcome::Shown(_) | Welcome::Readiness { .. } | Welcome::Relaying => {
+            Err(unexpected_answer())
+        }
     }
 }
 
@@ -511,6 +528,30 @@ pub(super) async fn query_node(stream: &mut Stream, identity: &Identity) -> io::
             let cause = if is_doubtful { Cause::Mistaken } else { cause };
             Err(PeerRejection::by_peer(cause, reason).into_io())
         }
+        Welcome::Accepted { .. } | Welcome::Readiness { .. } | Welcome::Relaying => {
+            Err(unexpected_answer())
+        }
+    }
+}
+
+/// Asks `peer` why it does not serve its groups, or the group `only`. Returns `None` if it does, or
+/// if its release cannot tell.
+pub(super) async fn query_readiness(
+    stream: &mut Stream,
+    identity: &Identity,
+    peer: NodeId,
+    only: Option<&str>,
+) -> io::Result<Option<String>> {
+    stream.check_node(peer).map_err(PeerRejection::into_io)?;
+    let readiness = Some(ReadinessOf { group: only.map(str::to_owned) });
+    send(&mut stream.write, &Hello { readiness, ..identity.greeting(None, Wish::Look) }).await?;
+    match parse(&receive(&mut stream.read, HELLO_BYTES_MAX).await?)? {
+        Welcome::Readiness { node, .. } | Welcome::Shown(NodeInfo { node, .. }) if node != peer => {
+            Ok(Some(format!("{node} listens at its address")))
+        }
+        Welcome::Readiness { obstacle, .. } => Ok(obstacle),
+        Welcome::Shown(_) | Welcome::Refused { cause: Cause::Removed, .. } => Ok(None),
+        Welcome::Refused { reason, .. } => Ok(Some(reason)),
         Welcome::Accepted { .. } | Welcome::Relaying => Err(unexpected_answer()),
     }
 }
@@ -553,6 +594,20 @@ pub(super) async fn answer(stream: &mut Stream, identity: &Identity) -> io::Resu
         return Ok(Caller::Client(body));
     }
     let hello: Hello = parse(&body)?;
+    // A removed node may ask too, since an operator may wait there for its successor.
+    if let Some(ReadinessOf { group }) = &hello.readiness
+        && hello.cluster == identity.seed_id.qualify(&identity.cluster)
+        && stream.check_node(hello.from).is_ok()
+    {
+        let obstacle = identity.peer_table.own_obstacle(group.as_deref());
+        send(&mut stream.write, &Welcome::Readiness { node: identity.node, obstacle }).await?;
+        return Ok(Caller::Query);
+    }
+    answer_node(stream, identity, hello).await
+}
+
+/// Accepts or refuses a node that has greeted.
+async fn answer_node(stream: &mut Stream, identity: &Identity, hello: Hello) -> io::Result<Caller> {
     let peer = hello.from;
     let wish = hello.wish;
     let named = hello.features.clone();

@@ -63,7 +63,7 @@ use consensus_core::{
     codec::{Decode, DecodeError, Encode, put_bytes, put_u64, take_bytes, take_u8, take_u64},
     sorted::SortedMap,
 };
-pub(crate) use discovery::{check_previous_address, discover_peers, query_address};
+pub(crate) use discovery::{check_previous_address, discover_peers, query_address, query_obstacle};
 pub(crate) use disk_check::DiskCheck;
 pub(crate) use disks::Disks;
 pub(crate) use failure_detector::FailureDetector;

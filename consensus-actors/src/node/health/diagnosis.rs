@@ -20,7 +20,7 @@ use crate::{
     node::{
         Shared,
         directory::{is_pending, why_group_cannot_begin},
-        membership::{changes::unfit_to_join, list::describe_members},
+        membership::{changes::unfit_to_join, list::describe_members, margin::Quorum},
         peer_questions::{Question, ask_peers},
         regions::summary::describe_regions,
         settings::PROGRAM_RELEASE,
@@ -137,6 +137,7 @@ fn probe(
     let read = can_read.then(|| timeout(PROBE_TIMEOUT, group.read_index()));
     let removed = numbers(status.membership.retired());
     let phase1_in_force = unexpected_phase1(group);
+    let quorum = Quorum::in_force(node, group);
     let keys = group.key_report();
     let effects = group.effect_report();
     async move {
@@ -149,6 +150,8 @@ fn probe(
             is_pending,
             obstacle,
             answers,
+            voters: quorum.voters,
+            quorum: (quorum.voters > 0).then_some(quorum.size),
             removed,
             idempotency_keys: keys.await,
             effects: effects.await,

@@ -67,6 +67,33 @@ pub(crate) fn unready_reason(node: &Shared, only: Option<&str>) -> Option<String
     why_groups_do_not_serve(node, &groups)
 }
 
+/// Lets peers ask whether this node serves. A change of the members waits for that.
+pub(in crate::node) fn show_to_peers(node: &Arc<Shared>) {
+    let weak_node = Arc::downgrade(node);
+    node.identity.peer_table.set_readiness(Box::new(move |only| match weak_node.upgrade() {
+        Some(node) => unready_reason(&node, only).or_else(|| why_still_joining(&node, only)),
+        None => Some("the node has ended".to_owned()),
+    }));
+}
+
+/// Returns what a new member lacks although it is ready, as a learner can be.
+fn why_still_joining(node: &Shared, only: Option<&str>) -> Option<String> {
+    let mut groups = node.groups.on_all_nodes();
+    groups.retain(|name, _| only.is_none_or(|wanted| name == wanted));
+    for (name, group) in groups {
+        let members = group.status().membership;
+        let is_joining = members.joining().any(|(learner, _)| learner == node.id);
+        let must_count = members.voters().is_voter(node.id) && !members.is_witness(node.id);
+        let is_copying = group.eventual().is_some_and(|data| !data.status().is_counted);
+        if is_joining || must_count && is_copying {
+            return Some(format!("this node does not count for the quorums of {name} yet"));
+        }
+    }
+    let directory = node.directory.as_ref().filter(|directory| directory.is_founded())?;
+    let is_listed = directory.state().is_some_and(|state| state.members().is_member(node.id));
+    (only.is_none() && !is_listed).then(|| "this node has not copied the directory".to_owned())
+}
+
 /// Returns the first reason why one of these groups cannot take calls at this node.
 fn why_groups_do_not_serve(
     node: &Shared,

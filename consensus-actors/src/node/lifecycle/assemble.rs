@@ -30,6 +30,7 @@ use crate::{
         decisions::acceptor_sets::AcceptorSets,
         directory::LocalDirectory,
         extensions::{routes::RouteRegistry, sagas::SagaRegistry},
+        health::readiness,
         hosting::node_actor::NodeActor,
         peer_questions,
         seed::Seed,
@@ -176,6 +177,7 @@ pub(crate) fn assemble(
         stop_switch: StopSwitch::default(),
     });
     dispatch.add(peer_questions::address(), Arc::new(QuestionInput::new(&shared)));
+    readiness::show_to_peers(&shared);
     let acceptor = Arc::clone(&shared) as Arc<dyn ClientAcceptor>;
     let dialer = Arc::clone(&shared.network);
     let listen = |incoming| {

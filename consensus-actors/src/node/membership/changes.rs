@@ -10,7 +10,11 @@ use tokio::time::Instant;
 
 use super::{
     approved_changes::{change_in, check_approved},
-    request::{Effect, MemberRole, MembershipRequest},
+    completion::why_unfinished,
+    eventual::{self, Step},
+    margin::{Effect, can_write, weakest_region},
+    request::{MemberRole, MembershipRequest},
+    survey::{ForeignGroup, Survey, is_older},
 };
 use crate::{
     answers::{Change, GroupChange},
@@ -39,6 +43,9 @@ use crate::{
 
 /// How often a promotion is requested again while the learner catches up.
 const CATCH_UP_POLL: Duration = Duration::from_millis(50);
+
+/// How often other nodes are asked whether they have followed a change.
+const PEER_POLL: Duration = Duration::from_millis(200);
 
 /// How long a change waits for a directory that is about to be founded.
 const FOUNDING_TIMEOUT: Duration = Duration::from_secs(5);
@@ -72,11 +79,17 @@ pub(crate) async fn preview(
     change_request: &MembershipRequest,
     only: Option<&str>,
 ) -> Result<Change> {
-    if let Some(done) = own_removal(node, change_request) {
-        return Ok(done);
+    let affected = if is_own_past_removal(node, change_request) {
+        Vec::new()
+    } else {
+        check_request(node, change_request, only).await?
+    };
+    let mut effect = describe(node, change_request, &affected);
+    if affected.iter().all(|group| group.effect.is_none()) {
+        let reason = why_unfinished(node, change_request, only).await;
+        let done = reason.is_none();
+        return Ok(Change { done, effect: reason.unwrap_or(effect), groups: None });
     }
-    let affected = check_request(node, change_request, only).await?;
-    let mut effect = describe(change_request, &affected) + &warn_of_loss(change_request, &affected);
     if let Some(leaving) = member_to_drain(node, change_request)
         && change_request.new_node().is_none()
         && let Change { done: false, effect: drain, .. } =
@@ -84,8 +97,7 @@ pub(crate) async fn preview(
     {
         effect = format!("{effect}; first, {drain}");
     }
-    let done = affected.iter().all(|group| group.effect.is_none());
-    Ok(Change { done, effect, groups: None })
+    Ok(Change { done: false, effect, groups: None })
 }
 
 /// Checks a change in all groups before it starts in any of them, and then makes it. If it is not
@@ -96,12 +108,33 @@ pub(crate) async fn carry_out(
     only: Option<&str>,
     timeout: Duration,
 ) -> Result<Change> {
-    if let Some(done) = own_removal(node, change_request) {
-        return Ok(done);
+    let until = Instant::now() + crate::base::duration::bounded(timeout);
+    let committed = commit(node, change_request, only, timeout).await?;
+    while committed.done
+        && let Some(reason) = why_unfinished(node, change_request, only).await
+    {
+        if Instant::now() >= until {
+            return Ok(Change { done: false, effect: reason, ..committed });
+        }
+        tokio::time::sleep(PEER_POLL).await;
+    }
+    Ok(committed)
+}
+
+/// Has the groups and the directory commit a change. The answer says whether they all have.
+async fn commit(
+    node: &Shared,
+    change_request: &MembershipRequest,
+    only: Option<&str>,
+    timeout: Duration,
+) -> Result<Change> {
+    if is_own_past_removal(node, change_request) {
+        let effect = describe(node, change_request, &[]);
+        return Ok(Change { done: true, effect, groups: Some(Vec::new()) });
     }
     let is_pbft_first = awaits_pbft(node, change_request);
     let affected = check_request(node, change_request, only).await?;
-    let effect = describe(change_request, &affected) + &warn_of_loss(change_request, &affected);
+    let effect = describe(node, change_request, &affected);
     if is_pbft_first {
         // The next request goes on with the other groups and the directory.
         let signing = affected.into_iter().filter(AffectedGroup::is_under_pbft).collect();
@@ -110,8 +143,9 @@ pub(crate) async fn carry_out(
     }
     if let Some(leaving) = member_to_drain(node, change_request) {
         // A removed node is cut off, so its successor joins and its replicas leave before that.
-        if let Some((new, address)) = change_request.new_node() {
-            let state = node.directory.as_ref().and_then(|directory| directory.state());
+        let state = node.directory.as_ref().and_then(|directory| directory.state());
+        let has_left = state.as_ref().is_some_and(|state| state.members().is_retired(leaving));
+        if let Some((new, address)) = change_request.new_node().filter(|_| !has_left) {
             let is_learner = state.is_some_and(|state| state.members().is_learner(leaving));
             let add = MembershipRequest::Add {
                 node: new,
@@ -130,18 +164,70 @@ pub(crate) async fn carry_out(
             return Ok(drained);
         }
     }
+    if let Some(reason) = hand_over_data(node, change_request, &affected, timeout).await? {
+        return Ok(Change { done: false, effect: reason, groups: None });
+    }
     let has_other_groups = node.groups.all().len() != 1;
     let scope = only.filter(|_| has_other_groups).map_or(Scope::All, Scope::Only);
     let changed = change_groups(node, change_request, affected, scope, timeout).await?;
+    let awaits_directory = !changed.done && changed.groups.iter().flatten().all(|part| part.done);
+    let effect = if awaits_directory {
+        format!("{change_request} waits for the directory group")
+    } else {
+        effect
+    };
     Ok(Change { effect, ..changed })
 }
 
-/// Returns the answer to a request to remove this node, if it was removed already.
-fn own_removal(node: &Shared, change_request: &MembershipRequest) -> Option<Change> {
-    let is_done = change_request.removed_member() == Some(node.id)
-        && node.identity.peer_table.standing() == Standing::Removed;
-    let effect = describe(change_request, &[]);
-    is_done.then(|| Change { done: true, effect, groups: Some(Vec::new()) })
+/// Takes the steps by which a member leaves its eventual groups. Returns why they are not over.
+async fn hand_over_data(
+    node: &Shared,
+    change_request: &MembershipRequest,
+    affected: &[AffectedGroup],
+    timeout: Duration,
+) -> Result<Option<String>> {
+    let groups = Vec::from_iter(affected.iter().filter_map(AffectedGroup::unchanged_eventual));
+    let Some(old) = change_request.outgoing_member().filter(|_| !groups.is_empty()) else {
+        return Ok(None);
+    };
+    let until = Instant::now() + crate::base::duration::bounded(timeout);
+    loop {
+        let survey = Survey::take(node, change_request.removed_member()).await;
+        let mut unfinished = Vec::new();
+        let mut changes = Vec::new();
+        for group in &groups {
+            let Some(step) = eventual::next_step(node, change_request, group, &survey) else {
+                continue;
+            };
+            unfinished.push(group.name.as_str());
+            if let Step::Change(step) = step {
+                changes.push(change_group(Arc::clone(group), &step, timeout));
+            }
+        }
+        if unfinished.is_empty() {
+            return Ok(None);
+        }
+        let answers = runtime::join_all(changes.into_iter()).await;
+        let is_refusal =
+            |error: &Error| !matches!(error.code(), Code::Deadline | Code::ChangeUnderWay);
+        if let Some(refusal) = answers.into_iter().filter_map(Result::err).find(is_refusal) {
+            return Err(refusal);
+        }
+        if Instant::now() >= until {
+            return Ok(Some(format!(
+                "{old} is handing over the data of {}; if it cannot, stop it, which loses the \
+                 changes that only it has stored",
+                unfinished.join(", ")
+            )));
+        }
+        tokio::time::sleep(PEER_POLL).await;
+    }
+}
+
+/// Returns whether a request removes this node, which was removed already.
+fn is_own_past_removal(node: &Shared, change_request: &MembershipRequest) -> bool {
+    change_request.removed_member() == Some(node.id)
+        && node.identity.peer_table.standing() == Standing::Removed
 }
 
 /// Returns the member whose replicas of regions must move away before the change.
@@ -226,7 +312,8 @@ async fn change_each(
     timeout: Duration,
 ) -> Result<Vec<GroupChange>> {
     let begin = |affected: AffectedGroup| {
-        Some((affected.name.clone(), runtime::spawn(affected.change(change_request, timeout)?)))
+        let answer = change_group(affected.group?, change_request, timeout);
+        Some((affected.name, runtime::spawn(answer)))
     };
     let begun: Vec<_> = affected.into_iter().filter_map(begin).collect();
     let mut parts = Vec::new();
@@ -276,44 +363,46 @@ impl AffectedGroup {
         self.group.as_ref().is_some_and(|group| group.protocol.is_byzantine())
     }
 
-    /// Makes the change in the group. The future returns whether it is done.
-    fn change(
-        self,
-        change_request: &MembershipRequest,
-        timeout: Duration,
-    ) -> Option<impl Future<Output = Result<bool>> + use<>> {
-        let group = self.group?;
-        let effect = self.effect;
-        let leader = group.status().leader;
-        let outgoing_member = change_request.outgoing_member();
-        let hands_over = effect.is_some()
-            && !group.protocol.is_leaderless()
-            && leader.is_some()
-            && leader == outgoing_member;
-        let change = change_request.change();
-        Some(async move {
-            if group.protocol.is_byzantine() {
-                return change_under_pbft(&group, change, timeout).await;
-            }
-            let change = Admin::Change(change);
-            // If the leader is to be removed, it first transfers leadership. Otherwise its
-            // followers would have to detect that it is gone, and calls would fail. If no node can
-            // take over, the leader steps down when the change is committed.
-            if hands_over {
-                group.admin(Admin::Transfer { to: None }, Some(timeout)).await.ok();
-            }
-            // A change that this node has applied may not be committed yet, so it is requested in
-            // any case.
-            let until = Instant::now() + crate::base::duration::bounded(timeout);
-            loop {
-                match group.admin(change.clone(), Some(timeout)).await {
-                    Err(error) if error.code() == Code::CatchingUp && Instant::now() < until => {
-                        tokio::time::sleep(CATCH_UP_POLL).await;
-                    }
-                    answer => return answer.map(|_| true),
+    /// Returns the group if it is an eventual one, and has yet to make the change.
+    fn unchanged_eventual(&self) -> Option<&Arc<Group>> {
+        self.group.as_ref().filter(|group| group.is_eventual() && self.effect.is_some())
+    }
+}
+
+/// Makes a change in a group. The future returns whether it is done.
+fn change_group(
+    group: Arc<Group>,
+    change_request: &MembershipRequest,
+    timeout: Duration,
+) -> impl Future<Output = Result<bool>> + use<> {
+    let status = group.status();
+    let change = change_request.change();
+    let hands_over = !change.is_done(&status.membership)
+        && !group.protocol.is_leaderless()
+        && status.leader.is_some()
+        && status.leader == change_request.outgoing_member();
+    async move {
+        if group.protocol.is_byzantine() {
+            return change_under_pbft(&group, change, timeout).await;
+        }
+        let change = Admin::Change(change);
+        // If the leader is to be removed, it first transfers leadership. Otherwise its
+        // followers would have to detect that it is gone, and calls would fail. If no node can
+        // take over, the leader steps down when the change is committed.
+        if hands_over {
+            group.admin(Admin::Transfer { to: None }, Some(timeout)).await.ok();
+        }
+        // A change that this node has applied may not be committed yet, so it is requested in
+        // any case.
+        let until = Instant::now() + crate::base::duration::bounded(timeout);
+        loop {
+            match group.admin(change.clone(), Some(timeout)).await {
+                Err(error) if error.code() == Code::CatchingUp && Instant::now() < until => {
+                    tokio::time::sleep(CATCH_UP_POLL).await;
                 }
+                answer => return answer.map(|_| true),
             }
-        })
+        }
     }
 }
 
@@ -331,6 +420,10 @@ async fn check_change(
             "a cluster with a sharded family has no witnesses; add the node as a voter, and \
              `drain` it",
         ));
+    }
+    let survey = Survey::take(node, None).await;
+    if matches!(scope, Scope::All) {
+        check_hosts_all(node, change_request, &survey)?;
     }
     let mut groups = Vec::new();
     for (name, group) in affected_groups(node, change_request, scope)? {
@@ -356,55 +449,115 @@ async fn check_change(
     {
         check_new_node(node, new_node, address, START_TIMEOUT).await?;
     }
-    let is_up = |id: NodeId| node.identity.is_up(id);
-    let affect = |(name, members, group): (String, _, Option<Arc<Group>>)| {
-        let effect = change_request.effect(&members, is_up);
-        let place = format!("{change_request}: ");
-        let mut effect =
-            effect.map_err(|error| Error::of_change(&error, &name).with_prefix(&place))?;
-        if group.as_ref().is_some_and(|group| group.protocol.is_byzantine()) {
-            effect = effect_under_pbft(node, change_request, &members)?;
+    let mut affected = Vec::new();
+    for (name, members, group) in groups {
+        check_verb(change_request, &name, &members)?;
+        let effect = change_request.effect(&members, |member| node.identity.is_up(member));
+        let mut effect = effect.map_err(|error| refusal_of(change_request, &name, &error))?;
+        if let Some(group) = group.as_ref().filter(|_| effect.is_some()) {
+            eventual::check(node, change_request, group)?;
+            effect = effect_in_force(node, change_request, group, &members, &survey)?;
         }
-        if let Some(data) = group.as_ref().and_then(|group| group.eventual())
-            && let Some(removed) = change_request.removed_member()
-            && effect.is_some()
-            && data.status().voters == [removed]
-        {
-            let message = format!(
-                "{place}it is the only voter with the data of {name:?}; `add` or `promote` another \
-                 node, wait until that is ready, and then `remove` this one"
-            );
-            return Err(Error::new(Code::CatchingUp, message));
-        }
-        Ok(AffectedGroup { name, group, effect })
-    };
-    groups.into_iter().map(affect).collect()
+        affected.push(AffectedGroup { name, group, effect });
+    }
+    Ok(affected)
 }
 
-/// Returns the effect of a change on a group under PBFT, unless it would leave no quorum.
-///
-/// A node whose release cannot follow the change counts as down. It is not a reason to refuse,
-/// since a faulty node could claim such a release.
-fn effect_under_pbft(
+fn refusal_of(change_request: &MembershipRequest, group: &str, error: &ChangeError) -> Error {
+    Error::of_change(error, group).with_prefix(&format!("{change_request}: "))
+}
+
+/// Refuses a change that would miss a group here, if another node can make all of it.
+fn check_hosts_all(node: &Shared, change_request: &MembershipRequest, survey: &Survey) -> Result {
+    if let Some(ForeignGroup { name, host }) = survey.foreign_group(node, change_request)
+        && node.groups.on_all_nodes().keys().all(|own| survey.hosts(host, own))
+    {
+        let message = format!(
+            "{change_request}: this node does not host {name:?}; send the request to {host}"
+        );
+        return Err(Error::new(Code::BadChange, message));
+    }
+    Ok(())
+}
+
+/// Refuses a request that a group would accept, but with another result than its verb says.
+fn check_verb(change_request: &MembershipRequest, group: &str, members: &Membership) -> Result {
+    let reason = match change_request {
+        // The new node would take the place of nobody, and so stay a learner.
+        MembershipRequest::Replace { dead, new, .. }
+            if members.is_retired(*dead)
+                && !members.is_member(*new)
+                && !members.is_retired(*new)
+                && !KnownBug::SuccessorStaysLearner.is_back() =>
+        {
+            format!(
+                "{dead} has left {group:?} already; run `remove {}` if `members` still lists it, \
+                 and then `add {}`",
+                dead.number(),
+                new.number()
+            )
+        }
+        MembershipRequest::Add { node, role: MemberRole::Witness, .. }
+            if members.is_voter(*node) && !members.is_witness(*node) =>
+        {
+            format!("{node} is a voter of {group:?}, and would drop its data; add a new node")
+        }
+        MembershipRequest::Add { .. }
+        | MembershipRequest::Promote { .. }
+        | MembershipRequest::Demote { .. }
+        | MembershipRequest::Remove { .. }
+        | MembershipRequest::Replace { .. } => return Ok(()),
+    };
+    Err(Error::new(Code::BadChange, format!("{change_request}: {reason}")))
+}
+
+/// Returns the effect of a change under the quorums of a group, counting only the members that can
+/// take part in them. Refuses a change that would take the group's quorum away.
+fn effect_in_force(
     node: &Shared,
     change_request: &MembershipRequest,
+    group: &Group,
     members: &Membership,
+    survey: &Survey,
 ) -> Result<Option<Effect>> {
+    let is_byzantine = group.protocol.is_byzantine();
+    // Under PBFT, a node whose release cannot follow the change counts as down. It is not a reason
+    // to refuse, since a faulty node could claim such a release.
     let can_follow = |member| {
-        node.identity.is_up(member)
-            && node.identity.features.has(member, Feature::Epochs) != Some(false)
+        let is_outdated = node.identity.features.has(member, Feature::Epochs) == Some(false);
+        node.identity.is_up(member) && !(is_byzantine && is_outdated)
     };
-    let refusal =
-        |reason: String| Error::new(Code::BadChange, format!("{change_request}: {reason}"));
-    let too_few = "too few of the new members would be up with this release for a quorum of pbft; \
-                   start or update the others first";
-    let effect = change_request.effect(members, can_follow).map_err(|_| refusal(too_few.into()))?;
-    let Some(effect) = effect.map(Effect::under_pbft) else { return Ok(None) };
-    Protocol::Pbft.check_group(effect.after.voters as u64, None).map_err(refusal)?;
-    if effect.after.failures_tolerated().is_none() {
-        return Err(refusal(too_few.into()));
+    let takes_part = |member| {
+        // The change is not done before the incoming member does.
+        let is_incoming = change_request.incoming_member() == Some(member);
+        can_follow(member)
+            && can_write(node, member)
+            && (is_incoming || !survey.is_idle(member, group))
+    };
+    let effect_with = |is_up: &dyn Fn(NodeId) -> bool| {
+        let effect = change_request.effect_on(Some(group), members, is_up);
+        effect.map_err(|error| refusal_of(change_request, &group.name, &error))
+    };
+    if is_byzantine && let Some(Effect { after, .. }) = effect_with(&can_follow)? {
+        let refusal =
+            |reason: String| Error::new(Code::BadChange, format!("{change_request}: {reason}"));
+        Protocol::Pbft.check_group(after.voters as u64, None).map_err(refusal)?;
+        if after.failures_tolerated().is_none() {
+            let too_few = "too few of the new members would be up with this release for a quorum \
+                           of pbft; start or update the others first";
+            return Err(refusal(too_few.into()));
+        }
     }
-    Ok(Some(effect))
+    let effect = effect_with(&takes_part)?;
+    // If the quorum is lost already, the change may be a step toward a new one.
+    if let Some(Effect { before, after }) = effect
+        && before.failures_tolerated().is_some()
+        && after.failures_tolerated().is_none()
+    {
+        let error = ChangeError::NoMajority { voters: after.voters, heard: after.up };
+        return Err(refusal_of(change_request, &group.name, &error));
+    }
+    Ok(effect)
 }
 
 /// Checks that a group's protocol allows a change. The group would refuse it too, but other groups
@@ -512,14 +665,33 @@ fn members_unknown(group: &str) -> Error {
     Error::new(Code::Starting, message)
 }
 
+/// Describes the effect of a change on the groups, on the regions, and on eventual data.
+fn describe(
+    node: &Shared,
+    change_request: &MembershipRequest,
+    affected: &[AffectedGroup],
+) -> String {
+    let mut text = describe_groups(change_request, affected);
+    let effects = affected.iter().filter_map(|group| group.effect);
+    let margin = effects.map(|effect| effect.after.failures_tolerated()).min();
+    if let Some(margin) = margin
+        && let Some((region, quorum)) =
+            weakest_region(node, change_request.outgoing_member(), change_request.incoming_member())
+        && quorum.failures_tolerated() < margin
+    {
+        text += &format!("; but the region {region} has {quorum}");
+    }
+    text + &warn_of_loss(node, change_request, affected)
+}
+
 /// Describes the effect of a change, in one sentence if it is the same in all groups.
-fn describe(change_request: &MembershipRequest, affected: &[AffectedGroup]) -> String {
-    let mut effects: Vec<(Effect, Vec<&str>)> = Vec::new();
+fn describe_groups(change_request: &MembershipRequest, affected: &[AffectedGroup]) -> String {
+    let mut effects: Vec<(String, Vec<&str>)> = Vec::new();
     for AffectedGroup { name, effect, .. } in affected {
-        let Some(effect) = effect else { continue };
-        match effects.iter_mut().find(|(known, _)| known == effect) {
+        let Some(effect) = effect.map(|effect| effect.to_string()) else { continue };
+        match effects.iter_mut().find(|(known, _)| *known == effect) {
             Some((_, names)) => names.push(name),
-            None => effects.push((*effect, vec![name])),
+            None => effects.push((effect, vec![name])),
         }
     }
     match &effects[..] {
@@ -534,16 +706,22 @@ fn describe(change_request: &MembershipRequest, affected: &[AffectedGroup]) -> S
 }
 
 /// Says which data a member that leaves may take with it.
-fn warn_of_loss(change_request: &MembershipRequest, affected: &[AffectedGroup]) -> String {
-    let Some(node) = change_request.removed_member() else { return String::new() };
-    let is_eventual =
-        |affected: &AffectedGroup| affected.group.as_ref().is_some_and(|group| group.is_eventual());
-    let eventual =
-        affected.iter().filter(|affected| affected.effect.is_some() && is_eventual(affected));
-    match &eventual.map(|affected| affected.name.as_str()).collect::<Vec<_>>()[..] {
+fn warn_of_loss(
+    node: &Shared,
+    change_request: &MembershipRequest,
+    affected: &[AffectedGroup],
+) -> String {
+    let Some(old) = change_request.removed_member() else { return String::new() };
+    let is_updating =
+        node.identity.peer_table.peer_ids().into_iter().any(|peer| is_older(node, peer));
+    if eventual::can_hand_over(node, old) && !is_updating {
+        return String::new();
+    }
+    let groups = affected.iter().filter_map(AffectedGroup::unchanged_eventual);
+    match &groups.map(|group| group.name.as_str()).collect::<Vec<_>>()[..] {
         [] => String::new(),
         names => format!(
-            "; changes to {} that only {node} has stored are lost, because a removed node never \
+            "; changes to {} that only {old} has stored are lost, because a removed node never \
              merges again",
             names.join(", ")
         ),

@@ -3,5 +3,9 @@
 pub(crate) mod approvals;
 mod approved_changes;
 pub(crate) mod changes;
+mod completion;
+mod eventual;
 pub(crate) mod list;
+pub(crate) mod margin;
 pub(crate) mod request;
+pub(crate) mod survey;

@@ -3,13 +3,16 @@
 //! A request is checked before it begins, in every group that it
 //! concerns. The check computes the new membership and how many of its voters are up. It also calls
 //! the address of a node that is to be added: the node must be running, must have the requested id,
-//! and must not belong to another cluster (`http/changes.rs`). Then the request is sent as an
+//! and must not belong to another cluster (`changes.rs`). Then the request is sent as an
 //! `Admin` request to each group's leader, which makes the final decision. The operator need not
 //! stay connected, since the log records that a learner is to become a voter.
 
-use std::{collections::BTreeSet, fmt};
+use std::fmt;
 
-use consensus_core::{Capability, Change, ChangeError, Membership, NodeId, pbft::Keyring};
+use consensus_core::{Capability, Change, ChangeError, Members, Membership, NodeId};
+
+use super::margin::{Effect, Quorum};
+use crate::group::hosted::Group;
 
 /// A request of an operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,40 +100,66 @@ impl MembershipRequest {
         }
     }
 
-    /// Returns the effect of the change on a group, given which nodes are up. Returns `None` if the
-    /// change has already been made.
+    /// Returns the node that joins, or gets a vote.
+    pub(crate) fn incoming_member(&self) -> Option<NodeId> {
+        match self {
+            Self::Add { node, .. } | Self::Promote { node } | Self::Replace { new: node, .. } => {
+                Some(*node)
+            }
+            Self::Demote { .. } | Self::Remove { .. } => None,
+        }
+    }
+
+    /// Returns the effect of the change on a majority, given which nodes are up. Returns `None` if
+    /// the change has already been made.
     ///
     /// # Errors
     /// [`ChangeError`] if the change makes no sense, or would leave the group without a majority.
     pub(crate) fn effect(
         &self,
         membership: &Membership,
-        is_up: impl Fn(NodeId) -> bool + Copy,
+        is_up: impl Fn(NodeId) -> bool,
+    ) -> Result<Option<Effect>, ChangeError> {
+        let effect = self.effect_on(None, membership, &is_up)?;
+        if let Some(Effect { after, .. }) = effect
+            && after.failures_tolerated().is_none()
+        {
+            return Err(ChangeError::NoMajority { voters: after.voters, heard: after.up });
+        }
+        Ok(effect)
+    }
+
+    /// Returns the effect of the change under the quorums of a group, even if it leaves none.
+    pub(super) fn effect_on(
+        &self,
+        group: Option<&Group>,
+        membership: &Membership,
+        is_up: &dyn Fn(NodeId) -> bool,
     ) -> Result<Option<Effect>, ChangeError> {
         let change = self.change();
         if change.is_done(membership) {
             return Ok(None);
         }
         let target = change.apply(membership)?;
-        let new_node = self.new_node().map(|(node, _)| node);
+        // A node that is about to join has no link yet. One that votes already may well be down.
+        let is_new = |node: &NodeId| membership.is_joint() || !membership.is_voter(*node);
+        let new_node = self.new_node().map(|(node, _)| node).filter(is_new);
         let is_up = |node: NodeId| new_node == Some(node) || is_up(node);
-        let before = Quorum::of(&voters(membership), is_up);
-        let after = Quorum::of(&voters(&target), is_up);
-        if after.failures_tolerated().is_none() {
-            return Err(ChangeError::NoMajority { voters: after.voters, heard: after.up });
-        }
+        let before = Quorum::of(group, membership, membership.voters(), &is_up);
+        let after = Quorum::of(group, &target, &future_voters(&target, &is_up), &is_up);
         Ok(Some(Effect { before, after }))
     }
 }
 
-/// Returns the voters after all pending promotions and replacements.
-fn voters(membership: &Membership) -> BTreeSet<NodeId> {
-    let mut voters: BTreeSet<NodeId> = membership.voters().voters().collect();
-    for (node, replaced) in membership.joining() {
-        voters.insert(node);
-        replaced.map(|replaced| voters.remove(&replaced));
+/// Returns the voters after the pending promotions and replacements. A learner that is down is not
+/// promoted.
+fn future_voters(membership: &Membership, is_up: &dyn Fn(NodeId) -> bool) -> Members {
+    let mut voters = Vec::from_iter(membership.voters().voters());
+    for (node, replaced) in membership.joining().filter(|(node, _)| is_up(*node)) {
+        voters.retain(|voter| Some(*voter) != replaced);
+        voters.push(node);
     }
-    voters
+    voters.into_iter().collect()
 }
 
 impl fmt::Display for MembershipRequest {
@@ -151,62 +180,8 @@ impl fmt::Display for MembershipRequest {
     }
 }
 
-/// The effect of a change on a group's quorum.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Effect {
-    pub(crate) before: Quorum,
-    pub(crate) after: Quorum,
-}
-
-impl Effect {
-    /// Returns the effect on a group under PBFT, whose quorum is more than a majority.
-    pub(crate) fn under_pbft(self) -> Self {
-        let with_size =
-            |quorum: Quorum| Quorum { size: Keyring::quorum_of(quorum.voters), ..quorum };
-        Self { before: with_size(self.before), after: with_size(self.after) }
-    }
-}
-
-impl fmt::Display for Effect {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Quorum { voters, up, .. } = self.after;
-        let verb = if voters > self.before.voters { "makes" } else { "leaves" };
-        write!(f, "{verb} {up} of {voters}: ")?;
-        match self.after.failures_tolerated() {
-            None => f.write_str("nothing can be written"),
-            Some(0) => f.write_str("one more failure stops writes"),
-            Some(1) => f.write_str("it survives one more failure"),
-            Some(more) => write!(f, "it survives {more} more failures"),
-        }
-    }
-}
-
-/// The voters of a group, and how many of them are up.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Quorum {
-    pub(crate) voters: usize,
-    pub(crate) up: usize,
-    /// How many voters a write needs.
-    size: usize,
-}
-
-impl Quorum {
-    fn of(voters: &BTreeSet<NodeId>, is_up: impl Fn(NodeId) -> bool) -> Self {
-        let up = voters.iter().filter(|node| is_up(**node)).count();
-        Self { voters: voters.len(), up, size: voters.len() / 2 + 1 }
-    }
-
-    /// Returns how many more nodes may fail before writes stop. Returns `None` if they have stopped
-    /// already.
-    pub(crate) fn failures_tolerated(self) -> Option<usize> {
-        self.up.checked_sub(self.size)
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use consensus_core::Members;
-
     use super::*;
 
     fn node(number: u64) -> NodeId {
@@ -255,6 +230,19 @@ mod tests {
                 3,
                 &[],
                 "demoting n2 leaves 2 of 2: one more failure stops writes",
+            ),
+            (
+                add(MemberRole::Witness),
+                2,
+                &[],
+                "adding n9 as a witness makes 3 of 3: it survives one more failure, unless only \
+                 witnesses are left of the nodes that acknowledged a command",
+            ),
+            (
+                MembershipRequest::Replace { dead: node(3), new: node(2), address: String::new() },
+                5,
+                &[2],
+                "replacing n3 with n2 leaves 3 of 4: one more failure stops writes",
             ),
             (replace, 3, &[3], "replacing n3 with n9 leaves 3 of 3: it survives one more failure"),
         ];

@@ -15,7 +15,7 @@ use crate::{
         directory::upkeep,
         health::{diagnosis, open_transactions::transactions_for_peer, overview::own_overview},
         hosting::quorums,
-        membership::approvals::has_approved,
+        membership::{approvals::has_approved, survey},
         peer_questions::Question,
         repair,
     },
@@ -49,6 +49,7 @@ async fn answer_question(node: Arc<Shared>, question: Question, reply_to: ReplyT
         Question::Repair { group, request } => {
             reply_to.send(&repair::serve(&node, &group, request).await);
         }
+        Question::Survey { leaving } => reply_to.send(&survey::own_answer(&node, leaving).await),
         Question::Diagnosis => send_json(reply_to, &diagnosis::of_node(&node).await),
         Question::Overview(group) => send_json(reply_to, &own_overview(&node, &group)),
     }

@@ -57,7 +57,7 @@ mod reading;
 mod record;
 mod repeats;
 mod replica;
-mod rounds;
+pub(crate) mod rounds;
 mod sessions;
 mod set;
 mod store;

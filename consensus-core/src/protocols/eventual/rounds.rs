@@ -71,6 +71,13 @@ struct Reported<'a> {
     report: &'a Report,
 }
 
+/// Returns when the last finished pull from each peer began. The replica has all that the peer had
+/// at that time.
+pub fn pull_times(replica: &Replica) -> Vec<(NodeId, Time)> {
+    let peers = replica.peers.iter();
+    peers.filter_map(|(node, peer)| Some((*node, peer.pulled?.began))).collect()
+}
+
 impl Replica {
     pub(super) fn on_metadata(
         &mut self,

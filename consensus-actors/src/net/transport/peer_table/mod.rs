@@ -10,7 +10,7 @@ mod standing;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, OnceLock},
     time::Duration,
 };
 
@@ -114,7 +114,11 @@ struct Shared {
     changed: Notify,
     /// Notifies that an unknown node called. Other nodes may know it.
     unknown_caller: Notify,
+    readiness: OnceLock<Readiness>,
 }
+
+/// Returns why this node does not serve its groups, or the one that is named.
+type Readiness = Box<dyn Fn(Option<&str>) -> Option<String> + Send + Sync>;
 
 struct Inner {
     peers: SortedMap<NodeId, Peer>,
@@ -177,7 +181,26 @@ impl PeerTable {
         let unknown_caller = Notify::new();
         // The first notification makes the waiting task read the initial content.
         changed.notify_one();
-        Self(Arc::new(Shared { node, inner: Mutex::new(inner), changed, unknown_caller }))
+        Self(Arc::new(Shared {
+            node,
+            inner: Mutex::new(inner),
+            changed,
+            unknown_caller,
+            readiness: OnceLock::new(),
+        }))
+    }
+
+    /// Sets how this node finds out whether it serves, for the peers that ask.
+    pub(crate) fn set_readiness(&self, readiness: Readiness) {
+        self.0.readiness.set(readiness).ok();
+    }
+
+    /// Returns why this node does not serve its groups, or the group `only`.
+    pub(crate) fn own_obstacle(&self, only: Option<&str>) -> Option<String> {
+        match self.0.readiness.get() {
+            Some(readiness) => readiness(only),
+            None => Some("the node is starting".to_owned()),
+        }
     }
 
     /// Returns all peers, including those that were removed.

@@ -180,6 +180,14 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::OtherFoundersAccepted => false,
         // `scenarios/repairs.rs` shows these.
         KnownBug::RepairIgnoresTables | KnownBug::RepairTakesNoSnapshot => false,
+        KnownBug::DoneBeforeNodeServes => {
+            plan.has_eventual_family && plan.actions.contains(&Action::Add)
+        }
+        // `scenarios/members.rs` shows these.
+        KnownBug::EventualNodeLeavesEarly | KnownBug::SuccessorStaysLearner => false,
+        KnownBug::LeavingNodeWritesAlone
+        | KnownBug::MarginOfMajorities
+        | KnownBug::ChangeMissesGroup => false,
         KnownBug::OfCore(mutant) => can_show_mutant(mutant, plan),
     }
 }

@@ -1,0 +1,153 @@
+//! How a running node leaves an eventual group.
+//!
+//! The data is not in the group's log, so a committed change of the members says nothing about who
+//! has it. A removed node is cut off. It therefore leaves in steps, each of which can be repeated:
+//!
+//! 1. Its successor becomes a further voter, and copies the data.
+//! 2. The node becomes a learner, once the voters that stay are a quorum without it.
+//! 3. It stops acknowledging writes alone, and these voters pull what only it has.
+
+use consensus_core::{NodeId, eventual::Members};
+
+use super::{
+    margin::can_write,
+    request::{MemberRole, MembershipRequest},
+    survey::{Survey, is_older},
+};
+use crate::{
+    base::{
+        error::{Code, Error, Result},
+        known_bugs::KnownBug,
+    },
+    group::hosted::Group,
+    node::Shared,
+};
+
+/// What must happen in a group before a member can leave.
+pub(super) enum Step {
+    Change(MembershipRequest),
+    /// Replicas are copying data.
+    Wait,
+}
+
+/// Returns whether a member leaves in steps. With keys it does not, since it may be faulty.
+pub(super) fn can_hand_over(node: &Shared, member: NodeId) -> bool {
+    can_write(node, member) && node.identity.auth.is_none()
+}
+
+/// Refuses a change after which a voter could not copy the data.
+pub(super) fn check(node: &Shared, request: &MembershipRequest, group: &Group) -> Result {
+    let (Some(data), Some(old)) = (group.eventual(), request.removed_member()) else {
+        return Ok(());
+    };
+    let name = &group.name;
+    if data.status().voters == [old] {
+        let message = format!(
+            "{request}: it is the only voter with the data of {name:?}; `add` or `promote` another \
+             node, and then `remove` this one"
+        );
+        return Err(Error::new(Code::CatchingUp, message));
+    }
+    let members = group.status().membership;
+    let Some((new, _)) = request.new_node() else { return Ok(()) };
+    let is_one_step = members.is_voter(old) && !members.is_member(new) && !can_hand_over(node, old);
+    let others = Vec::from_iter(members.voters().voters().filter(|voter| *voter != old));
+    let running = others.iter().filter(|voter| node.identity.is_up(**voter)).count();
+    if is_one_step && 2 * running <= others.len() {
+        let message = format!(
+            "{request}: too few nodes are up from which {new} could copy the data of {name:?}; \
+             start the others first"
+        );
+        return Err(Error::new(Code::NoMajority, message));
+    }
+    Ok(())
+}
+
+/// Returns the next step in a group, or `None` if the change can be made.
+pub(super) fn next_step(
+    node: &Shared,
+    request: &MembershipRequest,
+    group: &Group,
+    survey: &Survey,
+) -> Option<Step> {
+    let old = request.outgoing_member()?;
+    let members = group.status().membership;
+    let has_data = members.is_member(old) && !members.is_witness(old);
+    if !has_data || KnownBug::EventualNodeLeavesEarly.is_back() {
+        return None;
+    }
+    if members.is_joint() {
+        return Some(Step::Wait);
+    }
+    let is_running = can_hand_over(node, old);
+    // An abandoned removal may have made the node a learner here. Its successor must still vote.
+    let adds_first = if members.is_voter(old) { is_running } else { votes_in_cluster(node, old) };
+    if let Some((new, address)) = request.new_node()
+        && !members.is_voter(new)
+        && adds_first
+    {
+        let add =
+            MembershipRequest::Add { node: new, address: address.into(), role: MemberRole::Voter };
+        return Some(Step::Change(add));
+    }
+    if !is_running {
+        return None;
+    }
+    if !has_quorum(node, request, group, survey) {
+        return Some(Step::Wait);
+    }
+    if members.is_voter(old) {
+        return Some(Step::Change(MembershipRequest::Demote { node: old }));
+    }
+    let is_cut_off_next = request.removed_member().is_some();
+    (is_cut_off_next && !is_copied(node, old, group, survey)).then_some(Step::Wait)
+}
+
+fn votes_in_cluster(node: &Shared, member: NodeId) -> bool {
+    let state = node.directory.as_ref().and_then(|directory| directory.state());
+    state.is_some_and(|state| state.members().is_voter(member))
+}
+
+/// Returns the voters of a group's log that are to store the data.
+fn storing_voters(group: &Group) -> Vec<NodeId> {
+    Members::from(&group.status().membership).voters.into_iter().collect()
+}
+
+/// Returns whether the replicas have followed the group's log, and a majority of the voters that
+/// stay has the data. A new voter must be among them.
+pub(super) fn has_quorum(
+    node: &Shared,
+    request: &MembershipRequest,
+    group: &Group,
+    survey: &Survey,
+) -> bool {
+    let voters = storing_voters(group);
+    let has_followed_here = group.status().membership.is_witness(node.id)
+        || survey.data_of(node.id, group).is_some_and(|data| data.voters == voters);
+    let counts = |voter: NodeId| match survey.data_of(voter, group) {
+        Some(data) => data.is_counted && data.voters == voters,
+        None => is_older(node, voter) && node.identity.is_up(voter) && has_followed_here,
+    };
+    let mut staying = voters.clone();
+    staying.retain(|voter| Some(*voter) != request.outgoing_member());
+    let new_voter = request.incoming_member().filter(|member| voters.contains(member));
+    new_voter.is_none_or(counts) && is_majority(&staying, counts)
+}
+
+/// Returns whether a majority of the voters has all writes that the learner `old` has acknowledged.
+fn is_copied(node: &Shared, old: NodeId, group: &Group, survey: &Survey) -> bool {
+    let Some(leaving_for) = survey.data_of(old, group).and_then(|data| data.leaving_for) else {
+        return is_older(node, old);
+    };
+    let has_pulled = |voter: NodeId| match survey.data_of(voter, group) {
+        Some(data) => {
+            data.pulled_ago.is_some_and(|ago| ago.saturating_add(survey.duration) < leaving_for)
+        }
+        None => is_older(node, voter) && node.identity.is_up(voter),
+    };
+    is_majority(&storing_voters(group), has_pulled)
+}
+
+fn is_majority(voters: &[NodeId], counts: impl Fn(NodeId) -> bool) -> bool {
+    2 * voters.iter().filter(|voter| counts(**voter)).count() > voters.len()
+}

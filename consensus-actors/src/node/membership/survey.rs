@@ -1,0 +1,129 @@
+//! Asks all nodes how their groups stand, before and after a change of the members.
+//!
+//! A node alone knows only which peers are connected. It does not know which groups they host, nor
+//! whether they have the data.
+
+use std::time::Duration;
+
+use consensus_core::{Membership, NodeId, sorted::SortedMap};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout};
+
+use super::request::MembershipRequest;
+use crate::{
+    base::{known_bugs::KnownBug, runtime},
+    config::table::ELECTION_TIMEOUT,
+    group::{
+        eventual::actor::{DataReport, ReportData},
+        hosted::Group,
+    },
+    net::transport::Feature,
+    node::{
+        Shared,
+        peer_questions::{Question, answering_peers},
+    },
+};
+
+/// A group whose members are those of the cluster, as one node has it.
+#[derive(Serialize, Deserialize)]
+pub(in crate::node) struct GroupReport {
+    members: Membership,
+    has_leader: bool,
+    /// Only an eventual group has this.
+    data: Option<DataReport>,
+}
+
+type Answer = SortedMap<String, GroupReport>;
+
+/// The answers of this node, and of the peers that are up and know the question.
+pub(super) struct Survey {
+    answers: SortedMap<NodeId, Answer>,
+    /// No two answers were given further apart than this.
+    pub(super) duration: Duration,
+}
+
+/// A group that needs a change, but that this node does not host.
+pub(super) struct ForeignGroup<'a> {
+    pub(super) name: &'a str,
+    pub(super) host: NodeId,
+}
+
+impl Survey {
+    /// Asks the nodes, and tells them that the member `leaving` is about to be removed.
+    pub(super) async fn take(node: &Shared, leaving: Option<NodeId>) -> Self {
+        let began = Instant::now();
+        let limit = node.settings.lock().get(&ELECTION_TIMEOUT);
+        let question = &Question::Survey { leaving };
+        let ask = |peer| async move {
+            let answer = timeout(limit, node.questions.ask::<Answer>(peer, question)).await;
+            Some((peer, answer.ok()??))
+        };
+        let members = node.identity.peer_table.peer_ids();
+        let mut peers = answering_peers(node);
+        peers.retain(|peer| members.contains(peer) && !is_older(node, *peer));
+        let answered = runtime::join_all(peers.into_iter().map(ask)).await;
+        let mut answers: SortedMap<_, _> = answered.into_iter().flatten().collect();
+        answers.insert(node.id, own_answer(node, leaving).await);
+        Self { answers, duration: began.elapsed() }
+    }
+
+    pub(super) fn data_of(&self, member: NodeId, group: &Group) -> Option<&DataReport> {
+        self.answers.get(&member)?.get(&group.name)?.data.as_ref()
+    }
+
+    /// Returns whether a member has answered that it takes no part in the quorums of a group.
+    pub(super) fn is_idle(&self, member: NodeId, group: &Group) -> bool {
+        let Some(answer) = self.answers.get(&member) else { return false };
+        let Some(report) = answer.get(&group.name) else { return true };
+        // Under PBFT, a node without the keys in force is connected, but follows no primary.
+        let is_left_out = group.protocol.is_byzantine() && !report.has_leader;
+        is_left_out || report.data.as_ref().is_some_and(|data| !data.is_counted)
+    }
+
+    /// Returns a running group that lacks a change, and that only other nodes can change. That
+    /// happens during an update that adds or drops a group.
+    pub(super) fn foreign_group(
+        &self,
+        node: &Shared,
+        request: &MembershipRequest,
+    ) -> Option<ForeignGroup<'_>> {
+        // With keys, a faulty node could invent a group to prevent its removal.
+        if node.identity.auth.is_some() || KnownBug::ChangeMissesGroup.is_back() {
+            return None;
+        }
+        let change = request.change();
+        for (host, answer) in &self.answers {
+            for (name, GroupReport { members, has_leader, .. }) in answer {
+                let lacks_change = !change.is_done(members) && change.apply(members).is_ok();
+                let can_join = request.new_node().is_none_or(|(new, _)| self.hosts(new, name));
+                if *has_leader && lacks_change && can_join && node.groups.find(name).is_none() {
+                    return Some(ForeignGroup { name, host: *host });
+                }
+            }
+        }
+        None
+    }
+
+    pub(super) fn hosts(&self, member: NodeId, group: &str) -> bool {
+        self.answers.get(&member).is_some_and(|answer| answer.contains_key(group))
+    }
+}
+
+/// Returns whether the release of a peer does not know the question.
+pub(super) fn is_older(node: &Shared, peer: NodeId) -> bool {
+    node.identity.features.has(peer, Feature::Surveys) == Some(false)
+}
+
+pub(in crate::node) async fn own_answer(node: &Shared, leaving: Option<NodeId>) -> Answer {
+    let mut answer = Answer::new();
+    for (name, group) in node.groups.on_all_nodes() {
+        let data = match group.eventual() {
+            Some(inbox) => inbox.actor.send(ReportData { here: node.id, leaving }).await.ok(),
+            None => None,
+        };
+        let status = group.status();
+        let has_leader = status.leader.is_some();
+        answer.insert(name, GroupReport { members: status.membership, has_leader, data });
+    }
+    answer
+}
