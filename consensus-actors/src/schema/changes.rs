@@ -4,8 +4,11 @@ use std::fmt;
 
 use super::{
     file::Section,
-    shape::{Key, Lines, OPTIONAL, SINCE, find_reachable_types, index_version},
+    shape::{Key, Lines, OPTIONAL, SINCE, escape, find_reachable_types, index_version},
 };
+
+/// The option of a state with serde's attribute of this name.
+pub(super) const DENIES_UNKNOWN_FIELDS: &str = "deny_unknown_fields";
 
 /// The program that is compared with the file.
 pub(super) struct Program {
@@ -14,6 +17,8 @@ pub(super) struct Program {
     pub(super) form: u32,
     /// Returns the version from which on a command is accepted.
     pub(super) since: fn(&str) -> u32,
+    /// The fields of the state that replicas know by name, and so can reset during an update.
+    pub(super) fields: &'static [&'static str],
     pub(super) lines: Lines,
 }
 
@@ -55,11 +60,15 @@ impl fmt::Display for Change {
 pub(super) fn find_changes(locked: &Section, program: &Program) -> Vec<Change> {
     let comparison = Comparison::new(locked, program);
     let mut changes: Vec<Change> = comparison.check_version().into_iter().collect();
+    changes.extend(comparison.check_upcast());
     let keys: SortedSet<&Key> = comparison.former.keys().chain(program.lines.keys()).collect();
     for key in keys {
         let old = comparison.former.get(key);
         let new = program.lines.get(key);
-        if old == new || comparison.is_part_of_larger_change(key) {
+        // An earlier lock file lacks this line although the program has not changed.
+        let is_newly_recorded =
+            old.is_none() && matches!(key, Key::Option(name) if name == DENIES_UNKNOWN_FIELDS);
+        if old == new || is_newly_recorded || comparison.is_part_of_larger_change(key) {
             continue;
         }
         let (verdict, why) = match (old, new) {
@@ -154,6 +163,18 @@ impl<'a> Comparison<'a> {
         Some(Change { verdict, what: format!("the version was {old} and is {new}"), why })
     }
 
+    fn check_upcast(&self) -> Option<Change> {
+        let why = "converting a state and then applying a command gives the same state as applying \
+             the command in the old release and then converting; otherwise replicas diverge. The \
+             lock file cannot check this: test it with `#[simulate(service = OLD, update_to = \
+             NEW)]`, as in docs/releases.md#the-rule-for-conversions";
+        self.is_upcast().then(|| Change {
+            verdict: SafeIf,
+            what: format!("new `upcast` to version {}", self.program.form),
+            why: why.to_owned(),
+        })
+    }
+
     /// Tells whether a difference needs no message of its own, because the whole command or type is
     /// new or removed.
     fn is_part_of_larger_change(&self, key: &Key) -> bool {
@@ -212,7 +233,7 @@ impl<'a> Comparison<'a> {
                  `#[arg(default)]`"
                     .to_owned(),
             ),
-            Key::Field(of, _) => self.judge_added_field(of, new),
+            Key::Field(of, name) => self.judge_added_field(of, name, new),
             Key::Variant(of, _) => {
                 let next = self.next_version;
                 let state = format!("it is used only where `cx.version()` is {next} or later");
@@ -247,10 +268,10 @@ impl<'a> Comparison<'a> {
         (Unsafe, format!("{FAILURES_DIFFER}: {}", steps.join(", and ")))
     }
 
-    fn judge_added_field(&self, of: &str, new: &str) -> (Verdict, String) {
+    fn judge_added_field(&self, of: &str, name: &str, new: &str) -> (Verdict, String) {
         let next = self.next_version;
         if self.is_converted(of) {
-            return (Safe, "the `upcast` function reads states without it".to_owned());
+            return judge_converted();
         }
         if !new.ends_with(OPTIONAL) {
             let upcast = if self.in_commands.contains(of) {
@@ -262,7 +283,17 @@ impl<'a> Comparison<'a> {
             return (Unsafe, why);
         }
         let is_state = self.program.lines.get(&Key::State).is_some_and(|state| state == of);
-        if is_state && !self.in_commands.contains(of) {
+        // Earlier lock files lack this line, so the present program counts too.
+        let strict = Key::Option(DENIES_UNKNOWN_FIELDS.to_owned());
+        let is_strict =
+            self.former.contains_key(&strict) || self.program.lines.contains_key(&strict);
+        if is_state && is_strict {
+            let why = "nodes of an earlier release could not read the snapshots of this one: \
+                 remove `#[serde(deny_unknown_fields)]` from the state, and deploy that first";
+            return (Unsafe, why.to_owned());
+        }
+        let is_reset = self.program.fields.iter().any(|field| escape(field) == name);
+        if is_state && is_reset && !self.in_commands.contains(of) {
             let keeps = format!("it keeps its default until the group uses version {next}");
             return match self.suggest_raise() {
                 Some(raise) => (SafeIf, format!("{raise}: {keeps}")),
@@ -295,7 +326,7 @@ impl<'a> Comparison<'a> {
                  `{command}` unchanged and add another command"
             ),
             Key::Field(of, _) if self.is_converted(of) => {
-                return (Safe, "the `upcast` function reads it".to_owned());
+                return judge_converted();
             }
             Key::Field(of, name) => {
                 let next = self.next_version;
@@ -313,7 +344,7 @@ impl<'a> Comparison<'a> {
                 self.choose_by_use(of, &state, &command)
             }
             Key::Variant(of, _) if self.is_converted(of) => {
-                return (Safe, "the `upcast` function reads it".to_owned());
+                return judge_converted();
             }
             Key::Variant(_, name) => format!(
                 "stored data may contain it: keep it; if you renamed it, add \
@@ -402,7 +433,7 @@ Key::Index(_) => judge_changed_index(old, new),
         let next = self.next_version;
         let of = key.label();
         if *key == Key::State && self.is_upcast() || of.is_some_and(|of| self.is_converted(of)) {
-            return (Safe, "the `upcast` function reads the old one".to_owned());
+            return judge_converted();
         }
         let state = format!(
             "stored data cannot be read: leave it unchanged and add another, or read earlier \
@@ -483,6 +514,10 @@ fn judge_changed_index(old: &str, new: &str) -> (Verdict, String) {
         index_version(old).unwrap_or(1).saturating_add(1)
     );
     (SafeIf, why)
+}
+
+fn judge_converted() -> (Verdict, String) {
+    (SafeIf, "the new `upcast` converts the old states, and passes its test".to_owned())
 }
 
 fn judge_option() -> (Verdict, String) {

@@ -34,8 +34,16 @@ mod tests;
 mod tracer;
 mod type_traces;
 
+/// When the file is written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Update {
+    Never,
+    IfSafe,
+    Always,
+}
+
 /// Compares the commands and the state of `S` with the file. Writes the file instead if the
-/// environment has `UPDATE_STATE_LOCK=1`.
+/// environment has `UPDATE_STATE_LOCK=1` and no change is unsafe, or `UPDATE_STATE_LOCK=force`.
 ///
 /// # Panics
 /// Panics with a list of all changes.
@@ -47,19 +55,34 @@ pub(crate) fn check<S: StateMachine>(
     indexes: &[IndexType],
     path: &Path,
 ) {
-    let update = std::env::var_os("UPDATE_STATE_LOCK").is_some_and(|value| value == "1");
+    let update = match std::env::var("UPDATE_STATE_LOCK").as_deref() {
+        Ok("1") => Update::IfSafe,
+        Ok("force") => Update::Always,
+        Ok(_) | Err(_) => Update::Never,
+    };
     let mut lines = shape::describe::<S>(bodies, defaults, events);
     lines.extend(indexes.iter().map(shape::describe_index));
-    let program = Program { version: S::VERSION, form: S::FORM, since: S::since, lines };
+    if denies_unknown_fields::<S>() {
+        lines.insert(shape::Key::Option(changes::DENIES_UNKNOWN_FIELDS.to_owned()), String::new());
+    }
+    let program =
+        Program { version: S::VERSION, form: S::FORM, since: S::since, fields: S::FIELDS, lines };
     if let Err(problem) = compare(name, program, path, update) {
         panic!("{problem}");
     }
 }
 
-fn compare(name: &str, mut program: Program, path: &Path, update: bool) -> Result<(), String> {
+fn denies_unknown_fields<S: StateMachine>() -> bool {
+    /// A map whose only field has a name that no struct uses.
+    const WITH_UNKNOWN_FIELD: &[u8] = b"\x81\xa1?\xc0";
+    let read = consensus_core::msgpack::read_value::<S>(WITH_UNKNOWN_FIELD);
+    read.is_err_and(|error| error.to_string().contains("unknown field"))
+}
+
+fn compare(name: &str, mut program: Program, path: &Path, update: Update) -> Result<(), String> {
     let shown = path.display();
-    let opened =
-        open(path, update).map_err(|error| format!("{shown} cannot be opened: {error}"))?;
+    let opened = open(path, update != Update::Never)
+        .map_err(|error| format!("{shown} cannot be opened: {error}"))?;
     let unlocked = || {
         format!(
             "`{name}` is not in {shown}; run `UPDATE_STATE_LOCK=1 cargo test` once, and commit the \
@@ -73,21 +96,28 @@ fn compare(name: &str, mut program: Program, path: &Path, update: bool) -> Resul
     if let Some(locked) = sections.get(name) {
         program.lines = shape::restore_type_names(program.lines, &locked.current_lines());
     }
-    if update {
+    let changes = sections.get(name).map(|locked| changes::find_changes(locked, &program));
+    let changes = changes.unwrap_or_default();
+    let is_unsafe = changes.iter().any(|change| change.verdict == changes::Verdict::Unsafe);
+    if update == Update::Always || (update == Update::IfSafe && !is_unsafe) {
         let section = sections.entry(name.to_owned()).or_default();
         section.update(program.version, program.lines);
         return write(&mut opened, &text, &file::write(&sections))
             .map_err(|error| format!("{shown} cannot be written: {error}"));
     }
     let locked = sections.get(name).ok_or_else(unlocked)?;
-    let changes = changes::find_changes(locked, &program);
     if changes.is_empty() {
         return Ok(());
     }
     let listed: Vec<String> = changes.iter().map(ToString::to_string).collect();
+    let way_out = if is_unsafe {
+        " If no cluster has data of the locked program, `UPDATE_STATE_LOCK=force` accepts any change."
+    } else {
+        ""
+    };
     Err(format!(
         "`{name}` differs from {shown}, which describes version {}:\n\n{}\n\nWhen all changes are \
-         safe, run `UPDATE_STATE_LOCK=1 cargo test`, and commit the file.",
+         safe, run `UPDATE_STATE_LOCK=1 cargo test`, and commit the file.{way_out}",
         locked.version,
         listed.join("\n")
     ))

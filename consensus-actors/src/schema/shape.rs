@@ -244,7 +244,7 @@ impl Shape {
 }
 
 /// Returns a name as it is written in a line. Signs that have a meaning there are escaped.
-fn escape(name: &str) -> String {
+pub(super) fn escape(name: &str) -> String {
     let sign = |letter: char| match letter {
         '_' | '-' | '$' | '@' => letter.to_string(),
         letter if letter.is_alphanumeric() => letter.to_string(),

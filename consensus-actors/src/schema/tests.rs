@@ -11,8 +11,9 @@ use consensus_core::{Cx, Interface, StateMachine};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
+    Update,
     changes::{self, Program, Verdict},
-    compare, file,
+    compare, denies_unknown_fields, file,
     shape::{self, Lines, restore_type_names},
 };
 
@@ -333,7 +334,7 @@ fn lines(text: &str) -> Lines {
 
 fn program(version: u32, form: u32, text: &str) -> Program {
     let since = |command: &str| if command == "late" { 2 } else { 1 };
-    Program { version, form, since, lines: lines(text) }
+    Program { version, form, since, fields: &["c"], lines: lines(text) }
 }
 
 // Goal: for each change, the result is right: whether it is safe, and what makes it safe.
@@ -372,8 +373,10 @@ fn each_change_is_judged() {
         (1, 1, "; Kv.c = u8, optional", "", Verdict::SafeIf, "raise the version"),
         (2, 1, "; Kv.c = u8, optional", "", Verdict::Safe, "keeps its default"),
         (1, 1, "", "; Kv.a = u64", Verdict::Unsafe, "`#[serde(rename = \"a\")]`"),
-        (2, 2, "", "; Kv.a = u64", Verdict::Safe, "`upcast`"),
-        (2, 2, "; Kv.a = text", "; Kv.a = u64", Verdict::Safe, "`upcast`"),
+        (2, 2, "", "; Kv.a = u64", Verdict::SafeIf, "`upcast` converts"),
+        (2, 2, "; Kv.a = text", "; Kv.a = u64", Verdict::SafeIf, "`upcast` converts"),
+        (2, 2, "", "", Verdict::SafeIf, "cannot check this: test it with `#[simulate("),
+        (2, 1, "; Kv.not_reset = u8, optional", "", Verdict::SafeIf, "lose its value"),
         (2, 1, "; Kv.a = text", "; Kv.a = u64", Verdict::Unsafe, "upcast = .."),
         (1, 1, "; Kv.b = text", "; Kv.b = text, optional", Verdict::Unsafe, "again"),
         (1, 1, "; Item.m = u8, optional", "", Verdict::SafeIf, "skip_serializing_if"),
@@ -433,26 +436,55 @@ fn versions_are_kept() {
     let second = "command add; command add.by = u8; state = Kv; Kv.a = u64; Kv.c = u8, optional";
     let third = "command add; command add.by = u8; state = Kv; Kv.a = u64; Kv.b = u8, optional";
 
-    let absent = compare("kv", of(1, first), &path, false).unwrap_err();
+    let absent = compare("kv", of(1, first), &path, Update::Never).unwrap_err();
     assert!(absent.contains("`kv` is not in") && !path.exists(), "{absent}");
-    compare("other", of(7, first), &path, true).unwrap();
-    compare("kv", of(1, first), &path, true).unwrap();
-    compare("kv", of(1, first), &path, false).unwrap();
+    compare("other", of(7, first), &path, Update::IfSafe).unwrap();
+    compare("kv", of(1, first), &path, Update::IfSafe).unwrap();
+    compare("kv", of(1, first), &path, Update::Never).unwrap();
     let before = std::fs::read_to_string(&path).unwrap();
-    let changed = compare("kv", of(2, second), &path, false).unwrap_err();
+    let changed = compare("kv", of(2, second), &path, Update::Never).unwrap_err();
     assert!(changed.contains("NOT SAFE  field `b` of `Kv` is gone"), "{changed}");
     assert_eq!(std::fs::read_to_string(&path).unwrap(), before, "it is written only on request");
 
-    compare("kv", of(2, second), &path, true).unwrap();
-    compare("kv", of(2, second), &path, false).unwrap();
+    let refused = compare("kv", of(2, second), &path, Update::IfSafe).unwrap_err();
+    assert!(refused.contains("UPDATE_STATE_LOCK=force"), "{refused}");
+    assert_eq!(std::fs::read_to_string(&path).unwrap(), before, "an unsafe change is refused");
+
+    compare("kv", of(2, second), &path, Update::Always).unwrap();
+    compare("kv", of(2, second), &path, Update::Never).unwrap();
     let after = std::fs::read_to_string(&path).unwrap();
     for line in ["1..2  Kv.b = text", "2     Kv.c = u8, optional", "1     Kv.a = u64"] {
         assert!(after.lines().any(|other| other == line), "{line} is not in {after}");
     }
-    let again = compare("kv", of(3, third), &path, false).unwrap_err();
+    let again = compare("kv", of(3, third), &path, Update::Never).unwrap_err();
     assert!(again.contains("before version 2, this name had the format `text`"), "{again}");
-    compare("other", of(7, first), &path, false).unwrap();
+    compare("other", of(7, first), &path, Update::Never).unwrap();
     std::fs::write(&path, after + "nonsense\n").unwrap();
-    let damaged = compare("kv", of(2, second), &path, true).unwrap_err();
+    let damaged = compare("kv", of(2, second), &path, Update::IfSafe).unwrap_err();
     assert!(damaged.contains("cannot be read: \"nonsense\""), "{damaged}");
+}
+
+// Goal: a state that denies unknown fields gets no new field.
+#[test]
+fn strict_state_gets_no_field() {
+    #[derive(Clone, Default, Serialize, Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Strict {
+        count: u8,
+    }
+
+    assert!(!denies_unknown_fields::<consensus_core::sim::Store>());
+    assert!(denies_unknown_fields::<Of<Strict, u8>>());
+    let worst_verdict = |old: &str, new: &str| {
+        let mut locked = file::Section::default();
+        locked.update(1, lines(&format!("state = Kv; Kv.a = u8{old}")));
+        let next = program(1, 1, &format!("state = Kv; Kv.a = u8{new}"));
+        changes::find_changes(&locked, &next).first().map(|change| change.verdict)
+    };
+    let strict = "; option deny_unknown_fields";
+    let field = "; Kv.c = u8, optional";
+    assert_eq!(worst_verdict(strict, field), Some(Verdict::Unsafe));
+    assert_eq!(worst_verdict("", &format!("{strict}{field}")), Some(Verdict::Unsafe));
+    assert_eq!(worst_verdict(strict, ""), Some(Verdict::Safe));
+    assert_eq!(worst_verdict("", strict), None, "an earlier file stays valid");
 }

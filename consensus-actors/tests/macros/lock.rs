@@ -59,7 +59,7 @@ fn unsafe_changes_are_reported() {
     let before = fs::read_to_string(kept).expect("it is kept with the source");
     fs::write(file, &before).expect("it is copied");
     let told = catch_unwind(|| Careless::check_lock(file));
-    if env::var_os("UPDATE_STATE_LOCK").is_some() {
+    if env::var_os("UPDATE_STATE_LOCK").is_some_and(|value| value == "force") {
         // This variable updates all lock files, so the copy is written too.
         return told.expect("it is written");
     }
