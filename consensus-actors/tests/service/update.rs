@@ -117,3 +117,64 @@ async fn unreadable_snapshot_fails(sim: ServiceSim<Release>) {
     sim.run_for("1s").await;
     sim.settle().await;
 }
+
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(name = "Usage")]
+struct UsageV1 {
+    unbilled: u64,
+}
+
+#[replicated]
+impl UsageV1 {
+    #[command]
+    fn bill(&mut self) {
+        self.unbilled = 0;
+    }
+}
+
+impl UsageV1 {
+    /// Makes an entry for 0, although the next release bills by removing all entries.
+    fn into_v2(self) -> Usage {
+        Usage { unbilled: [("calls".to_owned(), self.unbilled)].into() }
+    }
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(name = "Usage", version = 2, upcast = UsageV1::into_v2)]
+struct Usage {
+    unbilled: std::collections::BTreeMap<String, u64>,
+}
+
+#[replicated]
+impl Usage {
+    #[command]
+    fn bill(&mut self) {
+        self.unbilled.clear();
+    }
+}
+
+enum Billing {
+    Old(UsageV1Client),
+    New(UsageClient),
+}
+
+async fn old_billing(node: &Node) -> Result<Billing> {
+    node.host::<UsageV1>("usage").await.map(Billing::Old)
+}
+
+async fn new_billing(node: &Node) -> Result<Billing> {
+    node.host::<Usage>("usage").await.map(Billing::New)
+}
+
+// Goal: the report names the `upcast`, and shows the state before and after it.
+#[simulate(service = old_billing, update_to = new_billing, faults(none), no_shrink)]
+#[should_panic = r#"before `upcast`: {"unbilled":0}
+  after `upcast`:  {"unbilled":{"calls":0}}"#]
+async fn upcast_that_breaks_the_rule_fails(sim: ServiceSim<Billing>) {
+    sim.callers(2, 100, async |billing, _| match billing {
+        Billing::Old(usage) => usage.bill().await,
+        Billing::New(usage) => usage.bill().await,
+    })
+    .await;
+    sim.settle().await;
+}

@@ -26,6 +26,12 @@ use crate::{
 /// The beginning of an encoded `Err`.
 const ERROR_PREFIX: &[u8] = b"\x81\xa3Err";
 
+const COMMAND_RULE: &str = "A command must be deterministic, and may change its behaviour only by \
+    `cx.version()`. A state must be restored from a snapshot as it was saved.";
+
+const UPCAST_RULE: &str = "Converting a state with `upcast` and then applying a command must give \
+    the same state as applying the command and then converting.";
+
 /// A condition on the states of one type.
 pub(super) struct Invariant {
     pub(super) place: &'static Location<'static>,
@@ -120,12 +126,10 @@ impl World {
             }
             // Without an index, equal commands of different entries may be mistaken for each other.
             Some(first) if index.is_some() && !first.agrees_with(&result) => {
-                let [first, second] = [first, &result].map(StateOnNode::describe);
                 let message = format!(
-                    "the replicas of {subject} differ after {}\n{first}\n{second}\nA command must \
-                     be deterministic, and may change its behaviour only by `cx.version()`. A \
-                     state must be restored from a snapshot as it was saved.",
-                    describe::operation(&command)
+                    "the replicas of {subject} differ after {}\n{}",
+                    describe::operation(&command),
+                    first.explain_difference(&result)
                 );
                 self.fail("divergence", message, Some(subject));
             }
@@ -199,16 +203,53 @@ impl StateOnNode {
     /// Returns whether this node would have the same state if it restored a snapshot of the other
     /// node, which may run another release. Digests ignore the fields that may differ.
     fn equals_restored(&self, other: &Self) -> bool {
-        let form = other.kind.state.program.form();
+        let digest = self.kind.digest;
+        self.restore(other).is_some_and(|restored| digest(&*restored) == digest(&*self.state))
+    }
+
+    /// Returns the state of the other node as this node's release reads it, if it can.
+    fn restore(&self, other: &Self) -> Option<Box<dyn AnyState>> {
+        if other.form() > self.form() {
+            return None;
+        }
         let mut restored = self.state.copy(None);
-        form <= self.kind.state.program.form()
-            && restored.read_from(form, &mut &other.encoded[..]).is_ok()
-            && (self.kind.digest)(&*restored) == (self.kind.digest)(&*self.state)
+        restored.read_from(other.form(), &mut &other.encoded[..]).ok()?;
+        Some(restored)
+    }
+
+    fn form(&self) -> u32 {
+        self.kind.state.program.form()
+    }
+
+    fn explain_difference(&self, other: &Self) -> String {
+        let (old, new) = if other.form() < self.form() { (other, self) } else { (self, other) };
+        let both = format!("{}\n{}", old.describe(), new.describe());
+        if old.form() < new.form()
+            && let Some(converted) = new.restore(old)
+        {
+            let converted = Self::new(old.node, new.kind, converted);
+            return format!(
+                "{both}\n`upcast` does not turn the first state into the second:\n  before \
+                 `upcast`: {}\n  after `upcast`:  {}\n{UPCAST_RULE}",
+                old.as_json(),
+                converted.as_json()
+            );
+        }
+        // Two updated nodes may have converted their states at different points of the log.
+        if new.form() > 1 {
+            format!("{both}\n{COMMAND_RULE}\n{UPCAST_RULE}")
+        } else {
+            format!("{both}\n{COMMAND_RULE}")
+        }
     }
 
     fn describe(&self) -> String {
-        let state = read_value(&self.encoded).map(|Json(value)| value.to_string());
         let version = self.kind.state.program.version();
-        format!("n{} with version {version}: {:.400}", self.node, state.unwrap_or_default())
+        format!("n{} with version {version}: {}", self.node, self.as_json())
+    }
+
+    fn as_json(&self) -> String {
+        let state = read_value(&self.encoded).map(|Json(value)| value.to_string());
+        format!("{:.400}", state.unwrap_or_default())
     }
 }
