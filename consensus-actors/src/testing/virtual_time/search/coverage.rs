@@ -122,6 +122,7 @@ const ENOUGH: &[(&str, u64)] = &[
     ("witness added", 2),
     ("write failed", 100),
     ("write torn", 1_000),
+    ("wrong setting", 50),
 ];
 
 /// Returns the events that were too rare in a run of so many seeds.

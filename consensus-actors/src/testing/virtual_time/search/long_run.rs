@@ -5,6 +5,7 @@ use std::{rc::Rc, time::Duration};
 
 use super::{
     callers::Callers,
+    mistakes::settings,
     name_calls::{NameCaller, check_recovery},
     rest::check_names_and_trips,
     service::Service,
@@ -27,6 +28,9 @@ pub(super) async fn play(service: &Rc<Service>, random: &mut Random) {
     check_recovery(service).await;
 
     check_without_minorities(service).await;
+
+    tracing::info!(target: "phase", "the network splits while some nodes have wrong settings");
+    settings::split_at_random(service, random).await;
 
     tracing::info!(target: "phase", "all nodes lose their power");
     service.nodes().into_iter().for_each(|node| service.machines.crash(node, true));

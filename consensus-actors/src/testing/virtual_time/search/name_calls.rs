@@ -67,6 +67,10 @@ impl NameCaller {
         Ok(Self { service: Rc::clone(service), client, process: None, deadline: RECOVERY })
     }
 
+    pub(super) fn with_deadline(self, deadline: Duration) -> Self {
+        Self { deadline, ..self }
+    }
+
     pub(super) async fn call_at_random(mut self, random: &mut Random) {
         self.deadline = self.service.draw_time(200, 3_000, random);
         match random.between(0, 99) {
@@ -139,6 +143,18 @@ impl NameCaller {
                 caller.client.answer(&Queries::Standing { asked }).deadline(caller.deadline);
             let read = read_at_any_level(service, Key::NAMES, query, Standing::end, &mut random);
             caller.check_answer(asked, read.await?);
+            Ok(())
+        })
+        .await
+    }
+
+    pub(super) async fn read_by_lease(&self) -> Option<Result> {
+        self.run(async |caller| {
+            let model = &caller.service.model;
+            let length_before = model.borrow().length(Key::NAMES);
+            let query = caller.client.answer(&Queries::Standing { asked: 0 });
+            let standing = query.lease().deadline(caller.deadline).await?;
+            model.borrow_mut().on_read(Key::NAMES, length_before, standing.end());
             Ok(())
         })
         .await

@@ -11,6 +11,7 @@ use std::{
 use consensus_core::NodeId;
 
 use super::{
+    mistakes::settings::{self, WrongSetting},
     model::{Key, Model},
     observer::{self, Observer},
     owners::Owners,
@@ -52,6 +53,7 @@ pub(super) struct Setup {
     pub(super) join: Vec<u64>,
     pub(super) sharding: Sharding,
     pub(super) release: Release,
+    pub(super) wrong_setting: Option<WrongSetting>,
 }
 
 /// A node whose program has hosted everything.
@@ -107,6 +109,7 @@ impl Service {
         let setup = Setup {
             join: Vec::new(),
             sharding: plan.sharding,
+            wrong_setting: None,
             release: Release {
                 protocol: plan.protocol,
                 is_outdated: plan.begins_outdated,
@@ -169,7 +172,7 @@ impl Service {
             setups: RefCell::default(),
             hosts: RefCell::default(),
         };
-        let setup = Setup { join: Vec::new(), sharding, release };
+        let setup = Setup { join: Vec::new(), sharding, release, wrong_setting: None };
         successor.start_founders(&setup, &self.owners.borrow(), prepare)
     }
 
@@ -243,8 +246,9 @@ impl Service {
         let setup = self.setup(id);
         let keys = self.has_keys().then(|| self.keys_of(id));
         let limits = self.plan.limits(setup.release.is_outdated);
-        let Some(process) = self.machines.launch(id, self.configure(id, &setup), limits, keys)
-        else {
+        let builder =
+            settings::configure(self.configure(id, &setup), &self.plan, setup.wrong_setting);
+        let Some(process) = self.machines.launch(id, builder, limits, keys) else {
             return;
         };
         let hosting = program::host(
@@ -296,8 +300,12 @@ impl Service {
     fn configure(&self, node: u64, setup: &Setup) -> NodeBuilder {
         let plan = &self.plan;
         let mut builder = Node::builder().cluster(CLUSTER).listen(address(node).to_string());
-        if setup.join.is_empty() {
-            for founder in &self.founders {
+        let founders = match setup.wrong_setting {
+            Some(WrongSetting::Founders(founders)) => Some(founders),
+            Some(_) | None => setup.join.is_empty().then_some(&self.founders[..]),
+        };
+        if let Some(founders) = founders {
+            for founder in founders {
                 builder = builder.peer(*founder, address(*founder).to_string());
             }
         } else {

@@ -3,6 +3,7 @@
 //! A mistake checks the answers that it gets. The checks of the run show whether it was harmless.
 
 mod runbooks;
+pub(super) mod settings;
 
 use super::{operator::Operator, plan::Plan};
 use crate::testing::virtual_time::random::Random;
@@ -11,10 +12,12 @@ use crate::testing::virtual_time::random::Random;
 pub(super) enum Mistake {
     /// A change of members that is done is requested again.
     RepeatChange,
+    /// A node runs with a wrong setting for a while.
+    WrongSetting,
 }
 
 impl Mistake {
-    const ALL: &[Self] = &[Self::RepeatChange];
+    const ALL: &[Self] = &[Self::WrongSetting, Self::RepeatChange];
 
     /// Chooses the mistakes of a run. In half of the runs, the operator makes none.
     pub(super) fn choose(plan: &Plan, random: &mut Random) -> Vec<Self> {
@@ -27,6 +30,7 @@ impl Mistake {
 
     fn is_possible_in(self, plan: &Plan) -> bool {
         match self {
+            Self::WrongSetting => !plan.begins_outdated,
             Self::RepeatChange => !plan.actions.is_empty(),
         }
     }
@@ -34,6 +38,7 @@ impl Mistake {
     /// Makes the mistake, unless the cluster gives no occasion for it. Faults may be in force.
     pub(super) async fn make(self, operator: &mut Operator) {
         match self {
+            Self::WrongSetting => settings::change_for_a_while(operator).await,
             Self::RepeatChange => runbooks::repeat_change(operator).await,
         }
     }

@@ -12,6 +12,7 @@ mod leases;
 mod remote;
 mod rotations;
 mod sagas;
+mod settings;
 mod single_cases;
 mod tokens;
 
