@@ -59,6 +59,7 @@ const ENOUGH: &[(&str, u64)] = &[
     ("merge by the operator", 5),
     ("message", 3_000),
     ("message to a sink", 3_000),
+    ("mistake with keys", 20),
     ("move by the operator", 20),
     ("new command", 3_000),
     ("node caught up over a slow link", 5),

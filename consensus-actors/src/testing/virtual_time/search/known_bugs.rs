@@ -52,6 +52,12 @@ pub(super) fn all() -> impl Iterator<Item = KnownBug> {
         KnownBug::SpillSurvivesRestart,
         KnownBug::SnapshotRemovedEarly,
         KnownBug::LateJobCounts,
+        KnownBug::NewNodeWaitsInLastEpoch,
+        KnownBug::OneApprovalSuffices,
+        KnownBug::AbandonedEpochBlocks,
+        KnownBug::ApprovalTakenBack,
+        KnownBug::UnreadableCopyIsLost,
+        KnownBug::EpochChangesDuringDeployment,
         KnownBug::LongerPromiseForgotten,
         KnownBug::FirstPhase1Forgotten,
         KnownBug::OwnQuorumsUsed,
@@ -172,7 +178,7 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         | KnownBug::AbandonedEpochBlocks
         | KnownBug::ApprovalTakenBack
         | KnownBug::UnreadableCopyIsLost
-        | KnownBug::EpochChangesDuringDeployment => plan.protocol == Protocol::Pbft,
+        | KnownBug::EpochChangesDuringDeployment => !plan.key_mistakes.is_empty(),
         KnownBug::OwnQuorumsUsed => plan.quorums.is_some(),
         KnownBug::FirstPhase1Forgotten => plan.quorums.is_some(),
         KnownBug::LongerPromiseForgotten => plan.is_lean && plan.has_leases,

@@ -15,6 +15,7 @@
 //! 6. Callers make requests that the cluster must refuse (`refusals.rs`).
 //!
 //! A few seeds choose a lean cluster instead, whose faults last much longer (`long_run.rs`).
+//! In a few others, the owners of the nodes make mistakes with their keys (`key_mistakes.rs`).
 //!
 //! `docs/internals/simulating-nodes.md` says how to run seeds, and how to read a failure.
 
@@ -22,6 +23,7 @@ mod absence;
 mod callers;
 mod coverage;
 mod desks;
+mod key_mistakes;
 mod known_bugs;
 mod long_run;
 mod lookups;
@@ -73,6 +75,9 @@ async fn run(mut service: Rc<Service>, mut random: Random) {
         return long_run::play(&service, &mut random).await;
     }
     callers::prepare_keys(&service, random.fork()).await;
+    if !service.plan.key_mistakes.is_empty() {
+        return key_mistakes::play(&service, &mut random).await;
+    }
     let mut operator = storm(&service, FIRST_STORM, &mut random).await;
 
     let successor = match service.plan.ending {

@@ -9,12 +9,13 @@ use super::{
     service::{Host, Service, node_id},
 };
 use crate::{
+    base::error::Code,
     net::keys::{Keys, key_in_process},
     node::membership::approvals,
     testing::virtual_time::faults::Cluster,
 };
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Owners {
     /// The keyrings of this cluster, from the first to the latest.
     keyrings: Vec<Arc<Keyring>>,
@@ -48,6 +49,14 @@ impl Owners {
         }
         let next = Keyring::new(epoch, replicas, &[]).expect("there are few nodes");
         self.keyrings.push(Arc::new(next));
+    }
+
+    /// Abandons the last change, as `keys change --back-to` does.
+    pub(super) fn go_back(&mut self) {
+        let [.., earlier, abandoned] = &self.keyrings[..] else { panic!("nothing has changed") };
+        let replicas = earlier.replicas().filter_map(|node| Some((node, *earlier.replica(node)?)));
+        let next = Keyring::new(abandoned.epoch() + 1, replicas.collect(), &[]);
+        self.keyrings.push(Arc::new(next.expect("the keys were valid before")));
     }
 
     /// Puts all keyrings on the disk of a node.
@@ -102,7 +111,10 @@ pub(super) fn approve_everywhere(service: &Service) {
         // The operator does not wait for the answer, because the node may be paused.
         let approved = host.process.run(approving);
         crate::testing::virtual_time::platform::spawn(async move {
-            if let Some(Err(error)) = approved.await {
+            // A group without records may have lost its leader since. The next round tries again.
+            if let Some(Err(error)) = approved.await
+                && error.code() != Code::Starting
+            {
                 panic!("the keys of the owners are refused: {error}");
             }
         });

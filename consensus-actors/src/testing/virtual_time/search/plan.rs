@@ -8,6 +8,7 @@ use consensus_core::Capability;
 use super::{
     absence::{GROWTH_BYTES, Missed},
     callers::Work,
+    key_mistakes::{self, KeyMistake},
     mistakes::Mistake,
     operator::Action,
     storm::FAULTS,
@@ -140,6 +141,8 @@ pub(super) struct Plan {
     pub(super) faults: Vec<Fault>,
     pub(super) actions: Vec<Action>,
     pub(super) mistakes: Vec<Mistake>,
+    /// If there are any, the nodes have keys under any protocol, and the run consists of these.
+    pub(super) key_mistakes: Vec<KeyMistake>,
     pub(super) finale: Finale,
     pub(super) ending: Ending,
 }
@@ -238,6 +241,7 @@ impl Plan {
             faults: Vec::new(),
             actions: Vec::new(),
             mistakes: Vec::new(),
+            key_mistakes: Vec::new(),
             finale: Finale::Frozen,
             ending: Ending::None,
         }
@@ -252,6 +256,9 @@ impl Plan {
         let protocol = PROTOCOLS[(seed % PROTOCOLS.len() as u64) as usize];
         let can_lease = matches!(protocol, Protocol::Raft | Protocol::MultiPaxos);
         let turn = seed / PROTOCOLS.len() as u64;
+        if protocol == Protocol::Pbft && turn % 8 == 7 {
+            return key_mistakes::choose_plan(random);
+        }
         let is_long = Protocol::ALL.contains(&protocol) && turn % 16 == 15;
         let mut plan = if is_long {
             Self::of_long_run(protocol, random)

@@ -304,6 +304,8 @@ pub(super) struct Release {
     pub(super) is_outdated: bool,
     pub(super) has_eventual_family: bool,
     pub(super) has_epaxos_group: bool,
+    /// Whether the program hosts one more group under the cluster's protocol.
+    pub(super) has_later_group: bool,
     /// Whether the program does not host the second family.
     pub(super) lacks_family: bool,
     /// Whether the program does not register the type of trips.
@@ -365,6 +367,9 @@ async fn host_bank(node: Node, release: Release, outside: SharedOutside) -> Resu
         families.push(hosting.await?);
     }
     let ledger = node.host::<Ledger>(LEDGER).await?;
+    if release.has_later_group {
+        node.host::<Ledger>("later").await?;
+    }
     if release.has_epaxos_group {
         node.host::<Ledger>(EPAXOS_GROUP).protocol(Protocol::EPaxos).await?;
     }

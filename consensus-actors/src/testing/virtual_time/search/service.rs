@@ -115,6 +115,7 @@ impl Service {
                 is_outdated: plan.begins_outdated,
                 has_eventual_family: plan.has_eventual_family,
                 has_epaxos_group: false,
+                has_later_group: false,
                 lacks_family: false,
                 lacks_trips: false,
                 converts_states: false,
@@ -151,6 +152,7 @@ impl Service {
             is_outdated: false,
             has_eventual_family: self.plan.has_eventual_family,
             has_epaxos_group: false,
+            has_later_group: false,
             lacks_family: false,
             lacks_trips: false,
             converts_states: false,
@@ -289,7 +291,7 @@ impl Service {
     }
 
     pub(super) fn has_keys(&self) -> bool {
-        self.plan.protocol == Protocol::Pbft
+        self.plan.protocol == Protocol::Pbft || !self.plan.key_mistakes.is_empty()
     }
 
     /// Returns the keys for PBFT on the disk of a node.

@@ -7,6 +7,7 @@ mod clocks;
 mod directories;
 mod forced_decisions;
 mod handover;
+mod keys;
 mod lean;
 mod leases;
 mod remote;
