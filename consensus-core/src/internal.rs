@@ -2,6 +2,8 @@
 //!
 //! This module is not for users. Any release may change or remove its items.
 
+#[cfg(feature = "mutants")]
+pub use crate::protocols::eventual::host::set_eventual_bug;
 pub use crate::{
     base::invariant::{Checked, Violation, assert_holds, require},
     protocols::{

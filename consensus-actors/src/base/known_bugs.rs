@@ -149,6 +149,8 @@ pub(crate) enum KnownBug {
     ChangeMissesGroup,
     /// The successor of a node that was removed before joins as a learner.
     SuccessorStaysLearner,
+    /// The journal keeps the records of a deleted replica whose family the node does not host.
+    UnhostedReplicaKeepsJournal,
     /// A bug in `consensus-core`.
     #[cfg(test)]
     OfCore(NodeMutant),

@@ -178,6 +178,14 @@ impl HybridClock {
         self.last
     }
 
+    /// Goes back to the wall time if the clock is further ahead than any time that it would accept.
+    /// That happens only after the wall clock was set back.
+    pub(crate) fn follow_correction(&mut self, wall: WallTime) {
+        if self.last.wall.since(wall) > self.ahead_max {
+            self.last = HybridTime { wall, counter: 0 };
+        }
+    }
+
     /// Returns the time at which a message with the time `sent` is received.
     ///
     /// # Errors

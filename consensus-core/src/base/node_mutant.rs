@@ -122,4 +122,13 @@ crate::base::bug_switch::mutants! {
     /// A snapshot lacks the pieces of a repair that is under way.
     RepairPiecesNotSaved = "node-repair-pieces-not-saved", "repair_goes_on_after_a_snapshot",
         "a replica from a snapshot applies a repair as the others do";
+    /// An eventual replica keeps the time of a clock that was ahead.
+    CorrectedClockWins = "node-corrected-clock-wins", "whole_nodes_show_known_bugs",
+        "of two concurrent writes the later one wins, once the clocks are right";
+    /// An eventual replica waits for ever for changes that no member has.
+    LostPastAwaited = "node-lost-past-awaited", "whole_nodes_show_known_bugs",
+        "a session goes on after its writes were lost";
+    /// An eventual replica gives up the past of a session without asking all members.
+    PastGivenUpEarly = "node-past-given-up-early", "session_would_miss_a_write",
+        "a session waits for a write as long as a member may have it";
 }

@@ -120,6 +120,7 @@ pub(crate) struct Cluster {
     /// The state of that log. Without it, no round or view ends.
     log: Option<Metadata>,
     bug: Option<Mutant>,
+    segment_bytes: Option<usize>,
     /// How far each wall clock is ahead.
     pub(crate) ahead: BTreeMap<u64, Duration>,
     pub(crate) elapsed: Duration,
@@ -140,6 +141,10 @@ impl Cluster {
         Self { log: Some(Metadata::default()), bug, ..Self::default() }.start_all()
     }
 
+    pub(crate) fn with_journal_files_of(bytes: usize) -> Self {
+        Self { segment_bytes: Some(bytes), ..Self::default() }.start_all()
+    }
+
     fn start_all(mut self) -> Self {
         self.members.voters = (1..=3).map(id).collect();
         for node in 1..=3 {
@@ -153,6 +158,7 @@ impl Cluster {
         self.starts += 1;
         let mut config = Config::new(id(node), GroupId(7), Writer(self.starts), machine);
         config.founders = (1..=3).map(id).collect();
+        config.segment_bytes = self.segment_bytes.unwrap_or(config.segment_bytes);
         let config = self.bug.into_iter().fold(config, Config::with_mutant);
         let disk = self.disks.entry(node).or_default().clone();
         let mut effects = Vec::new();

@@ -260,3 +260,35 @@ fn damaged_encodings_are_refused() {
     }
     assert!(refused > 1_000, "{refused}");
 }
+
+// Goal: no merge gives a record that is longer than a journal file. The replicas become equal once
+// the state was made smaller.
+#[test]
+fn merged_state_fits_into_the_journal() {
+    let longest_record = |cluster: &Cluster| {
+        cluster.disks[&1].iter().map(|(_, record)| record.encoded().len()).max().unwrap()
+    };
+    let mut unlimited = Cluster::new();
+    unlimited.write(1, Exchange(1_000, 100));
+    let file_bytes = longest_record(&unlimited) * 3 / 2;
+
+    let mut cluster = Cluster::with_journal_files_of(file_bytes);
+    cluster.isolated = [1].into();
+    cluster.write(1, Exchange(1_000, 100));
+    cluster.write(2, Exchange(2_000, 100));
+    for key in ["a", "b", "c"] {
+        cluster
+            .call(2, Request { key: key.into(), ..request(command(Put(1)), Level::One) })
+            .unwrap();
+    }
+    // The restart drops the batches, so that only a pull can bring the other keys.
+    cluster.start(2, Machine::of::<Cart>());
+    cluster.isolated.clear();
+    cluster.run(20);
+    assert!(longest_record(&cluster) < file_bytes);
+    let status = cluster.replicas[&1].status();
+    assert_eq!((status.keys, status.complete_until), (4, None), "no pull counts as complete");
+    cluster.call(1, request(Action::Delete, Level::One)).unwrap();
+    cluster.heal();
+    assert_eq!(cluster.items(1), Vec::from_iter(2_000..2_100));
+}

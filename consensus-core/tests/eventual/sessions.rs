@@ -209,3 +209,26 @@ pub(crate) fn repeat_has_the_token_of_its_reply(mut cluster: Cluster) {
     let token = cluster.call(3, take).unwrap().context;
     assert_eq!(read(&mut cluster, 3, "post", Some(&token)), Err(Failure::Behind));
 }
+
+// Goal: a restored cluster serves the tokens that name later rounds and writers than its backup,
+// and answers with tokens that need no search.
+// Method: a token of a cluster that has run for longer.
+#[test]
+fn token_from_after_a_backup_is_served() {
+    let mut old = Cluster::with_rounds(None);
+    let mut token = Context::default();
+    for _ in 0..3 {
+        old.run(ALL_ROUNDS);
+        old.start(1, Machine::of::<Cart>());
+        token = put(&mut old, 1, "post", Some(&token));
+    }
+    let mut restored = Cluster::with_rounds(None);
+    assert_eq!(read(&mut restored, 1, "post", Some(&token)), Err(Failure::Behind));
+    restored.run(ALL_ROUNDS);
+    let last_round = restored.replicas[&1].status().round;
+    assert!(last_round + 2 < old.replicas[&1].status().round, "the search has ended");
+    let (has_post, token) = read(&mut restored, 1, "post", Some(&token)).unwrap();
+    assert!(!has_post);
+    restored.isolated = [2].into();
+    assert!(read(&mut restored, 2, "post", Some(&token)).is_ok());
+}

@@ -179,6 +179,11 @@ impl NodeActor {
         }
         config.segment_bytes = journal_config(&self.settings).segment_bytes();
         config.version_max = version_max(settings.find(&VERSION_MAX));
+        #[cfg(test)]
+        {
+            let mutant = crate::base::known_bugs::KnownBug::of_core();
+            consensus_core::internal::set_eventual_bug(&mut config, mutant);
+        }
 
         let data = data_id(group);
         let found = self.recovered.records.get(&data).into_iter().flatten();

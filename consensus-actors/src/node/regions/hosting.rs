@@ -35,7 +35,10 @@ use crate::{
     },
     node::{
         Shared,
-        data_directory::{family_file::read_families, region_file::Splits},
+        data_directory::{
+            family_file::read_families,
+            region_file::{RegionFile, Splits},
+        },
         directory::{LocalDirectory, members::known_members},
         hosting::{
             group::HostingPlan,
@@ -311,13 +314,18 @@ impl NodeActor {
         self.dispatch.add(routing::address(), Arc::new(report_input));
         let file = directory.regions.file();
         self.groups.set_deleted(file.splits.deleted.clone());
+        file.remove_deleted(&directory.regions.data);
+        self.release_deleted_records(&file);
+    }
+
+    /// Frees the journal records of the deleted replicas that this process has never started.
+    pub(super) fn release_deleted_records(&mut self, file: &RegionFile) {
         for storage in self.recovered.records.keys() {
             if file.is_deleted(*storage) {
                 self.records.delete(*storage);
             }
         }
         self.recovered.records.retain(|storage, _| !file.is_deleted(*storage));
-        file.remove_deleted(&directory.regions.data);
     }
 
     /// Starts the actor that takes the calls of a region. It begins without consensus roles, as a

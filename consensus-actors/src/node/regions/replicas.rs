@@ -32,7 +32,7 @@ use crate::{
         Shared,
         data_directory::region_file::{RegionFile, Splits},
         directory::LocalDirectory,
-        hosting::node_actor::on_actor,
+        hosting::node_actor::{NodeActor, on_actor},
     },
 };
 
@@ -69,7 +69,9 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
 /// Makes `regions.json`, the hosted regions and their replicas match the map. Returns the first
 /// error.
 async fn run_round(node: &Arc<Shared>, directory: &Arc<LocalDirectory>) -> Result {
-    if !directory.regions.has_families() {
+    // A program that has dropped its only sharded family must still delete the replicas that leave.
+    let had_families = !node.catalog.is_starting() && !directory.regions.file().families.is_empty();
+    if !directory.regions.has_families() && !had_families {
         return Ok(());
     }
     let hosted = directory.regions.all();
@@ -106,6 +108,7 @@ async fn run_round(node: &Arc<Shared>, directory: &Arc<LocalDirectory>) -> Resul
         hand_over::start(region, node, directory, &state);
     }
     if has_changed {
+        result = result.and(release_unhosted_replicas(node, file).await);
         remove_deleted_replicas(node, directory).await;
         remove_unused_seeds(node, &state).await;
     }
@@ -236,6 +239,17 @@ async fn update_file(
     node.groups.set_deleted(file.splits.deleted.clone());
     *lock(&regions.file) = file;
     Ok(true)
+}
+
+/// Frees the journal records of deleted replicas whose family the program does not host.
+async fn release_unhosted_replicas(node: &Shared, file: Arc<RegionFile>) -> Result {
+    let release = move |actor: &mut NodeActor| {
+        if !KnownBug::UnhostedReplicaKeepsJournal.is_back() {
+            actor.release_deleted_records(&file);
+        }
+        Ok(())
+    };
+    on_actor(node, release).await
 }
 
 /// Removes the files of deleted replicas. Their space refills the reserve, if that was used.

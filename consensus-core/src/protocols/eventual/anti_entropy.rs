@@ -13,7 +13,7 @@ use super::{
     message::{Body, RequestId},
     mutant::Mutant,
     reading::KEYS_MAX,
-    replica::Replica,
+    replica::{Merged, Replica},
     rounds::Pulled,
     store::{Branch, Subtree},
 };
@@ -41,6 +41,8 @@ pub(super) struct Pull {
     branches: Vec<Branch>,
     /// The keys that are left to fetch, before any other branch is compared.
     keys: Vec<Bytes>,
+    /// Whether a record was too long to be merged. The pull then proves nothing.
+    has_skipped: bool,
 }
 
 impl Pull {
@@ -187,9 +189,11 @@ impl Replica {
         from: NodeId,
         id: RequestId,
         count: usize,
+        merged: Merged,
         out: &mut Vec<Effect>,
     ) -> bool {
         let Some(pull) = self.pull_awaiting(from, id) else { return false };
+        pull.has_skipped |= merged != Merged::All;
         pull.keys.truncate(pull.keys.len().saturating_sub(count));
         self.continue_pull(from, out);
         true
@@ -207,6 +211,9 @@ impl Replica {
         // The peer will soon be in the same view and round.
         let pause = if is_current { self.config.sync_every } else { self.config.sync_every / 8 };
         let ended = std::mem::replace(pull, Pull { due: self.now + pause, ..Pull::default() });
+        if ended.has_skipped {
+            return;
+        }
         if let Some(claim) = ended.claim {
             self.add_pulled_claim(claim, out);
         }

@@ -122,8 +122,7 @@ pub enum Failure {
     /// The replica did not get the changes of the session token in time.
     #[error(
         "this node has not received the changes that the session token names; call again, or call \
-         the node that made them; if they were lost with a disk or by a restore, begin a new \
-         session"
+         the node that made them; if that node is lost, replace it"
     )]
     Behind,
     /// The node is not a replica.

@@ -71,8 +71,9 @@ impl Replica {
             let has_read = request.level == Level::One;
             let margin = self.config.retry_after.min(request.timeout / 4);
             let give_up_at = self.now + (request.timeout - margin);
-            let call =
+            let mut call =
                 Call { ticket, request, key, deadline, ask_at: self.now, give_up_at, has_read };
+            self.drop_lost_past(&mut call);
             match self.admit(&call.request) {
                 Err(failure) => self.answer(ticket, Err(failure), out),
                 Ok(()) if self.is_behind(&call) => self.wait_for_past(call, out),

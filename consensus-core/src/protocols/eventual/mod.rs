@@ -25,7 +25,7 @@
 //!
 //! A session token is a version vector too. It gives its caller causal order across keys
 //! (`sessions.rs`). For that, each replica tracks up to which dots it has the changes to all keys
-//! (`completeness.rs`).
+//! (`completeness.rs`). Changes that no member has are dropped from a token (`lost_past.rs`).
 //!
 //! # Views
 //!
@@ -42,12 +42,13 @@ mod counting;
 mod execution;
 mod field;
 mod hints;
-mod host;
+pub(crate) mod host;
 mod indexes;
 pub(crate) mod invariants;
 mod journal;
 mod last_write;
 mod listing;
+mod lost_past;
 mod machine;
 mod map;
 mod message;

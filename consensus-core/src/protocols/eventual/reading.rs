@@ -15,7 +15,7 @@ use super::{
     listing::Basis,
     message::{Body, MESSAGE_BYTES, RequestId, WantedKey},
     mutant::Mutant,
-    replica::Replica,
+    replica::{Merged, Replica},
     store::digest,
 };
 use crate::{
@@ -174,10 +174,11 @@ impl Replica {
         out: &mut Vec<Effect>,
     ) {
         self.reads.has_merged = true;
-        if !records.iter().all(|(key, record)| self.merge(key, record, out)) {
+        let merged = self.merge(&records, out);
+        if merged == Merged::NotYet {
             return;
         }
-        if self.on_pulled_records(from, id, upto, out) {
+        if self.on_pulled_records(from, id, upto, merged, out) || merged != Merged::All {
             return;
         }
         self.repair(from, records, out);

@@ -13,6 +13,7 @@ use super::{
     counting::Stability,
     host::{Config, Effect, Input, Status},
     journal::{Fact, Journal, JournalRecord, Progress},
+    lost_past::Searches,
     message::{Body, Message, RequestId},
     mutant::Mutant,
     reading::Reads,
@@ -28,6 +29,7 @@ use super::{
 use crate::{
     base::{
         clocks::HybridClock,
+        node_mutant::Mutant as NodeMutant,
         sorted::SortedMap,
         time::{Time, WallTime},
     },
@@ -44,6 +46,16 @@ use crate::{
 
 /// The maximum number of answers to peers that wait for the disk. Peers ask again.
 const DEFERRED_MAX: usize = 1 << 16;
+
+/// Which of a peer's records were merged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Merged {
+    All,
+    /// All but those that would become too long for the journal.
+    AllThatFit,
+    /// A record cannot be taken now, so the later ones were not tried.
+    NotYet,
+}
 
 /// A replica of an eventual group.
 #[derive(Clone, Debug)]
@@ -68,6 +80,7 @@ pub struct Replica {
     pub(super) folded_max: u64,
     pub(super) complete: Completeness,
     pub(super) waiting: Waiting,
+    pub(super) searches: Searches,
     /// The number of calls without an answer.
     pub(super) calls: usize,
     pub(super) watches: Watches,
@@ -117,6 +130,7 @@ impl Replica {
             folded_max: 0,
             complete: Completeness::default(),
             waiting: Waiting::default(),
+            searches: Searches::new(),
             calls: 0,
             watches: Watches::default(),
             writes: Writes::default(),
@@ -181,6 +195,10 @@ impl Replica {
     pub fn step(&mut self, (now, wall): (Time, WallTime), input: Input, out: &mut Vec<Effect>) {
         self.now = now;
         self.wall = wall;
+        // The clock may go back, because a write replaces earlier ones by their dots.
+        if !self.config.node_bugs.has(NodeMutant::CorrectedClockWins) {
+            self.clock.follow_correction(wall);
+        }
         match input {
             Input::Tick => self.on_tick(out),
             Input::Calls(calls) => self.on_calls(calls, out),
@@ -324,18 +342,43 @@ impl Replica {
         Stability { stable, closed: &rounds.closed, bugs: self.config.bugs }
     }
 
-    /// Merges a peer's record. Returns false if the record cannot be taken now.
-    pub(super) fn merge(&mut self, key: &Bytes, bytes: &Bytes, out: &mut Vec<Effect>) -> bool {
-        let is_known = self.store.get(key).is_some_and(|stored| stored.bytes == *bytes);
-        if is_known {
-            return true;
+    /// Merges the records of a peer.
+    pub(super) fn merge(&mut self, records: &[(Bytes, Bytes)], out: &mut Vec<Effect>) -> Merged {
+        let mut merged = Merged::All;
+        for (key, bytes) in records {
+            let is_known = self.store.get(key).is_some_and(|stored| stored.bytes == *bytes);
+            if is_known {
+                continue;
+            }
+            if !self.journal.has_room() {
+                return Merged::NotYet;
+            }
+            let Some(theirs) = self.decode_mergeable(bytes) else { return Merged::NotYet };
+            if self.would_outgrow_journal(key, &theirs, bytes.len()) {
+                tracing::error!(
+                    group = ?self.config.group, ?key,
+                    "a peer's state of this key is not merged, because the result would not fit into \
+                     a journal file; remove something from the state, or raise `journal.segment_bytes`"
+                );
+                merged = Merged::AllThatFit;
+            } else {
+                self.merge_regardless_of_room(key, theirs, out);
+            }
         }
-        if !self.journal.has_room() {
+        merged
+    }
+
+    /// Returns whether a merge would give a record that the journal refuses, which ends the node.
+    fn would_outgrow_journal(&self, key: &Bytes, theirs: &Record, their_bytes: usize) -> bool {
+        let own_bytes = self.store.get(key).map_or(0, |stored| stored.bytes.len());
+        // The last sixteenth is for headers, and for the records that are staged with this one.
+        let limit = own_bytes.max(self.config.segment_bytes / 16 * 15);
+        if own_bytes + their_bytes <= limit {
             return false;
         }
-        let Some(theirs) = self.decode_mergeable(bytes) else { return false };
-        self.merge_regardless_of_room(key, theirs, out);
-        true
+        let mut merged = self.store.record(key);
+        merged.merge(theirs.clone(), &self.progress.rounds.closed);
+        merged.encode().len() > limit
     }
 
     /// Decodes a record, unless it is damaged or cannot be merged yet.

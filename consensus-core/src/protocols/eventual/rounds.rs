@@ -117,6 +117,7 @@ impl Replica {
         self.progress.view = view;
         self.view_token = self.persist_progress(out);
         self.round.finished = 0;
+        self.searches.clear();
         self.round.last_finished = None;
         self.hasten_pulls();
     }
@@ -240,6 +241,7 @@ impl Replica {
             is_synced: self.is_counted() && 2 * (counted + 1) > others + 1,
             has_finished: self.round.last_finished == Some(self.progress.rounds.number),
             wants_round: self.round.has_seed
+                || self.is_searching()
                 || !self.store.pending.is_empty()
                 || !seen.dots().all(|dot| stability.has(dot)),
             seen: seen.vector,

@@ -80,6 +80,7 @@ impl Replica {
     }
 
     fn ask_for_past(&mut self, call: &mut Call, out: &mut Vec<Effect>) {
+        self.search_past(call);
         call.ask_at = self.now + self.config.retry_after;
         if call.reads_many_keys() { self.hasten_pulls() } else { self.fetch(call, out) }
     }
@@ -106,6 +107,7 @@ impl Replica {
         let mut due = Vec::from_iter(self.waiting.stalled.extract_if(.., is_due));
         due.extend(self.waiting.recent.extract_if(.., is_due));
         for mut call in due {
+            self.drop_lost_past(&mut call);
             if !self.is_behind(&call) {
                 self.start(call, out);
             } else if has_expired(&call) {

@@ -14,7 +14,7 @@ use super::{
     host::Effect,
     message::{Body, MESSAGE_BYTES, RequestId},
     mutant::Mutant,
-    replica::Replica,
+    replica::{Merged, Replica},
 };
 use crate::{
     base::{sorted::SortedMap, time::Time},
@@ -143,7 +143,7 @@ impl Replica {
         out: &mut Vec<Effect>,
     ) {
         self.reads.has_merged = true;
-        let are_merged = records.iter().all(|(key, record)| self.merge(key, record, out));
+        let are_merged = self.merge(&records, out) == Merged::All;
         if let Some(dots) = dots
             && (are_merged || self.config.bugs.has(Mutant::RefusedBatchCounts))
         {

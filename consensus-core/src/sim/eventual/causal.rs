@@ -178,7 +178,8 @@ impl<const LAZY: bool> World<'_, LAZY> {
     /// the writers of the members.
     pub(super) fn serves_all_tokens(&self, id: NodeId, running: &[Writer]) -> bool {
         let closed = &self.latest().0.rounds.closed;
-        // No round can close a writer if all its changes were lost.
+        // No round can close a writer if all its changes were lost. A replica gives such a writer up
+        // only after a call has named it.
         let has_vanished = |writer: Writer| {
             self.may_have_lost_writers
                 && !running.contains(&writer)

@@ -41,6 +41,11 @@ impl<const LAZY: bool> World<'_, LAZY> {
             self.node(id).has_finished_round = true;
             self.on_image.take_if(|node| *node == id);
         }
+        for writer in Vec::from_iter(self.replica(id).into_iter().flat_map(Replica::lost_writers)) {
+            if self.lost_writers.insert(writer) {
+                self.check_stable()?;
+            }
+        }
         for effect in effects {
             if let Effect::Ran(ticket, dot) = effect {
                 self.check_past(id, ticket.0 as usize)?;
@@ -236,7 +241,8 @@ impl<const LAZY: bool> World<'_, LAZY> {
         }
     }
 
-    /// Finds the changes that no member has when their dots become stable. They are lost for good.
+    /// Finds the changes that no member has when their dots become stable, or when a replica gives
+    /// their writer up. They are lost for good.
     pub(super) fn check_stable(&mut self) -> Checked {
         let rounds = &self.latest().0.rounds;
         let stable = rounds.stable();
@@ -245,8 +251,9 @@ impl<const LAZY: bool> World<'_, LAZY> {
         let mut vanished = None;
         for (key, history) in self.history.iter_mut().enumerate() {
             for (number, change) in history.changes.iter_mut().enumerate() {
-                let is_stable =
-                    stable.covers(change.dot, &closed) || closed.contains_key(&change.dot.writer);
+                let is_stable = stable.covers(change.dot, &closed)
+                    || closed.contains_key(&change.dot.writer)
+                    || self.lost_writers.contains(&change.dot.writer);
                 if history.settled.has(number) || !is_stable {
                     continue;
                 }

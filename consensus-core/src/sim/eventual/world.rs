@@ -124,6 +124,8 @@ pub(super) struct World<'a, const LAZY: bool> {
     pub(super) issued: Context,
     /// Whether a fault may have destroyed every change of a writer, although a caller has seen one.
     pub(super) may_have_lost_writers: bool,
+    /// The writers that some replica has searched for in vain.
+    pub(super) lost_writers: BTreeSet<Writer>,
     /// In a run that begins with the previous version of the framework: when the group is raised.
     pub(super) raised_from: Option<Time>,
     /// The node that runs on an old disk image, until it has finished a round.
@@ -170,6 +172,7 @@ impl<'a, const LAZY: bool> World<'a, LAZY> {
             sessions: Default::default(),
             issued: Context::default(),
             may_have_lost_writers: false,
+            lost_writers: BTreeSet::new(),
             raised_from: (random.below(8) == 0)
                 .then(|| Time::ZERO + random.between(Duration::ZERO, plan.duration())),
             on_image: None,

@@ -52,6 +52,7 @@ pub(super) fn all() -> impl Iterator<Item = KnownBug> {
         KnownBug::SpillSurvivesRestart,
         KnownBug::SnapshotRemovedEarly,
         KnownBug::LateJobCounts,
+        KnownBug::UnhostedReplicaKeepsJournal,
         KnownBug::NewNodeWaitsInLastEpoch,
         KnownBug::OneApprovalSuffices,
         KnownBug::AbandonedEpochBlocks,
@@ -194,6 +195,7 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::LeavingNodeWritesAlone
         | KnownBug::MarginOfMajorities
         | KnownBug::ChangeMissesGroup => false,
+        KnownBug::UnhostedReplicaKeepsJournal => super::aftermath::can_move_dropped_family(plan),
         KnownBug::OfCore(mutant) => can_show_mutant(mutant, plan),
     }
 }
@@ -212,6 +214,12 @@ fn can_show_mutant(mutant: NodeMutant, plan: &Plan) -> bool {
         | NodeMutant::FailedReadAnswered
         | NodeMutant::FailedReadApplied
         | NodeMutant::CheckpointAppliedAgain => plan.storage_memory.is_some(),
+        NodeMutant::CorrectedClockWins => plan.has_eventual_family && plan.has_wrong_clocks(),
+        NodeMutant::LostPastAwaited => {
+            plan.has_eventual_family
+                && plan.work.contains(&Work::Session)
+                && plan.ending != Ending::None
+        }
         NodeMutant::FormerBoundForgotten => is_sharded,
         NodeMutant::LookupIgnoresLocks => {
             plan.work.contains(&Work::Scan) && plan.work.contains(&Work::Transfer)

@@ -13,6 +13,7 @@
 //! 4. The faults end. Families on disk are then damaged or converted (`on_disk.rs`).
 //! 5. All work must be finished, and must have taken effect once (`rest.rs`).
 //! 6. Callers make requests that the cluster must refuse (`refusals.rs`).
+//! 7. The faults that have ended must have no effect any more (`aftermath.rs`).
 //!
 //! A few seeds choose a lean cluster instead, whose faults last much longer (`long_run.rs`).
 //! In a few others, the owners of the nodes make mistakes with their keys (`key_mistakes.rs`).
@@ -20,6 +21,7 @@
 //! `docs/internals/simulating-nodes.md` says how to run seeds, and how to read a failure.
 
 mod absence;
+mod aftermath;
 mod callers;
 mod coverage;
 mod desks;
@@ -106,6 +108,7 @@ async fn run(mut service: Rc<Service>, mut random: Random) {
     }
     rest::check(&service, &mut random).await;
     refusals::check(&service, &mut random).await;
+    aftermath::check(&service, &mut random).await;
 }
 
 /// Lets faults come and go, freezes them, and checks the progress under those that remain.

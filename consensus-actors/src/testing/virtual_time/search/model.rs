@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use consensus_core::{CommitToken, Outcome};
+use consensus_core::{CommitToken, Outcome, eventual::SessionToken};
 use tokio::time::Instant;
 
 use super::{
@@ -99,6 +99,8 @@ pub(super) struct Model {
     decisions: BTreeMap<String, u64>,
     /// The sagas of the present cluster whose start was acknowledged.
     pub(super) errands: BTreeSet<u64>,
+    /// The past of all authors of pages together, also from earlier clusters.
+    pub(super) authors_token: SessionToken,
     /// The transactions with the present cluster's desks, and what their callers were told.
     pub(super) bookings: BTreeMap<u64, Outcome>,
     /// The visits to the present cluster's page that were acknowledged, and that were attempted.

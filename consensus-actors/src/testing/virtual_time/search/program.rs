@@ -13,7 +13,7 @@ use std::{
 use consensus_actors::{
     Family, Result, Storage,
     effects::{Sink, Target},
-    eventual::Counter,
+    eventual::{Counter, LastWrite},
     prelude::*,
 };
 use consensus_core::{
@@ -238,6 +238,7 @@ impl Ledger {
 #[replica(protocol = eventual, keyed = String)]
 pub(super) struct Page {
     visits: Counter,
+    editor: LastWrite<u64>,
 }
 
 #[replicated(pub(super))]
@@ -245,6 +246,16 @@ impl Page {
     #[command]
     fn visit(&mut self, cx: &mut Cx) -> i64 {
         self.visits.add(cx, 1)
+    }
+
+    #[command]
+    fn edit(&mut self, editor: u64, cx: &mut Cx) {
+        self.editor.set(cx, editor);
+    }
+
+    #[query]
+    fn editor(&self) -> Option<u64> {
+        self.editor.get().copied()
     }
 
     #[query]

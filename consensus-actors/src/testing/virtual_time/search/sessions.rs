@@ -72,6 +72,7 @@ async fn follow_causes(service: &Service, pages: &Family<Page>, random: &mut Ran
     author.at(&cause).visit().write(Level::Quorum).await?;
     let author = move_on(author, service, random, pages_of);
     author.at(&effect).visit().await?;
+    keep_token(service, &author);
 
     let reader = move_on(pages.session(), service, random, pages_of);
     if random.chance(300) {
@@ -91,6 +92,12 @@ async fn follow_causes(service: &Service, pages: &Family<Page>, random: &mut Ran
     };
     assert!(causes >= effects, "a session sees {effects} effects, and then only {causes} causes");
     Ok(())
+}
+
+/// Keeps the token of a session until the end of the run, as a cookie would.
+pub(super) fn keep_token(service: &Service, author: &Session<Page>) {
+    let kept = &mut service.model.borrow_mut().authors_token;
+    *kept = kept.merge(&author.token()).expect("both tokens are of the pages");
 }
 
 fn visits_of(page: &str, listed: &crate::replicated::scan::Page<(String, i64)>) -> i64 {

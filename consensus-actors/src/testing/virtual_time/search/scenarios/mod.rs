@@ -3,6 +3,7 @@
 //! Those in this file are an operator's. They use the search's cluster, its callers and its checks.
 //! Most of the modules below need minutes or exact counts, and so run on a lean cluster.
 
+mod aftermath;
 mod clocks;
 mod directories;
 mod forced_decisions;

@@ -1,0 +1,96 @@
+//! Faults whose effects must end with them. Each scenario is followed by its known bugs.
+
+use std::{rc::Rc, time::Duration};
+
+use consensus_actors::Code;
+use consensus_core::mutants::NodeMutant;
+use tokio::time::sleep;
+
+use super::{Stage, run};
+use crate::{
+    base::known_bugs::KnownBug,
+    config::sharding::Sharding,
+    testing::virtual_time::{
+        faults::Outage,
+        search::{aftermath, operator::Operator, plan::Plan, sessions::keep_token},
+    },
+};
+
+const HOUR_MS: i64 = 3_600_000;
+
+fn eventual_plan() -> Plan {
+    Plan { has_eventual_family: true, keys: 1, ..Plan::calm(3) }
+}
+
+// Goal: a node that has written while its clock was ahead loses conflicts again after the correction.
+#[test]
+fn corrected_clock_wins_no_more_conflicts() {
+    run(eventual_plan(), async |service, _| {
+        let pages = service.running(1).handles.pages.expect("the plan has pages");
+        service.machines.set_wall(1, HOUR_MS);
+        pages.at("any").visit().await.expect("the node serves");
+        service.level_clocks();
+        aftermath::check_later_write_wins(&service).await;
+    });
+}
+
+#[test]
+#[should_panic(expected = "an earlier write wins")]
+fn corrected_clock_would_keep_winning() {
+    KnownBug::put_back(Some(KnownBug::OfCore(NodeMutant::CorrectedClockWins)));
+    corrected_clock_wins_no_more_conflicts();
+}
+
+// Goal: a session waits for the only write of a node while that node is a member, and goes on
+// without the write once the node is replaced.
+#[test]
+fn session_outlives_its_only_writer() {
+    run(eventual_plan(), async |service, mut random| {
+        let pages_on = |node| service.running(node).handles.pages.expect("the plan has pages");
+        sleep(Duration::from_secs(3)).await;
+        Outage::isolation(&*service, 3).begin(&*service, Duration::MAX);
+        let author = pages_on(3).session();
+        author.at("lost").visit().await.expect("each node takes writes");
+        keep_token(&service, &author);
+        let read = pages_on(1).session_after(author.token()).at("lost").visits().await;
+        assert_eq!(read.map_err(|error| error.code()), Err(Code::Behind), "a write is missed");
+
+        service.give_up(3);
+        let operator = Operator::new(&service, random.fork());
+        Stage { service: Rc::clone(&service), operator, random }.replace(3, 1).await;
+        aftermath::check_kept_tokens(&service).await;
+    });
+}
+
+#[test]
+#[should_panic(expected = "a query with an old token")]
+fn session_would_wait_for_ever() {
+    KnownBug::put_back(Some(KnownBug::OfCore(NodeMutant::LostPastAwaited)));
+    session_outlives_its_only_writer();
+}
+
+#[test]
+#[should_panic(expected = "a write is missed")]
+fn session_would_miss_a_write() {
+    KnownBug::put_back(Some(KnownBug::OfCore(NodeMutant::PastGivenUpEarly)));
+    session_outlives_its_only_writer();
+}
+
+// Goal: the journal of a node stays small after the replicas of a family that it lacks have left.
+#[test]
+fn journal_releases_a_dropped_family() {
+    let dead_after = Duration::from_secs(4);
+    let plan = Plan { sharding: Sharding::Hash, keys: 1, dead_after, ..Plan::calm(4) };
+    run(plan, async |service, mut random| {
+        aftermath::check_journal_without_family(&service, &mut random).await;
+        let (_, tally) = service.machines.seen();
+        assert_eq!(tally.of("journal freed of a dropped family"), 1);
+    });
+}
+
+#[test]
+#[should_panic(expected = "keeps growing")]
+fn journal_would_keep_a_dropped_family() {
+    KnownBug::put_back(Some(KnownBug::UnhostedReplicaKeepsJournal));
+    journal_releases_a_dropped_family();
+}
