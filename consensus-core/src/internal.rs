@@ -9,6 +9,7 @@ pub use crate::{
     protocols::{
         eventual::{invariants::check_eventual_indexes, rounds::pull_times},
         multi_paxos::quorum_rule::{Phase1, QuorumRule, set_quorum_rule},
+        pbft::log_time::VOUCHED_TIME_FROM,
         regions::invariants::{check_map, check_round},
     },
     server::{

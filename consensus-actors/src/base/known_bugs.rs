@@ -151,6 +151,8 @@ pub(crate) enum KnownBug {
     SuccessorStaysLearner,
     /// The journal keeps the records of a deleted replica whose family the node does not host.
     UnhostedReplicaKeepsJournal,
+    /// Under PBFT, the time in the log stands still until the clocks have caught up with it.
+    PbftTimeStandsStill,
     /// A bug in `consensus-core`.
     #[cfg(test)]
     OfCore(NodeMutant),

@@ -318,7 +318,7 @@ settings! {
     /// How much a group's time slows down while it is ahead of the nodes' clocks, in percent, from
     /// 0 to 50. The time that commands and timers see never goes back, so it is ahead after you
     /// correct clocks that were fast. Slowing it down lets the clocks catch up. With 0, timers run
-    /// at normal speed, and the group's time stays ahead. pbft ignores this setting.
+    /// at normal speed, and the group's time stays ahead.
     CLOCK_SLEW: u64 = Key::group("clock_slew").default("50").check(clock_slew)
         => Differ::Tolerated("The leader's value applies, or with pbft that of several replicas."),
         Change::Yes;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use consensus_core::{
-    Input,
+    Input, WallTime,
     pbft::{self, Control, Pbft, Request, Role, State},
     server::ProtocolOutput,
 };
@@ -51,5 +51,9 @@ impl Hosted for Pbft {
 impl HostedLog for Pbft {
     fn signed_request(request: Request) -> Input<Self> {
         Input::Control(Control::Request(request))
+    }
+
+    fn pace(reached: WallTime, slowdown_percent: u8) -> Option<Input<Self>> {
+        Some(Input::Control(Control::Pace(reached, slowdown_percent)))
     }
 }

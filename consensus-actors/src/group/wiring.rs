@@ -10,6 +10,7 @@ use std::{
 use actix::Addr;
 use consensus_core::{
     Address, GroupId, Index, Input, LogProtocol, Membership, NodeId, Process, Status, Token,
+    WallTime,
     client::{Attempted, Response},
     codec::{Decode, DecodeError, Encode, take_u64},
     msgpack::read_value,
@@ -59,6 +60,12 @@ impl<C: InputSink<Process: HostedLog>> ProtocolHandle for C {
 
     fn take_snapshot(&self) {
         self.send([C::Process::take_snapshot()]);
+    }
+
+    fn set_pace(&self, reached: WallTime, slowdown_percent: u8) {
+        if let Some(input) = C::Process::pace(reached, slowdown_percent) {
+            self.send([input]);
+        }
     }
 
     fn set_keys(&self, history: KeyHistory) {

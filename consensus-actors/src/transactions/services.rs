@@ -15,6 +15,7 @@ use consensus_core::{
     GroupId, Outcome, WallTime,
     client::Ask,
     codec::{Decode, Encode},
+    internal::VOUCHED_TIME_FROM,
     replica::GroupCommand,
     sorted::SortedMap,
     transaction::{Answer, DEMANDS_FROM, TransactionCommand, TransactionId},
@@ -231,9 +232,9 @@ impl TransactionServices {
         }
     }
 
-    /// Asks the home for the decision, for a group that holds locks. If the home takes demands, it
-    /// will have a decision within seconds. Otherwise that may take until `expires`.
-    pub(super) async fn demand_decision(
+    /// Asks the home for the decision, for a participant that holds locks. If the home takes demands,
+    /// it will have a decision within seconds. Otherwise that may take until `expires`.
+    pub(crate) async fn demand_decision(
         &self,
         home: GroupId,
         id: TransactionId,
@@ -255,10 +256,9 @@ impl TransactionServices {
 /// Returns whether a home gives up an undecided transaction soon after a participant has asked.
 pub(super) fn takes_demands(sink: &Arc<dyn CallSink>) -> bool {
     let Some(group) = sink.group() else { return false };
-    // Under PBFT, one faulty replica could use demands to abort slow transactions.
-    group.status.versions().framework >= DEMANDS_FROM
-        && group.status.byzantine().is_none()
-        && !KnownBug::LocksOutlastWrongClock.is_back()
+    let is_byzantine = group.status.byzantine().is_some();
+    let needed = if is_byzantine { VOUCHED_TIME_FROM } else { DEMANDS_FROM };
+    group.status.versions().framework >= needed && !KnownBug::LocksOutlastWrongClock.is_back()
 }
 
 /// Sends an entry of a transaction at once. The future returns the group's answer.

@@ -131,4 +131,10 @@ crate::base::bug_switch::mutants! {
     /// An eventual replica gives up the past of a session without asking all members.
     PastGivenUpEarly = "node-past-given-up-early", "session_would_miss_a_write",
         "a session waits for a write as long as a member may have it";
+    /// One PBFT replica can move the time in the log.
+    TimeOfOneReplica = "node-time-of-one-replica", "vouched_time_finds_bugs",
+        "a correct replica vouches for the time that commands see";
+    /// The request of a PBFT replica does not age while the log is ahead of the clocks.
+    RequestOutlivesKey = "node-request-outlives-key", "vouched_time_finds_bugs",
+        "a withheld request expires before its idempotency key";
 }

@@ -69,8 +69,7 @@ impl<C, R> Server<C, R> {
         }
         let stamp = self.stamp(now, out);
         let fire_upto = WallTime(stamp.0.saturating_sub(self.timer_delay_ms(now)));
-        // Under PBFT, the time in the log stands still until the clocks have reached it.
-        let unlogged = if self.trusts_peers() {
+        let unlogged = if self.trusts_peers() || self.is_time_vouched(now.time) {
             self.stamps.unlogged(self.replica.now())
         } else {
             Duration::ZERO

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::{Effect, Effects, Event, Now, Server};
 use crate::{
     base::time::{Time, WallTime},
+    protocols::pbft::log_time::VOUCHED_TIME_FROM,
     state::replica::{AnyReplica, GroupCommand, VoterClocks},
 };
 
@@ -14,6 +15,9 @@ const ADVANCES_FROM: u32 = 1;
 /// The time in the log has jumped if it is this far ahead of the latest time stamp.
 const JUMP_MILLISECONDS: u64 = 100;
 
+/// Under PBFT, the primary's clock alone can put the log so far ahead, by default.
+const USUAL_LEAD_MAX: Duration = Duration::from_secs(10);
+
 pub(super) struct Stamps {
     clocks: VoterClocks,
     /// How often the peers' reports are evaluated. Their readings are advanced in between.
@@ -22,11 +26,20 @@ pub(super) struct Stamps {
     latest: WallTime,
     /// When the clocks were read for `latest`. All steps at that time share the reading.
     read_at: Time,
+    /// Under PBFT, the time in the log from which the stamps were last counted.
+    followed: WallTime,
 }
 
 impl Stamps {
     pub(super) fn new(clocks: VoterClocks, interval: Duration) -> Self {
-        Self { clocks, interval, due: Time::ZERO, latest: WallTime::default(), read_at: Time::ZERO }
+        Self {
+            clocks,
+            interval,
+            due: Time::ZERO,
+            latest: WallTime::default(),
+            read_at: Time::ZERO,
+            followed: WallTime::default(),
+        }
     }
 
     /// Returns the time stamp for commands.
@@ -61,6 +74,13 @@ impl Stamps {
     #[inline]
     pub(super) fn is_due(&self, now: Time, log: WallTime) -> bool {
         now >= self.due || log.0.saturating_sub(self.latest.0) > JUMP_MILLISECONDS
+    }
+
+    /// Lets the stamps count on from the time in the log, if that has changed.
+    fn follow(&mut self, log: WallTime, now: Time) {
+        if std::mem::replace(&mut self.followed, log) != log {
+            self.clocks.count_from(log, now);
+        }
     }
 
     /// Reads the clocks. Returns whether the time stamp may have jumped.
@@ -100,9 +120,17 @@ impl<C, R> Server<C, R> {
 
     /// Returns by how many percent the time in the log is slowed while it is ahead.
     pub fn log_time_slowdown(&self) -> u8 {
-        // Under PBFT, an entry must have about the time of the clocks, so the log's time stands
-        // still.
-        if self.config.faulty_max.is_some() { 100 } else { self.config.clock_slew }
+        let can_pass =
+            self.trusts_peers() || self.replica.versions().framework >= VOUCHED_TIME_FROM;
+        if can_pass { self.config.clock_slew } else { 100 }
+    }
+
+    /// Returns whether the log is ahead of the clocks, and PBFT lets its time pass. The stamps are
+    /// then only estimates of the time that the next entry will get.
+    pub(super) fn is_time_vouched(&self, now: Time) -> bool {
+        !self.trusts_peers()
+            && self.replica.versions().framework >= VOUCHED_TIME_FROM
+            && self.log_time_lead(now) > USUAL_LEAD_MAX
     }
 
     /// Returns the time stamp for commands. If clocks were corrected, a leader also proposes to
@@ -112,6 +140,9 @@ impl<C, R> Server<C, R> {
         let log = self.replica.now();
         if self.stamps.is_current(now.time, log) {
             return self.stamps.latest();
+        }
+        if self.is_time_vouched(now.time) {
+            self.stamps.follow(log, now.time);
         }
         let may_have_jumped = self.stamps.read(now, log);
         if may_have_jumped {

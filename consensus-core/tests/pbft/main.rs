@@ -13,6 +13,7 @@ mod clients;
 mod epochs;
 mod exhaustive;
 mod group;
+mod log_time;
 mod mutants;
 mod random;
 mod replica;

@@ -35,7 +35,7 @@ impl Replica {
         Self::with_config(config_with_history(number, keyrings))
     }
 
-    fn with_config(config: Config) -> Self {
+    pub(crate) fn with_config(config: Config) -> Self {
         let number = config.id().number();
         let process = Pbft::recover(config, Time::ZERO, []).expect("it is new");
         let mut replica =

@@ -2,7 +2,10 @@
 
 use std::{sync::LazyLock, time::Duration};
 
-use consensus_core::sorted::{self, SortedMap};
+use consensus_core::{
+    pbft::REQUEST_LIFETIME,
+    sorted::{self, SortedMap},
+};
 
 use super::Findings;
 use crate::{
@@ -258,8 +261,11 @@ fn check_log_time(nodes: &[&NodeStatus], out: &mut Findings) {
         problem += &format!("; {} groups are slowed in all", slowed.len());
     }
     let fix = match group.pbft {
-        Some(_) => "see docs/clocks.md#after-the-clocks-were-ahead",
-        None => {
+        Some(_) if Duration::from_millis(effects.log_time_ahead_ms) > REQUEST_LIFETIME => {
+            "check the clocks; if clients from `connect` get no answers, call over HTTP, or restore \
+             a backup: docs/clocks.md#after-the-clocks-were-ahead"
+        }
+        Some(_) | None => {
             "check the clocks; if they are right, wait twice that time, or restart the nodes one at \
              a time with `clock_slew = 0`: docs/clocks.md#after-the-clocks-were-ahead"
         }

@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 
 use actix::Addr;
 use consensus_core::{
-    GroupId, Index, Membership, NodeId, Time,
+    GroupId, Index, Membership, NodeId, Time, WallTime,
     pbft::KeyHistory,
     replica::ClockReading,
     server::{NodeView, ProtocolInput},
@@ -39,6 +39,9 @@ pub(crate) trait ProtocolHandle: Send + Sync {
 
     /// Passes on the keys that the node's owner has given it. Only PBFT has a use for them.
     fn set_keys(&self, _: KeyHistory) {}
+
+    /// Says how the time in the log passes while it is ahead of the clocks. Only PBFT needs that.
+    fn set_pace(&self, _reached: WallTime, _slowdown_percent: u8) {}
 
     /// Requests how far the log of each follower is known to match.
     fn request_follower_progress(&self, answer: oneshot::Sender<Vec<(NodeId, Index)>>);

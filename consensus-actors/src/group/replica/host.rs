@@ -9,6 +9,7 @@ use consensus_core::{
     codec::Encode,
     divergence::Verdict,
     internal,
+    internal::VOUCHED_TIME_FROM,
     internal::set_call_from_sink,
     releases::Release,
     replica::{AnyReplica, BatchReplies, Rejection, Reply, Versions},
@@ -32,6 +33,7 @@ use crate::{
     base::{
         abort::AbortOnPanic,
         error::{Code, Error, Result},
+        known_bugs::KnownBug,
         runtime,
     },
     group::{
@@ -680,6 +682,16 @@ impl ReplicaHost {
         self.me().run(|host| host.input(Input::Protocol(refusals)));
     }
 
+    fn on_releases_changed(&mut self) {
+        let replica = self.replica();
+        if replica.versions().framework >= VOUCHED_TIME_FROM
+            && !KnownBug::PbftTimeStandsStill.is_back()
+        {
+            self.context.protocol.set_pace(replica.now(), self.server.log_time_slowdown());
+        }
+        self.publish_releases();
+    }
+
     fn send_to_protocol(&mut self, now: Time, input: ProtocolInput) {
         if self.context.group_status.awaits_roles() {
             if let ProtocolInput::Read(reads) = &input {
@@ -808,7 +820,7 @@ impl ReplicaHost {
                     metrics.on_rerouted(self.server.leader() == Some(*node));
                 }
             }
-            Event::ReleasesChanged => self.publish_releases(),
+            Event::ReleasesChanged => self.on_releases_changed(),
             Event::Stopped(Some(reason)) => tracing::error!(
                 %node, %group, %reason,
                 "this node has stopped applying commands to the group; other groups and nodes \

@@ -17,7 +17,7 @@ use std::{
 
 use actix::{Actor, ActorFuture, AsyncContext, Context};
 use consensus_core::{
-    Address, Effect, Effects, Input, LogProtocol, Status, Time, Token,
+    Address, Effect, Effects, Input, LogProtocol, Status, Time, Token, WallTime,
     codec::{Decode, Encode},
     pbft::Request,
     role::{Role, Seated, advance},
@@ -64,6 +64,11 @@ pub(crate) trait HostedLog: LogProtocol<Config: Clone + Send> + Hosted {
     /// Creates the input for the signed request of a remote client.
     fn signed_request(_: Request) -> Input<Self> {
         Input::Tick
+    }
+
+    /// Creates the input that lets the time in the log pass, if the protocol itself sets that time.
+    fn pace(_reached: WallTime, _slowdown_percent: u8) -> Option<Input<Self>> {
+        None
     }
 }
 

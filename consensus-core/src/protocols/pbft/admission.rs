@@ -99,12 +99,13 @@ impl State {
                     | EffectCommand::RetryLetter(_)
                     | EffectCommand::DropLetter(_) => false,
                 },
+                // The backups of an earlier release would refuse the whole batch.
+                Some(GroupCommand::DemandDecision { .. }) => is_replica && self.pace.is_some(),
                 Some(GroupCommand::KeyLifetime(lifetime)) => {
                     is_replica && lifetime == self.config.byzantine.key_lifetime
                 }
                 Some(
                     GroupCommand::Advance { .. }
-                    | GroupCommand::DemandDecision { .. }
                     | GroupCommand::PassOver { .. }
                     | GroupCommand::Repair(_)
                     | GroupCommand::HandOver(_),

@@ -57,7 +57,9 @@ impl State {
                 self.clients.record(&request.body);
                 self.pool.on_served(request.body.client.key, self.now);
                 wants_checkpoint |= request.body.wants_checkpoint;
-                self.execute_request(request, out);
+                if !self.has_expired_in_log(&request.body) {
+                    self.execute_request(request, out);
+                }
             }
         }
         if wants_checkpoint && self.clients.allows_checkpoint(batch.time) {
@@ -80,13 +82,14 @@ impl State {
             Some(sent) => (sent.commands, sent.reads),
             None => self.remote_tickets(request),
         };
+        let time = self.log_time();
         let mut tickets = commands.into_iter();
         let mut entries = Vec::with_capacity(request.body.commands.len());
         for command in &request.body.commands {
             match (self.entry_of(request.body.client, command), tickets.next()) {
                 (Some(entry), ticket) => {
                     self.index = self.index.next();
-                    let command = Some(Envelope::stamped(entry, self.clients.time));
+                    let command = Some(Envelope::stamped(entry, time));
                     entries.push(Decided { index: self.index, command, ticket });
                 }
                 (None, Some(ticket)) => out.push(Effect::Done { ticket }),

@@ -133,13 +133,13 @@ impl State {
         calls.bytes -= commands.iter().map(|command| command.len()).sum::<usize>();
         calls.number += 1;
         // With a slow clock, the request would seem to have expired.
-        let body =
-            RequestBody::new(self.config.client(), calls.number, time.max(self.clients.time));
+        let time = time.max(self.log_time());
+        let body = RequestBody::new(self.config.client(), self.calls.number, time);
         let request =
             self.config.signer().sign_request(RequestBody { commands, wants_checkpoint, ..body });
         let signed_at = self.now;
-        let reads = mem::take(&mut calls.reads);
-        calls.in_flight =
+        let reads = mem::take(&mut self.calls.reads);
+        self.calls.in_flight =
             Some(OwnRequest { request: request.clone(), signed_at, commands: tickets, reads });
         self.pool.add(request.clone(), self.now);
         if self.has_begun() {

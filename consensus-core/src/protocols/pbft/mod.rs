@@ -21,7 +21,8 @@
 //! * A request has all calls that wait at its client, so that they share one signature.
 //! * A node answers its own callers from its own state (`local_calls.rs`). Only remote clients
 //!   compare replies (`remote_client.rs`).
-//! * A batch has a time, which backups compare with their clocks. Commands see that time.
+//! * A batch has a time, which backups compare with their clocks. Commands see that time, unless
+//!   the log is ahead of the clocks (`log_time.rs`).
 //! * A primary uses half of the window that backups accept (PBFT-P08).
 //! * The replicas and their keys can change (`changes.rs`, `epochs.rs`).
 
@@ -46,6 +47,7 @@ mod keyring;
 mod keys;
 mod local_calls;
 mod log_protocol;
+pub(crate) mod log_time;
 mod message;
 mod mutant;
 mod new_view;
@@ -135,6 +137,9 @@ pub enum Control {
     Change(Ticket, Change),
     /// The node's owner has given it other keys.
     Keys(KeyHistory),
+    /// All members know how the time passes while the log is ahead of the clocks. Has the time in the
+    /// replica's state, and by how many percent it is then slowed.
+    Pace(WallTime, u8),
 }
 
 /// A replica: the state that all roles share, and the current role.
@@ -260,6 +265,7 @@ impl State {
         match control {
             Control::Clock(wall) => {
                 self.clock = Some((self.now, wall));
+                self.vouch_for_time(wall, out);
                 self.on_tick(out);
             }
             Control::Read(reads) => {
@@ -277,6 +283,7 @@ impl State {
             Control::Presence(peer, present) => self.on_presence(peer, present),
             Control::Checkpoint => self.checkpoints.is_wanted = true,
             Control::Change(ticket, change) => self.on_change(ticket, change, out),
+            Control::Pace(reached, slowdown_percent) => self.on_pace(reached, slowdown_percent),
             Control::Keys(history) => self.on_keys(history),
         }
     }

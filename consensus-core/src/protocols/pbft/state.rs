@@ -12,6 +12,7 @@ use super::{
     evidence::Evidence,
     keys::Digest,
     local_calls::LocalCalls,
+    log_time::Pace,
     message::{
         Commit, CommitProof, Executed, Message, NewView, Sequence, Signed, StableCheckpoint, View,
         ViewChange, Watermark,
@@ -45,6 +46,8 @@ pub struct State {
     pub(super) now: Time,
     /// This node's wall clock at a time of its monotonic clock.
     pub(super) clock: Option<(Time, WallTime)>,
+    /// `None` until the group has the version `VOUCHED_TIME_FROM`.
+    pub(super) pace: Option<Pace>,
 
     pub(super) view: View,
     /// The message that began the last view; `None` in the first view.
@@ -112,6 +115,7 @@ impl State {
             config,
             now,
             clock: None,
+            pace: None,
             view: View::default(),
             new_view: None,
             view_changes: SortedMap::new(),

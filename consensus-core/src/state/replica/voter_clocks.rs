@@ -215,6 +215,11 @@ impl VoterClocks {
         wall_time(next)
     }
 
+    /// Counts on from the time in the log, instead of the last time stamp.
+    pub(crate) fn count_from(&mut self, log: WallTime, now: Time) {
+        self.ahead = Some((since_1970(log), now));
+    }
+
     /// Returns whether the last time stamp was ahead of the clocks, because the log is.
     pub(crate) fn is_ahead(&self) -> bool {
         self.ahead.is_some()

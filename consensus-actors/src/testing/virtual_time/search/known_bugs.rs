@@ -52,6 +52,7 @@ pub(super) fn all() -> impl Iterator<Item = KnownBug> {
         KnownBug::SpillSurvivesRestart,
         KnownBug::SnapshotRemovedEarly,
         KnownBug::LateJobCounts,
+        KnownBug::PbftTimeStandsStill,
         KnownBug::UnhostedReplicaKeepsJournal,
         KnownBug::NewNodeWaitsInLastEpoch,
         KnownBug::OneApprovalSuffices,
@@ -196,6 +197,9 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         | KnownBug::MarginOfMajorities
         | KnownBug::ChangeMissesGroup => false,
         KnownBug::UnhostedReplicaKeepsJournal => super::aftermath::can_move_dropped_family(plan),
+        KnownBug::PbftTimeStandsStill => {
+            plan.protocol == Protocol::Pbft && plan.faults.contains(&Fault::AllClocksAhead)
+        }
         KnownBug::OfCore(mutant) => can_show_mutant(mutant, plan),
     }
 }

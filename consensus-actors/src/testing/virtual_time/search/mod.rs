@@ -138,7 +138,7 @@ async fn storm(service: &Rc<Service>, duration: Duration, random: &mut Random) -
         }
         faults.freeze();
         if service.plan.protocol == Protocol::Pbft {
-            // PBFT commits only while the clocks of a quorum agree, and has no time beyond them.
+            // PBFT commits only while the clocks of a quorum agree.
             service.level_clocks();
         }
         action.await;

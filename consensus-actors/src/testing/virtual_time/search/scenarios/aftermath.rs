@@ -3,16 +3,27 @@
 use std::{rc::Rc, time::Duration};
 
 use consensus_actors::Code;
-use consensus_core::mutants::NodeMutant;
+use consensus_core::{
+    GroupId,
+    mutants::NodeMutant,
+    transaction::{Answer, Decision, TransactionId},
+};
 use tokio::time::sleep;
 
 use super::{Stage, run};
 use crate::{
     base::known_bugs::KnownBug,
-    config::sharding::Sharding,
+    config::{protocols::Protocol, sharding::Sharding},
     testing::virtual_time::{
-        faults::Outage,
-        search::{aftermath, operator::Operator, plan::Plan, sessions::keep_token},
+        faults::{Cluster, Outage},
+        search::{
+            aftermath,
+            operator::Operator,
+            plan::Plan,
+            program::{FIRED, LEDGER},
+            rest::within,
+            sessions::keep_token,
+        },
     },
 };
 
@@ -93,4 +104,44 @@ fn journal_releases_a_dropped_family() {
 fn journal_would_keep_a_dropped_family() {
     KnownBug::put_back(Some(KnownBug::UnhostedReplicaKeepsJournal));
     journal_releases_a_dropped_family();
+}
+
+// Goal: under PBFT, timers run after the clocks were ahead, and do not fire early. A group also gives up
+// a transaction whose expiry is far away.
+#[test]
+fn time_passes_under_pbft_after_the_clocks_were_ahead() {
+    run(Plan { protocol: Protocol::Pbft, keys: 1, ..Plan::calm(4) }, async |service, _| {
+        let host = service.running(1);
+        let account = host.handles.families[0].at("k00");
+        sleep(Duration::from_secs(2)).await;
+        service.nodes().into_iter().for_each(|node| service.machines.set_wall(node, HOUR_MS));
+        sleep(Duration::from_secs(1)).await;
+        account.touch(1).await.expect("the cluster serves");
+        let expires = service.machines.wall(1) + Duration::from_secs(600);
+        service.level_clocks();
+
+        let node = host.shared();
+        let home = GroupId::named(LEDGER);
+        let demand = || node.transactions.demand_decision(home, TransactionId(1), expires);
+        demand().await.ok();
+        sleep(Duration::from_secs(4)).await;
+        account.remind(2, Duration::from_secs(4)).await.expect("the cluster serves");
+        for (pause, last_note) in [(3, 2), (9, 2 | FIRED)] {
+            sleep(Duration::from_secs(pause)).await;
+            let (_, noted) = account.end().await.expect("the cluster serves");
+            assert_eq!(noted, last_note, "the timer is not on time");
+        }
+        within(Duration::from_secs(15), "the abort", async || match demand().await {
+            Ok(Answer::Decided(Some(Decision::Abort))) => Ok(()),
+            other => Err(format!("{other:?}")),
+        })
+        .await;
+    });
+}
+
+#[test]
+#[should_panic(expected = "the timer is not on time")]
+fn time_would_stand_still_under_pbft() {
+    KnownBug::put_back(Some(KnownBug::PbftTimeStandsStill));
+    time_passes_under_pbft_after_the_clocks_were_ahead();
 }
