@@ -153,6 +153,10 @@ pub(crate) enum KnownBug {
     UnhostedReplicaKeepsJournal,
     /// Under PBFT, the time in the log stands still until the clocks have caught up with it.
     PbftTimeStandsStill,
+    /// A service's branch waits for its expiry although no node runs its transaction.
+    AbandonedBranchWaits,
+    /// No node ends the branches that a removed learner has prepared under Paxos Commit.
+    RemovedLearnerLeavesBranch,
     /// A bug in `consensus-core`.
     #[cfg(test)]
     OfCore(NodeMutant),

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use consensus_core::{GroupId, NodeId, decisions::Name, saga::SagaId};
+use consensus_core::{GroupId, NodeId, decisions::Name, saga::SagaId, transaction::TransactionId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::time::timeout;
 
@@ -31,6 +31,9 @@ pub(crate) enum Question {
     /// Answered with whether the peer's owner has approved the keyring with this digest. Only for
     /// peers with [`Feature::Epochs`].
     HasApproved([u8; 32]),
+    /// Answered with those of the transactions that the peer does not run. Only for peers with
+    /// [`Feature::RunningTransactions`].
+    NotRunning(Vec<TransactionId>),
     /// Answered with the members of the peer's groups. It also announces the removal of a node. Only
     /// for peers with [`Feature::Surveys`].
     Survey { leaving: Option<NodeId> },

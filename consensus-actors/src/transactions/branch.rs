@@ -111,6 +111,10 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
+    pub(super) fn has_services(&self) -> bool {
+        self.branches.iter().any(|branch| matches!(branch.target, Target::Service { .. }))
+    }
+
     /// Sorts the calls by participant. `default_home` stores the decision if there is no other
     /// group.
     ///

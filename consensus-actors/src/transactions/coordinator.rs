@@ -153,6 +153,7 @@ impl Coordination {
                 Err(error) if error.code() == Code::Moved => End::Moved(None, error),
                 routed => {
                     let id = self.services.draw_id()?;
+                    let _listing = plan.has_services().then(|| self.services.running.list(id));
                     Attempt::new(self, routed?, id, setbacks, deadline).run().await
                 }
             };

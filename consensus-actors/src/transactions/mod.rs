@@ -14,6 +14,7 @@ pub(crate) mod remote;
 mod replies;
 mod requests;
 mod routing;
+mod running;
 pub(crate) mod service;
 pub(crate) mod services;
 #[cfg(test)]

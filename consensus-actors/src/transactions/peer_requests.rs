@@ -160,7 +160,7 @@ impl PeerRequests {
     }
 
     /// Reads this node's wall clock.
-    pub(super) fn wall_time(&self) -> WallTime {
+    pub(crate) fn wall_time(&self) -> WallTime {
         self.clock.wall()
     }
 

@@ -28,6 +28,7 @@ use super::{
     coordinator::Coordinator,
     participant::Participant,
     peer_requests::PeerRequests,
+    running::RunningTransactions,
 };
 use crate::{
     base::{
@@ -55,6 +56,7 @@ pub(crate) struct TransactionServices {
     services: Mutex<SortedMap<String, Arc<dyn Participant>>>,
     /// How many branches of each service are in doubt; `None` if the service cannot tell.
     in_doubt: Mutex<SortedMap<String, Option<usize>>>,
+    pub(crate) running: RunningTransactions,
 
     coordinator: OnceLock<Addr<Coordinator>>,
     peers: OnceLock<Arc<PeerRequests>>,
@@ -87,6 +89,7 @@ impl TransactionServices {
             groups: Arc::downgrade(groups),
             services: Mutex::default(),
             in_doubt: Mutex::default(),
+            running: RunningTransactions::default(),
             coordinator: OnceLock::new(),
             peers: OnceLock::new(),
             branch_hosts: Mutex::default(),

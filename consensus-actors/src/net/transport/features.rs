@@ -39,6 +39,8 @@ pub(crate) enum Feature {
     SagaErrors,
     /// The node can follow a change of the members under EPaxos and PBFT.
     Epochs,
+    /// The node answers the question which transactions it runs.
+    RunningTransactions,
     /// The node answers the question for the members of its groups.
     Surveys,
     /// The node answers the question for its `phase1`.
@@ -46,7 +48,7 @@ pub(crate) enum Feature {
 }
 
 impl Feature {
-    const ALL: [Self; 15] = [
+    const ALL: [Self; 16] = [
         Self::Reports,
         Self::Releases,
         Self::Participants,
@@ -60,6 +62,7 @@ impl Feature {
         Self::Detours,
         Self::SagaErrors,
         Self::Epochs,
+        Self::RunningTransactions,
         Self::Surveys,
         Self::Quorums,
     ];
@@ -79,6 +82,7 @@ impl Feature {
             Self::Detours => "detours",
             Self::SagaErrors => "saga-errors",
             Self::Epochs => "epochs",
+            Self::RunningTransactions => "running-transactions",
             Self::Surveys => "surveys",
             Self::Quorums => "quorums",
         }
@@ -97,7 +101,7 @@ impl Feature {
             | Self::Directory
             | Self::Regions => 0,
             Self::LongItems | Self::Detours | Self::SagaErrors | Self::Epochs => 6,
-            Self::Quorums | Self::Surveys => 8,
+            Self::Quorums | Self::Surveys | Self::RunningTransactions => 8,
         }
     }
 

@@ -310,6 +310,16 @@ impl LocalDirectory {
             .await
     }
 
+    /// Begins to replace a set of acceptors, if all members know that command.
+    pub(in crate::node) async fn close_acceptors(&self, set: u64) -> Result {
+        const CLOSING_FROM: u32 = 8;
+        if self.log.get().is_none_or(|log| log.status.versions().framework < CLOSING_FROM) {
+            let message = "a member cannot replace the acceptors on request; update all members";
+            return Err(Error::new(Code::NotYet, message));
+        }
+        self.send(&Command::CloseAcceptors(set)).await
+    }
+
     /// Returns a state with all that was committed before the call.
     pub(in crate::node) async fn current_state(&self) -> Result<Directory> {
         let message = "the cluster has no directory group yet; start all nodes with this release";

@@ -7,13 +7,24 @@ use std::{
 
 use consensus_core::{
     NodeId,
-    transaction::{Answer, Decision, TransactionCommand},
+    transaction::{Answer, DEMAND_GRACE, Decision, TransactionCommand, TransactionId},
 };
-use tokio::{sync::oneshot, time::sleep};
+use tokio::{
+    sync::oneshot,
+    time::{sleep, timeout},
+};
 
 use crate::{
-    base::error::{Code, Error, Result},
-    node::{Node, Shared, decisions::acceptor_sets::id_in_set},
+    base::{
+        error::{Code, Error, Result},
+        known_bugs::KnownBug,
+    },
+    net::transport::Feature,
+    node::{
+        Node, Shared,
+        decisions::acceptor_sets::id_in_set,
+        peer_questions::{Question, answering_peers},
+    },
     transactions::{
         atomic_commit::{CommitProtocol, Resolve, without_voter},
         participant::{BranchInfo, Participant},
@@ -25,6 +36,9 @@ use crate::{
 /// How long a branch is left to its coordinator, and the pause between two checks for branches
 /// whose coordinator has failed.
 const PAUSE: Duration = Duration::from_secs(1);
+
+/// The most transactions in one question to a peer. The others follow when these have ended.
+const ASKED_MAX: usize = 1_024;
 
 impl Node {
     /// Adds a service that takes part in transactions, such as a database.
@@ -74,12 +88,14 @@ async fn recover(node: Weak<Shared>, name: String, service: Arc<dyn Participant>
                 continue;
             }
         };
-        let old = in_doubt.iter().filter(|branch| before.contains(branch)).count();
-        services.set_in_doubt(&name, Some(old));
         // A new branch is left to its coordinator for one pause.
+        let mut old = in_doubt.clone();
+        old.retain(|branch| before.contains(branch));
+        services.set_in_doubt(&name, Some(old.len()));
+        let abandoned = find_abandoned(&node, &old).await.unwrap_or_default();
         let mut failure = None;
-        for branch in in_doubt.iter().filter(|branch| before.contains(branch)) {
-            let resolved = resolve(&node, &*service, *branch).await;
+        for branch in old {
+            let resolved = resolve(&node, &*service, branch, abandoned.contains(&branch.id)).await;
             failure = resolved.err().map(|error| (branch.id, error)).or(failure);
         }
         failures = if failure.is_some() { failures.saturating_add(1) } else { 0 };
@@ -95,8 +111,36 @@ async fn recover(node: Weak<Shared>, name: String, service: Arc<dyn Participant>
     }
 }
 
-async fn resolve(node: &Shared, service: &dyn Participant, branch: BranchInfo) -> Result {
-    match find_decision(node, branch).await? {
+/// Returns the transactions that will not expire soon, and that no reachable node runs. `None` stands for
+/// none, also if a node does not tell.
+///
+/// A mistake does no harm to safety: a node that still runs such a transaction repeats it.
+async fn find_abandoned(node: &Shared, branches: &[BranchInfo]) -> Option<Vec<TransactionId>> {
+    if KnownBug::AbandonedBranchWaits.is_back() {
+        return None;
+    }
+    let soon = node.transactions.peers()?.wall_time() + DEMAND_GRACE;
+    let lasting = branches.iter().filter(|branch| branch.expires > soon);
+    let ids = lasting.map(|branch| branch.id).take(ASKED_MAX).collect();
+    let mut abandoned = node.transactions.running.exclude_from(ids);
+    for peer in answering_peers(node) {
+        let can_tell = node.identity.features.has(peer, Feature::RunningTransactions)?;
+        if abandoned.is_empty() || !can_tell {
+            return None;
+        }
+        let question = Question::NotRunning(abandoned);
+        abandoned = timeout(PAUSE, node.questions.ask(peer, &question)).await.ok()??;
+    }
+    Some(abandoned)
+}
+
+async fn resolve(
+    node: &Shared,
+    service: &dyn Participant,
+    branch: BranchInfo,
+    is_abandoned: bool,
+) -> Result {
+    match find_decision(node, branch, is_abandoned).await? {
         Some(Decision::Commit) => service.commit(branch.id).await,
         Some(Decision::Abort) => service.abort(branch.id).await,
         None => Ok(()),
@@ -104,35 +148,62 @@ async fn resolve(node: &Shared, service: &dyn Participant, branch: BranchInfo) -
 }
 
 /// Returns `None` if there is no decision yet, or if another node must carry it out.
-async fn find_decision(node: &Shared, branch: BranchInfo) -> Result<Option<Decision>> {
+async fn find_decision(
+    node: &Shared,
+    branch: BranchInfo,
+    is_abandoned: bool,
+) -> Result<Option<Decision>> {
     let BranchInfo { id, home, expires } = branch;
     let services = &node.transactions;
     let host_if_voted_by = |voter: NodeId| services.branch_host(without_voter(home, voter));
     // An earlier release has not marked its branches.
     if let Some(host) = host_if_voted_by(node.id).or_else(|| services.branch_host(home)) {
         let (answer, answered) = oneshot::channel();
-        host.do_send(Resolve { branch, answer });
+        host.do_send(Resolve { branch, is_abandoned, answer });
         return Ok(answered.await.ok().flatten());
     }
-    let mut peers = node.identity.peer_table.peers().into_iter();
-    if let Some((voter, peer)) = peers.find(|(peer, _)| host_if_voted_by(*peer).is_some()) {
-        return peer.removed.then(|| decision_without_voter(node, voter, branch)).transpose();
+    let peers = node.identity.peer_table.peers();
+    let voter = peers.into_iter().find(|(peer, _)| host_if_voted_by(*peer).is_some());
+    match voter {
+        Some((voter, peer)) if peer.removed => {
+            return decide_without_voter(node, voter, branch).await;
+        }
+        Some(_) => return Ok(None),
+        None => {}
     }
-    let command = TransactionCommand::Resolve { id, expires };
-    match services.send_to_group(home, &command, None).await? {
+    let answer = if is_abandoned {
+        services.demand_decision(home, id, expires).await?
+    } else {
+        services.send_to_group(home, &TransactionCommand::Resolve { id, expires }, None).await?
+    };
+    match answer {
         Answer::Decided(decision) => Ok(decision),
         _ => Ok(None),
     }
 }
 
-/// Returns the decision for a branch whose node was removed. If that node was an acceptor of Paxos
-/// Commit, the directory has replaced the acceptors, and has decided all their open transactions.
-fn decision_without_voter(node: &Shared, voter: NodeId, branch: BranchInfo) -> Result<Decision> {
+/// Returns the decision for a branch whose node was removed, once there is one. Under Paxos Commit,
+/// the directory decides all open transactions when it replaces the acceptors.
+async fn decide_without_voter(
+    node: &Shared,
+    voter: NodeId,
+    branch: BranchInfo,
+) -> Result<Option<Decision>> {
     let directory = node.directory.as_ref().and_then(|own| own.state()).unwrap_or_default();
     let acceptors = directory.acceptors();
     let home = without_voter(branch.home, voter);
-    let mut ended_sets = 0..acceptors.number();
-    if !ended_sets.any(|set| id_in_set(CommitProtocol::PaxosCommit.home(), set) == home) {
+    let is_of_set = |set| id_in_set(CommitProtocol::PaxosCommit.home(), set) == home;
+    if is_of_set(acceptors.number()) {
+        // Only the removal of a voter replaces the acceptors by itself, not that of a learner.
+        if let Some(own) = &node.directory
+            && !acceptors.is_closed()
+            && !KnownBug::RemovedLearnerLeavesBranch.is_back()
+        {
+            own.close_acceptors(acceptors.number()).await?;
+        }
+        return Ok(None);
+    }
+    if !(0..acceptors.number()).any(is_of_set) {
         let message = format!(
             "only {voter} could learn its decision, and that node was removed; if this lasts, end \
              the branch by hand, as the other services of the transaction have ended theirs"
@@ -140,5 +211,5 @@ fn decision_without_voter(node: &Shared, voter: NodeId, branch: BranchInfo) -> R
         return Err(Error::new(Code::NotAMember, message));
     }
     let is_committed = acceptors.committed().contains(&branch.id);
-    Ok(if is_committed { Decision::Commit } else { Decision::Abort })
+    Ok(Some(if is_committed { Decision::Commit } else { Decision::Abort }))
 }

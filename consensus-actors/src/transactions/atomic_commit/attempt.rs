@@ -135,6 +135,7 @@ impl Attempt<'_> {
     /// Prepares all branches, and lets the protocol decide. Returns `None` if another transaction
     /// was in the way.
     async fn run(&self, branches: &[Branch], is_ordered: bool) -> Result<Option<Vec<Bytes>>> {
+        let _listing = self.services.running.list(self.id);
         let prepared = self.prepare_all(branches, is_ordered).await;
         let mut replies = Vec::new();
         let mut processes = SortedMap::new();

@@ -62,6 +62,8 @@ pub(crate) struct Begin {
 /// Asks for the decision about a branch in doubt. Answered with `None` if there is none yet.
 pub(crate) struct Resolve {
     pub(crate) branch: BranchInfo,
+    /// Whether no node runs the transaction any more.
+    pub(crate) is_abandoned: bool,
     pub(crate) answer: oneshot::Sender<Option<Decision>>,
 }
 
@@ -121,9 +123,9 @@ impl Handler<Begin> for BranchHost {
 impl Handler<Resolve> for BranchHost {
     type Result = ();
 
-    fn handle(&mut self, Resolve { branch, answer }: Resolve, _: &mut Self::Context) {
-        if self.prepared.contains_key(&branch.id) && self.clock.wall() <= branch.expires {
-            // The transaction may still begin.
+    fn handle(&mut self, Resolve { branch, is_abandoned, answer }: Resolve, _: &mut Self::Context) {
+        let may_still_begin = !is_abandoned && self.clock.wall() <= branch.expires;
+        if self.prepared.contains_key(&branch.id) && may_still_begin {
             answer.send(None).ok();
             return;
         }

@@ -98,6 +98,9 @@ pub enum Command {
     AcceptLoss(u64),
     /// Changes the map of regions. All members must know regions.
     Regions(Vec<regions::Command>),
+    /// Begins to replace the set of acceptors with this number, which decides its open transactions.
+    /// All members must know version 8 of the framework.
+    CloseAcceptors(u64),
 }
 
 impl Directory {
@@ -191,6 +194,10 @@ impl Directory {
                     self.regions.execute(command, &self.members, &exists);
                 }
             }
+            Command::CloseAcceptors(set) if set == self.acceptors.number() => {
+                self.acceptors.close()
+            }
+            Command::CloseAcceptors(_) => {}
             Command::AcceptLoss(set) => {
                 // The number keeps a late or repeated command from replacing a later set.
                 if set == self.acceptors.number() && self.lacks_acceptors() {

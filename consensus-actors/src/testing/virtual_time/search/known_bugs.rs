@@ -52,6 +52,7 @@ pub(super) fn all() -> impl Iterator<Item = KnownBug> {
         KnownBug::SpillSurvivesRestart,
         KnownBug::SnapshotRemovedEarly,
         KnownBug::LateJobCounts,
+        KnownBug::AbandonedBranchWaits,
         KnownBug::PbftTimeStandsStill,
         KnownBug::UnhostedReplicaKeepsJournal,
         KnownBug::NewNodeWaitsInLastEpoch,
@@ -200,6 +201,11 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::PbftTimeStandsStill => {
             plan.protocol == Protocol::Pbft && plan.faults.contains(&Fault::AllClocksAhead)
         }
+        KnownBug::AbandonedBranchWaits => {
+            plan.has_wrong_clocks() && plan.work.contains(&Work::Booking)
+        }
+        // Few runs remove a learner in the middle of a booking, so a scenario shows this one.
+        KnownBug::RemovedLearnerLeavesBranch => false,
         KnownBug::OfCore(mutant) => can_show_mutant(mutant, plan),
     }
 }

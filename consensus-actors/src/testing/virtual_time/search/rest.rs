@@ -20,7 +20,6 @@ use crate::{
     base::sync::lock,
     config::sharding::Sharding,
     node::{
-        decisions::acceptor_sets::id_in_set,
         directory::members::known_members,
         health::{diagnosis, readiness::unready_reason},
         regions::{drain_and_move::has_placed_family, summary::describe_regions},
@@ -177,22 +176,16 @@ async fn check_transactions(service: &Rc<Service>, random: &mut Random) {
     }
 }
 
-/// No branch may stay in doubt at a service, apart from the cases that the manual names.
+/// No branch may stay in doubt at a service, unless three-phase commit has lost a participant.
 fn check_desks(service: &Service, host: &Host) -> Result<(), String> {
     let members = known_members(&host.shared());
     let has_removed_nodes = members.retired().next().is_some();
     let all_nodes = || members.members().chain(members.retired());
-    let directory =
-        host.shared().directory.as_ref().and_then(|own| own.state()).unwrap_or_default();
-    let present_set = id_in_set(CommitProtocol::PaxosCommit.home(), directory.acceptors().number());
-    let soon = service.machines.wall(host.id) + Duration::from_secs(60);
     for (branch, id) in lock(&service.outside).desks.prepared() {
-        let had_clock_ahead = branch.expires > soon;
         let is_of = |home, voter| branch.home == with_voter(home, voter);
         let may_lack_majority = has_removed_nodes
             && all_nodes().any(|node| is_of(CommitProtocol::ThreePhaseCommit.home(), node));
-        let is_of_removed_learner = members.retired().any(|node| is_of(present_set, node));
-        if !(had_clock_ahead || may_lack_majority || is_of_removed_learner) {
+        if !may_lack_majority {
             return Err(format!("booking {id} is in doubt: {branch:?}"));
         }
     }

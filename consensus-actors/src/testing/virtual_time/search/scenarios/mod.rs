@@ -4,6 +4,7 @@
 //! Most of the modules below need minutes or exact counts, and so run on a lean cluster.
 
 mod aftermath;
+mod branches;
 mod clocks;
 mod directories;
 mod forced_decisions;
