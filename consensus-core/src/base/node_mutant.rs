@@ -122,6 +122,9 @@ crate::base::bug_switch::mutants! {
     /// A snapshot lacks the pieces of a repair that is under way.
     RepairPiecesNotSaved = "node-repair-pieces-not-saved", "repair_goes_on_after_a_snapshot",
         "a replica from a snapshot applies a repair as the others do";
+    /// An eventual replica expires the idempotency keys of all by its own setting.
+    OwnKeyLifetimeUsed = "node-own-key-lifetime-used", "own_lifetime_would_repeat_a_command",
+        "one node with a short lifetime does not make a retry count twice";
     /// An eventual replica keeps the time of a clock that was ahead.
     CorrectedClockWins = "node-corrected-clock-wins", "whole_nodes_show_known_bugs",
         "of two concurrent writes the later one wins, once the clocks are right";

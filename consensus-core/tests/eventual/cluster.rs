@@ -121,6 +121,8 @@ pub(crate) struct Cluster {
     log: Option<Metadata>,
     bug: Option<Mutant>,
     segment_bytes: Option<usize>,
+    /// Changes the configuration of the nodes that start from now on.
+    pub(crate) reconfigure: Option<fn(&mut Config)>,
     /// How far each wall clock is ahead.
     pub(crate) ahead: BTreeMap<u64, Duration>,
     pub(crate) elapsed: Duration,
@@ -159,6 +161,9 @@ impl Cluster {
         let mut config = Config::new(id(node), GroupId(7), Writer(self.starts), machine);
         config.founders = (1..=3).map(id).collect();
         config.segment_bytes = self.segment_bytes.unwrap_or(config.segment_bytes);
+        if let Some(reconfigure) = self.reconfigure {
+            reconfigure(&mut config);
+        }
         let config = self.bug.into_iter().fold(config, Config::with_mutant);
         let disk = self.disks.entry(node).or_default().clone();
         let mut effects = Vec::new();

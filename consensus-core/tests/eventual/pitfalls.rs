@@ -5,7 +5,9 @@ use std::time::Duration;
 use consensus_core::{
     Outcome,
     codec::{Decode, Encode},
-    eventual::{Action, Failure, Input, JournalRecord, Level, Machine, Message, Request},
+    eventual::{Action, Config, Failure, Input, JournalRecord, Level, Machine, Message, Request},
+    internal::set_eventual_bug,
+    mutants::NodeMutant,
     sim::Random,
 };
 
@@ -227,6 +229,40 @@ fn repeats_count_once() {
     cluster.elapsed += 2 * DAY;
     cluster.run(600);
     cluster.call(2, keyed(Visit(6))).unwrap();
+}
+
+/// Repeats a command after an hour. Node 1, which expires the keys, has another configuration.
+fn visits_after_a_late_repeat(reconfigure: fn(&mut Config)) -> i64 {
+    let mut cluster = Cluster::with_rounds(None);
+    cluster.reconfigure = Some(reconfigure);
+    cluster.start(1, Machine::of::<Cart>());
+    let visit = request(command(Visit(5)), Level::All);
+    let visit = Request { idempotency_key: Some("k".into()), ..visit };
+    cluster.call(2, visit.clone()).unwrap();
+    cluster.elapsed += DAY / 24;
+    cluster.run(600);
+    cluster.call(2, visit).unwrap();
+    cluster.read(3, Level::All).visits.value()
+}
+
+fn shorten_key_lifetime(config: &mut Config) {
+    config.key_lifetime = Duration::from_secs(60);
+}
+
+// Goal: one node with a shorter lifetime of keys does not make a repeat count twice.
+#[test]
+fn longest_key_lifetime_applies() {
+    assert_eq!(visits_after_a_late_repeat(shorten_key_lifetime), 5);
+}
+
+// Goal: the script above finds its bug.
+#[test]
+fn own_lifetime_would_repeat_a_command() {
+    let visits = visits_after_a_late_repeat(|config| {
+        shorten_key_lifetime(config);
+        set_eventual_bug(config, Some(NodeMutant::OwnKeyLifetimeUsed));
+    });
+    assert_eq!(visits, 10);
 }
 
 // Goal: no damaged message or journal record makes a replica panic. Method: real

@@ -1,6 +1,6 @@
 //! The messages between replicas.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -104,6 +104,9 @@ pub(crate) struct Report {
     pub(super) seen: VersionVector,
     /// Whether more rounds would let it drop something.
     pub(super) wants_round: bool,
+    /// How long it is set to keep idempotency keys. Left out before `REPORTED_LIFETIME_FROM`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) key_lifetime: Option<Duration>,
 }
 
 impl Body {

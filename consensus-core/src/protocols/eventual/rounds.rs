@@ -28,7 +28,7 @@ pub(super) struct Peer {
     /// The last pull from it that has ended.
     pulled: Option<Pulled>,
     /// Its last report, the view and the round of it, and when it came.
-    report: Option<(Report, (u64, u64), Time)>,
+    pub(super) report: Option<(Report, (u64, u64), Time)>,
 }
 
 /// A peer's state at the beginning of a pull.
@@ -245,6 +245,7 @@ impl Replica {
                 || !self.store.pending.is_empty()
                 || !seen.dots().all(|dot| stability.has(dot)),
             seen: seen.vector,
+            key_lifetime: self.reported_key_lifetime(),
         }
     }
 

@@ -1,7 +1,7 @@
 //! Goes through the records after a round, a few at a time. It drops what has become stable, folds
 //! counters, and lets idempotency keys expire.
 
-use std::ops::Bound;
+use std::{ops::Bound, time::Duration};
 
 use bytes::Bytes;
 
@@ -12,7 +12,7 @@ use super::{
     replica::Replica,
     store::{ATTEMPT, Position},
 };
-use crate::base::time::Time;
+use crate::{base::node_mutant::Mutant as NodeMutant, base::time::Time};
 
 /// The number of keys that one tick looks at.
 const KEYS_PER_TICK: usize = 1_024;
@@ -23,6 +23,9 @@ const ROUNDS_BEFORE_FOLDING: u64 = 4;
 
 /// Idempotency keys are searched this many times within their lifetime.
 const EXPIRIES_PER_LIFETIME: u32 = 24;
+
+/// The version of the framework from which replicas report their lifetime of idempotency keys.
+const REPORTED_LIFETIME_FROM: u32 = 8;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Sweep {
@@ -74,6 +77,21 @@ impl Replica {
         self.is_first_trusted() && self.agreed_time().is_some()
     }
 
+    pub(super) fn reported_key_lifetime(&self) -> Option<Duration> {
+        (self.progress.framework >= REPORTED_LIFETIME_FROM).then_some(self.config.key_lifetime)
+    }
+
+    /// One replica expires the keys for all, and its own setting may be too short by mistake. It has
+    /// the reports of a majority by then, since it needs their clocks.
+    fn longest_key_lifetime(&self) -> Duration {
+        if self.config.node_bugs.has(NodeMutant::OwnKeyLifetimeUsed) {
+            return self.config.key_lifetime;
+        }
+        let reports = self.peers.values().filter_map(|peer| peer.report.as_ref());
+        let lifetimes = reports.filter_map(|(report, ..)| report.key_lifetime);
+        lifetimes.fold(self.config.key_lifetime, Duration::max)
+    }
+
     fn may_fold(&self) -> bool {
         let is_first = self.progress.view.voters.keys().next() == Some(&self.config.node);
         (is_first || self.config.bugs.has(Mutant::EveryReplicaFolds))
@@ -94,7 +112,7 @@ impl Replica {
             && let Some(written) = record.times().max()
             && let Some(now) = self.agreed_time()
             && self.is_first_trusted()
-            && now.since(written.wall) > self.config.key_lifetime
+            && now.since(written.wall) > self.longest_key_lifetime()
         {
             record.items.clear();
             record.context.add(last.advance());
