@@ -24,6 +24,12 @@ pub(crate) trait Hooks {
     /// Notes that a sink has handled a message. Returns whether it is to get that message again.
     fn repeats_sink_call(&self, message: &Item) -> bool;
 
+    /// Notes that a sink has failed at a message.
+    fn on_failed_sink_call(&self, message: &Item);
+
+    /// Returns whether one message fills an outbox now.
+    fn are_outboxes_shrunk(&self) -> bool;
+
     /// Waits until a singleton may be cancelled, after its node has stopped leading.
     fn hold_cancellation(self: Rc<Self>, singleton: &str) -> LocalFuture<()>;
 

@@ -72,7 +72,11 @@ impl Sender {
         }
         match &delivery.receiver {
             Receiver::Group(id, command) => self.call_group(*id, command.clone()).await,
-            Receiver::Sink => self.call_sink(&delivery.last).await,
+            Receiver::Sink => self.call_sink(&delivery.last).await.inspect_err(|_| {
+                if let Some(simulation) = simulation::hooks() {
+                    simulation.on_failed_sink_call(&delivery.last);
+                }
+            }),
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod features;
 mod reports;
+mod sinks;
 mod time;
 mod update;
 

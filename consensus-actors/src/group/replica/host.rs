@@ -10,7 +10,7 @@ use consensus_core::{
     divergence::Verdict,
     internal,
     internal::VOUCHED_TIME_FROM,
-    internal::set_call_from_sink,
+    internal::{set_call_from_sink, set_outbox_shrunk},
     releases::Release,
     replica::{AnyReplica, BatchReplies, Rejection, Reply, Versions},
     server::{self, Effect, Event, Input, Now, ProtocolInput, ProtocolOutput, Refusal},
@@ -34,7 +34,7 @@ use crate::{
         abort::AbortOnPanic,
         error::{Code, Error, Result},
         known_bugs::KnownBug,
-        runtime,
+        runtime, simulation,
     },
     group::{
         calls::{
@@ -255,6 +255,9 @@ impl ReplicaHost {
     pub(super) fn handle(&mut self, mail: Mail) -> Option<Mail> {
         let _guard = AbortOnPanic("replica");
         let mut now = self.context.clock.now();
+        if let Some(simulation) = simulation::hooks() {
+            set_outbox_shrunk(&mut self.server, simulation.are_outboxes_shrunk());
+        }
         let has_role_run = matches!(mail, Mail::Work { has_role_run: true });
         match mail {
             Mail::Wake(wake) => {

@@ -106,15 +106,22 @@ impl Hooks for World {
             let (subject, content) = describe_message(message);
             self.record_about(subject, "fault", format!("{content} is held back for {delay:?}"));
         }
+        let message = message.clone();
         Box::pin(async move {
             self.storm.sleep_unless_healed(delay).await;
-            while self.storm.held_recipients.borrow().contains(&recipient) {
+            let are_all_down = &self.outboxes.are_recipients_down;
+            let was_held = are_all_down.get();
+            while are_all_down.get() || self.storm.held_recipients.borrow().contains(&recipient) {
                 sleep(TURN).await;
+            }
+            if message.kind() == Kind::SinkMessage {
+                self.begin_sink_call(message, was_held);
             }
         })
     }
 
     fn repeats_sink_call(&self, message: &Item) -> bool {
+        self.outboxes.end_sink_call(message, false);
         let (subject, content) = describe_message(message);
         self.record_about(subject.clone(), "sink", content);
         // This fault never ends, because it cannot disturb the test's own calls.
@@ -123,6 +130,14 @@ impl Hooks for World {
             self.record_about(subject, "fault", "the sink will get that message again".to_owned());
         }
         repeats.is_some()
+    }
+
+    fn on_failed_sink_call(&self, message: &Item) {
+        self.outboxes.end_sink_call(message, true);
+    }
+
+    fn are_outboxes_shrunk(&self) -> bool {
+        self.outboxes.are_shrunk()
     }
 
     fn hold_cancellation(self: Rc<Self>, singleton: &str) -> LocalFuture<()> {
@@ -191,6 +206,9 @@ impl Hooks for World {
         let author = self.programs.author()?;
         self.activity.update(|count| count + 1);
         let operations = operations();
+        if operations.iter().any(|operation| operation.is_command) {
+            self.on_command_beside_sinks(&author);
+        }
         let mut calls = self.open_calls.borrow_mut();
         let call = CallNumber(calls.next_number);
         calls.next_number += 1;

@@ -8,7 +8,8 @@
 //! * `run.rs` makes one run. Its state is the `World`, which the test reaches through `handle.rs`.
 //! * `programs.rs` runs the user's code apart from the framework's.
 //! * `choices.rs` draws all faults and calls from the seed. `storm.rs` causes the faults of
-//!   machines and regions, and `hooks.rs` those of single calls and messages.
+//!   machines and regions, and `hooks.rs` those of single calls and messages. `outboxes.rs` fills
+//!   the outboxes.
 //! * `commands.rs` checks each applied command, and `story.rs` records what has happened.
 //! * `callers.rs` has the test's callers, and `waiting.rs` has `settle` and `advance`.
 
@@ -19,6 +20,7 @@ mod commands;
 mod handle;
 mod hooks;
 mod options;
+mod outboxes;
 mod programs;
 mod report;
 mod run;

@@ -35,10 +35,14 @@ pub enum Fault {
     SlowDisk,
     /// The wall clock of one node is wrong by up to an hour.
     ClockJump,
+    /// All messages are held back, and fill the outboxes.
+    FullOutbox,
+    /// The outboxes are full just when a task sends a command for which a sink may be waiting.
+    SinkBacklog,
 }
 
 impl Fault {
-    const USUAL: [Self; 12] = [
+    const USUAL: [Self; 13] = [
         Self::Crash,
         Self::Partition,
         Self::SlowLink,
@@ -51,6 +55,7 @@ impl Fault {
         Self::LateMessage,
         Self::LostReply,
         Self::RepeatedSink,
+        Self::SinkBacklog,
     ];
 }
 

@@ -1,7 +1,8 @@
 //! When the faults of machines, links and regions strike.
 //!
-//! While callers work, two sequences of faults run side by side. One has outages, with calm times
-//! between them so that most calls succeed. The other changes leaders and regions.
+//! While callers work, three sequences of faults run side by side. One has outages, with calm times
+//! between them so that most calls succeed. The second changes leaders and regions, and the third
+//! fills the outboxes.
 
 use std::{
     cell::{Cell, RefCell},
@@ -57,8 +58,8 @@ pub(super) struct Storm {
     /// How many calls of `callers` and `run_for` are in progress.
     users: Cell<usize>,
     pub(super) has_been_on: Cell<bool>,
-    /// The tasks with the outages and with the changes.
-    sequences: RefCell<[Option<JoinHandle<()>>; 2]>,
+    /// The tasks with the outages, the changes and the full outboxes.
+    sequences: RefCell<[Option<JoinHandle<()>>; 3]>,
     healed: Notify,
     /// When the last of the late replies arrives.
     pub(super) last_reply_at: Cell<Option<Instant>>,
@@ -97,7 +98,9 @@ impl World {
         self.storm.users.update(|users| users + 1);
         self.storm.has_been_on.set(true);
         let mut sequences = self.storm.sequences.borrow_mut();
-        for (task, kinds) in sequences.iter_mut().zip([&OUTAGES[..], &CHANGES]) {
+        for (task, kinds) in
+            sequences.iter_mut().zip([&OUTAGES[..], &CHANGES, &[Fault::FullOutbox]])
+        {
             if task.as_ref().is_none_or(JoinHandle::is_finished) {
                 *task = Some(spawn(Rc::clone(self).cause_faults(kinds)));
             }
@@ -113,13 +116,14 @@ impl World {
         }
         self.storm.healed.notify_waiters();
         self.storm.held_recipients.take();
+        self.outboxes.are_recipients_down.set(false);
         self.machines.network.heal();
         for host in self.nodes().into_iter().filter_map(|node| self.live_host(node)) {
             host.process.run_state.resume();
         }
         // A node may be in the middle of its update.
         let has_outage = || {
-            let [outages, _] = &*self.storm.sequences.borrow();
+            let [outages, ..] = &*self.storm.sequences.borrow();
             outages.as_ref().is_some_and(|task| !task.is_finished())
         };
         while !self.storm.is_on() && has_outage() {
@@ -174,7 +178,12 @@ impl World {
                 join_all(self.hosts().iter().map(|host| host.take_snapshots())).await;
                 return;
             }
-            Fault::LateMessage | Fault::LateReply | Fault::LostReply | Fault::RepeatedSink => {
+            Fault::FullOutbox => return self.fill_outboxes(duration).await,
+            Fault::SinkBacklog
+            | Fault::LateMessage
+            | Fault::LateReply
+            | Fault::LostReply
+            | Fault::RepeatedSink => {
                 unreachable!("these strike single calls and messages")
             }
         };

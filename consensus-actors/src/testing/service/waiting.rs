@@ -49,7 +49,8 @@ impl World {
                 changed_at = Instant::now();
             }
             let list = waiting[..waiting.len().min(NAMED_MAX)].join("\n  ");
-            let message = format!("{what} still waits:\n  {list}");
+            let cycle = self.outboxes.describe_cycle().unwrap_or_default();
+            let message = format!("{what} still waits:\n  {list}{cycle}");
             if changed_at.elapsed() > PATIENCE {
                 self.fail(what, format!("after {PATIENCE:?} without progress, {message}"), None);
                 return pending().await;
@@ -130,6 +131,7 @@ impl World {
             if unready.is_empty() { pending_work::all(&self.shared(), now).await } else { unready }
         };
         self.wait_for("`settle`", find_waiting).await;
+        self.outboxes.on_empty();
         if !self.allows(Allowed::StuckSagas)
             && let Some(node) = self.shared().first()
             && let Some(stuck) = pending_work::stuck_saga(node).await
@@ -222,6 +224,7 @@ impl World {
             work.waiting
         };
         self.wait_for("`advance`", find_waiting).await;
+        self.outboxes.on_empty();
         next_timer.get()
     }
 }
