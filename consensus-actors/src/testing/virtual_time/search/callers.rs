@@ -15,7 +15,7 @@ use super::{
     lookups::{find_transaction, look_up},
     model::{Effect, Key},
     name_calls::NameCaller,
-    operator,
+    operator, payments,
     plan::{COMMAND_BYTES, LONG_KEY_BYTES},
     program::{Account, AccountClient, Errand, FAMILIES, Handles, PageClient, Receipt},
     reads::{read_at_any_level, write_and_read_everywhere},
@@ -23,6 +23,7 @@ use super::{
     sessions, trip_orders,
 };
 use crate::{
+    base::sync::lock,
     config::protocols::Protocol,
     testing::virtual_time::{
         faults::Cluster, machines::client_machine, network::address, platform::spawn,
@@ -60,6 +61,8 @@ pub(super) enum Work {
     Watch,
     Message,
     Mail,
+    /// A message to a sink that reports back. One more caller then fills outboxes with these.
+    Payment,
     Timer,
     /// A scan, or a lookup in an index.
     Scan,
@@ -74,7 +77,7 @@ pub(super) enum Work {
 }
 
 impl Work {
-    pub(super) const ALL: [Self; 18] = [
+    pub(super) const ALL: [Self; 19] = [
         Self::Note,
         Self::Read,
         Self::NoteOnce,
@@ -86,6 +89,7 @@ impl Work {
         Self::Watch,
         Self::Message,
         Self::Mail,
+        Self::Payment,
         Self::Timer,
         Self::Scan,
         Self::Saga,
@@ -96,8 +100,10 @@ impl Work {
     ];
 
     pub(super) fn is_possible_under(self, protocol: Protocol) -> bool {
-        let needs_trust =
-            matches!(self, Self::Message | Self::Mail | Self::Saga | Self::Connect | Self::Booking);
+        let needs_trust = matches!(
+            self,
+            Self::Message | Self::Mail | Self::Payment | Self::Saga | Self::Connect | Self::Booking
+        );
         !(needs_trust && protocol == Protocol::Pbft)
     }
 }
@@ -129,6 +135,9 @@ impl Callers {
         }
         if plan.work.contains(&Work::Read) {
             tasks.push(spawn(new_caller().read_on_all_nodes()));
+        }
+        if plan.work.contains(&Work::Payment) {
+            tasks.push(spawn(new_caller().fill_outboxes()));
         }
         // In a lean cluster, the names and the trips are all the work there is.
         let caller_count = if plan.is_lean { CALLERS } else { 1 };
@@ -187,6 +196,19 @@ impl Caller {
             sleep(Duration::from_millis(self.random.between(1, 200))).await;
             write_and_read_everywhere(&self.service, &mut self.random).await;
         }
+    }
+
+    async fn fill_outboxes(mut self) {
+        lock(&self.service.outside).provider.are_locks_avoided = false;
+        while !self.must_stop.get() {
+            if self.random.chance(30)
+                && let Some(host) = self.host_with_all_families()
+            {
+                payments::play_outage(&self.service, &host, &mut self.random).await;
+            }
+            sleep(Duration::from_millis(200)).await;
+        }
+        lock(&self.service.outside).provider.are_locks_avoided = true;
     }
 
     async fn call_names_on_nodes(mut self) {
@@ -346,13 +368,11 @@ async fn call(
             service.model.borrow_mut().errands.insert(id);
             Ok("saga")
         }
-        Work::Decision => {
-            let name = format!("name-{}", random.between(1, 12));
-            let proposal = service.model.borrow_mut().new_id();
-            let value = handles.node.decide(&name, &proposal).await?;
-            service.model.borrow_mut().on_decision(name, value);
-            Ok("decision")
+        Work::Payment => {
+            let report = payments::any_report(&service, key, &mut random);
+            payments::pay(&service, &handles.families, key, report).await.map(|()| "payment")
         }
+        Work::Decision => decide(&service, &handles, &mut random).await.map(|()| "decision"),
         Work::Visit => {
             let Some(pages) = handles.pages else { return Ok("nothing") };
             visit(&service, &pages.at(service.generation.to_string())).await?;
@@ -360,6 +380,14 @@ async fn call(
         }
         Work::Session => sessions::call(&service, &handles, &mut random).await,
     }
+}
+
+async fn decide(service: &Service, handles: &Handles, random: &mut Random) -> Result {
+    let name = format!("name-{}", random.between(1, 12));
+    let proposal = service.model.borrow_mut().new_id();
+    let value = handles.node.decide(&name, &proposal).await?;
+    service.model.borrow_mut().on_decision(name, value);
+    Ok(())
 }
 
 /// Visits a page. A watch from before must then show this visit, and must never go back.

@@ -230,6 +230,9 @@ fn can_show_mutant(mutant: NodeMutant, plan: &Plan) -> bool {
                 && plan.work.contains(&Work::Session)
                 && plan.ending != Ending::None
         }
+        NodeMutant::ReplyAppliedAgain
+        | NodeMutant::FullOutboxRefusesReply
+        | NodeMutant::FullOutboxRefusesSink => plan.work.contains(&Work::Payment),
         NodeMutant::FormerBoundForgotten => is_sharded,
         NodeMutant::LookupIgnoresLocks => {
             plan.work.contains(&Work::Scan) && plan.work.contains(&Work::Transfer)

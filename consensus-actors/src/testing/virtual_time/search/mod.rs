@@ -37,6 +37,7 @@ mod observer;
 mod on_disk;
 mod operator;
 mod owners;
+mod payments;
 mod plan;
 mod program;
 mod progress;

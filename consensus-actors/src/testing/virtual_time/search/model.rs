@@ -51,6 +51,10 @@ pub(super) enum Effect {
     None,
     Message(Key),
     Mail,
+    /// A sink replies to its message.
+    Reply,
+    /// A sink gets its message, and calls the key with its number in both families.
+    Callback,
     Timer,
     /// It is a transaction that moves money to this key.
     Transfer(Key),
@@ -263,6 +267,10 @@ impl Model {
             let has_effect = match *effect {
                 Effect::None => is_applied,
                 Effect::Message(to) => has(to, id | ARRIVED),
+                Effect::Reply => has(*key, id | ARRIVED),
+                Effect::Callback => {
+                    (0..FAMILIES.len()).all(|family| has(Key { family, ..*key }, id | ARRIVED))
+                }
                 Effect::Timer => has(*key, id | FIRED),
                 Effect::Transfer(to) => has(to, *id),
                 // A mail may have left a cluster that was later restored to an earlier moment.
@@ -282,6 +290,7 @@ impl Model {
             return Err(format!("the accounts have {cents} cents together"));
         }
         self.check_order_of_messages(statements);
+        self.check_order_of_replies(statements);
         self.check_bookings(statements, &outside.desks)
     }
 
@@ -341,6 +350,7 @@ impl Model {
             let operation = &self.operations[&id];
             let is_its_key = match operation.effect {
                 Effect::Message(to) if note & ARRIVED != 0 => key == to,
+                Effect::Callback if note & ARRIVED != 0 => key.number == operation.key.number,
                 Effect::Transfer(to) => key == to || key == operation.key,
                 _ => key == operation.key,
             };
@@ -351,6 +361,20 @@ impl Model {
                 "operation {id} with {:?} has taken effect twice in {key:?}",
                 operation.effect
             );
+        }
+    }
+
+    /// Checks that an account gets the replies of a sink in the order of its messages.
+    fn check_order_of_replies(&self, statements: &Statements) {
+        let has_reply = |note: &u64| {
+            let operation = self.operations.get(&(note & !ARRIVED));
+            matches!(operation, Some(Operation { effect: Effect::Reply, is_doubtful: false, .. }))
+        };
+        for (key, (notes, _)) in statements {
+            let (sent, replied): (Vec<u64>, Vec<u64>) =
+                notes.iter().copied().filter(has_reply).partition(|note| note & ARRIVED == 0);
+            let expected = Vec::from_iter(sent.iter().map(|id| id | ARRIVED));
+            assert_eq!(replied, expected, "{key:?} gets replies out of order");
         }
     }
 

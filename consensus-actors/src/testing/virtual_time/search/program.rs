@@ -23,6 +23,7 @@ use consensus_core::{
 
 use super::{
     desks::Desks,
+    payments::{self, CHARGE, INVOICE, Provider, Report},
     plan::Plan,
     trips::{Agency, EmptySaga, Trip},
 };
@@ -58,8 +59,8 @@ pub(super) const POISON: &str = "!";
 
 const MAIL: Sink<u64> = Sink::named("mail");
 
-/// An account notes the id of an operation with one of these bits when its message arrives, or its
-/// timer fires.
+/// An account notes the id of an operation with one of these bits when its message or the report of
+/// its sink arrives, or when its timer fires.
 pub(super) const ARRIVED: u64 = 1 << 40;
 pub(super) const FIRED: u64 = 1 << 41;
 
@@ -176,6 +177,29 @@ impl Account {
     }
 
     #[command]
+    fn pay(&mut self, id: u64, report: Report, cx: &mut Cx<Self>) -> Receipt {
+        if report == Report::Reply {
+            cx.send(CHARGE, id);
+        } else {
+            cx.send(INVOICE, (id, report));
+        }
+        self.append(id)
+    }
+
+    /// Does not look for a repeat, since only one reply of a sink may count.
+    #[command(internal)]
+    fn charged(&mut self, id: u64, cx: &mut Cx<Self>) {
+        self.append_with_event(id | ARRIVED, cx);
+    }
+
+    #[command(tx, program_only)]
+    fn confirm(&mut self, note: u64, cx: &mut Cx<Self>) {
+        if !self.notes.contains(&note) {
+            self.append_with_event(note, cx);
+        }
+    }
+
+    #[command]
     fn remind(&mut self, id: u64, after: Duration, cx: &mut Cx<Self>) -> Receipt {
         cx.schedule(id.to_string(), cx.time() + after, account::Note { id: id | FIRED });
         self.append_with_event(id, cx)
@@ -287,6 +311,7 @@ pub(super) struct Outside {
     pub(super) mails: BTreeSet<u64>,
     pub(super) errands: BTreeSet<u64>,
     pub(super) desks: Desks,
+    pub(super) provider: Provider,
     /// The fencing tokens with which the singleton has run.
     tokens: BTreeSet<u64>,
     /// The highest token in the clusters before the present one.
@@ -367,7 +392,7 @@ pub(super) async fn host(
     Ok(handles)
 }
 
-/// Hosts the families and the ledger, with their participants, sink and singleton.
+/// Hosts the families and the ledger, with their participants, sinks and singleton.
 async fn host_bank(node: Node, release: Release, outside: SharedOutside) -> Result<Handles> {
     let mut families = Vec::new();
     for name in &FAMILIES[..if release.lacks_family { 1 } else { 2 }] {
@@ -395,6 +420,7 @@ async fn host_bank(node: Node, release: Release, outside: SharedOutside) -> Resu
     };
 
     lock(&outside).desks.add_to(&node)?;
+    payments::add_sinks(&node, families.clone(), &outside)?;
     let post_office = Arc::clone(&outside);
     node.sink(MAIL, async move |mail| {
         lock(&post_office).mails.insert(mail.value);

@@ -127,7 +127,7 @@ pub(super) async fn await_equal_states<S: PartialEq>(
     .await
 }
 
-async fn read_statements(service: &Service, host: &Host) -> Result<Statements, String> {
+pub(super) async fn read_statements(service: &Service, host: &Host) -> Result<Statements, String> {
     let mut statements = Statements::new();
     for key in service.keys() {
         let length_before = service.model.borrow().length(key);
@@ -286,7 +286,7 @@ pub(super) fn leftover_replicas(
     Ok(())
 }
 
-async fn check_doctor(service: &Service, host: &Host) -> Result<(), String> {
+pub(super) async fn check_doctor(service: &Service, host: &Host) -> Result<(), String> {
     let shared = host.shared();
     let diagnosed = host.process.run(async move { diagnosis::with_placement(&shared).await });
     let diagnoses = diagnosed.await.expect("the node runs");

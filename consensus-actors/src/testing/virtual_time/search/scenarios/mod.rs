@@ -17,6 +17,7 @@ mod rotations;
 mod sagas;
 mod settings;
 mod single_cases;
+mod sinks;
 mod tokens;
 
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
