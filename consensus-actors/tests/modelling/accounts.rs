@@ -94,13 +94,8 @@ impl Account {
         Ok(())
     }
 
-    #[command(program_only)]
-    fn confirm_archived(&mut self, page: u64, cx: &mut Cx<Self>) {
-        // A sink can run twice, so this confirmation may be a repeat.
-        if self.status != (Status::Archiving { page }) {
-            return;
-        }
-        cx.send(LEDGER.at(page_key(cx.key(), page)), ledger_page::Discard {});
+    #[command(internal)]
+    fn page_archived(&mut self, page: u64, cx: &mut Cx<Self>) {
         self.archive_from(page + 1, cx);
     }
 

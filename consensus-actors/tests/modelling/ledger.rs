@@ -5,6 +5,9 @@ use consensus_actors::{
     prelude::*,
 };
 
+use crate::modelling::accounts::{Account, account};
+
+const ACCOUNTS: Target<Account> = Target::named("accounts");
 pub(crate) const ARCHIVE: Sink<ExportedPage> = Sink::named("archive");
 
 pub(crate) const LEDGER: Target<LedgerPage> = Target::named("ledger");
@@ -47,7 +50,8 @@ impl LedgerPage {
     }
 
     #[command(internal)]
-    fn discard(&mut self, cx: &mut Cx<Self>) {
+    fn discard(&mut self, account: String, page: u64, cx: &mut Cx<Self>) {
+        cx.send(ACCOUNTS.at(account), account::PageArchived { page });
         cx.delete();
     }
 

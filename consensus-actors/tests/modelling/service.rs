@@ -4,7 +4,7 @@ use consensus_actors::{Family, Result, Sharding, prelude::*};
 
 use crate::modelling::{
     accounts::Account,
-    ledger::{ARCHIVE, Entry, ExportedPage, LedgerPage},
+    ledger::{ARCHIVE, Entry, ExportedPage, LedgerPage, ledger_page},
 };
 
 pub(crate) struct Billing {
@@ -21,14 +21,14 @@ pub(crate) trait Archive: Send + 'static {
 pub(crate) async fn billing(node: &Node, archive: impl Archive) -> Result<Billing> {
     let accounts = node.family::<Account>("accounts").await?;
     let ledger = node.family::<LedgerPage>("ledger").sharding(Sharding::Range).await?;
-    add_archive(node, accounts.clone(), archive)?;
+    add_archive(node, archive)?;
     Ok(Billing { accounts, ledger })
 }
 
-fn add_archive(node: &Node, accounts: Family<Account>, archive: impl Archive) -> Result {
-    node.sink(ARCHIVE, async move |message| {
+fn add_archive(node: &Node, archive: impl Archive) -> Result {
+    node.sink_with_reply(ARCHIVE, async move |message| {
         let ExportedPage { account, page, entries } = message.value;
-        archive.put(&message.key, &entries).await?;
-        accounts.at(account).confirm_archived(page).await
+        archive.put(&format!("{}/{}", message.key, message.id), &entries).await?;
+        Ok(ledger_page::Discard { account, page })
     })
 }

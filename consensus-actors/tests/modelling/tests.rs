@@ -127,7 +127,7 @@ async fn ledger_is_read_in_order() -> Result {
 }
 
 // Goal: nothing is deleted before the archive has it, and everything is deleted afterwards. The
-// first write of each page fails, and each confirmation is repeated.
+// first write of each page fails, and its repeat has the same name.
 #[tokio::test]
 async fn pages_are_deleted_only_after_they_are_archived() -> Result {
     let (cluster, Billing { accounts, ledger }, mut puts) = start().await?;
@@ -139,24 +139,40 @@ async fn pages_are_deleted_only_after_they_are_archived() -> Result {
     let mut archived = Vec::new();
     for page in 0..3 {
         let failing = next_put(&mut puts).await;
-        for earlier in 0..page {
-            ada.confirm_archived(earlier).await?;
-        }
         failing.answer.send(Err(Error::application("the archive is down"))).unwrap();
 
         let put = next_put(&mut puts).await;
-        assert_eq!(put.name, page_key("ada", page));
-        assert_eq!(ledger.at(put.name).entries().await?, put.entries);
+        assert_eq!(put.name, failing.name);
+        assert!(put.name.starts_with(&page_key("ada", page)));
+        assert_eq!(ledger.at(page_key("ada", page)).entries().await?, put.entries);
         assert_eq!(ada.summary().await?.entry_count, 70);
         archived.extend(put.entries);
         put.answer.send(Ok(())).unwrap();
     }
     cluster.settle().await?;
-    ada.confirm_archived(2).await?;
 
     assert!(archived.iter().map(|entry| entry.number).eq(0..70));
     assert!(ledger.scan().keys().await?.items.is_empty());
     assert_eq!(accounts.scan().keys().await?.items, ["adam", "bob"]);
+    Ok(())
+}
+
+// Goal: an account that gets the id of a deleted one does not overwrite that one's archive.
+#[tokio::test]
+async fn reused_id_keeps_the_earlier_archive() -> Result {
+    let (cluster, Billing { accounts, .. }, mut puts) = start().await?;
+    let eve = accounts.at("eve");
+    let mut names = Vec::new();
+    for _ in 0..2 {
+        eve.open(0).await?.unwrap();
+        eve.deposit(1).await?.unwrap();
+        eve.close().await?.unwrap();
+        let put = next_put(&mut puts).await;
+        names.push(put.name);
+        put.answer.send(Ok(())).unwrap();
+        cluster.settle().await?;
+    }
+    assert_ne!(names[0], names[1]);
     Ok(())
 }
 
