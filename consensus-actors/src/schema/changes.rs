@@ -373,7 +373,8 @@ Key::Index(_) => judge_changed_index(old, new),
                 let next = self.next_version;
                 let keep = format!(
                     "it does the same as before where `cx.version()` is less than {next}, so that \
-                     all replicas change at the same log entry"
+                     all replicas change at the same log entry. If it uses `rng()`, a change \
+                     between `Cx` and `Cx<Self>` gives other numbers, and needs a new command"
                 );
                 match self.suggest_raise() {
                     None => (SafeIf, keep),

@@ -360,6 +360,7 @@ fn each_change_is_judged() {
         (1, 1, "; command add.by = u64", "; command add.by = u32", Verdict::SafeIf, "larger"),
         (1, 1, "; command add.by = text", "; command add.by = u32", Verdict::Unsafe, "the log has"),
         (1, 1, "; default add.of = \"B\"", "; default add.of = \"A\"", Verdict::Unsafe, "omit the"),
+        (2, 1, "; body add = 2", "; body add = 1", Verdict::SafeIf, "`Cx` and `Cx<Self>`"),
         (1, 1, "; body add = 2", "; body add = 1", Verdict::SafeIf, "raise the version"),
         (
             2,
