@@ -52,6 +52,9 @@ async fn main(node: Node) -> consensus_actors::Result {
         })?;
         node.family::<Tag>("tags").groups(2).sharding(consensus_actors::Sharding::Hash).await?;
     }
+    if let Ok(provider) = env::var("PROVIDER") {
+        host_billing(&node, provider).await?;
+    }
     let sagas = node.sagas("orders").register::<Purchase>().await?;
     std::thread::spawn(move || {
         let system = actix_rt::System::new();
@@ -285,4 +288,52 @@ impl Tag {
     fn count(&mut self) {
         self.uses += 1;
     }
+}
+
+const CHARGE: Sink<u64> = Sink::named("charge");
+
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(keyed = String, outbox(messages = 50), events = u64)]
+struct Bill {
+    booked: u64,
+}
+
+#[replicated]
+impl Bill {
+    #[command]
+    fn pay(&mut self, cents: u64, cx: &mut Cx<Self>) {
+        cx.send(CHARGE, cents);
+    }
+
+    #[command(program_only)]
+    fn book(&mut self, cents: u64, cx: &mut Cx<Self>) {
+        self.booked += cents;
+        cx.emit(cents);
+    }
+
+    #[query]
+    fn booked(&self) -> u64 {
+        self.booked
+    }
+}
+
+/// The provider is a directory with a file for each charge. It is down while that is missing.
+async fn host_billing(node: &Node, provider: String) -> consensus_actors::Result {
+    let bills = node.family::<Bill>("bills").groups(1).await?;
+    let charge = move |id: &str| std::fs::write(Path::new(&provider).join(id), "");
+    let report = env::var("REPORT").unwrap_or_default();
+    if report == "reply" {
+        return node.sink_with_reply(CHARGE, async move |message| {
+            charge(&message.id)?;
+            Ok(bill::Book { cents: message.value })
+        });
+    }
+    node.sink(CHARGE, async move |message| {
+        charge(&message.id)?;
+        let booking = bills.at(message.key).book(message.value).key(message.id);
+        if report == "task" {
+            return actix_rt::spawn(booking.into_future()).await.map_err(Error::application)?;
+        }
+        booking.await
+    })
 }
