@@ -55,6 +55,11 @@ async fn main(node: Node) -> consensus_actors::Result {
     if let Ok(provider) = env::var("PROVIDER") {
         host_billing(&node, provider).await?;
     }
+    match env::var("METERS").as_deref() {
+        Ok("old") => drop(node.family::<OldMeter>("meters").groups(1).await?),
+        Ok("new") => drop(node.family::<Meter>("meters").groups(1).await?),
+        Ok(_) | Err(_) => {}
+    }
     let sagas = node.sagas("orders").register::<Purchase>().await?;
     std::thread::spawn(move || {
         let system = actix_rt::System::new();
@@ -336,4 +341,62 @@ async fn host_billing(node: &Node, provider: String) -> consensus_actors::Result
         }
         booking.await
     })
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(name = "Meter", keyed = String)]
+struct OldMeter {
+    unbilled: u64,
+}
+
+#[replicated]
+impl OldMeter {
+    #[command]
+    fn record(&mut self) {
+        self.unbilled += 1;
+    }
+
+    #[command]
+    fn bill(&mut self) {
+        self.unbilled = 0;
+    }
+}
+
+impl OldMeter {
+    /// Stands for a bug: it makes an entry for 0, which `bill` in the new release does not.
+    fn into_v2(self) -> Meter {
+        Meter { unbilled: [("calls".to_owned(), self.unbilled)].into() }
+    }
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(name = "Meter", keyed = String, version = 2, upcast = OldMeter::into_v2)]
+struct Meter {
+    unbilled: BTreeMap<String, u64>,
+}
+
+#[replicated]
+impl Meter {
+    #[command]
+    fn record(&mut self) {
+        *self.unbilled.entry("calls".to_owned()).or_default() += 1;
+    }
+
+    #[command]
+    fn bill(&mut self) {
+        self.unbilled.clear();
+    }
+
+    /// Stands for a bug: only some nodes store a new key.
+    #[command(since = 2)]
+    fn drift(&mut self) {
+        if skew() != 0 {
+            self.record();
+        }
+    }
+
+    #[query]
+    fn unbilled(&self) -> BTreeMap<String, u64> {
+        self.unbilled.clone()
+    }
 }

@@ -8,6 +8,8 @@ use consensus_core::{
     client::{Attempt, Attempted, Failure, Request},
     codec::Encode,
     divergence::{Report, StateDigest},
+    internal::{Inspection, RepairStep, end_divergence, hold_for_repair},
+    mutants::NodeMutant,
     replica::{Body, ClockReading, GroupCommand, Replica, Versions},
     server::{Config, Effect, Input, NodeView, Now, ProtocolInput, ProtocolOutput, Server},
     sim::{Change, Look, Store},
@@ -91,7 +93,12 @@ fn value(text: &str) -> Answers {
 impl Leader {
     /// Returns a leader that has put "a" at index 2, and has room for one more idempotency key.
     fn new() -> Self {
+        Self::with_bug(None)
+    }
+
+    fn with_bug(bug: Option<NodeMutant>) -> Self {
         let mut config = Config::new(id(1), GroupId(1), Duration::from_secs(1));
+        config.node_bug = bug;
         config.keys_max = 3;
         let replica = Box::new(bug::replica(Replica::<Store>::new(GroupId(1))));
         let server = Server::new(config, replica, &mut Vec::new());
@@ -257,4 +264,96 @@ pub(crate) fn first_entry_follows_the_clocks_of_the_voters() {
     node.view.peer = Some(WallTime(7));
     assert_eq!(node.put("a"), [Ok(None)]);
     assert_eq!(node.server.replica().now(), WallTime(7));
+}
+
+fn report(index: u64, state: u8) -> Box<Report> {
+    Box::new(Report { index, schema: 0, digest: StateDigest::of(&state).unwrap() })
+}
+
+// Goal: a leader that diverges applies the command in flight, but keeps the reply to itself. After
+// a repair it serves again, whatever digests from before arrive.
+#[test]
+fn diverged_replica_follows_in_silence() {
+    let diverge = |leader: &mut Leader| {
+        leader.step(Input::DigestComputed(Some(report(2, 1))));
+        leader.step(Input::PeerDigest(id(2), report(2, 2)));
+        let request = Attempted { attempt: Attempt(1), request: Request::Propose(put("b")) };
+        let now = Now { time: Time::ZERO, node: &leader.view };
+        leader.server.step(now, Input::Request((), request), &mut Vec::new());
+        leader.step(Input::PeerDigest(id(3), report(2, 2)))
+    };
+    assert_eq!(diverge(&mut Leader::with_bug(Some(NodeMutant::DivergedLeaderAnswers))), value("a"));
+    let mut leader = Leader::new();
+    assert_eq!(diverge(&mut leader), [Err(Failure::Refused(SubmitError::LeadershipLost))]);
+
+    assert!(!end_divergence(&mut leader.server, Index(1), &mut Vec::new()));
+    assert!(end_divergence(&mut leader.server, Index(3), &mut Vec::new()));
+    leader.step(Input::PeerDigest(id(3), report(2, 2)));
+    assert_eq!(leader.get(), value("b"));
+}
+
+fn piece(after: u64, bytes: Bytes, is_last: bool) -> Option<Bytes> {
+    let step = RepairStep::Piece { after, bytes, is_last };
+    Some(entry(&format!("after {after}"), GroupCommand::Repair(step).encoded()))
+}
+
+fn encoded_state(leader: &Leader) -> Bytes {
+    let (state, _) = Inspection(leader.server.replica()).replacement(&[String::new()], 0).unwrap();
+    state
+}
+
+// Goal: states that were read before a command do not replace those after it.
+#[test]
+fn repair_never_undoes_a_command() {
+    let value_after_race = |bug| {
+        let mut leader = Leader::with_bug(bug);
+        let state = encoded_state(&leader);
+        leader.step(apply(3, vec![Some(put("b")), piece(2, state, true)]));
+        leader.get()
+    };
+    assert_eq!(value_after_race(None), value("b"));
+    assert_eq!(value_after_race(Some(NodeMutant::StaleRepairApplied)), value("a"));
+}
+
+// Goal: a snapshot between two pieces of a repair has the first one.
+#[test]
+fn repair_goes_on_after_a_snapshot() {
+    let value_after_repair = |bug| {
+        let mut leader = Leader::with_bug(bug);
+        let mut state = encoded_state(&leader);
+        leader.step(apply(3, vec![Some(put("b")), piece(3, state.split_to(5), false)]));
+        let mut saved = Vec::new();
+        leader.server.replica().save(&mut saved).unwrap();
+        let restored = Replica::<Store>::restore(GroupId(1), &mut &*saved).unwrap();
+        leader.begin_restore();
+        leader.step(Input::Restored(Ok(Box::new(restored))));
+        leader.step(apply(5, vec![piece(4, state, true)]));
+        leader.get()
+    };
+    assert_eq!(value_after_repair(None), value("a"));
+    assert_ne!(value_after_repair(Some(NodeMutant::RepairPiecesNotSaved)), value("a"));
+}
+
+// Goal: a hold delays commands but no queries, and ends by itself.
+#[test]
+fn abandoned_hold_ends() {
+    let mut leader = Leader::new();
+    hold_for_repair(&mut leader.server, Some(Time::ZERO));
+    assert_eq!((leader.put("b"), leader.step(Input::Tick)), (vec![], vec![]));
+    assert_eq!(leader.get(), value("a"));
+    let later = Now { time: Time::ZERO + Duration::from_secs(2), node: &leader.view };
+    leader.server.step(later, Input::Tick, &mut Vec::new());
+    assert_eq!(leader.step(Input::Flush), value("a"));
+    assert_eq!(leader.get(), value("b"));
+}
+
+// Goal: a repair that no replica could read stays out of the log.
+#[test]
+fn unreadable_repair_is_refused() {
+    for after in [2, 3] {
+        let mut leader = Leader::new();
+        let answers = leader.request(Request::Propose(piece(after, "junk".into(), true).unwrap()));
+        assert!(matches!(answers[..], [Err(Failure::Rejected(_))]), "{answers:?}");
+        assert_eq!(leader.server.replica().applied(), Index(2));
+    }
 }

@@ -34,6 +34,7 @@ const ENOUGH: &[(&str, u64)] = &[
     ("disk found full", 1_000),
     ("disk slow", 250),
     ("disk stalled", 250),
+    ("divergence repaired", 8),
     ("drain", 70),
     ("eventual command", 300),
     ("eventual session", 200),

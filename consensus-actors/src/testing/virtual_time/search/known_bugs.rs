@@ -233,6 +233,7 @@ fn can_show_mutant(mutant: NodeMutant, plan: &Plan) -> bool {
         NodeMutant::ReplyAppliedAgain
         | NodeMutant::FullOutboxRefusesReply
         | NodeMutant::FullOutboxRefusesSink => plan.work.contains(&Work::Payment),
+        NodeMutant::UpdateNotCompared => plan.has_meters,
         NodeMutant::FormerBoundForgotten => is_sharded,
         NodeMutant::LookupIgnoresLocks => {
             plan.work.contains(&Work::Scan) && plan.work.contains(&Work::Transfer)

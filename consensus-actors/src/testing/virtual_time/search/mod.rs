@@ -16,6 +16,7 @@
 //! 7. The faults that have ended must have no effect any more (`aftermath.rs`).
 //!
 //! A few seeds choose a lean cluster instead, whose faults last much longer (`long_run.rs`).
+//! In a few others, an update makes the replicas diverge, and they are repaired (`divergence.rs`).
 //! In a few others, the owners of the nodes make mistakes with their keys (`key_mistakes.rs`).
 //!
 //! `docs/internals/simulating-nodes.md` says how to run seeds, and how to read a failure.
@@ -25,10 +26,12 @@ mod aftermath;
 mod callers;
 mod coverage;
 mod desks;
+mod divergence;
 mod key_mistakes;
 mod known_bugs;
 mod long_run;
 mod lookups;
+mod meters;
 mod mistakes;
 mod model;
 mod name_calls;
@@ -74,6 +77,9 @@ const SECOND_STORM: Duration = Duration::from_secs(6);
 
 /// Runs all phases on a new cluster. Panics if a check fails.
 async fn run(mut service: Rc<Service>, mut random: Random) {
+    if service.plan.has_meters {
+        return divergence::play(&service, &mut random).await;
+    }
     if service.plan.is_lean {
         return long_run::play(&service, &mut random).await;
     }

@@ -111,6 +111,8 @@ pub(super) struct Plan {
     pub(super) has_eventual_family: bool,
     pub(super) has_name_list: bool,
     pub(super) has_trips: bool,
+    /// Whether a lean cluster hosts the program whose replicas diverge.
+    pub(super) has_meters: bool,
     pub(super) has_leases: bool,
     /// The settings `phase1` and `phase2`. Only a lean cluster has them.
     pub(super) quorums: Option<(u64, u64)>,
@@ -150,6 +152,14 @@ pub(super) struct Plan {
 impl Plan {
     /// Returns the limits of a node.
     pub(super) fn limits(&self, is_outdated: bool) -> Limits {
+        if self.has_meters {
+            return Limits {
+                tick_max: LEAN_TICK,
+                command_bytes: COMMAND_BYTES,
+                page_bytes: COMMAND_BYTES / 20,
+                ..Limits::REAL
+            };
+        }
         if self.is_lean {
             return Limits { tick_max: LEAN_TICK, ..Limits::REAL };
         }
@@ -221,6 +231,7 @@ impl Plan {
             has_eventual_family: false,
             has_name_list: false,
             has_trips: false,
+            has_meters: false,
             has_leases: false,
             quorums: None,
             first_clock_error_ms: 0,
@@ -259,6 +270,9 @@ impl Plan {
         if protocol == Protocol::Pbft && turn % 8 == 7 {
             return key_mistakes::choose_plan(random);
         }
+        if turn % 32 == 22 && protocol != Protocol::Pbft {
+            return Self::of_divergence(protocol, random);
+        }
         let is_long = Protocol::ALL.contains(&protocol) && turn % 16 == 15;
         let mut plan = if is_long {
             Self::of_long_run(protocol, random)
@@ -273,6 +287,27 @@ impl Plan {
         // With numbers of their own, a new kind of mistake changes no run without mistakes.
         plan.mistakes = Mistake::choose(&plan, &mut Random::new(!seed));
         plan
+    }
+
+    /// Returns the plan of a lean cluster with the meters, and without faults.
+    pub(super) fn with_meters(nodes: u64) -> Self {
+        Self { has_meters: true, has_name_list: false, ..Self::lean(nodes) }
+    }
+
+    fn of_divergence(protocol: Protocol, random: &mut Random) -> Self {
+        let has_leader = !protocol.is_leaderless();
+        let is_sharded = has_leader && random.chance(400);
+        // Each node has a replica of each region.
+        let nodes = if is_sharded { 3 } else { random.between(3, 5) };
+        let share_of_faults = random.pick(&[0, 150, 400]);
+        Self {
+            protocol,
+            sharding: if is_sharded { Sharding::Range } else { Sharding::Fixed },
+            storage_memory: (has_leader && random.chance(400)).then_some(1 << 20),
+            lacks_memory: random.chance(200),
+            faults: FAULTS.into_iter().filter(|_| random.chance(share_of_faults)).collect(),
+            ..Self::with_meters(nodes)
+        }
     }
 
     fn of_long_run(protocol: Protocol, random: &mut Random) -> Self {

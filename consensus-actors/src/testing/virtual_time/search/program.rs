@@ -376,6 +376,9 @@ pub(super) async fn host(
         host_bank(node, release, Arc::clone(&outside)).await?
     };
     let node = &handles.node;
+    if plan.has_meters {
+        super::meters::host(node, &plan, release).await?;
+    }
     if plan.has_name_list {
         handles.names = Some(node.host::<NameList>(NAMES).await?);
     }

@@ -13,6 +13,7 @@ mod keys;
 mod lean;
 mod leases;
 mod remote;
+mod repairs;
 mod rotations;
 mod sagas;
 mod settings;
