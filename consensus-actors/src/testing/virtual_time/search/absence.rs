@@ -8,7 +8,12 @@ use std::{rc::Rc, time::Duration};
 use consensus_core::regions::root_of;
 use tokio::time::sleep;
 
-use super::{callers, operator::Operator, rest::await_service, service::Service};
+use super::{
+    callers,
+    operator::{Action, Operator},
+    rest::{await_service, within},
+    service::Service,
+};
 use crate::{
     node::{membership::request::MemberRole, regions::summary::describe_regions},
     testing::virtual_time::{
@@ -33,6 +38,8 @@ pub(super) enum Missed {
     Learner,
     /// The node returns, but its disk fills up before it has caught up.
     Room,
+    /// Another node is replaced while it runs.
+    Replacement,
 }
 
 /// Ends all other faults, and plays an absence. Its faults are still there when this returns.
@@ -73,6 +80,7 @@ pub(super) async fn play(
             sleep(Duration::from_secs(3)).await;
             crash(service, &former_nodes);
         }
+        Missed::Replacement => replace_running_node(operator, random).await,
         Missed::Room => {
             service.restart(absent);
             sleep(Duration::from_millis(random.between(10, 500))).await;
@@ -87,6 +95,19 @@ pub(super) async fn play(
     }
     tracing::info!(target: "fault", "node {absent} returns");
     service.restart(absent);
+}
+
+/// The replacement must not need the absent node, since all others are up.
+pub(super) async fn replace_running_node(operator: &mut Operator, random: &mut Random) {
+    // A witness has no data to copy, and a family that is being sharded waits for all nodes.
+    if !operator.non_voters.is_empty() || operator.is_sharded() {
+        return;
+    }
+    let old = operator.service.any_host(random).expect("the other nodes run").id;
+    operator.prepare_change(Action::ReplaceRunning, old);
+    let limit = Duration::from_secs(30);
+    within(limit, "a replacement during an absence", async || operator.continue_change().await)
+        .await;
 }
 
 /// Begins a split, and crashes all but two nodes of a region during it or soon after it. Returns

@@ -5,6 +5,7 @@ use consensus_core::mutants::NodeMutant;
 use super::{
     absence::Missed,
     callers::Work,
+    mistakes::Mistake,
     operator::Action,
     plan::{Ending, Finale, Plan},
 };
@@ -52,6 +53,10 @@ pub(super) fn all() -> impl Iterator<Item = KnownBug> {
         KnownBug::SpillSurvivesRestart,
         KnownBug::SnapshotRemovedEarly,
         KnownBug::LateJobCounts,
+        KnownBug::DoneBeforeNodeServes,
+        KnownBug::EventualNodeLeavesEarly,
+        KnownBug::SuccessorStaysLearner,
+        KnownBug::MarginOfMajorities,
         KnownBug::AbandonedBranchWaits,
         KnownBug::PbftTimeStandsStill,
         KnownBug::UnhostedReplicaKeepsJournal,
@@ -162,7 +167,7 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::RoomRequestedOnce => false,
         // No simulated node is stolen, so a test in `peer_auth.rs` shows this one.
         KnownBug::RetiredKeyConnects => false,
-        // The random operator replaces only dead nodes, so a scenario shows this one.
+        // Under PBFT, the operator replaces only dead nodes, so a scenario shows this one.
         KnownBug::RemovedNodeLeadsDirectory => false,
         // `scenarios/tokens.rs` shows this one.
         KnownBug::OutdatedRoutesRefuseToken => false,
@@ -192,11 +197,14 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::DoneBeforeNodeServes => {
             plan.has_eventual_family && plan.actions.contains(&Action::Add)
         }
+        KnownBug::EventualNodeLeavesEarly => misses(Missed::Replacement) && plan.nodes == 3,
+        KnownBug::SuccessorStaysLearner => {
+            plan.mistakes.contains(&Mistake::ReplaceRemoved)
+                && plan.actions.contains(&Action::Remove)
+        }
+        KnownBug::MarginOfMajorities => plan.quorums.is_some() && plan.nodes == 5,
         // `scenarios/members.rs` shows these.
-        KnownBug::EventualNodeLeavesEarly | KnownBug::SuccessorStaysLearner => false,
-        KnownBug::LeavingNodeWritesAlone
-        | KnownBug::MarginOfMajorities
-        | KnownBug::ChangeMissesGroup => false,
+        KnownBug::LeavingNodeWritesAlone | KnownBug::ChangeMissesGroup => false,
         KnownBug::UnhostedReplicaKeepsJournal => super::aftermath::can_move_dropped_family(plan),
         KnownBug::PbftTimeStandsStill => {
             plan.protocol == Protocol::Pbft && plan.faults.contains(&Fault::AllClocksAhead)

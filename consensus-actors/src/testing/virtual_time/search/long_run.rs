@@ -10,6 +10,7 @@ use super::{
     rest::check_names_and_trips,
     service::Service,
     storm::Storm,
+    successes::check_margin,
 };
 use crate::testing::virtual_time::{
     faults::{Cluster, end_all_faults},
@@ -28,6 +29,7 @@ pub(super) async fn play(service: &Rc<Service>, random: &mut Random) {
     check_recovery(service).await;
 
     check_without_minorities(service).await;
+    check_margin(service).await;
 
     tracing::info!(target: "phase", "the network splits while some nodes have wrong settings");
     settings::split_at_random(service, random).await;

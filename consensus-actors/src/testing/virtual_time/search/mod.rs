@@ -53,6 +53,7 @@ mod service;
 mod sessions;
 mod storm;
 mod subscribers;
+mod successes;
 mod tests;
 mod timeline;
 mod trip_orders;

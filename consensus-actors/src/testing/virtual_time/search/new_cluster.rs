@@ -38,9 +38,16 @@ pub(super) fn restore(old: &Rc<Service>, backup: Backup) -> Rc<Service> {
     old.machines.count("restore");
     old.nodes().into_iter().for_each(|node| old.give_up(node));
     let workstation = new_workstation(old);
-    let parts = Reader::new(backup.bytes.as_slice()).expect("a saved backup can be read");
-    restore::restore(parts, None, &workstation, &workstation.path(DATA))
-        .expect("a saved backup can be restored");
+    let restore_from = |bytes: &[u8]| {
+        restore::restore(Reader::new(bytes)?, None, &workstation, &workstation.path(DATA))
+    };
+    // The operator first takes a file that is still being copied, and in the end repeats the step.
+    assert!(
+        restore_from(&backup.bytes[..backup.bytes.len() / 2]).is_err(),
+        "half a backup is restored"
+    );
+    restore_from(&backup.bytes).expect("a saved backup can be restored");
+    assert!(restore_from(&backup.bytes).is_err(), "a restore overwrites a data directory");
     old.model.borrow_mut().begin_new_cluster(&backup.lengths, backup.decisions, true);
     start_successor(old, Plan::clone(&old.plan), &workstation)
 }

@@ -10,11 +10,14 @@ use tokio::{
 };
 
 use super::{
+    mistakes::runbooks::return_to_abandoned_change,
     model::{Key, Lengths},
     owners::{approve_everywhere, can_take_new_key, finish_approvals, is_latest_in_force},
+    plan::OLDER_FRAMEWORK,
     program::{FAMILIES, LEDGER},
     rest::eventually,
     service::{Host, Service, Setup, node_id},
+    successes::{Incoming, check_drained},
 };
 use crate::{
     answers::{Change, RegionRow},
@@ -49,6 +52,8 @@ pub(super) enum Action {
     Remove,
     /// A machine is lost for good, and a new one takes its place.
     Replace,
+    /// A node is replaced, and runs until that is done. Only mistakes and absences have this.
+    ReplaceRunning,
     Drain,
     Split,
     Merge,
@@ -99,10 +104,14 @@ pub(super) struct Operator {
     pub(super) random: Random,
     /// The change of members that was begun, and must be repeated until it is done.
     pub(super) change: Option<MembershipRequest>,
+    /// Whether that change is left alone until the faults have ended.
+    pub(super) has_abandoned_change: bool,
+    /// A second change that was begun too early.
+    pub(super) next_change: Option<MembershipRequest>,
     /// The changes of members that are done.
     pub(super) past_changes: Vec<MembershipRequest>,
     /// The nodes that were added as learners or witnesses.
-    non_voters: Vec<u64>,
+    pub(super) non_voters: Vec<u64>,
     backup: Option<Backup>,
 }
 
@@ -113,6 +122,8 @@ impl Operator {
             service,
             random,
             change: None,
+            has_abandoned_change: false,
+            next_change: None,
             past_changes: Vec::new(),
             non_voters: Vec::new(),
             backup: None,
@@ -125,7 +136,9 @@ impl Operator {
         let mistakes = self.service.plan.mistakes.clone();
         while Instant::now() < until && !actions.is_empty() {
             sleep(Duration::from_millis(self.random.between(50, 1_500))).await;
-            self.continue_change().await.ok();
+            if !self.has_abandoned_change {
+                self.continue_change().await.ok();
+            }
             let action = self.random.pick(&actions);
             self.act(action).await;
             if !mistakes.is_empty() && self.random.chance(500) {
@@ -144,17 +157,22 @@ impl Operator {
         async { task.await.expect("the operator comes to an end") }
     }
 
-    /// Returns the node that is about to join or leave.
+    /// Returns the nodes that are about to join or leave.
     pub(super) fn changing_nodes(&self) -> Vec<u64> {
-        let Some(change) = &self.change else { return Vec::new() };
-        let joining = change.new_node().map(|(node, _)| node);
-        joining.into_iter().chain(change.removed_member()).map(|node| node.number()).collect()
+        let mut nodes = Vec::new();
+        for change in self.change.iter().chain(&self.next_change) {
+            nodes.extend(change.new_node().map(|(node, _)| node.number()));
+            nodes.extend(change.removed_member().map(|node| node.number()));
+        }
+        nodes
     }
 
     pub(super) async fn act(&mut self, action: Action) {
         let node = self.random.pick(&self.service.nodes());
         match action {
-            Action::Add | Action::Remove | Action::Replace => self.begin_change(action, node).await,
+            Action::Add | Action::Remove | Action::Replace | Action::ReplaceRunning => {
+                self.begin_change(action, node).await
+            }
             Action::Drain if self.random.chance(700) => drop(self.drain(node).await),
             Action::Drain => drop(self.end_drain(node).await),
             Action::Split | Action::Merge | Action::Move => self.change_region(action, node).await,
@@ -227,27 +245,61 @@ impl Operator {
     }
 
     pub(super) async fn begin_change(&mut self, action: Action, node: u64) {
+        if self.prepare_change(action, node).is_some() {
+            sleep(Duration::from_millis(500)).await;
+            self.continue_change().await.ok();
+        }
+    }
+
+    pub(super) fn has_room_for_node(&self) -> bool {
+        self.service.nodes().len() < NODES_MAX.min(self.service.plan.protocol.voters_max())
+    }
+
+    /// Returns the setup of a new node. It has the current release, since the groups may use that.
+    pub(super) fn setup_like(&self, node: u64) -> Setup {
+        let mut setup = self.service.setup(node);
+        setup.release.is_outdated = false;
+        setup
+    }
+
+    pub(super) fn lose_machine(&self, node: u64) {
+        tracing::info!(target: "fault", "the machine of node {node} is lost");
+        self.service.give_up(node);
+        self.service.lacks_disk.set(true);
+    }
+
+    fn start_successor(&self, old: u64, setup: Setup) -> MembershipRequest {
+        let new = self.service.start_successor_of(Some(old), setup);
+        let address = address(new).to_string();
+        MembershipRequest::Replace { dead: node_id(old), new: node_id(new), address }
+    }
+
+    /// Takes the steps before the request for a change, if the cluster allows one. Returns that request.
+    pub(super) fn prepare_change(
+        &mut self,
+        action: Action,
+        node: u64,
+    ) -> Option<MembershipRequest> {
         let service = Rc::clone(&self.service);
         let protocol = service.plan.protocol;
         let is_updating = service.nodes().iter().any(|other| {
             let is_about_to_die = *other == node && action == Action::Replace;
             service.setup(*other).release.is_outdated && !is_about_to_die
         });
-        // EPaxos refuses a change while a running node has the previous release. PBFT may do so.
+        // EPaxos refuses a change while a running node has the older release. PBFT may do so.
+        let is_older = is_updating && service.plan.outdated_framework == OLDER_FRAMEWORK;
         let has_epochs = protocol.is_leaderless() || service.has_keys();
         let is_rotating = service.has_keys() && !is_latest_in_force(&service);
-        let can_change = !(has_epochs && is_updating || is_rotating);
+        let can_change = !(has_epochs && is_older || is_rotating);
         if !can_change || self.change.is_some() || !self.is_uniform() {
-            return;
+            return None;
         }
         let voters = service.nodes().len() - self.non_voters.len();
         // The regions must fit on the nodes that are left, and PBFT needs four nodes.
         let nodes_min = NODES_MIN + usize::from(service.plan.has_small_node || service.has_keys());
-        // A new node gets the current release, since the groups may use that already.
-        let mut setup = service.setup(node);
-        setup.release.is_outdated = false;
+        let setup = self.setup_like(node);
         self.change = Some(match action {
-            Action::Add if service.nodes().len() < NODES_MAX.min(protocol.voters_max()) => {
+            Action::Add if self.has_room_for_node() => {
                 let has_witnesses = protocol.has(Capability::Witnesses)
                     && !self.is_sharded()
                     && !service.plan.actions.contains(&Action::Convert);
@@ -265,17 +317,15 @@ impl Operator {
                 MembershipRequest::Remove { node: node_id(node) }
             }
             Action::Replace if !self.non_voters.contains(&node) && self.has_spare_voters(node) => {
-                tracing::info!(target: "fault", "the machine of node {node} is lost");
-                service.give_up(node);
-                service.lacks_disk.set(true);
-                let new = service.start_successor_of(Some(node), setup);
-                let address = address(new).to_string();
-                MembershipRequest::Replace { dead: node_id(node), new: node_id(new), address }
+                self.lose_machine(node);
+                self.start_successor(node, setup)
             }
-            _ => return,
+            Action::ReplaceRunning if !self.non_voters.contains(&node) => {
+                self.start_successor(node, setup)
+            }
+            _ => return None,
         });
-        sleep(Duration::from_millis(500)).await;
-        self.continue_change().await.ok();
+        self.change.clone()
     }
 
     /// Gives a node a new key. The groups change to it once enough owners have approved.
@@ -334,13 +384,18 @@ impl Operator {
             })
     }
 
-    /// Sends one request for a change of members.
+    /// Sends one request for a change of members, and checks an answer that says "done".
     pub(super) async fn request_change(&mut self, change: &MembershipRequest) -> Result<Change> {
         let requested = change.clone();
         let request = async move |node: Arc<Shared>| {
             changes::carry_out(&node, &requested, None, Duration::from_secs(2)).await
         };
-        self.request(change.to_string(), request).await
+        let incoming = Incoming::of(&self.service, change);
+        let progress = self.request(change.to_string(), request).await?;
+        if let Some(incoming) = incoming.filter(|_| progress.done) {
+            incoming.check_serves(&self.service, change);
+        }
+        Ok(progress)
     }
 
     /// Repeats the change of members. Returns why it is not done.
@@ -363,33 +418,18 @@ impl Operator {
             MembershipRequest::Add { role: MemberRole::Witness, .. } => "witness added",
             MembershipRequest::Remove { .. } => "node removed",
             MembershipRequest::Replace { .. } => "node replaced",
+            MembershipRequest::Promote { .. } => "node promoted",
             _ => "voter added",
         });
         if let Some(removed) = change.removed_member() {
-            self.check_drained(removed);
+            check_drained(&self.service, removed);
             self.service.give_up(removed.number());
             self.non_voters.retain(|node| *node != removed.number());
         }
         self.service.lacks_disk.set(false);
-        self.change = None;
+        self.change = self.next_change.take();
         self.past_changes.push(change);
-        Ok(())
-    }
-
-    /// No region may still count on a removed node, or the next loss could take its majority.
-    fn check_drained(&self, removed: consensus_core::NodeId) {
-        // A family that is converted to sharding may begin with a member that is being removed.
-        if self.service.plan.sharding == Sharding::Fixed {
-            return;
-        }
-        let hosts = self.service.hosts();
-        let states = hosts.iter().filter_map(|host| host.shared().directory.as_ref()?.state());
-        for state in states.filter(|state| state.members().is_retired(removed)) {
-            for region in state.regions().regions.values() {
-                let name = &region.name;
-                assert!(region.replica_on(removed).is_none(), "{name} has the removed {removed}");
-            }
-        }
+        self.change.as_ref().map_or(Ok(()), |next| Err(format!("{next} is not done")))
     }
 
     /// Returns whether the node has no replicas any more.
@@ -399,6 +439,9 @@ impl Operator {
         };
         let progress = self.request(format!("drain {node}"), request).await?;
         self.service.machines.count("drain");
+        if progress.done {
+            check_drained(&self.service, node_id(node));
+        }
         Ok(progress.done)
     }
 
@@ -533,6 +576,7 @@ impl Operator {
                 self.convert_next_node().await;
             }
         }
+        return_to_abandoned_change(self).await;
         if self.is_sharded() {
             let text = |error: Error| error.to_string();
             eventually("regions resume", async || {

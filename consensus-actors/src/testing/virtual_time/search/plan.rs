@@ -286,6 +286,10 @@ impl Plan {
         plan.has_trips = can_have_trips && random.chance(300);
         // With numbers of their own, a new kind of mistake changes no run without mistakes.
         plan.mistakes = Mistake::choose(&plan, &mut Random::new(!seed));
+        let is_eventual = plan.has_eventual_family && plan.sharding == Sharding::Fixed;
+        if is_eventual && plan.mistakes.contains(&Mistake::ReplaceRunning) {
+            plan.finale = Finale::Absence(Missed::Replacement);
+        }
         plan
     }
 

@@ -12,6 +12,7 @@ mod handover;
 mod keys;
 mod lean;
 mod leases;
+mod members;
 mod remote;
 mod repairs;
 mod rotations;

@@ -1,0 +1,353 @@
+//! What a change of members reports must be true, also if the operator makes mistakes.
+
+use std::{rc::Rc, sync::Arc, time::Duration};
+
+use consensus_actors::{Code, Result, eventual::Level};
+use tokio::time::sleep;
+
+use super::{Stage, lean::add_name, run};
+use crate::{
+    answers::Change,
+    api::findings::{Findings, cluster::Cluster as Diagnosed},
+    base::known_bugs::KnownBug,
+    config::{protocols::Protocol, sharding::Sharding},
+    node::{
+        Shared,
+        health::diagnosis,
+        membership::{
+            changes,
+            request::{MemberRole, MembershipRequest},
+        },
+    },
+    testing::virtual_time::{
+        faults::Cluster,
+        network::{PartitionMode, address},
+        platform::spawn,
+        search::{
+            absence::replace_running_node,
+            operator::{Action, Operator},
+            plan::Plan,
+            program::{NAMES, PageClient},
+            rest::{await_service, eventually},
+            service::{Service, node_id},
+        },
+    },
+};
+
+/// Runs a scenario without callers, once the cluster has its directory.
+fn operate(plan: Plan, scenario: impl AsyncFnOnce(&mut Stage) + 'static) {
+    run(plan, async |service, mut random| {
+        eventually("the directory", async || {
+            let state = service.running(1).shared().directory.as_ref().and_then(|own| own.state());
+            state.filter(|state| state.is_complete()).ok_or_else(|| "it is incomplete".to_owned())
+        })
+        .await;
+        let operator = Operator::new(&service, random.fork());
+        scenario(&mut Stage { service, operator, random }).await;
+    });
+}
+
+fn eventual_plan(nodes: u64) -> Plan {
+    Plan { has_eventual_family: true, keys: 0, ..Plan::calm(nodes) }
+}
+
+fn removal(node: u64) -> MembershipRequest {
+    MembershipRequest::Remove { node: node_id(node) }
+}
+
+fn page_on(service: &Service, node: u64) -> PageClient {
+    service.running(node).handles.pages.expect("the plan has pages").at("home".to_owned())
+}
+
+async fn ask<T: 'static>(
+    service: &Service,
+    node: u64,
+    request: impl AsyncFnOnce(Arc<Shared>) -> T + 'static,
+) -> T {
+    let host = service.running(node);
+    let shared = host.shared();
+    host.process.run(async move { request(shared).await }).await.expect("the node runs")
+}
+
+async fn preview(service: &Service, change: MembershipRequest) -> Result<String> {
+    let request = async move |node: Arc<Shared>| changes::preview(&node, &change, None).await;
+    Ok(ask(service, 1, request).await?.effect)
+}
+
+async fn request_at(service: &Service, node: u64, change: &MembershipRequest) -> Result<Change> {
+    let change = change.clone();
+    let timeout = Duration::from_millis(200);
+    let request =
+        async move |node: Arc<Shared>| changes::carry_out(&node, &change, None, timeout).await;
+    ask(service, node, request).await
+}
+
+/// Repeats a request at one node until it is done, as the command line does.
+async fn complete_at(service: &Service, node: u64, change: &MembershipRequest) {
+    eventually("a change of members", async || {
+        let progress =
+            request_at(service, node, change).await.map_err(|error| error.to_string())?;
+        if progress.done { Ok(()) } else { Err(progress.effect) }
+    })
+    .await;
+}
+
+/// Returns the findings of `doctor`, with their remedies.
+async fn doctor(service: &Service) -> String {
+    let request = async |node: Arc<Shared>| diagnosis::with_placement(&node).await;
+    let mut findings = Findings::default();
+    Diagnosed::new(&ask(service, 1, request).await).check(&mut findings);
+    let lines = findings.0.iter().map(|finding| format!("{}: {}", finding.problem, finding.fix));
+    Vec::from_iter(lines).join("\n")
+}
+
+// Goal: while one replica of an eventual family is down, another one can be replaced.
+// Method: the old node is destroyed at the answer, and the two that are left must be a quorum.
+#[test]
+fn eventual_node_is_replaced_while_another_is_down() {
+    operate(eventual_plan(3), async |stage| {
+        stage.service.machines.crash(3, false);
+        page_on(&stage.service, 1).visit().write(Level::Quorum).await.expect("two nodes run");
+        replace_running_node(&mut stage.operator, &mut stage.random).await;
+        let visit = page_on(&stage.service, 4).visit().write(Level::Quorum).deadline("200ms");
+        assert_eq!(visit.await.expect("two nodes run"), 2);
+    });
+}
+
+#[test]
+#[should_panic(expected = "a replacement during an absence takes over")]
+fn successor_never_counts_if_the_eventual_node_leaves_early() {
+    KnownBug::put_back(Some(KnownBug::EventualNodeLeavesEarly));
+    eventual_node_is_replaced_while_another_is_down();
+}
+
+// Goal: a running node that is removed takes no write at the level `one` with it.
+// Method: it is called all the time, and is cut off as soon as a peer has its removal.
+#[test]
+fn removed_eventual_node_hands_over_all_writes() {
+    operate(eventual_plan(3), async |stage| {
+        let service = Rc::clone(&stage.service);
+        let writer = spawn(async move {
+            let page = page_on(&service, 3);
+            let mut acknowledged = 0;
+            loop {
+                let members = service.status(1, "pages").expect("it is hosted").membership;
+                let is_removed = members.is_retired(node_id(3));
+                if is_removed {
+                    let links = [(1, 3), (2, 3), (3, 1), (3, 2)];
+                    service.machines.network.partition(&links, PartitionMode::Lose);
+                }
+                acknowledged += i64::from(page.visit().write(Level::One).await.is_ok());
+                if is_removed {
+                    return acknowledged;
+                }
+                sleep(Duration::from_millis(1)).await;
+            }
+        });
+        complete_at(&stage.service, 1, &removal(3)).await;
+        let acknowledged = writer.await.expect("the writer ends");
+        let stored = page_on(&stage.service, 1).visits().read(Level::All).await.expect("both run");
+        assert!(
+            acknowledged > 0 && stored >= acknowledged,
+            "{stored} of {acknowledged} writes are left"
+        );
+    });
+}
+
+#[test]
+#[should_panic(expected = "writes are left")]
+fn write_is_lost_if_a_leaving_node_acknowledges_it_alone() {
+    KnownBug::put_back(Some(KnownBug::LeavingNodeWritesAlone));
+    removed_eventual_node_hands_over_all_writes();
+}
+
+// Goal: a hand-over waits for a node that may be restarting. If that node is lost, its successor
+// gets a vote in eventual groups, although the node was only a learner there by then.
+#[test]
+fn node_is_replaced_after_an_abandoned_removal() {
+    operate(eventual_plan(3), async |stage| {
+        let service = Rc::clone(&stage.service);
+        while service.status(1, "pages").expect("it is hosted").membership.is_voter(node_id(3)) {
+            assert!(!request_at(&service, 1, &removal(3)).await.expect("it is allowed").done);
+        }
+        service.give_up(3);
+        for _ in 0..20 {
+            assert!(!request_at(&service, 1, &removal(3)).await.expect("it is allowed").done);
+        }
+        stage.replace(3, 1).await;
+    });
+}
+
+/// Replaces a running node by one with a slow link, and waits at the old node.
+fn replace_by_slow_node(protocol: Protocol) {
+    operate(Plan { protocol, ..Plan::lean(4) }, async |stage| {
+        let service = Rc::clone(&stage.service);
+        for name in 1..=20 {
+            add_name(&service.running(1), name).await;
+        }
+        let change =
+            stage.operator.prepare_change(Action::ReplaceRunning, 1).expect("it is allowed");
+        if service.has_keys() {
+            super::super::owners::approve_everywhere(&service);
+        }
+        service.await_host(5).await;
+        service.machines.network.set_rate(5, Some(8_000));
+        complete_at(&service, 1, &change).await;
+        assert!(service.running(5).is_ready(), "the new node does not serve");
+        service.give_up(1);
+        service.give_up(2);
+        add_name(&service.running(5), 21).await;
+    });
+}
+
+// Goal: when `replace` is done, the new node serves, and the group survives one more failure.
+#[test]
+fn new_node_serves_when_its_replacement_is_done() {
+    for protocol in
+        [Protocol::Raft, Protocol::MultiPaxos, Protocol::Zab, Protocol::EPaxos, Protocol::Pbft]
+    {
+        replace_by_slow_node(protocol);
+    }
+}
+
+// Goal: `add` is not done while the new node is down, although the groups need no answer from it.
+#[test]
+fn learner_that_is_down_is_not_added() {
+    operate(Plan::lean(3), async |stage| {
+        let service = Rc::clone(&stage.service);
+        let add = stage.operator.start_joining(service.setup(1), MemberRole::Learner);
+        while !service.status(1, NAMES).expect("it is hosted").membership.is_member(node_id(4)) {
+            request_at(&service, 1, &add).await.expect("it is allowed");
+        }
+        service.machines.crash(4, false);
+        for _ in 0..10 {
+            let progress = request_at(&service, 1, &add).await.expect("it is allowed");
+            assert!(!progress.done, "the new node does not serve");
+        }
+        service.bring_back(4).await;
+        stage.operator.change_members(add).await;
+    });
+}
+
+#[test]
+#[should_panic(expected = "the new node does not serve")]
+fn committed_change_is_no_proof_that_the_new_node_serves() {
+    KnownBug::put_back(Some(KnownBug::DoneBeforeNodeServes));
+    learner_that_is_down_is_not_added();
+}
+
+// Goal: the margin of a change, and the advice of `doctor`, follow `phase1`.
+#[test]
+fn margin_follows_flexible_quorums() {
+    let plan = Plan { protocol: Protocol::MultiPaxos, quorums: Some((4, 2)), ..Plan::lean(5) };
+    operate(plan, async |stage| {
+        let service = Rc::clone(&stage.service);
+        let effect = preview(&service, removal(5)).await.expect("it is allowed");
+        assert_eq!(effect, "removing n5 leaves 4 of 4: one more failure stops writes");
+
+        service.machines.crash(4, false);
+        sleep(service.plan.election_timeout() * 2).await;
+        assert_eq!(preview(&service, removal(5)).await.unwrap_err().code(), Code::NoMajority);
+
+        stage.remove(4).await;
+        let findings = doctor(&service).await;
+        assert!(findings.contains("needs all 4 voters"), "{findings}");
+    });
+}
+
+#[test]
+#[should_panic(expected = "it survives one more failure")]
+fn margin_of_a_majority_is_too_large() {
+    KnownBug::put_back(Some(KnownBug::MarginOfMajorities));
+    margin_follows_flexible_quorums();
+}
+
+// Goal: a region has three replicas, so it survives only one failure in a cluster of any size.
+#[test]
+fn margin_names_the_weakest_region() {
+    operate(Plan { sharding: Sharding::Hash, keys: 1, ..Plan::calm(6) }, async |stage| {
+        let effect = preview(&stage.service, removal(6)).await.expect("it is allowed");
+        assert!(effect.contains("has 3 of 3: it survives one more failure"), "{effect}");
+    });
+}
+
+// Goal: a witness adds nothing to the margin of an eventual group, and no voter turns into one.
+#[test]
+fn margin_of_an_eventual_group_ignores_witnesses() {
+    operate(eventual_plan(2), async |stage| {
+        let service = Rc::clone(&stage.service);
+        let add = stage.operator.start_joining(service.setup(1), MemberRole::Witness);
+        service.await_host(3).await;
+        let effect = preview(&service, add.clone()).await.expect("it is allowed");
+        assert!(effect.contains("stops writes at the level `quorum` (in pages)"), "{effect}");
+        stage.operator.change_members(add).await;
+        let findings = doctor(&service).await;
+        assert!(findings.contains("a quorum of pages needs all 2 voters"), "{findings}");
+
+        let address = address(2).to_string();
+        let mistaken =
+            MembershipRequest::Add { node: node_id(2), address, role: MemberRole::Witness };
+        let refusal = preview(&service, mistaken).await.unwrap_err();
+        assert!(refusal.to_string().contains("would drop its data"), "{refusal}");
+    });
+}
+
+// Goal: `replace` after `remove` is refused, and its advice works.
+#[test]
+fn removed_node_is_not_replaced() {
+    operate(Plan::lean(3), async |stage| {
+        stage.remove(3).await;
+        let add = stage.operator.start_joining(stage.service.setup(1), MemberRole::Voter);
+        let address = address(4).to_string();
+        let replace = MembershipRequest::Replace { dead: node_id(3), new: node_id(4), address };
+        let refusal = request_at(&stage.service, 1, &replace).await.err().expect("it is refused");
+        assert!(refusal.to_string().contains("`add 4`"), "{refusal}");
+        stage.operator.change_members(add).await;
+    });
+}
+
+#[test]
+#[should_panic(expected = "it is refused")]
+fn successor_of_a_removed_node_would_stay_a_learner() {
+    KnownBug::put_back(Some(KnownBug::SuccessorStaysLearner));
+    removed_node_is_not_replaced();
+}
+
+// Goal: during an update that adds a family, a node without that family removes no member.
+#[test]
+fn node_that_lacks_a_group_refuses_a_removal() {
+    operate(Plan { keys: 0, ..Plan::calm(4) }, async |stage| {
+        let service = Rc::clone(&stage.service);
+        service.reconfigure(1, |setup| setup.release.lacks_family = true).await;
+        await_service(&service).await;
+        let refusal = request_at(&service, 1, &removal(4)).await.err().expect("it is refused");
+        assert!(refusal.to_string().contains("send the request to n2"), "{refusal}");
+        let progress = request_at(&service, 2, &removal(4)).await.expect("it is allowed");
+        assert!(progress.groups.iter().flatten().any(|part| part.group == "right.1-of-1"));
+    });
+}
+
+#[test]
+#[should_panic(expected = "it is refused")]
+fn removal_at_a_node_that_lacks_a_group_would_miss_it() {
+    KnownBug::put_back(Some(KnownBug::ChangeMissesGroup));
+    node_that_lacks_a_group_refuses_a_removal();
+}
+
+// Goal: a family that no node has hosted during a replacement follows it when that is repeated.
+#[test]
+fn soak_family_that_returns_follows_a_repeated_change() {
+    operate(Plan::calm(3), async |stage| {
+        let service = Rc::clone(&stage.service);
+        for node in service.nodes() {
+            service.reconfigure(node, |setup| setup.release.lacks_family = true).await;
+        }
+        stage.replace(3, 1).await;
+        for node in service.nodes() {
+            service.reconfigure(node, |setup| setup.release.lacks_family = false).await;
+        }
+        service.await_host(4).await;
+        complete_at(&service, 1, &stage.operator.past_changes[0]).await;
+        await_service(&service).await;
+    });
+}
