@@ -86,7 +86,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The state of {{ $labels.group }} on {{ $labels.instance }} differs from others"
-          runbook: docs/monitoring.md#divergence
+          runbook: docs/divergence.md#how-a-divergence-is-found
       - alert: ReplicaStopped
         expr: consensus_stopped == 1
         for: 1m

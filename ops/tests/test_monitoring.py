@@ -181,6 +181,42 @@ class Monitoring(Case):
             eventually(lambda: 'differ in ["value"]' in node.cli("doctor", code=None))
         self.assertEqual([node.status()["stopped"] for node in nodes], [None] * 3)
 
+    def test_replicas_that_an_upcast_has_split_are_repaired(self):
+        first, second, _ = nodes = self.cluster()
+        for node in nodes:
+            node.env.update(METERS="old", SKEW=str(node.id // 3))
+        start(nodes)
+        for key in ("alice", "bob"):
+            first.call("record", f"meters/keys/{key}")
+        for node in nodes:
+            # This command has been applied when the node takes its snapshot.
+            node.cli("transfer-leader", "meters", node.id)
+            node.call("record", "meters/keys/bob")
+            node.cli("snapshot", "save", "meters")
+            node.kill()
+            node.env["METERS"] = "new"
+            start([node])
+            if node is first:
+                first.call("bill", "meters/keys/alice")
+        eventually(lambda: "replicas repair meters --from" in second.cli("doctor", code=None))
+        self.assertEqual(first.request("/readyz")[0], 503)
+
+        second.call("drift", "meters/keys/carol")
+        writer = Writer([second.http], "meters/keys/bob", command=("record", {}))
+        listed = first.cli("replicas", "compare", "meters", code=1)
+        self.assertIn('alice\n    n1: unbilled = {}\n    n2, n3: unbilled = {"calls":0}\n', listed)
+        self.assertIn("carol\n    n1, n2: no state\n", listed)
+        self.assertIn("copied 1 state ", first.cli("replicas", "repair", "meters", "--from=2", "--key=carol"))
+        self.assertIn("copied 1 state ", second.cli("replicas", "repair", "meters", "--from=1"))
+        first.await_ready()
+        recorded = 4 + writer.finish()
+
+        kill(nodes)
+        for node in start(nodes):
+            self.assertEqual(node.query("unbilled", "meters/keys/alice"), {})
+            self.assertEqual(node.query("unbilled", "meters/keys/bob"), {"calls": recorded})
+        self.assertIn("no difference", first.cli("replicas", "compare", "meters"))
+
     def test_one_trace_follows_a_call_across_nodes(self):
         spans = []
 
