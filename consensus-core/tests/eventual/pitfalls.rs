@@ -328,3 +328,26 @@ fn merged_state_fits_into_the_journal() {
     cluster.heal();
     assert_eq!(cluster.items(1), Vec::from_iter(2_000..2_100));
 }
+
+// Goal: an idempotency key that a wrong clock has dated a year ahead is kept for its lifetime, and
+// does not take up room for that year.
+#[test]
+fn key_from_the_future_expires() {
+    let keyed = |change| Request {
+        idempotency_key: Some("k".into()),
+        ..request(command(change), Level::All)
+    };
+    let mut cluster = Cluster::new();
+    cluster.elapsed += 5 * DAY;
+    cluster.ahead.insert(2, 365 * DAY);
+    cluster.call(2, keyed(Visit(1))).unwrap();
+    cluster.ahead.clear();
+    for _ in 0..4 {
+        cluster.elapsed += DAY / 5;
+        cluster.run(20);
+    }
+    assert_eq!(cluster.call(2, keyed(Visit(2))), Err(Failure::KeyReused));
+    cluster.elapsed += DAY;
+    cluster.run(20);
+    cluster.call(2, keyed(Visit(2))).unwrap();
+}

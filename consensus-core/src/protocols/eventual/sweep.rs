@@ -12,7 +12,7 @@ use super::{
     replica::Replica,
     store::{ATTEMPT, Position},
 };
-use crate::{base::node_mutant::Mutant as NodeMutant, base::time::Time};
+use crate::{base::node_mutant::Mutant as NodeMutant, base::time::Time, contract::process::Token};
 
 /// The number of keys that one tick looks at.
 const KEYS_PER_TICK: usize = 1_024;
@@ -33,6 +33,10 @@ pub(super) struct Sweep {
     pending: Option<Option<Position>>,
     all: Option<Option<Position>>,
     expire_at: Time,
+    /// Two journal records, each with a time by which it was written. The times are a lifetime of
+    /// keys apart. They show the age of keys that a wrong clock has dated in the future.
+    older_mark: (Token, Time),
+    newer_mark: (Token, Time),
 }
 
 impl Sweep {
@@ -50,6 +54,7 @@ impl Replica {
         if self.now >= self.sweep.expire_at && self.store.attempts > 0 && self.may_expire() {
             let pause = self.config.key_lifetime / EXPIRIES_PER_LIFETIME;
             self.sweep.expire_at = self.now + pause;
+            self.move_marks();
             self.sweep.all.get_or_insert(None);
         }
         // A run must not be folded before its repeats are cancelled.
@@ -92,6 +97,20 @@ impl Replica {
         lifetimes.fold(self.config.key_lifetime, Duration::max)
     }
 
+    fn move_marks(&mut self) {
+        let (_, marked_at) = self.sweep.newer_mark;
+        if self.now.since(marked_at) > self.longest_key_lifetime() {
+            self.sweep.older_mark = self.sweep.newer_mark;
+            self.sweep.newer_mark = (self.journal.durable, self.now);
+        }
+    }
+
+    /// Returns how long ago, at least, this replica has written a journal record.
+    fn known_age(&self, token: Token) -> Duration {
+        let (marked, marked_at) = self.sweep.older_mark;
+        if token <= marked { self.now.since(marked_at) } else { Duration::ZERO }
+    }
+
     fn may_fold(&self) -> bool {
         let is_first = self.progress.view.voters.keys().next() == Some(&self.config.node);
         (is_first || self.config.bugs.has(Mutant::EveryReplicaFolds))
@@ -112,7 +131,7 @@ impl Replica {
             && let Some(written) = record.times().max()
             && let Some(now) = self.agreed_time()
             && self.is_first_trusted()
-            && now.since(written.wall) > self.longest_key_lifetime()
+            && now.since(written.wall).max(self.known_age(token)) > self.longest_key_lifetime()
         {
             record.items.clear();
             record.context.add(last.advance());
