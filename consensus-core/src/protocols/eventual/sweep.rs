@@ -12,7 +12,10 @@ use super::{
     replica::Replica,
     store::{ATTEMPT, Position},
 };
-use crate::{base::node_mutant::Mutant as NodeMutant, base::time::Time, contract::process::Token};
+use crate::{
+    base::{node_mutant::Mutant as NodeMutant, time::Time},
+    contract::process::Token,
+};
 
 /// The number of keys that one tick looks at.
 const KEYS_PER_TICK: usize = 1_024;
