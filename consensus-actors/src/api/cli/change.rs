@@ -1,8 +1,7 @@
 //! `add`, `promote`, `demote`, `remove` and `replace`: membership changes.
 //!
 //! The called node describes the effect of a change on the quorum. The change starts only after the
-//! user has confirmed it. It continues even if this command ends. The same command then waits for
-//! it again.
+//! user has confirmed it. If this command ends early, the same command continues the change.
 
 use std::{
     io::{BufRead, IsTerminal, Write},
@@ -206,12 +205,7 @@ fn finish(body: &Value, is_done: bool, output: Output) -> ExitCode {
     match output {
         Output::Json => say(body),
         Output::Table if is_done => say("done"),
-        Output::Table => match body.get("groups") {
-            Some(_) => {
-                say("the change continues without this command; run it again to wait for the end");
-            }
-            None => say("replicas go on moving; run this command again to complete the change"),
-        },
+        Output::Table => say("the change is not done yet; run this command again to complete it"),
     }
     if is_done { ExitCode::SUCCESS } else { ExitCode::from(UNFINISHED) }
 }

@@ -1,7 +1,7 @@
 //! The actor of a replica of an eventual group. It steps the core, and carries out its effects.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     future::IntoFuture,
     mem,
     ops::Range,
@@ -69,6 +69,8 @@ pub(crate) struct EventualReplica {
     is_excluded: bool,
     /// The time in which this node is about to be removed, and so acknowledges no write alone.
     leaving: Range<Time>,
+    /// The open writes at the level `one` that may wait for their session, and so run much later.
+    session_writes: BTreeSet<Ticket>,
     /// The calls that wait until the group has begun, with their deadlines; `None` once it has.
     early: Option<Vec<(Time, Request, Caller)>>,
     idle: Vec<oneshot::Sender<()>>,
@@ -93,6 +95,7 @@ impl EventualReplica {
             published_at: Time::ZERO,
             is_excluded: false,
             leaving: Time::ZERO..Time::ZERO,
+            session_writes: BTreeSet::new(),
             idle: Vec::new(),
         };
         (actor, shared)
@@ -117,6 +120,9 @@ impl EventualReplica {
             } else {
                 self.ticket = Ticket(self.ticket.0 + 1);
                 self.callers.insert(self.ticket, caller);
+                if is_write && request.level == Level::One && request.after.is_some() {
+                    self.session_writes.insert(self.ticket);
+                }
                 calls.push((self.ticket, request));
             }
         }
@@ -189,6 +195,9 @@ impl EventualReplica {
                     push_message(items.entry(to).or_default(), item, knows_fragments);
                 }
                 Effect::Answer(ticket, result) => {
+                    if self.session_writes.remove(&ticket) {
+                        self.leaving.start = self.services.clock.now();
+                    }
                     self.callers
                         .remove(&ticket)
                         .expect("a call is answered once")
@@ -375,11 +384,12 @@ impl Handler<ReportData> for EventualReplica {
             self.leaving = since..now + LEAVING_FOR;
         }
         let pull = pull_times(&self.core).into_iter().find(|(peer, _)| Some(*peer) == leaving);
+        let writes_alone = !self.leaving.contains(&now) || !self.session_writes.is_empty();
         let report = DataReport {
             voters: status.voters.clone(),
             is_counted: status.is_counted,
             pulled_ago: pull.map(|(_, began)| now.since(began)),
-            leaving_for: self.leaving.contains(&now).then(|| now.since(self.leaving.start)),
+            leaving_for: (!writes_alone).then(|| now.since(self.leaving.start)),
         };
         // What an operator reads next must not be older than this report.
         *lock(&self.shared.status) = status;

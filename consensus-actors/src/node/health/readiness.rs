@@ -71,9 +71,19 @@ pub(crate) fn unready_reason(node: &Shared, only: Option<&str>) -> Option<String
 pub(in crate::node) fn show_to_peers(node: &Arc<Shared>) {
     let weak_node = Arc::downgrade(node);
     node.identity.peer_table.set_readiness(Box::new(move |only| match weak_node.upgrade() {
-        Some(node) => unready_reason(&node, only).or_else(|| why_still_joining(&node, only)),
+        Some(node) => obstacle_for_peer(&node, only),
         None => Some("the node has ended".to_owned()),
     }));
+}
+
+fn obstacle_for_peer(node: &Shared, only: Option<&str>) -> Option<String> {
+    let never_serves = only
+        .and_then(|name| node.groups.find(name))
+        .is_some_and(|group| group.is_eventual() && group.status().membership.is_witness(node.id));
+    let unready = unready_reason(node, only).filter(|_| !never_serves);
+    let reason = unready.or_else(|| why_still_joining(node, only))?;
+    // The caller has not proven its key, which may have been retired.
+    Some(if node.identity.auth.is_some() { "see its /readyz".to_owned() } else { reason })
 }
 
 /// Returns what a new member lacks although it is ready, as a learner can be.

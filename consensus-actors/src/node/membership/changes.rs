@@ -714,12 +714,14 @@ fn warn_of_loss(
     let Some(old) = change_request.removed_member() else { return String::new() };
     let is_updating =
         node.identity.peer_table.peer_ids().into_iter().any(|peer| is_older(node, peer));
-    if eventual::can_hand_over(node, old) && !is_updating {
-        return String::new();
-    }
+    let hands_over = eventual::can_hand_over(node, old) && !is_updating;
     let groups = affected.iter().filter_map(AffectedGroup::unchanged_eventual);
     match &groups.map(|group| group.name.as_str()).collect::<Vec<_>>()[..] {
         [] => String::new(),
+        names if hands_over => format!(
+            "; if {old} fails before this is done, changes to {} that only {old} has stored are lost",
+            names.join(", ")
+        ),
         names => format!(
             "; changes to {} that only {old} has stored are lost, because a removed node never \
              merges again",

@@ -7,6 +7,8 @@
 //! 2. The node becomes a learner, once the voters that stay are a quorum without it.
 //! 3. It stops acknowledging writes alone, and these voters pull what only it has.
 
+use std::time::Duration;
+
 use consensus_core::{NodeId, eventual::Members};
 
 use super::{
@@ -22,6 +24,9 @@ use crate::{
     group::hosted::Group,
     node::Shared,
 };
+
+/// How long a hand-over waits for a node that has gone silent in its last step. It may be restarting.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What must happen in a group before a member can leave.
 pub(super) enum Step {
@@ -50,13 +55,14 @@ pub(super) fn check(node: &Shared, request: &MembershipRequest, group: &Group) -
     }
     let members = group.status().membership;
     let Some((new, _)) = request.new_node() else { return Ok(()) };
-    let is_one_step = members.is_voter(old) && !members.is_member(new) && !can_hand_over(node, old);
-    let others = Vec::from_iter(members.voters().voters().filter(|voter| *voter != old));
+    let mut others = storing_voters(group);
+    let is_one_step = others.contains(&old) && !members.is_member(new) && !can_hand_over(node, old);
+    others.retain(|voter| *voter != old);
     let running = others.iter().filter(|voter| node.identity.is_up(**voter)).count();
     if is_one_step && 2 * running <= others.len() {
         let message = format!(
             "{request}: too few nodes are up from which {new} could copy the data of {name:?}; \
-             start the others first"
+             start the others first, or `remove` those that are lost"
         );
         return Err(Error::new(Code::NoMajority, message));
     }
@@ -91,7 +97,11 @@ pub(super) fn next_step(
         return Some(Step::Change(add));
     }
     if !is_running {
-        return None;
+        let was_handing_over = !members.is_voter(old) && votes_in_cluster(node, old);
+        let pulled_ago = survey.data_of(node.id, group).and_then(|data| data.pulled_ago);
+        let may_return =
+            !node.identity.is_up(old) && pulled_ago.is_some_and(|ago| ago < RETURN_TIMEOUT);
+        return (was_handing_over && may_return).then_some(Step::Wait);
     }
     if !has_quorum(node, request, group, survey) {
         return Some(Step::Wait);
