@@ -15,6 +15,7 @@ use crate::{
         Shared,
         membership::{
             approvals, changes, list,
+            new_node::await_address,
             request::{MemberRole, MembershipRequest},
         },
     },
@@ -84,7 +85,7 @@ impl ChangeArguments {
         if let Some(address) = &self.address {
             return Ok((id, address.clone()));
         }
-        let address = changes::await_address(node, id).await.ok_or_else(|| {
+        let address = await_address(node, id).await.ok_or_else(|| {
             let remedy = if node.identity.auth.is_some() {
                 "start the node with --join, and run `keys approve` here with the public.json that \
                  lists it"

@@ -4,17 +4,18 @@ use std::{sync::Arc, time::Duration};
 
 use consensus_core::{
     Capability, ChangeError, GroupId, Membership, NodeId, client::Admin, releases::EPOCHS_FROM,
-    replica::Versions,
 };
 use tokio::time::Instant;
 
 use super::{
     approved_changes::{change_in, check_approved},
     completion::why_unfinished,
+    description::describe,
     eventual::{self, Step},
-    margin::{Effect, can_write, weakest_region},
+    margin::{Effect, can_write},
+    new_node::{START_TIMEOUT, check_new_node},
     request::{MemberRole, MembershipRequest},
-    survey::{ForeignGroup, Survey, is_older},
+    survey::{ForeignGroup, Survey},
 };
 use crate::{
     answers::{Change, GroupChange},
@@ -25,10 +26,9 @@ use crate::{
     },
     config::{constants::DIRECTORY, protocols::Protocol},
     group::hosted::Group,
-    net::transport::{Feature, NodeInfo, PeerRejection, Standing, query_address},
+    net::transport::{Feature, Standing},
     node::{
         Shared,
-        decisions::acceptor_sets::protocol_id,
         directory::{
             is_pending, is_waiting,
             upkeep::{self, await_directory, change_directory, lost_acceptors},
@@ -36,7 +36,7 @@ use crate::{
         },
         regions::{
             drain_and_move::{self, has_placed_family},
-            sharded_families, sharding_id,
+            sharded_families,
         },
     },
 };
@@ -50,10 +50,6 @@ const PEER_POLL: Duration = Duration::from_millis(200);
 /// How long a change waits for a directory that is about to be founded.
 const FOUNDING_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a change waits for a new node that is still starting, and how often it asks that node.
-const START_TIMEOUT: Duration = Duration::from_secs(3);
-const START_POLL: Duration = Duration::from_millis(100);
-
 /// The groups in which a change is made.
 #[derive(Clone, Copy)]
 enum Scope<'a> {
@@ -65,12 +61,12 @@ enum Scope<'a> {
 }
 
 /// A group whose membership is to be changed.
-struct AffectedGroup {
-    name: String,
+pub(super) struct AffectedGroup {
+    pub(super) name: String,
     /// `None` for the directory, which is changed after all groups.
     group: Option<Arc<Group>>,
     /// The effect on the group's quorum. `None` if the change has already been made.
-    effect: Option<Effect>,
+    pub(super) effect: Option<Effect>,
 }
 
 /// Returns the effect of a change without making it. `only` names the one group to change.
@@ -364,7 +360,7 @@ impl AffectedGroup {
     }
 
     /// Returns the group if it is an eventual one, and has yet to make the change.
-    fn unchanged_eventual(&self) -> Option<&Arc<Group>> {
+    pub(super) fn unchanged_eventual(&self) -> Option<&Arc<Group>> {
         self.group.as_ref().filter(|group| group.is_eventual() && self.effect.is_some())
     }
 }
@@ -663,250 +659,6 @@ fn members_unknown(group: &str) -> Error {
          node"
     );
     Error::new(Code::Starting, message)
-}
-
-/// Describes the effect of a change on the groups, on the regions, and on eventual data.
-fn describe(
-    node: &Shared,
-    change_request: &MembershipRequest,
-    affected: &[AffectedGroup],
-) -> String {
-    let mut text = describe_groups(change_request, affected);
-    let effects = affected.iter().filter_map(|group| group.effect);
-    let margin = effects.map(|effect| effect.after.failures_tolerated()).min();
-    if let Some(margin) = margin
-        && let Some((region, quorum)) =
-            weakest_region(node, change_request.outgoing_member(), change_request.incoming_member())
-        && quorum.failures_tolerated() < margin
-    {
-        text += &format!("; but the region {region} has {quorum}");
-    }
-    text + &warn_of_loss(node, change_request, affected)
-}
-
-/// Describes the effect of a change, in one sentence if it is the same in all groups.
-fn describe_groups(change_request: &MembershipRequest, affected: &[AffectedGroup]) -> String {
-    let mut effects: Vec<(String, Vec<&str>)> = Vec::new();
-    for AffectedGroup { name, effect, .. } in affected {
-        let Some(effect) = effect.map(|effect| effect.to_string()) else { continue };
-        match effects.iter_mut().find(|(known, _)| *known == effect) {
-            Some((_, names)) => names.push(name),
-            None => effects.push((effect, vec![name])),
-        }
-    }
-    match &effects[..] {
-        [] => format!("{change_request} is already done"),
-        [(effect, _)] => format!("{change_request} {effect}"),
-        _ => {
-            let each = effects.iter();
-            let each = each.map(|(effect, names)| format!("{effect} (in {})", names.join(", ")));
-            format!("{change_request} {}", each.collect::<Vec<_>>().join("; "))
-        }
-    }
-}
-
-/// Says which data a member that leaves may take with it.
-fn warn_of_loss(
-    node: &Shared,
-    change_request: &MembershipRequest,
-    affected: &[AffectedGroup],
-) -> String {
-    let Some(old) = change_request.removed_member() else { return String::new() };
-    let is_updating =
-        node.identity.peer_table.peer_ids().into_iter().any(|peer| is_older(node, peer));
-    let hands_over = eventual::can_hand_over(node, old) && !is_updating;
-    let groups = affected.iter().filter_map(AffectedGroup::unchanged_eventual);
-    match &groups.map(|group| group.name.as_str()).collect::<Vec<_>>()[..] {
-        [] => String::new(),
-        names if hands_over => format!(
-            "; if {old} fails before this is done, changes to {} that only {old} has stored are lost",
-            names.join(", ")
-        ),
-        names => format!(
-            "; changes to {} that only {old} has stored are lost, because a removed node never \
-             merges again",
-            names.join(", ")
-        ),
-    }
-}
-
-/// Checks that the new node can be reached, has the expected id, waits to be added, and hosts the
-/// groups that it is to join. A member that does not work would weaken the quorum. The node may
-/// take `hosting_time` to host its groups.
-async fn check_new_node(
-    node: &Shared,
-    id: NodeId,
-    address: &str,
-    hosting_time: Duration,
-) -> Result {
-    let number = id.number();
-    let refused = |reason: String| Err(Error::new(Code::CannotJoin, reason));
-    let info = match query_new_node(node, address, hosting_time).await {
-        Ok(NodeInfo { node, .. }) if node != id => {
-            return refused(format!(
-                "{node} listens at {address}, not {id}; use the id {node}, or the address of {id}"
-            ));
-        }
-        Ok(info) => info,
-        Err(error) => {
-            return refused(format!(
-                "{id} cannot be reached at {address} ({error}); start it first, with --id \
-                 {number}, --join and --listen {address}"
-            ));
-        }
-    };
-    let is_ours = node.identity.addresses().contains_key(&id);
-    if info.is_member && !is_ours {
-        return refused(format!(
-            "{id} at {address} is already a member of another cluster with this name, because it \
-             was not started with --join; start it with --join and an empty data directory"
-        ));
-    }
-    let is_beyond_first = |group: &Arc<Group>| {
-        group.log.status.release().versions.framework > Versions::FIRST.framework
-    };
-    let has_directory = has_directory(node);
-    if info.is_of_first_release()
-        && (has_directory || node.groups.all().values().any(is_beyond_first))
-    {
-        return refused(format!(
-            "{id} at {address} runs the first release of this framework, which does not know the \
-             rules that this cluster uses; start a later release there, then call again"
-        ));
-    }
-    let needs_epochs = node.identity.auth.is_some()
-        || node.groups.all().values().any(|group| group.protocol.is_leaderless());
-    if (has_directory && !info.has(Feature::Directory))
-        || (needs_epochs && !info.has(Feature::Epochs))
-    {
-        return refused(format!(
-            "{id} at {address} runs an earlier release of this framework than the members; start \
-             their release there, then call again"
-        ));
-    }
-    check_hosted(node, &info, address)?;
-    // An answer is not signed. But a node that has called this one has proven its id.
-    if node.identity.auth.is_some() && await_address(node, id).await.is_none() {
-        return refused(format!(
-            "{id} at {address} has not proven its id here; give it this node's public.json and the \
-             key that is listed there, and start it with --keys and --join"
-        ));
-    }
-    check_protocols(node, &info, address)
-}
-
-/// Checks that a new node has the protocols of this one, without which its votes would not count.
-fn check_protocols(node: &Shared, info: &NodeInfo, address: &str) -> Result {
-    let id = info.node;
-    for (group, ours) in node.identity.peer_table.protocols() {
-        let Some(theirs) = info.protocols.get(&group).filter(|theirs| **theirs != ours) else {
-            continue;
-        };
-        let message = if group == protocol_id() {
-            format!(
-                "{id} at {address} makes decisions with {theirs}, and this node with {ours}; start \
-                 it with --decisions-protocol {ours}, then call again"
-            )
-        } else {
-            format!(
-                "{id} at {address} uses the protocol {theirs} for a group that uses {ours} here; \
-                 start it with --protocol {ours} and an empty data directory, then call again"
-            )
-        };
-        return Err(Error::new(Code::CannotJoin, message));
-    }
-    Ok(())
-}
-
-/// Checks that a new node hosts the groups and families of this one.
-fn check_hosted(node: &Shared, info: &NodeInfo, address: &str) -> Result {
-    check_sharding(node, info)?;
-    let missing = node.identity.peer_table.groups().difference(&info.groups).count();
-    // A program may host its groups after a decision, which only a member can read.
-    let hosts_later = info.awaits_decision && has_directory(node);
-    if missing == 0 || hosts_later || node.identity.peer_table.standing() != Standing::Member {
-        return Ok(());
-    }
-    let message = format!(
-        "{} at {address} does not host {missing} of the groups of this node; start the same \
-         program there, with the same `groups`, then call again",
-        info.node
-    );
-    Err(Error::new(Code::CannotJoin, message))
-}
-
-fn has_directory(node: &Shared) -> bool {
-    node.directory.as_ref().is_some_and(|directory| directory.is_founded())
-}
-
-fn check_sharding(node: &Shared, info: &NodeInfo) -> Result {
-    let mut placed = sharded_families(node).into_iter().filter(|family| family.is_placed());
-    let lacks = |name: &str, layout: &str| {
-        info.protocols
-            .get(&sharding_id(name))
-            .map_or(!info.awaits_decision, |reported| reported != layout)
-    };
-    let Some(family) = placed.find(|family| lacks(&family.name, &family.report.layout)) else {
-        return Ok(());
-    };
-    let message = format!(
-        "{} does not host {:?} as the members do; start the same program there with an empty data \
-         directory and {}",
-        info.node, family.name, family.report.layout
-    );
-    Err(Error::new(Code::CannotJoin, message))
-}
-
-/// Returns why `add` would refuse the nodes that wait to be added, by their ids.
-pub(crate) async fn unfit_to_join(node: &Shared) -> consensus_core::sorted::SortedMap<u64, String> {
-    let checks = node.identity.peer_table.waiting().into_iter().map(|(id, address)| async move {
-        let error = check_new_node(node, id, &address, Duration::ZERO).await.err()?;
-        Some((id.number(), error.message().into()))
-    });
-    runtime::join_all(checks).await.into_iter().flatten().collect()
-}
-
-/// Returns the address that a new node has reported. A node that has just started reports it soon.
-pub(crate) async fn await_address(node: &Shared, new: NodeId) -> Option<String> {
-    let began = Instant::now();
-    loop {
-        let reported = node.identity.peer_table.waiting().remove(&new);
-        let address = reported.or_else(|| node.identity.addresses().remove(&new));
-        if address.is_some() || began.elapsed() >= START_TIMEOUT {
-            return address;
-        }
-        tokio::time::sleep(START_POLL).await;
-    }
-}
-
-/// Asks which node listens on `address`. Asks again for some time while the answer may be that of
-/// a node that has just started.
-async fn query_new_node(
-    node: &Shared,
-    address: &str,
-    hosting_time: Duration,
-) -> std::io::Result<NodeInfo> {
-    let began = Instant::now();
-    let is_restored = node.identity.seed_id.get().is_some();
-    loop {
-        let answer = query_address(&node.network, &node.identity, address).await;
-        let may_be_starting = match &answer {
-            // A node announces itself before its program has hosted all groups.
-            Ok(info) => {
-                check_hosted(node, info, address).is_err() && began.elapsed() < hosting_time
-            }
-            // It refuses a restored cluster until it has asked the member that it joins.
-            Err(error) => {
-                is_restored
-                    && PeerRejection::find(error).is_some()
-                    && began.elapsed() < START_TIMEOUT
-            }
-        };
-        if !may_be_starting {
-            return answer;
-        }
-        tokio::time::sleep(START_POLL).await;
-    }
 }
 
 /// Replaces the acceptors, although too few of them are left.
