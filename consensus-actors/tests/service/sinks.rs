@@ -100,20 +100,7 @@ async fn sink_that_calls_back_empties_a_full_outbox(sim: ServiceSim<Orders>) {
     assert!(pay_under_faults(&sim).await);
 }
 
-// Goal: the callers of a correct program meet a full outbox only if their test asks for that.
-#[simulate(service = calling_back, seeds = 2, nodes = 1)]
-async fn usual_faults_fill_no_outbox_of_a_correct_program(sim: ServiceSim<Orders>) {
-    assert!(!pay_under_faults(&sim).await);
-}
-
-// Goal: the usual faults find the deadlock of a callback through another task.
-#[simulate(service = calling_back_in_a_task, nodes = 1, no_shrink)]
-#[should_panic = r#"filled the outboxes, which wait for the sink "charge""#]
-async fn usual_faults_find_a_cycle(sim: ServiceSim<Orders>) {
-    pay_under_faults(&sim).await;
-}
-
-// Goal: so does `full_outbox` alone.
+// Goal: the fault finds the deadlock of a callback through another task.
 #[simulate(service = calling_back_in_a_task, seeds = 1, nodes = 1, faults(full_outbox), no_shrink)]
 #[should_panic = r#"filled the outboxes, which wait for the sink "charge""#]
 async fn full_outbox_finds_a_cycle(sim: ServiceSim<Orders>) {

@@ -31,7 +31,7 @@ const KNOWN: [&str; 15] = [
 ];
 
 /// The variants of `Fault` and `Allowed` in `consensus-actors`, and a word for an empty list.
-const FAULTS: [&str; 18] = [
+const FAULTS: [&str; 17] = [
     "crash",
     "partition",
     "slow_link",
@@ -44,7 +44,6 @@ const FAULTS: [&str; 18] = [
     "late_reply",
     "lost_reply",
     "repeated_sink",
-    "sink_backlog",
     "full_outbox",
     "disk_full",
     "slow_disk",

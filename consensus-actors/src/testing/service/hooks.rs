@@ -115,7 +115,7 @@ impl Hooks for World {
                 sleep(TURN).await;
             }
             if message.kind() == Kind::SinkMessage {
-                self.begin_sink_call(message, was_held);
+                self.outboxes.begin_sink_call(message, was_held);
             }
         })
     }
@@ -207,7 +207,7 @@ impl Hooks for World {
         self.activity.update(|count| count + 1);
         let operations = operations();
         if operations.iter().any(|operation| operation.is_command) {
-            self.on_command_beside_sinks(&author);
+            self.outboxes.on_command(&author.role);
         }
         let mut calls = self.open_calls.borrow_mut();
         let call = CallNumber(calls.next_number);

@@ -37,12 +37,10 @@ pub enum Fault {
     ClockJump,
     /// All messages are held back, and fill the outboxes.
     FullOutbox,
-    /// The outboxes are full just when a task sends a command for which a sink may be waiting.
-    SinkBacklog,
 }
 
 impl Fault {
-    const USUAL: [Self; 13] = [
+    const USUAL: [Self; 12] = [
         Self::Crash,
         Self::Partition,
         Self::SlowLink,
@@ -55,7 +53,6 @@ impl Fault {
         Self::LateMessage,
         Self::LostReply,
         Self::RepeatedSink,
-        Self::SinkBacklog,
     ];
 }
 

@@ -179,11 +179,7 @@ impl World {
                 return;
             }
             Fault::FullOutbox => return self.fill_outboxes(duration).await,
-            Fault::SinkBacklog
-            | Fault::LateMessage
-            | Fault::LateReply
-            | Fault::LostReply
-            | Fault::RepeatedSink => {
+            Fault::LateMessage | Fault::LateReply | Fault::LostReply | Fault::RepeatedSink => {
                 unreachable!("these strike single calls and messages")
             }
         };
