@@ -92,7 +92,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} has stopped applying commands to {{ $labels.group }}"
+          summary: "{{ $labels.instance }} has stopped serving {{ $labels.group }}"
           runbook: docs/operating.md#a-release-goes-wrong
       - alert: CertificateExpiring
         expr: consensus_certificate_expiry_days < 30

@@ -58,8 +58,8 @@ pub(crate) enum RepairRequest {
 /// What is read of a replica.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum Reading {
-    /// The hash of the transactions that are committed under idempotency keys.
-    Commits,
+    /// The hashes of all messages, timers and committed transactions.
+    Contents,
     /// The hashes of some states from the key `first` on, or of that key alone.
     Page { first: String, is_alone: bool },
     /// The fields of these states, as texts.

@@ -92,6 +92,7 @@ impl Digests {
         }
         self.equal_at = self.equal_at.max(index);
         self.divergence = None;
+        self.update_index = None;
         true
     }
 

@@ -92,7 +92,7 @@ fn print_table(node: &NodeStatus) {
             say(format_args!("  evidence: {}", file.as_deref().unwrap_or("-")));
         }
         if let Some(reason) = &group.stopped {
-            say(format_args!("\nthis node has stopped applying commands to {name}: {reason}"));
+            say(format_args!("\nthis node has stopped serving {name}: {reason}"));
         }
     }
 }

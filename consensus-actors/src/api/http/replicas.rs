@@ -68,11 +68,13 @@ pub(super) async fn repair(request: Request) -> Result<HttpResponse> {
     }
 }
 
+/// Returns the groups with this name, or only the one that has the key.
 fn chosen_groups(node: &Shared, name: &str, key: Option<&str>) -> Result<Vec<Arc<Group>>> {
-    let groups = groups(node, name)?;
-    if key.is_some() && groups.iter().any(|group| !group.kind.has_keys) {
-        let message = format!("{name:?} has a single state, so leave out the key");
-        return Err(Error::new(Code::InvalidArgument, message));
-    }
-    Ok(groups)
+    let Some(key) = key else { return groups(node, name) };
+    node.check_membership()?;
+    let root = node.catalog.group_of(name, Some(key))?;
+    let Some(router) = &root.router else { return Ok(vec![root]) };
+    let routes = router.routes();
+    let owner = routes.owners.of_key(routes.layout, key.as_bytes());
+    Ok(vec![node.catalog.group(&owner.name)?])
 }

@@ -826,7 +826,7 @@ impl ReplicaHost {
             Event::ReleasesChanged => self.on_releases_changed(),
             Event::Stopped(Some(reason)) => tracing::error!(
                 %node, %group, %reason,
-                "this node has stopped applying commands to the group; other groups and nodes \
+                "this node has stopped serving the group; other groups and nodes \
                  continue"
             ),
             Event::Stopped(None) => {

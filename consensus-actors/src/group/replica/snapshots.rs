@@ -11,6 +11,7 @@ use bytes::Bytes;
 use consensus_core::{
     Decided, Index, StateMachine,
     divergence::Report,
+    internal::Inspection,
     journal::Disk,
     replica::{AnyReplica, AnyState, Rejection, Reply},
     server::Input,
@@ -353,9 +354,20 @@ impl ReplicaHost {
     }
 
     /// Calls `read` on a worker, with the replica as it is now. The replica must have its state.
-    pub(crate) fn read_on_worker(&mut self, read: Box<dyn FnOnce(&AnyReplica) + Send>) {
-        let workers = Arc::clone(&self.context.workers);
-        self.view_state(Box::new(move |view| workers(Box::new(move || read(view.replica())))));
+    pub(crate) fn read_on_worker(
+        &mut self,
+        needs_state: bool,
+        read: Box<dyn FnOnce(&AnyReplica) + Send>,
+    ) {
+        let view = if !needs_state {
+            StateView::of_copy(Inspection(self.replica()).copy_of_tables())
+        } else if self.has_room_for_copy() {
+            StateView::of_copy(self.replica().copy())
+        } else {
+            // As for a digest, a leader keeps its role, because all replicas are read at once.
+            self.lend()
+        };
+        (self.context.workers)(Box::new(move || read(view.replica())));
     }
 
     /// Calls `receive`, on any thread, with the state as it is now.
@@ -414,7 +426,7 @@ impl ReplicaHost {
     }
 
     /// Runs `job` as soon as the state is here.
-    fn with_state(&mut self, job: Job) {
+    pub(crate) fn with_state(&mut self, job: Job) {
         if self.server.is_lent() { self.snapshots.deferred.push(job) } else { job(self) }
     }
 }

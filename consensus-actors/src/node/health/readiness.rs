@@ -36,7 +36,7 @@ pub(crate) fn unready_reason(node: &Shared, only: Option<&str>) -> Option<String
     if let Some((name, reason)) =
         logs.find_map(|(name, group)| Some((name, group.log.status.release().stopped?)))
     {
-        return Some(format!("this node has stopped applying commands to {name}: {reason}"));
+        return Some(format!("this node has stopped serving {name}: {reason}"));
     }
     match node.identity.peer_table.standing() {
         Standing::Member => {}

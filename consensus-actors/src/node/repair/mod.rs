@@ -9,7 +9,7 @@ mod rounds;
 
 use std::collections::BTreeMap;
 
-use consensus_core::{NodeId, Outcome};
+use consensus_core::{NodeId, Outcome, internal::TableDigests};
 
 pub(super) use self::replica::serve;
 use self::{
@@ -43,7 +43,7 @@ struct Differences {
     /// The key at which the next round begins.
     next: Option<String>,
     /// A table besides the states that differs.
-    table: Option<&'static str>,
+    table: Option<String>,
     is_converting: bool,
 }
 
@@ -69,7 +69,7 @@ pub(crate) async fn compare(
     limit: usize,
 ) -> Result<Compared> {
     let replicas = Replicas::of(node, group)?;
-    let mut table = replicas.compare_commits().await?;
+    let mut table = replicas.compare_contents().await?;
     let mut differing = 0;
     let mut keys = Vec::new();
     let mut next = Some(only_key.unwrap_or_default().to_owned());
@@ -90,7 +90,7 @@ pub(crate) async fn compare(
         next = found.next;
     }
     let nodes = numbers(replicas.members);
-    Ok(Compared { nodes, differing, keys, other_difference: table.map(str::to_owned) })
+    Ok(Compared { nodes, differing, keys, other_difference: table })
 }
 
 /// Replaces the states that differ by those on `source`, and lets all replicas serve again. With
@@ -141,7 +141,7 @@ impl Repair<'_> {
 
     /// Goes through the keys once. Returns the index of its last round.
     async fn pass(&mut self) -> Result<u64> {
-        self.check_tables(self.replicas.compare_commits().await?)?;
+        self.check_tables(self.replicas.compare_contents().await?)?;
         let mut first = self.only_key.unwrap_or_default().to_owned();
         loop {
             let round = self
@@ -158,7 +158,7 @@ impl Repair<'_> {
     async fn repair_page(&self, index: u64, first: &str) -> Result<Differences> {
         let Self { replicas, source, .. } = self;
         let mut found = replicas.compare_page(index, first, self.only_key.is_some()).await?;
-        self.check_tables(found.table)?;
+        self.check_tables(found.table.take())?;
         // The previous release could not read the new states, and so there would be no way back.
         if found.is_converting {
             return Err(replicas.refusal(
@@ -176,6 +176,7 @@ impl Repair<'_> {
                  {nodes:?}"
             )));
         }
+        replicas.hold().await?;
         let request = RepairRequest::Read(index, Reading::States(found.first_keys(usize::MAX)));
         let Answer::States(encoded, count @ 1..) = replicas.ask(*source, request).await? else {
             return Err(replicas.other_releases());
@@ -185,7 +186,7 @@ impl Repair<'_> {
         Ok(found)
     }
 
-    fn check_tables(&self, differing: Option<&str>) -> Result {
+    fn check_tables(&self, differing: Option<String>) -> Result {
         match differing {
             Some(table) if !KnownBug::RepairIgnoresTables.is_back() => {
                 Err(self.replicas.refusal(&format!(
@@ -199,16 +200,15 @@ impl Repair<'_> {
 }
 
 impl Replicas<'_> {
-    /// Names the table if a transaction is committed on some replicas only. The others would let a
-    /// retry with its idempotency key commit again.
-    async fn compare_commits(&self) -> Result<Option<&'static str>> {
-        let read = async |index| self.ask_all(RepairRequest::Read(index, Reading::Commits)).await;
+    /// Names a table whose contents differ. This takes too long for each page.
+    async fn compare_contents(&self) -> Result<Option<String>> {
+        let read = async |index| self.ask_all(RepairRequest::Read(index, Reading::Contents)).await;
         let mut hashes = Vec::new();
         for answer in self.round(read).await? {
-            let Answer::Commits(hash) = answer else { return Err(self.other_releases()) };
+            let Answer::Contents(hash) = answer else { return Err(self.other_releases()) };
             hashes.push(hash);
         }
-        Ok((!are_equal(&hashes)).then_some("committed transactions"))
+        Ok(TableDigests::difference(hashes.iter()))
     }
 
     async fn compare_page(&self, index: u64, first: &str, is_alone: bool) -> Result<Differences> {
@@ -275,8 +275,7 @@ impl Replicas<'_> {
 fn find_differences(pages: Vec<Page>) -> Differences {
     // From this key on, some member may have states that its page lacks.
     let next = pages.iter().filter_map(|page| page.next.clone()).min();
-    let mut neighbours = pages.iter().zip(pages.iter().skip(1));
-    let table = neighbours.find_map(|(one, other)| one.tables.difference(&other.tables));
+    let table = TableDigests::difference(pages.iter().map(|page| &page.tables));
     let is_converting = pages.iter().any(|page| page.is_converting);
 
     let member_count = pages.len();

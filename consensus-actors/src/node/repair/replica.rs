@@ -21,7 +21,10 @@ use tokio::{
 
 use crate::{
     base::{arguments::to_json, known_bugs::KnownBug},
-    group::hosted::{Group, HostedType},
+    group::{
+        hosted::{Group, HostedType},
+        replica::ReplicaHost,
+    },
     node::{
         Shared,
         peer_questions::{Reading, RepairRequest},
@@ -46,7 +49,7 @@ pub(super) type Fields = Option<SortedMap<String, String>>;
 #[derive(Serialize, Deserialize)]
 pub(in crate::node) enum Answer {
     Done,
-    Commits(u64),
+    Contents(TableDigests),
     Page(Page),
     Fields(Vec<Fields>),
     /// The encoded states, and their number.
@@ -145,20 +148,26 @@ async fn read_at(node: &Shared, group: &Group, index: Index, reading: Reading) -
     };
     let is_long = is_long(group, &reading);
     let (answer, answered) = oneshot::channel();
-    group.log.replica().run(move |host| {
+    let needs_state = !matches!(reading, Reading::Contents);
+    let job = move |host: &mut ReplicaHost| {
         if host.present_replica().is_none_or(|replica| replica.applied() != index) {
             let reason = "its log or its state has moved on while it was being read";
             return drop(answer.send(Answer::Busy(reason.to_owned())));
         }
         let read = move |replica: &AnyReplica| drop(answer.send(reader.answer(replica, reading)));
-        if is_long { host.read_on_worker(Box::new(read)) } else { read(host.replica()) }
-    });
+        if is_long {
+            host.read_on_worker(needs_state, Box::new(read))
+        } else {
+            read(host.replica())
+        }
+    };
+    group.log.replica().run(|host| host.with_state(Box::new(job)));
     answered.await.ok()
 }
 
 /// Returns whether the time of a reading grows with the size of the group.
 pub(super) fn is_long(group: &Group, reading: &Reading) -> bool {
-    !group.kind.has_keys || matches!(reading, Reading::Commits)
+    !group.kind.has_keys || matches!(reading, Reading::Contents)
 }
 
 struct Reader {
@@ -184,7 +193,7 @@ impl Reader {
 
     fn read(self, replica: Inspection<'_>, reading: Reading) -> Result<Answer, String> {
         Ok(match reading {
-            Reading::Commits => Answer::Commits(replica.committed_transactions()),
+            Reading::Contents => Answer::Contents(replica.contents()),
             Reading::Page { first, is_alone } => {
                 Answer::Page(self.page(replica, &first, is_alone)?)
             }

@@ -59,7 +59,7 @@ impl<'a> Replicas<'a> {
         if group.log.status.versions().framework < REPAIRS_FROM {
             let message = format!(
                 "not all members of {name:?} run a release that compares and repairs replicas; \
-                 update them to 0.1.4 or later"
+                 update them to 0.1.4 or later, or `replace` a node that has diverged"
             );
             return Err(Error::new(Code::NotYet, message));
         }
@@ -72,7 +72,7 @@ impl<'a> Replicas<'a> {
             return Err(self.unreachable(*down));
         }
         let attempt = async || {
-            self.ask_all(RepairRequest::Hold(true)).await?;
+            self.hold().await?;
             work(self.propose(RepairStep::Mark).await?).await
         };
         let mut held_since = Instant::now();
@@ -97,17 +97,22 @@ impl<'a> Replicas<'a> {
         }
     }
 
+    /// Begins or renews the hold. Each step of a round that may take long needs that.
+    pub(super) async fn hold(&self) -> Result {
+        self.ask_all(RepairRequest::Hold(true)).await.map(drop)
+    }
+
     /// Gives all replicas the states that one of them had at `index`.
     pub(super) async fn replace(&self, mut index: u64, mut encoded: Bytes) -> Result {
         let piece_bytes = self.node.surroundings.limits.command_bytes;
         loop {
+            self.hold().await?;
             let bytes = encoded.split_to(piece_bytes.min(encoded.len()));
             let is_last = encoded.is_empty();
             index = self.propose(RepairStep::Piece { after: index, bytes, is_last }).await?;
             if is_last {
                 return Ok(());
             }
-            self.ask_all(RepairRequest::Hold(true)).await?;
         }
     }
 

@@ -59,7 +59,7 @@ impl Timers {
     }
 
     /// Returns the timers by key and name, from those of the key `first` on.
-    pub(super) fn by_name(&self, first: &[u8]) -> TimerIterator<'_> {
+    pub(crate) fn by_name(&self, first: &[u8]) -> TimerIterator<'_> {
         match &self.on_disk {
             Some(rows) => Box::new(rows.by_name(first).map(Cow::Owned)),
             None => Box::new(self.by_name.seek(&|timer| timer.key() < first).map(Cow::Borrowed)),

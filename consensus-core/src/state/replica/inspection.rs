@@ -11,7 +11,10 @@ use twox_hash::XxHash3_64;
 use super::{AnyReplica, AnyState, keys::earlier, repair::Replacement};
 use crate::{
     base::{codec::to_compact, msgpack::Nils},
-    state::{divergence::StateDigest, spans::Phase, state_machine::Key, transaction::Parts},
+    state::{
+        divergence::StateDigest, effects::Item, spans::Phase, state_machine::Key,
+        transaction::Parts,
+    },
 };
 
 /// The largest state that a repair copies. It must fit into one message to a peer, and the group's
@@ -22,50 +25,63 @@ const STATE_BYTES_MAX: usize = 32 << 20;
 #[derive(Clone, Copy)]
 pub struct Inspection<'a>(pub &'a AnyReplica);
 
-/// The hashes of what a repair does not copy.
+/// The hashes of some tables that a repair does not copy, each with its name for operators.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct TableDigests {
-    messages: [u64; 2],
-    timers: u64,
-    transactions: u64,
-    /// Covers messages and timers too.
-    effects: Option<u64>,
-    ownership: u64,
-}
+pub struct TableDigests(Vec<(String, u64)>);
 
 impl TableDigests {
-    /// Names a table in which two replicas differ.
-    pub fn difference(&self, other: &Self) -> Option<&'static str> {
-        let tables = [
-            ("messages", self.messages == other.messages),
-            ("timers", self.timers == other.timers),
-            ("open transactions", self.transactions == other.transactions),
-            ("counters", self.effects == other.effects),
-            ("spans of keys", self.ownership == other.ownership),
-        ];
-        tables.into_iter().find(|(_, is_equal)| !is_equal).map(|(name, _)| name)
+    fn of(tables: &[(&str, u64)]) -> Self {
+        Self(tables.iter().map(|(name, hash)| ((*name).to_owned(), *hash)).collect())
+    }
+
+    /// Names a table in which the digests of some replicas differ.
+    pub fn difference<'a>(mut all: impl Iterator<Item = &'a Self>) -> Option<String> {
+        let first = all.next()?;
+        let mut pairs = all.flat_map(|other| first.0.iter().zip(&other.0));
+        pairs.find(|(one, other)| one != other).map(|((name, _), _)| name.clone())
     }
 }
 
 impl<'a> Inspection<'a> {
-    /// Returns the hashes of the tables besides the states.
+    /// Returns the hashes that are quick to compute. They lack the values of messages and timers.
     pub fn tables(self) -> TableDigests {
         let replica = self.0;
         let effects = &replica.effects;
         let mut transactions = to_compact(&replica.transactions.counters()).to_vec();
         replica.transactions.put(replica.versions.framework, &mut transactions);
-        TableDigests {
-            messages: [effects.outbox.totals.digest, effects.dead_letters.totals.digest],
-            timers: effects.timers.totals().digest,
-            transactions: XxHash3_64::oneshot(&transactions),
-            effects: effects.digest(),
-            ownership: XxHash3_64::oneshot(&to_compact(&replica.ownership())),
-        }
+        TableDigests::of(&[
+            ("messages", effects.outbox.totals.digest ^ effects.dead_letters.totals.digest),
+            ("timers", effects.timers.totals().digest),
+            ("open transactions", XxHash3_64::oneshot(&transactions)),
+            // This digest covers messages and timers too, so it must come after them.
+            ("counters", effects.digest().unwrap_or_default()),
+            ("spans of keys", XxHash3_64::oneshot(&to_compact(&replica.ownership()))),
+        ])
     }
 
-    /// Returns a hash of the idempotency keys of committed transactions. This reads all such keys.
-    pub fn committed_transactions(self) -> u64 {
-        self.0.keys.hash_committed(earlier(self.0.now, self.0.key_lifetime))
+    /// Returns the hashes that need a pass over all messages, timers and idempotency keys.
+    pub fn contents(self) -> TableDigests {
+        let replica = self.0;
+        let effects = &replica.effects;
+        let hash = |item: &Item| XxHash3_64::oneshot(item.encoded());
+        let messages = effects.outbox.iter().chain(effects.dead_letters.iter()).map(hash);
+        let timers = effects.timers.by_name(&[]).map(|timer| hash(&timer));
+        let oldest_key = earlier(replica.now, replica.key_lifetime);
+        TableDigests::of(&[
+            ("messages", messages.fold(0, u64::wrapping_add)),
+            ("timers", timers.fold(0, u64::wrapping_add)),
+            // A replica that lacks a commit would let a retry with its key commit again.
+            ("committed transactions", replica.keys.hash_committed(oldest_key)),
+        ])
+    }
+
+    /// Returns a cheap copy that suffices for [`Self::contents`].
+    pub fn copy_of_tables(self) -> Box<AnyReplica> {
+        // States on disk are not read for a copy, and only they report a failed read of the file.
+        if self.0.is_on_disk {
+            return self.0.copy();
+        }
+        (self.0.state_type.default)().into_replica(self.0.copy_without_state())
     }
 
     /// Returns whether keys are moving to or from the group.

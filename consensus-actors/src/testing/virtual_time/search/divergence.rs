@@ -70,8 +70,11 @@ pub(super) async fn update(service: &Rc<Service>, updated_early: u64) {
         tracing::info!(target: "operator", "updates node {node}");
         for group in groups(&service.await_host(node).await, METERS) {
             eventually("a snapshot", async || {
+                if !group.has_replica() {
+                    return Ok(());
+                }
                 group.read_index().await.map_err(|error| error.to_string())?;
-                group.take_snapshot().await.map_err(|error| error.to_string())
+                group.take_snapshot().await.map(drop).map_err(|error| error.to_string())
             })
             .await;
         }
@@ -206,8 +209,8 @@ impl Visitors {
 /// Returns the group with this name, or the groups of this family.
 pub(super) fn groups(host: &Host, name: &str) -> Vec<Arc<Group>> {
     let all = host.shared().groups.all().into_values();
-    all.filter(|group| family_of(&group.name).unwrap_or(&group.name) == name && group.is_routed())
-        .collect()
+    let is_named = |group: &Group| group.name == name || family_of(&group.name) == Some(name);
+    all.filter(|group| is_named(group) && group.is_routed()).collect()
 }
 
 pub(super) async fn send(host: &Host, name: &str, command: Bytes) -> Result {

@@ -17,7 +17,7 @@ use crate::{
         divergence::{check_repair, compare, groups, query_replica, repair, send, update},
         meters::{DRIFTER, METERS, ODD_NODE, operation},
         plan::Plan,
-        service::Service,
+        service::{Host, Service},
     },
 };
 
@@ -189,5 +189,24 @@ fn repair_needs_all_members_with_one_release() {
         service.machines.crash(follower, false);
         let refusal = repair(&host, METERS, leader).await.unwrap_err();
         assert!(refusal.contains("does not answer"), "{refusal}");
+    });
+}
+
+// Goal: a node without a replica of a region repairs it.
+#[test]
+fn node_without_a_replica_repairs() {
+    run(Plan { sharding: Sharding::Range, ..Plan::with_meters(4) }, async |service, _| {
+        update(&service, 2).await;
+        let lacks_replica =
+            |host: &Host| groups(host, METERS).iter().any(|group| !group.has_replica());
+        let host = service.hosts().into_iter().find(lacks_replica).expect("three nodes have one");
+        let mut replaced = 0;
+        for group in groups(&host, METERS) {
+            let source = group.status().membership.members().next().expect("it has members");
+            replaced += repair(&host, &group.name, source.number()).await.expect("all nodes run");
+        }
+        assert!(replaced > 0);
+        let compared = compare(&host, METERS).await.expect("all nodes run");
+        assert!(compared.iter().all(|group| group.differing == 0), "{compared:?}");
     });
 }
