@@ -80,9 +80,6 @@ pub(in crate::node) struct StoredSettings {
     /// For how long the node promises a leader with a lease to vote for no other.
     #[serde(skip_serializing_if = "is_default")]
     pub(in crate::node) promise_ms: u64,
-    /// Under PBFT, the number and the bytes of the retained events.
-    #[serde(skip_serializing_if = "is_default")]
-    pub(in crate::node) retain: Option<(usize, usize)>,
 }
 
 /// Whether the journal was begun.

@@ -21,9 +21,8 @@ use crate::{
     config::{
         Layers,
         sharding::is_split_off,
-        table::{ELECTION_TIMEOUT, LEASE, PROTOCOL},
+        table::{ELECTION_TIMEOUT, LEASE},
     },
-    group::hosted::HostedType,
     node::Shared,
 };
 
@@ -31,8 +30,8 @@ use crate::{
 /// the settings from the program's code.
 ///
 /// # Errors
-/// [`Code::Config`] if a change is never safe, and [`Code::Disk`].
-pub(super) async fn adopt(node: &Shared, name: &str, kind: &HostedType, layers: &Layers) -> Result {
+/// [`Code::Config`] if the settings are invalid, and [`Code::Disk`].
+pub(super) async fn adopt(node: &Shared, name: &str, layers: &Layers) -> Result {
     let Some(directory) = &node.directory else { return Ok(()) };
     // Such a region is hosted after its root, with the settings of the same family.
     if is_split_off(name) {
@@ -44,12 +43,9 @@ pub(super) async fn adopt(node: &Shared, name: &str, kind: &HostedType, layers: 
     let settings = node_settings.group(name);
     let stored = directory.store.settings_of(name);
 
-    let events = kind.state.effects.events.filter(|_| settings.get(&PROTOCOL).is_byzantine());
-    let retain =
-        keep_retention(name, stored.retain, events.map(|limit| (limit.items, limit.bytes)))?;
     let timeout_ms = settings.get(&ELECTION_TIMEOUT).as_micros().div_ceil(1_000) as u64;
     let promise_ms = if settings.get(&LEASE) { timeout_ms } else { 0 };
-    if promise_ms == stored.promise_ms && retain == stored.retain {
+    if promise_ms == stored.promise_ms {
         return Ok(());
     }
     if promise_ms < stored.promise_ms && !KnownBug::LongerPromiseForgotten.is_back() {
@@ -60,9 +56,7 @@ pub(super) async fn adopt(node: &Shared, name: &str, kind: &HostedType, layers: 
     let name = name.to_owned();
     on_actor(node, move |_| {
         let written = store.change(|file| {
-            let stored = file.groups.entry(name.clone()).or_default();
-            stored.promise_ms = promise_ms;
-            stored.retain = retain;
+            file.groups.entry(name.clone()).or_default().promise_ms = promise_ms;
         });
         written.map_err(|error| {
             Error::new(Code::Disk, format!("cannot store the settings of group {name:?}: {error}"))
@@ -87,40 +81,4 @@ async fn outlast_promise(node: &Shared, opened_at: Instant, promise: Duration) -
         end.send(()).ok();
     });
     ended.await.map_err(|_| Error::stopping(Outcome::NotApplied))
-}
-
-/// Returns the limits of retained events to store for a group under PBFT. Its replicas must agree on
-/// the hashes of their snapshots, which include these events.
-fn keep_retention(
-    group: &str,
-    stored: Option<(usize, usize)>,
-    declared: Option<(usize, usize)>,
-) -> Result<Option<(usize, usize)>> {
-    if let Some((events, bytes)) = stored
-        && declared.is_some()
-        && declared != stored
-    {
-        let message = format!(
-            "group {group:?} retains {events} events and {bytes} bytes, which cannot change under \
-             pbft; restore the previous `retain(..)`, or restore a backup into a new cluster"
-        );
-        return Err(Error::new(Code::Config, message));
-    }
-    Ok(stored.or(declared))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    // Goal: a release may add events and be rolled back, but may not retain another number of them.
-    #[test]
-    fn retention_under_pbft_is_kept() {
-        let first = Some((10, 500));
-        for (stored, declared) in [(None, first), (first, first), (first, None)] {
-            assert_eq!(keep_retention("g", stored, declared), Ok(first));
-        }
-        let refused = keep_retention("g", first, Some((20, 500))).expect_err("it has changed");
-        assert!(refused.message().contains("retains 10 events"), "{refused}");
-    }
 }

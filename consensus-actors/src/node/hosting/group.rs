@@ -175,7 +175,7 @@ impl HostingPlan {
                 return Err(Error::new(Code::Config, message));
             }
             let layers = layers?;
-            changed_settings::adopt(&shared, &name, kind, &layers).await?;
+            changed_settings::adopt(&shared, &name, &layers).await?;
             let host = Host {
                 new: NewGroup { thread, family: family.clone(), ..NewGroup::new(&name, kind) },
                 layers: layers.clone(),
