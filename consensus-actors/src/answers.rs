@@ -228,6 +228,9 @@ pub(crate) struct Probe {
     /// How many voters elect a leader, if the node's setting `phase1` says otherwise.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) phase1_in_force: Option<usize>,
+    /// The `phase1` with which the group first ran on the node, if another one is in force.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) first_phase1: Option<usize>,
     pub(crate) is_pending: bool,
     pub(crate) obstacle: Option<String>,
     pub(crate) answers: Option<bool>,

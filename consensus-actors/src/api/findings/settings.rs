@@ -22,12 +22,21 @@ pub(super) fn check(nodes: &[&NodeStatus], out: &mut Findings) {
     }
     for (node, diagnosis) in &members {
         for (group, probe) in &diagnosis.groups {
-            let Some(size) = probe.phase1_in_force else { continue };
             let name = family_of(group).unwrap_or(group);
-            out.add(
-                format!("{name} uses `phase1` = {size}, and ignores the setting of node {node}"),
-                "set that value, or see docs/protocols/multi-paxos.md#changing-the-sizes",
-            );
+            if let Some(size) = probe.first_phase1 {
+                out.add(
+                    format!("node {node} began {name} with `phase1` = {size}, unlike other voters"),
+                    "replace the nodes that have the wrong value; see \
+                     docs/protocols/multi-paxos.md#changing-the-sizes",
+                );
+            } else if let Some(size) = probe.phase1_in_force {
+                out.add(
+                    format!(
+                        "{name} uses `phase1` = {size}, and ignores the setting of node {node}"
+                    ),
+                    "set that value, or see docs/protocols/multi-paxos.md#changing-the-sizes",
+                );
+            }
         }
     }
 }

@@ -71,12 +71,15 @@ pub(crate) struct IdentityFile {
 }
 
 /// The settings of a group on which other nodes rely.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(in crate::node) struct StoredSettings {
     /// Under Multi-Paxos, the value with which the group first ran on this node.
     #[serde(skip_serializing_if = "is_default")]
     pub(in crate::node) phase1: Option<Phase1>,
+    /// The values of the peers, if not all nodes have the same.
+    #[serde(skip_serializing_if = "SortedMap::is_empty")]
+    pub(in crate::node) phase1_of_peers: SortedMap<NodeId, Phase1>,
     /// For how long the node promises a leader with a lease to vote for no other.
     #[serde(skip_serializing_if = "is_default")]
     pub(in crate::node) promise_ms: u64,

@@ -184,7 +184,7 @@ impl IdentityStore {
     }
 
     pub(super) fn settings_of(&self, group: &str) -> StoredSettings {
-        lock(&self.identity_file).groups.get(group).copied().unwrap_or_default()
+        lock(&self.identity_file).groups.get(group).cloned().unwrap_or_default()
     }
 
     /// Makes a change durable.

@@ -116,6 +116,15 @@ fn unexpected_phase1(group: &Group) -> Option<usize> {
     (in_force != rule.phase1.among(membership.voters())).then_some(in_force)
 }
 
+/// Returns the `phase1` that this node has stored, if the group uses another one.
+fn outvoted_phase1(node: NodeId, group: &Group) -> Option<usize> {
+    let membership = group.status().membership;
+    let rule = lock(&group.log.status.quorum_rule).clone()?;
+    let in_force = rule.expected(membership.voters())?.prepare();
+    let stored = rule.reports.get(&node).copied()??.among(membership.voters());
+    (stored != in_force).then_some(stored)
+}
+
 /// Finds out whether a group can commit: its voters can write, and confirm a linearizable read.
 fn probe(
     node: &Shared,
@@ -137,6 +146,7 @@ fn probe(
     let read = can_read.then(|| timeout(PROBE_TIMEOUT, group.read_index()));
     let removed = numbers(status.membership.retired());
     let phase1_in_force = unexpected_phase1(group);
+    let first_phase1 = outvoted_phase1(node.id, group);
     let quorum = Quorum::in_force(node, group);
     let keys = group.key_report();
     let effects = group.effect_report();
@@ -146,6 +156,7 @@ fn probe(
             None => None,
         };
         let probed = Probe {
+            first_phase1,
             phase1_in_force,
             is_pending,
             obstacle,

@@ -85,8 +85,8 @@ impl NodeActor {
             return Ok(None);
         }
         let name = new.name.clone();
-        let stored = directory.store.settings_of(&name).phase1;
-        if let (Some(family), Some(Phase1::Voters(size))) = (&family, stored) {
+        let stored = directory.store.settings_of(&name);
+        if let (Some(family), Some(Phase1::Voters(size))) = (&family, stored.phase1) {
             let message = format!(
                 "family {:?} cannot be sharded: it began on this node with `phase1` = {size}, and \
                  regions use majorities; leave out `sharding`, and first replace this node with one \
@@ -95,8 +95,9 @@ impl NodeActor {
             );
             return Err(Error::new(Code::Config, message));
         }
-        let rule = QuorumRule::begin(config);
-        if stored.is_some_and(|stored| stored != rule.phase1) {
+        let mut rule = QuorumRule::begin(config);
+        rule.reports.extend(stored.phase1_of_peers.iter().map(|(peer, size)| (*peer, Some(*size))));
+        if stored.phase1.is_some_and(|first| first != rule.phase1) {
             tracing::warn!(
                 node = %self.settings.id, group = name,
                 "`phase1` has changed, but the group keeps its quorums; run `doctor`"
@@ -139,7 +140,9 @@ pub(in crate::node) async fn run(node: Arc<Shared>, directory: Arc<LocalDirector
     let limit = settings.get(&ELECTION_TIMEOUT);
     let mut has_failed = false;
     loop {
-        let stored = reports.store_own(node.id, &directory.store);
+        let stored = reports
+            .store_own(node.id, &directory.store)
+            .and_then(|()| reports.store_differing(node.id, &directory.store));
         if !has_failed && let Err(error) = &stored {
             tracing::error!(node = %node.id, %error, "cannot store `phase1`; this node tries again");
         }
@@ -188,6 +191,29 @@ impl QuorumReports {
             }
         }
         written
+    }
+
+    /// Stores the peers' reports of the groups in which nodes differ. There, the reports of a mere
+    /// majority do not show the median, so the group would need more voters after a restart.
+    fn store_differing(&self, node: NodeId, store: &IdentityStore) -> std::io::Result<()> {
+        let mut differing = Vec::new();
+        for (name, group) in lock(&self.groups).iter() {
+            let Some(rule) = &group.rule else { continue };
+            let Some(Some(own)) = rule.reports.get(&node) else { continue };
+            if rule.reports.values().flatten().any(|size| size != own) {
+                let of_peers = rule.reports.iter().filter(|(peer, _)| **peer != node);
+                let known = of_peers.filter_map(|(peer, size)| Some((*peer, (*size)?)));
+                differing.push((name.clone(), SortedMap::from_iter(known)));
+            }
+        }
+        if differing.is_empty() {
+            return Ok(());
+        }
+        store.change(|file| {
+            for (group, reports) in differing {
+                file.groups.entry(group).or_default().phase1_of_peers = reports;
+            }
+        })
     }
 
     /// Returns the groups that lack the report of a node, each with this node's setting.

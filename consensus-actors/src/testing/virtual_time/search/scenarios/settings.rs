@@ -15,7 +15,7 @@ use crate::{
     },
     testing::virtual_time::search::{
         mistakes::settings::{WrongSetting, restart_with, split},
-        name_calls::check_recovery,
+        name_calls::{NameCaller, check_recovery},
         operator::Operator,
         plan::Plan,
         program::NAMES,
@@ -112,6 +112,43 @@ fn phase1_follows_the_majority_of_the_voters() {
                 assert_eq!(sizes.map(|sizes| sizes.prepare()), Some(expected), "n{}", host.id);
             }
         }
+    });
+}
+
+// Goal: a voter that began with another `phase1` is reported, and costs no fault tolerance.
+// Method: the only voter that could break the tie is lost, and the other two restart.
+#[test]
+fn outvoted_phase1_survives_the_loss_of_a_voter() {
+    run(Plan { protocol: Protocol::MultiPaxos, ..Plan::lean(2) }, async |service, random| {
+        let mut operator = Operator::new(&service, random);
+        let setup = setup_with(&service, WrongSetting::Quorums(Some((1, 3))));
+        let change = operator.start_joining(setup, MemberRole::Voter);
+        operator.change_members(change).await;
+        let findings = doctor(&service, 1).await;
+        assert!(
+            findings.contains(&format!("node 3 began {NAMES} with `phase1` = 1")),
+            "{findings}"
+        );
+        service.give_up(2);
+        restart_with(&service, &[1, 3], None).await;
+        let added = NameCaller::on(&service, &service.await_host(1).await).add().await;
+        assert_eq!(added, Some(Ok(())));
+    });
+}
+
+// Goal: a group from the previous release serves during its update, and then keeps its quorums.
+#[test]
+fn soak_updated_group_keeps_its_quorums() {
+    let Plan { protocol, quorums, .. } = flexible_plan();
+    let plan =
+        Plan { protocol, quorums, has_name_list: true, begins_outdated: true, ..Plan::calm(3) };
+    run(plan, async |service, _| {
+        for node in 1..=3 {
+            service.reconfigure(node, |setup| setup.release.is_outdated = false).await;
+            check_recovery(&service).await;
+        }
+        let leader = service.await_leader(NAMES).await;
+        split(&service, &service.others(leader), WrongSetting::Quorums(None)).await;
     });
 }
 
