@@ -15,7 +15,7 @@ use crate::{
     },
     base::error::ACCEPTORS_LOST,
     config::sharding::family_of,
-    net::tls::WARN_DAYS,
+    net::{tls::WARN_DAYS, transport::SAME_FOUNDERS},
     storage::rows::{AWAITS_PEER, FILE_DELETED, RowError},
 };
 
@@ -386,6 +386,14 @@ impl<'a> Cluster<'a> {
         format!("start a new node with --join, and run `replace {node} NEW_ID ADDRESS{at}`")
     }
 
+    fn report_refusal(&self, status: &NodeStatus, out: &mut Findings) {
+        let reason = status.refusal.as_deref().unwrap_or_default();
+        match reason.strip_suffix(SAME_FOUNDERS) {
+            Some(problem) => out.add(problem.trim_end_matches("; "), SAME_FOUNDERS),
+            None => out.add(reason, self.replace(&status.node)),
+        }
+    }
+
     fn check_node(&self, status: &NodeStatus, out: &mut Findings) {
         let node = &status.node;
         let tls = status.tls.as_ref();
@@ -406,9 +414,7 @@ impl<'a> Cluster<'a> {
                     "stop it, and run `doctor --addr MEMBER`",
                 );
             }
-            ("refused", _) => {
-                out.add(status.refusal.clone().unwrap_or_default(), self.replace(node))
-            }
+            ("refused", _) => self.report_refusal(status, out),
             _ => {}
         }
         if status.disk_full {

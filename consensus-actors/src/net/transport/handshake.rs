@@ -78,6 +78,10 @@ const HELLO_BYTES_MAX: usize = 256 << 10;
 /// How long a peer may take to send its greeting.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The end of the refusal of a node that has begun with other nodes.
+pub(crate) const SAME_FOUNDERS: &str =
+    "give all initial nodes the same --peers, and an empty data directory to those that change";
+
 /// The caller's first frame.
 #[derive(Debug, Serialize, Deserialize)]
 struct Hello {
@@ -319,14 +323,18 @@ impl Identity {
         if !is_first_meeting || KnownBug::OtherFoundersAccepted.is_back() {
             return Ok(());
         }
+        // Neither side can tell which list is right. If both could serve, both must stop.
+        let in_either = ours.len() + theirs.iter().filter(|node| !ours.contains(node)).count();
+        let majority = |nodes: &[NodeId]| nodes.len() / 2 + 1;
+        let can_both_serve = majority(ours) + majority(theirs) <= in_either;
+        let cause = if can_both_serve { Cause::RivalFounders } else { Cause::Mistaken };
         let [theirs, ours] = [theirs, ours]
             .map(|nodes| Vec::from_iter(nodes.iter().map(NodeId::to_string)).join(", "));
         let reason = format!(
-            "{peer} began with the nodes {theirs}, and {} with {ours}; give all initial nodes the \
-             same --peers, and an empty data directory to each node whose list was wrong",
+            "{peer} began with the nodes {theirs}, and {} with {ours}; {SAME_FOUNDERS}",
             self.node
         );
-        Err(PeerRejection::new(Cause::Mistaken, reason))
+        Err(PeerRejection::new(cause, reason))
     }
 
     fn proofs_for(&self, peer: NodeId) -> IdProofs {
@@ -619,6 +627,7 @@ async fn answer_node(stream: &mut Stream, identity: &Identity, hello: Hello) -> 
     let own_voucher = voucher(identity.incarnation, identity.node, hello.incarnation);
     let incarnation = Some(hello.incarnation);
     let is_relayed = hello.relay.is_some();
+    let has_other_founders = identity.check_founders(peer, &hello.founders).is_err();
     let checked = stream.check_node(peer).and_then(|()| check_hello(hello, identity));
     // Waiting nodes and members that lost data are listed elsewhere. A removed node may call once
     // more.
@@ -628,7 +637,7 @@ async fn answer_node(stream: &mut Stream, identity: &Identity, hello: Hello) -> 
             let known = identity.peer_table.peers().get(&peer).and_then(|entry| entry.incarnation);
             known.is_some() && known != incarnation
         }
-        Cause::Mistaken | Cause::Copy | Cause::Superseded => true,
+        Cause::Mistaken | Cause::Copy | Cause::RivalFounders | Cause::Superseded => true,
     };
     let reason =
         checked.as_ref().err().filter(is_unexpected).map(|rejection| rejection.reason.clone());
@@ -657,7 +666,12 @@ async fn answer_node(stream: &mut Stream, identity: &Identity, hello: Hello) -> 
         }
         Wish::Relay(target) => Ok(Caller::Detour { caller: peer, target }),
         Wish::Look => {
-            send(&mut stream.write, &Welcome::Shown(identity.node_info())).await?;
+            let mut info = identity.node_info();
+            if has_other_founders {
+                // The caller would keep these nodes even after this one has been corrected.
+                info.peers.clear();
+            }
+            send(&mut stream.write, &Welcome::Shown(info)).await?;
             Ok(Caller::Query)
         }
     }

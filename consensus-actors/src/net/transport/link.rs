@@ -276,7 +276,11 @@ impl Link {
         self.identity.failure_detector.record_lost_link(peer);
         let is_final = refusal.is_some_and(|refusal| match refusal.cause {
             Cause::Wiped | Cause::Removed | Cause::OldDisk => true,
-            Cause::Mistaken | Cause::Unknown | Cause::Copy | Cause::Superseded => false,
+            Cause::Mistaken
+            | Cause::Unknown
+            | Cause::Copy
+            | Cause::RivalFounders
+            | Cause::Superseded => false,
         });
         let pause = if is_final { REFUSED_PAUSE } else { self.backoff };
         self.backoff = (self.backoff * 2).min(BACKOFF.1);

@@ -68,7 +68,7 @@ pub(crate) use disk_check::DiskCheck;
 pub(crate) use disks::Disks;
 pub(crate) use failure_detector::FailureDetector;
 pub(crate) use features::{Feature, Features};
-pub(crate) use handshake::{Identity, NodeInfo};
+pub(crate) use handshake::{Identity, NodeInfo, SAME_FOUNDERS};
 #[cfg(test)]
 pub(crate) use link::{ItemsWaiting, Link};
 pub(crate) use links::Links;

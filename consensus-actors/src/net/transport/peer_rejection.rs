@@ -21,6 +21,9 @@ pub(crate) enum Cause {
     OldDisk,
     /// Another process of the same node is running.
     Copy,
+    /// It has begun with other nodes, and both could find a majority. This cause is only sent to
+    /// nodes that name their founders.
+    RivalFounders,
     /// It starts with a cluster that a restore or recovery has replaced. This cause is never sent:
     /// the refused node concludes it from the answer.
     #[serde(skip)]
@@ -30,7 +33,7 @@ pub(crate) enum Cause {
 impl Cause {
     /// Returns whether the refused node's data directory is not the one that its cluster uses.
     pub(super) fn is_wrong_directory(self) -> bool {
-        matches!(self, Self::Wiped | Self::Superseded)
+        matches!(self, Self::Wiped | Self::RivalFounders | Self::Superseded)
     }
 }
 

@@ -169,18 +169,22 @@ fn forgotten_promise_would_break_a_lease() {
     shorter_election_timeout_breaks_no_lease();
 }
 
-// Goal: two new nodes with different `peers` elect no leader together, and `doctor` says why.
+// Goal: new nodes with different `peers` do not form two clusters, and `doctor` says why.
 #[test]
 fn nodes_with_other_founders_refuse_each_other() {
     run(Plan::lean(1), async |service, _| {
-        for founders in [&[2, 3][..], &[2, 3, 4]] {
+        const FEW: &[u64] = &[2, 3, 4];
+        const ALL: &[u64] = &[2, 3, 4, 5, 6];
+        for founders in [FEW, FEW, ALL, ALL, ALL] {
             service.start_new_node(setup_with(&service, WrongSetting::Founders(founders)));
         }
         service.give_up(1);
         sleep(Duration::from_secs(30)).await;
         assert_eq!(service.leader(NAMES), None, "they work together");
+        let known = service.running(2).shared().identity.peer_table.peers();
+        assert!(!known.contains_key(&node_id(6)), "it has taken a node from the other list");
         let findings = doctor(&service, 2).await;
-        assert!(findings.contains("n3 began with the nodes n2, n3, n4"), "{findings}");
+        assert!(findings.contains("n2 began with the nodes n2, n3, n4, and n4 with"), "{findings}");
     });
 }
 
