@@ -9,6 +9,7 @@ pub use crate::{
     protocols::{
         eventual::{invariants::check_eventual_indexes, rounds::pull_times},
         multi_paxos::quorum_rule::{Phase1, QuorumRule, set_quorum_rule},
+        pbft::key_history::next_keyring,
         pbft::log_time::VOUCHED_TIME_FROM,
         regions::invariants::{check_map, check_round},
     },
@@ -39,4 +40,3 @@ pub fn set_node_bug(
 ) {
     replica.node_bugs = crate::base::bug_switch::Bugs::only(bug);
 }
-pub use crate::protocols::pbft::key_history::next_keyring;

@@ -79,6 +79,10 @@ class Doctor(Case):
         shutil.copy("keys/public.json", "other")
         self.assertIn("had approved another file for epoch 2", loser.cli("keys", "approve", "--yes"))
         await_finding(loser, "no findings")
+        # A restart does not bring the retired key of node 1 back.
+        loser.kill()
+        cli("keys", "change", "other", "--back-to", 1)
+        self.assertIn("a key that is retired", run(*loser.command(), code=2))
 
     def test_joiners_that_are_refused(self):
         (member,) = start(self.cluster(1))

@@ -17,7 +17,7 @@ use crate::{
         files::{PUBLIC_FILE, generate_keys, read_keyrings},
     },
     node::seed::Seed,
-    surroundings::DiskPath,
+    surroundings::Surroundings,
 };
 
 #[derive(Debug, Subcommand)]
@@ -90,7 +90,7 @@ pub(super) enum EvidenceVerb {
     },
 }
 
-pub(super) fn keys(verb: KeysVerb) -> Result<ExitCode> {
+pub(super) fn keys(verb: KeysVerb, surroundings: &Surroundings) -> Result<ExitCode> {
     match verb {
         KeysVerb::Generate { directory, nodes, node, client } => {
             generate(&directory, nodes, node, &client)
@@ -107,7 +107,7 @@ pub(super) fn keys(verb: KeysVerb) -> Result<ExitCode> {
             };
             change(&directory, key_change)
         }
-        KeysVerb::Renew { directory, data } => renew(&directory, &data),
+        KeysVerb::Renew { directory, data } => renew(&directory, &data, surroundings),
         KeysVerb::Approve { yes, target } => post_confirmed("/v1/keys/approve", yes, target),
     }
 }
@@ -128,15 +128,17 @@ fn change(directory: &Path, key_change: KeyChange) -> Result<ExitCode> {
                 "Start node {new} with --join before that, and run `replace {old} {new}` afterwards."
             )
         }
-        KeyChange::BackTo(_) => "Stop any node that was to be added.".to_owned(),
+        KeyChange::BackTo(_) => "If that says that the epoch removes a node, the node was added \
+                                 already, so `remove` it before you stop it."
+            .to_owned(),
         KeyChange::Rotate(node) => format!("Begin with node {node}, which needs both of its keys."),
     };
     say(format_args!("Give each node {PUBLIC_FILE}, and run `keys approve` there. {last_step}"));
     Ok(ExitCode::SUCCESS)
 }
 
-fn renew(directory: &Path, data: &Path) -> Result<ExitCode> {
-    let seed = Seed::open(&DiskPath::local(data))?.ok_or_else(|| {
+fn renew(directory: &Path, data: &Path, surroundings: &Surroundings) -> Result<ExitCode> {
+    let seed = Seed::open(&surroundings.path(data))?.ok_or_else(|| {
         Error::of_file(
             data,
             "this directory is not from `backup restore` or `recover`; name that one",

@@ -135,7 +135,7 @@ fn operate(verb: OperatorVerb) -> Result<ExitCode> {
         OperatorVerb::PassOver(options) => admin::pass_over(&options),
         OperatorVerb::Replicas(verb) => replicas::replicas(verb),
         OperatorVerb::Snapshot(options) => snapshot::snapshot(&options),
-        OperatorVerb::Keys(verb) => keys::keys(verb),
+        OperatorVerb::Keys(verb) => keys::keys(verb, &Surroundings::of_this_machine()),
         OperatorVerb::Evidence(verb) => keys::evidence(verb),
         OperatorVerb::Config(config) => config::config(&config),
         OperatorVerb::Backup(verb) => backup::backup(verb, &Surroundings::of_this_machine()),

@@ -4,7 +4,7 @@ use std::{ffi::OsString, process::ExitCode, sync::Arc};
 
 use clap::Parser;
 
-use super::{backup, finish, print_usage, recover};
+use super::{backup, finish, keys, print_usage, recover};
 use crate::surroundings::{Surroundings, disk::Disk};
 
 /// Restores or recovers a cluster on this program's disk.
@@ -15,10 +15,13 @@ enum DiskVerb {
     Backup(backup::BackupVerb),
     /// Creates a new cluster from the surviving disks, after a majority is permanently lost.
     Recover(recover::Recover),
+    /// Generates and changes the keys that pbft needs.
+    #[command(subcommand)]
+    Keys(keys::KeysVerb),
 }
 
-/// Runs the subcommand `backup` or `recover` with all data directories on `disk`, and returns its
-/// exit code.
+/// Runs the subcommand `backup`, `recover` or `keys` with all data directories on `disk`, and returns
+/// its exit code.
 ///
 /// `arguments` is a whole command line that begins with the program's name, such as
 /// [`std::env::args_os`]. Backup files and keys stay on the file system of this machine. The
@@ -36,6 +39,7 @@ fn run(disk: Arc<dyn Disk>, arguments: Vec<OsString>) -> ExitCode {
     match DiskVerb::try_parse_from(arguments) {
         Ok(DiskVerb::Backup(verb)) => finish(backup::backup(verb, &surroundings)),
         Ok(DiskVerb::Recover(options)) => finish(recover::recover(&options, &surroundings)),
+        Ok(DiskVerb::Keys(verb)) => finish(keys::keys(verb, &surroundings)),
         Err(error) => print_usage(&error),
     }
 }

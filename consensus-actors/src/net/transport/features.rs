@@ -39,6 +39,8 @@ pub(crate) enum Feature {
     SagaErrors,
     /// The node can follow a change of the members under EPaxos and PBFT.
     Epochs,
+    /// Under PBFT, the node skips the epochs that its owner has abandoned.
+    SkippedEpochs,
     /// The node answers the question which transactions it runs.
     RunningTransactions,
     /// The node answers the question for the members of its groups.
@@ -48,7 +50,7 @@ pub(crate) enum Feature {
 }
 
 impl Feature {
-    const ALL: [Self; 16] = [
+    const ALL: [Self; 17] = [
         Self::Reports,
         Self::Releases,
         Self::Participants,
@@ -62,6 +64,7 @@ impl Feature {
         Self::Detours,
         Self::SagaErrors,
         Self::Epochs,
+        Self::SkippedEpochs,
         Self::RunningTransactions,
         Self::Surveys,
         Self::Quorums,
@@ -82,6 +85,7 @@ impl Feature {
             Self::Detours => "detours",
             Self::SagaErrors => "saga-errors",
             Self::Epochs => "epochs",
+            Self::SkippedEpochs => "skipped-epochs",
             Self::RunningTransactions => "running-transactions",
             Self::Surveys => "surveys",
             Self::Quorums => "quorums",
@@ -101,7 +105,7 @@ impl Feature {
             | Self::Directory
             | Self::Regions => 0,
             Self::LongItems | Self::Detours | Self::SagaErrors | Self::Epochs => 6,
-            Self::Quorums | Self::Surveys | Self::RunningTransactions => 8,
+            Self::Quorums | Self::Surveys | Self::RunningTransactions | Self::SkippedEpochs => 8,
         }
     }
 

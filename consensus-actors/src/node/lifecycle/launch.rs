@@ -84,6 +84,7 @@ use crate::{
         },
         directory::{self, LocalDirectory},
         hosting::{node_actor::Shutdown, quorums},
+        membership::approvals::check_keys_at_start,
         regions,
         seed::Seed,
     },
@@ -241,6 +242,7 @@ impl Opened {
         );
         if let Some(auth) = &identity.auth {
             auth.read_journal(&recovered);
+            check_keys_at_start(auth)?;
         }
         let directory = LocalDirectory::open(
             &identity,

@@ -54,6 +54,8 @@ pub(crate) async fn approve(node: &Shared, keys: Keys, is_preview: bool) -> Resu
     check_continues(node, auth, &keys.history)?;
     let present = present_keyring(node, auth);
     let mut effects = describe_epochs(&present, &keys.history)?;
+    check_no_retired_key(&present, &keys.history)
+        .map_err(|reason| Error::new(Code::BadChange, reason))?;
     check_keeps_approvals(node, &present, &auth.keys().history, &keys.history).await?;
     let next = next_keyring(&keys.history, &present).cloned();
     if next.is_some() {
@@ -104,27 +106,19 @@ fn present_keyring(node: &Shared, auth: &PeerAuth) -> Arc<Keyring> {
 }
 
 /// Describes each epoch that would follow the present one, since the owner approves all of them.
-/// Refuses a file whose last epoch cannot be reached, or which brings a retired key back.
+/// Refuses a file whose last epoch cannot be reached.
 fn describe_epochs(present: &Keyring, history: &KeyHistory) -> Result<Vec<String>> {
     let mut descriptions = Vec::new();
     let mut previous = present;
     while let Some(listed_next) = history.after(previous.epoch()) {
         let next = next_keyring(history, previous).unwrap_or(listed_next);
         let description = format!("epoch {} {}", next.epoch(), describe_difference(previous, next));
-        let refusal = |reason: &str| {
-            let message = format!(
-                "{description}; {reason}, so put the previous public.json back, and make the next \
-                 one from it with `keys change`"
-            );
-            Err(Error::new(Code::BadChange, message))
-        };
         if !previous.is_one_step_from(next) {
-            return refusal("an epoch may change only one node");
-        }
-        if has_retired_key(history, previous, next) {
-            return refusal(
-                "that key is retired, and a change that is in force cannot be abandoned",
+            let message = format!(
+                "{description}; an epoch may change only one node, so put the previous public.json \
+                 back, and make the next one from it with `keys change`"
             );
+            return Err(Error::new(Code::BadChange, message));
         }
         if next.epoch() > listed_next.epoch() {
             descriptions.push(format!(
@@ -137,6 +131,29 @@ fn describe_epochs(present: &Keyring, history: &KeyHistory) -> Result<Vec<String
         previous = next;
     }
     Ok(descriptions)
+}
+
+/// Refuses a file that would bring a retired key back.
+fn check_no_retired_key(present: &Keyring, history: &KeyHistory) -> Result<(), String> {
+    let mut previous = present;
+    while let Some(next) = next_keyring(history, previous) {
+        if has_retired_key(history, previous, next) {
+            return Err(format!(
+                "epoch {} of public.json has a key that is retired, since epoch {} is in force; put \
+                 the previous file back, and make the next one from it with `keys change`",
+                next.epoch(),
+                present.epoch()
+            ));
+        }
+        previous = next;
+    }
+    Ok(())
+}
+
+/// Checks the file with which a node starts, since that approves it too.
+pub(crate) fn check_keys_at_start(auth: &PeerAuth) -> Result {
+    check_no_retired_key(&auth.keyring_in_force(), &auth.keys().history)
+        .map_err(|reason| Error::new(Code::Config, reason))
 }
 
 /// Returns whether `next` has a key that was given up before `previous`. It may be stolen.

@@ -12,7 +12,7 @@ use super::{
         ABANDONING, approvers, check_groups_have_begun, describe_approvals, describe_missing,
         missing_approvers,
     },
-    request::MembershipRequest,
+    request::{MemberRole, MembershipRequest},
 };
 use crate::{
     base::{
@@ -20,7 +20,7 @@ use crate::{
         known_bugs::KnownBug,
     },
     group::{hosted::Group, status::EpochKeys},
-    net::transport::PeerAuth,
+    net::transport::{Feature, PeerAuth},
     node::Shared,
 };
 
@@ -41,6 +41,12 @@ impl Step {
             leaving: present.replicas().find(|node| next.replica(*node).is_none()),
             joining: next.replicas().find(|node| present.replica(*node).is_none()),
         }
+    }
+
+    /// Returns whether a keyring has the node that joins, and lacks the one that leaves.
+    fn is_made_in(self, keyring: &Keyring) -> bool {
+        let is_listed = |node: NodeId| keyring.replica(node).is_some();
+        self.joining.is_none_or(is_listed) && !self.leaving.is_some_and(is_listed)
     }
 
     fn of_request(change_request: &MembershipRequest) -> Self {
@@ -127,6 +133,13 @@ async fn check_next_epoch(
     if approvers.len() < present.quorum() {
         return Err(format!("{}; {APPROVE_ELSEWHERE}", describe_approvals(&approvers, present)));
     }
+    let skips_epoch = history.after(present.epoch()) != Some(next);
+    let can_skip = |approver: &&NodeId| {
+        node.identity.features.has(**approver, Feature::SkippedEpochs) != Some(false)
+    };
+    if skips_epoch && approvers.iter().filter(can_skip).count() < present.quorum() {
+        return Err("too few nodes have a release that can skip an epoch; update them first".into());
+    }
     Ok(())
 }
 
@@ -138,20 +151,20 @@ fn check_other_groups_follow(
     requested: Step,
 ) -> Result<(), String> {
     check_listed(in_force, requested)?;
-    let state = node.directory.as_ref().and_then(|directory| directory.state());
-    let Some((state, new)) = state.zip(requested.joining) else { return Ok(()) };
-    let members = state.members();
-    if members.is_member(new) || requested.leaving.is_some_and(|old| members.is_member(old)) {
-        return Ok(());
+    let Some(new) = requested.joining else { return Ok(()) };
+    for (name, group) in node.groups.on_all_nodes() {
+        let members = group.status().membership;
+        let has_leaving_node = requested.leaving.is_some_and(|old| members.is_member(old));
+        if members.is_empty() || members.is_member(new) || has_leaving_node {
+            continue;
+        }
+        let unlisted = members.members().find(|member| in_force.replica(*member).is_none());
+        let remaining = Step { leaving: unlisted, joining: Some(new) };
+        if remaining != requested {
+            return Err(format!("the groups under pbft have {new}; for {name:?}, run {remaining}"));
+        }
     }
-    let Some(unlisted) = members.members().find(|member| in_force.replica(*member).is_none())
-    else {
-        return Ok(());
-    };
-    let remaining = Step { leaving: Some(unlisted), joining: Some(new) };
-    Err(format!(
-        "the groups under pbft have {new}, but the others still have {unlisted}; run {remaining}"
-    ))
+    Ok(())
 }
 
 /// Checks that each running member that stays has the latest keyring. Without PBFT, no proof tells a
@@ -170,26 +183,37 @@ async fn check_without_pbft(
     Err(format!("{}; {APPROVE_ELSEWHERE}", describe_missing(&missing)))
 }
 
-/// Checks that a keyring has the node that joins, and lacks the one that leaves.
 fn check_listed(keyring: &Keyring, requested: Step) -> Result<(), String> {
-    let is_listed = |node: NodeId| keyring.replica(node).is_some();
-    if requested.joining.is_none_or(is_listed) && !requested.leaving.is_some_and(is_listed) {
+    if requested.is_made_in(keyring) {
         return Ok(());
     }
     Err(ChangeError::NotApproved.to_string())
 }
 
-/// Returns the form that a change takes in one group under PBFT. A group that has made an abandoned
-/// replacement must replace that change's node, and not the one that the other groups still have.
-pub(super) fn change_in(group: &Group, change: &Change) -> Change {
-    if let Change::Replace { old, new, contact } = change
-        && group.status().membership.is_retired(*old)
-        && let Some(keys) = group.log.status.epoch_keys()
-        && let Some(next) = &keys.approved
-        && let Some(leaving) = Step::between(keys.keyring(), next).leaving
-        && keys.keyring().replica(*new).is_none()
-    {
-        return Change::Replace { old: leaving, new: *new, contact: contact.clone() };
+/// Returns the form that a request takes in one group. A group under PBFT that has made an abandoned
+/// change needs another step to the approved members than the groups that have not.
+pub(super) fn request_in(group: Option<&Group>, request: &MembershipRequest) -> MembershipRequest {
+    let own_step = group.and_then(|group| step_toward(group, request));
+    match (own_step, request.new_node()) {
+        (Some(Step { leaving: Some(node), joining: None }), _) => {
+            MembershipRequest::Remove { node }
+        }
+        (Some(Step { leaving, joining }), Some((new, address))) if joining == Some(new) => {
+            let address = address.to_owned();
+            match leaving {
+                Some(dead) => MembershipRequest::Replace { dead, new, address },
+                None => MembershipRequest::Add { node: new, address, role: MemberRole::Voter },
+            }
+        }
+        _ => request.clone(),
     }
-    change.clone()
+}
+
+/// Returns the approved step of a group under PBFT, if that step would complete the request.
+fn step_toward(group: &Group, request: &MembershipRequest) -> Option<Step> {
+    let keys = group.log.status.epoch_keys()?;
+    let next = keys.approved.as_ref()?;
+    let requested = Step::of_request(request);
+    let completes_request = !requested.is_made_in(keys.keyring()) && requested.is_made_in(next);
+    completes_request.then(|| Step::between(keys.keyring(), next))
 }

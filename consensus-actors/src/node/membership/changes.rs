@@ -8,7 +8,7 @@ use consensus_core::{
 use tokio::time::Instant;
 
 use super::{
-    approved_changes::{change_in, check_approved},
+    approved_changes::{check_approved, request_in},
     completion::why_unfinished,
     description::describe,
     eventual::{self, Step},
@@ -339,8 +339,7 @@ async fn change_under_pbft(
     let until = Instant::now() + crate::base::duration::bounded(timeout);
     let has_switched = || change.is_done(&group.status().membership.after_joint());
     if !has_switched()
-        && let Err(error) =
-            group.admin(Admin::Change(change_in(group, &change)), Some(timeout)).await
+        && let Err(error) = group.admin(Admin::Change(change.clone()), Some(timeout)).await
         && !has_switched()
     {
         return Err(error);
@@ -372,7 +371,7 @@ fn change_group(
     timeout: Duration,
 ) -> impl Future<Output = Result<bool>> + use<> {
     let status = group.status();
-    let change = change_request.change();
+    let change = request_in(Some(&group), change_request).change();
     let hands_over = !change.is_done(&status.membership)
         && !group.protocol.is_leaderless()
         && status.leader.is_some()
@@ -447,6 +446,7 @@ async fn check_change(
     }
     let mut affected = Vec::new();
     for (name, members, group) in groups {
+        let change_request = &request_in(group.as_deref(), change_request);
         check_verb(change_request, &name, &members)?;
         let effect = change_request.effect(&members, |member| node.identity.is_up(member));
         let mut effect = effect.map_err(|error| refusal_of(change_request, &name, &error))?;

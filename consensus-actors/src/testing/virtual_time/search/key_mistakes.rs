@@ -7,12 +7,14 @@
 use std::{rc::Rc, time::Duration};
 
 use consensus_actors::{Code, Result};
+use consensus_core::client::Admin;
 use tokio::time::sleep;
 
 use super::{
     callers::Callers,
     operator::Operator,
     plan::Plan,
+    program::{EPAXOS_GROUP, LEDGER},
     rest::{self, await_service, within},
     service::{Service, node_id},
 };
@@ -22,6 +24,7 @@ use crate::{
     net::keys::Keys,
     node::{
         backup::recover::Survivor,
+        health::readiness::unready_reason,
         membership::{approvals, changes, request::MembershipRequest},
     },
     testing::virtual_time::{faults::Cluster, machines::DATA, network::address, random::Random},
@@ -43,6 +46,8 @@ pub(super) enum KeyMistake {
     SuccessorLost,
     /// The successor is lost when only the groups under PBFT have it.
     SuccessorLostHalfway,
+    /// The successor is lost when only one group has it.
+    SuccessorLostInOneGroup,
     /// The owners give up an approved addition, and first try that with their previous file.
     AdditionAbandoned,
     /// A node never gets its rotated key, and an owner tries to bring the retired one back.
@@ -54,8 +59,12 @@ pub(super) enum KeyMistake {
 impl KeyMistake {
     const UNDER_ANY_PROTOCOL: [Self; 4] =
         [Self::TooFewApprovals, Self::SeveralEpochs, Self::SuccessorLost, Self::AdditionAbandoned];
-    const ONLY_UNDER_PBFT: [Self; 3] =
-        [Self::SuccessorLostHalfway, Self::KeyWithheld, Self::RotationDuringDeployment];
+    const ONLY_UNDER_PBFT: [Self; 4] = [
+        Self::SuccessorLostHalfway,
+        Self::SuccessorLostInOneGroup,
+        Self::KeyWithheld,
+        Self::RotationDuringDeployment,
+    ];
 }
 
 /// Chooses the plan of a run. Some clusters have keys although no group uses PBFT.
@@ -94,6 +103,7 @@ pub(super) async fn make_mistakes(service: &Rc<Service>, random: &mut Random) {
             KeyMistake::SeveralEpochs => owners.list_two_replacements(nodes).await,
             KeyMistake::SuccessorLost => owners.lose_successor(nodes).await,
             KeyMistake::SuccessorLostHalfway => owners.lose_successor_halfway(nodes).await,
+            KeyMistake::SuccessorLostInOneGroup => owners.lose_successor_in_one_group(nodes).await,
             KeyMistake::AdditionAbandoned => owners.abandon_addition(nodes).await,
             KeyMistake::KeyWithheld => owners.withhold_key(nodes).await,
             KeyMistake::RotationDuringDeployment => owners.rotate_during_deployment(nodes).await,
@@ -152,15 +162,24 @@ impl CarelessOwners {
     }
 
     async fn lose_successor_halfway(&mut self, [called, dead, ..]: [u64; 4]) {
+        self.deploy_group_without_pbft().await;
         let lost = self.lose_and_approve_successor(dead, called).await;
-        within(STEP_TIME_MAX, "the first request", async || {
-            self.request(called, replacement(dead, lost)).await.map_err(|error| error.to_string())
-        })
-        .await;
-        self.await_latest_epoch().await;
+        self.replace_only_under_pbft(called, dead, lost).await;
         let new = self.lose_and_approve_successor(lost, called).await;
+        self.replace_only_under_pbft(called, lost, new).await;
         let advice = format!("`replace {dead} {new}`");
         self.await_refusal(called, replacement(lost, new), &advice).await;
+        self.replace(called, dead, new).await;
+    }
+
+    async fn lose_successor_in_one_group(&mut self, [called, dead, ..]: [u64; 4]) {
+        let lost = self.lose_and_approve_successor(dead, called).await;
+        let host = self.service.await_host(called).await;
+        let ledger = host.shared().catalog.group(LEDGER).expect("it is hosted");
+        let change = Admin::Change(replacement(dead, lost).change());
+        let changing = async move { ledger.admin(change, Some(STEP_TIME_MAX)).await };
+        host.process.run(changing).await.expect("the node runs").expect("a quorum has approved");
+        let new = self.lose_and_approve_successor(lost, called).await;
         self.replace(called, dead, new).await;
     }
 
@@ -213,6 +232,31 @@ impl CarelessOwners {
             self.service.reconfigure(node, |setup| setup.release.has_later_group = true).await;
             await_service(&self.service).await;
         }
+    }
+
+    async fn deploy_group_without_pbft(&self) {
+        for node in self.service.nodes() {
+            self.service.reconfigure(node, |setup| setup.release.has_epaxos_group = true).await;
+        }
+        for node in self.service.nodes() {
+            let shared = self.service.await_host(node).await.shared();
+            within(STEP_TIME_MAX, "the start of a group", async || {
+                unready_reason(&shared, Some(EPAXOS_GROUP)).map_or(Ok(()), Err)
+            })
+            .await;
+        }
+    }
+
+    /// Sends only the first request of a replacement, which changes the groups under PBFT.
+    async fn replace_only_under_pbft(&self, called: u64, old: u64, new: u64) {
+        let shared = self.service.await_host(called).await.shared();
+        let is_ready = async || unready_reason(&shared, None).map_or(Ok(()), Err);
+        within(STEP_TIME_MAX, "the readiness of the called node", is_ready).await;
+        within(STEP_TIME_MAX, "the first request", async || {
+            self.request(called, replacement(old, new)).await.map_err(|error| error.to_string())
+        })
+        .await;
+        self.await_latest_epoch().await;
     }
 
     /// Lists a successor for `old`, and starts it with the configuration of `model`.
@@ -282,14 +326,11 @@ impl CarelessOwners {
         host.process.run(changing).await.expect("the node runs")
     }
 
-    /// Repeats a request until it is refused with this advice. It must never succeed.
+    /// Repeats a request until it is refused with this advice. It must never begin.
     async fn await_refusal(&self, node: u64, change: MembershipRequest, advice: &str) {
         within(STEP_TIME_MAX, "a refusal", async || {
             match self.request(node, change.clone()).await {
-                Ok(progress) => {
-                    assert!(!progress.done, "{change} is done, and needs a refusal");
-                    Err(progress.effect)
-                }
+                Ok(progress) => panic!("{change} needs a refusal, but: {}", progress.effect),
                 Err(error)
                     if error.code() == Code::BadChange && error.message().contains(advice) =>
                 {

@@ -37,7 +37,7 @@ fn file_with_two_replacements_works() {
 
 #[test]
 #[should_panic(expected = "the replacement")]
-fn new_node_would_wait_in_the_last_epoch() {
+fn soak_new_node_would_wait_in_the_last_epoch() {
     KnownBug::put_back(Some(KnownBug::NewNodeWaitsInLastEpoch));
     file_with_two_replacements_works();
 }
@@ -50,7 +50,7 @@ fn lost_successor_is_skipped() {
 
 #[test]
 #[should_panic(expected = "the replacement")]
-fn lost_successor_would_block_all_changes() {
+fn soak_lost_successor_would_block_all_changes() {
     KnownBug::put_back(Some(KnownBug::AbandonedEpochBlocks));
     lost_successor_is_skipped();
 }
@@ -59,6 +59,12 @@ fn lost_successor_would_block_all_changes() {
 #[test]
 fn successor_that_is_lost_halfway_is_replaced() {
     play(Protocol::Pbft, KeyMistake::SuccessorLostHalfway);
+}
+
+// Goal: one request leads groups in different epochs to the same members.
+#[test]
+fn successor_that_only_one_group_has_is_replaced() {
+    play(Protocol::Pbft, KeyMistake::SuccessorLostInOneGroup);
 }
 
 // Goal: owners can give up a change, but not by taking back their approvals.
