@@ -12,12 +12,17 @@ use super::{
     program::{FAMILIES, Page},
     rest::{eventually, within},
     service::{Host, Service, node_id},
+    sessions::keep_token,
 };
 use crate::{
     base::runtime::join_all,
     config::sharding::{Sharding, family_of},
     node::{directory::members::known_members, regions::summary::describe_regions},
-    testing::virtual_time::{faults::Outage, machines::DATA, random::Random},
+    testing::virtual_time::{
+        faults::{CLOCK_ERROR_MAX, Outage},
+        machines::DATA,
+        random::Random,
+    },
 };
 
 /// Writes that are so far apart have a certain order. It is more than `clock_error_max`.
@@ -51,6 +56,18 @@ fn pages_by_node(service: &Service) -> Vec<(u64, Family<Page>)> {
     hosts.into_iter().filter_map(|host| Some((host.id, host.handles.pages?))).collect()
 }
 
+/// Writes in a session on a node that has just restarted, so that no earlier backup knows its writer.
+pub(super) async fn write_after_backup(service: &Rc<Service>) {
+    let Some((node, _)) = pages_by_node(service).into_iter().next() else { return };
+    service.reconfigure(node, |_| {}).await;
+    sleep(Duration::from_secs(1)).await;
+    // The node may be about to leave the cluster.
+    let Some(pages) = service.host(node).and_then(|host| host.handles.pages) else { return };
+    let author = pages.session();
+    author.at("unsaved").visit().await.ok();
+    keep_token(service, &author);
+}
+
 /// Each node must serve all tokens, even those whose writes were lost with a disk or a cluster.
 pub(super) async fn check_kept_tokens(service: &Service) {
     let token = service.model.borrow().authors_token.clone();
@@ -64,10 +81,16 @@ pub(super) async fn check_kept_tokens(service: &Service) {
 }
 
 /// Each node edits a page of its own, apart from one that is cut off, and later edits them all.
+/// A restart clears what a wrong clock has left in a node, so one clock is wrong once more before.
 pub(super) async fn check_later_write_wins(service: &Service) {
     let mut editors = pages_by_node(service);
     let (last_editor, last_pages) = editors.pop().expect("the cluster has nodes");
     let name_of = |editor: u64| format!("edited/{editor}");
+    if let Some((node, pages)) = editors.first() {
+        service.machines.set_wall(*node, CLOCK_ERROR_MAX as i64);
+        pages.at("edited/early").edit(*node).await.expect("each node takes writes");
+        service.level_clocks();
+    }
     Outage::isolation(service, last_editor).begin(service, CLEARLY_LATER);
     for (editor, pages) in &editors {
         pages.at(name_of(*editor)).edit(*editor).await.expect("each node takes writes");
@@ -121,6 +144,8 @@ pub(super) async fn check_journal_without_family(service: &Rc<Service>, random: 
         keys.retain(|key| regions.contains(&service.observer.borrow().owner(*key)));
         let Some(key) = keys.pop() else { return };
         fill_journals(service, other, key).await;
+        // A family on disk needs time for the checkpoint that releases its records.
+        sleep(Duration::from_millis(300)).await;
     }
 }
 

@@ -233,11 +233,7 @@ fn can_show_mutant(mutant: NodeMutant, plan: &Plan) -> bool {
         | NodeMutant::FailedReadApplied
         | NodeMutant::CheckpointAppliedAgain => plan.storage_memory.is_some(),
         NodeMutant::CorrectedClockWins => plan.has_eventual_family && plan.has_wrong_clocks(),
-        NodeMutant::LostPastAwaited => {
-            plan.has_eventual_family
-                && plan.work.contains(&Work::Session)
-                && plan.ending != Ending::None
-        }
+        NodeMutant::LostPastAwaited => plan.has_eventual_family && plan.ending == Ending::Restore,
         NodeMutant::ReplyAppliedAgain
         | NodeMutant::FullOutboxRefusesReply
         | NodeMutant::FullOutboxRefusesSink => plan.work.contains(&Work::Payment),

@@ -96,6 +96,7 @@ async fn run(mut service: Rc<Service>, mut random: Random) {
             end_all_faults(&service);
             service.level_clocks();
             let backup = operator.last_backup().await;
+            aftermath::write_after_backup(&service).await;
             Some(new_cluster::restore(&service, backup))
         }
         Ending::Recover => Some(new_cluster::recover(&service, &mut random)),

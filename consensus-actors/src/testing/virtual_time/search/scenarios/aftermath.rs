@@ -37,10 +37,6 @@ fn eventual_plan() -> Plan {
 #[test]
 fn corrected_clock_wins_no_more_conflicts() {
     run(eventual_plan(), async |service, _| {
-        let pages = service.running(1).handles.pages.expect("the plan has pages");
-        service.machines.set_wall(1, HOUR_MS);
-        pages.at("any").visit().await.expect("the node serves");
-        service.level_clocks();
         aftermath::check_later_write_wins(&service).await;
     });
 }
