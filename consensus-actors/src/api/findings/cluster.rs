@@ -573,7 +573,7 @@ impl<'a> Cluster<'a> {
         let id = &node.node;
         let probe = probe(node, name);
         for member in &group.members {
-            let family_name = crate::config::sharding::family_of(name);
+            let family_name = family_of(name);
             let sharded = self.node(member).and_then(|peer| {
                 peer.families.iter().find(|family| family_name == Some(&family.name))
             });
