@@ -135,6 +135,8 @@ pub(crate) enum KnownBug {
     OtherFoundersAccepted,
     /// A repair goes on although messages, timers, counters or transactions differ.
     RepairIgnoresTables,
+    /// A node that has just started repairs a family without the regions that were split off.
+    RepairMissesRegion,
     /// After a repair, a restart begins at a snapshot from before it.
     RepairTakesNoSnapshot,
     /// A change of members is reported as done as soon as the groups have committed it.

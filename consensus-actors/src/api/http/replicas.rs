@@ -14,7 +14,7 @@ use super::{
 use crate::{
     base::error::{Code, Error, Result},
     group::hosted::Group,
-    node::{self, Shared},
+    node::{self, Shared, regions::splitting::region_of},
 };
 
 /// How many keys an answer lists by default, and at most.
@@ -44,7 +44,7 @@ pub(super) async fn compare(request: Request) -> Result<HttpResponse> {
         return Err(Error::new(Code::InvalidArgument, message));
     }
     let mut results = Vec::new();
-    for group in chosen_groups(&node, &name, key.as_deref())? {
+    for group in chosen_groups(&node, &name, key.as_deref()).await? {
         let compared = node::repair::compare(&node, &group, key.as_deref(), room).await;
         room -= compared.as_ref().map_or(0, |compared| compared.keys.len());
         results.push((group.name.clone(), compared));
@@ -56,7 +56,7 @@ pub(super) async fn repair(request: Request) -> Result<HttpResponse> {
     let Request { node, http, path: [name, ..], .. } = request;
     let Repair { from, key } = read_parameters(&http, "?from=2, with the node that is right")?;
     let mut results = Vec::new();
-    for group in chosen_groups(&node, &name, key.as_deref())? {
+    for group in chosen_groups(&node, &name, key.as_deref()).await? {
         let repaired = node::repair::repair(&node, &group, from, key.as_deref()).await;
         results.push((group.name.clone(), repaired));
     }
@@ -69,12 +69,13 @@ pub(super) async fn repair(request: Request) -> Result<HttpResponse> {
 }
 
 /// Returns the groups with this name, or only the one that has the key.
-fn chosen_groups(node: &Shared, name: &str, key: Option<&str>) -> Result<Vec<Arc<Group>>> {
-    let Some(key) = key else { return groups(node, name) };
-    node.check_membership()?;
-    let root = node.catalog.group_of(name, Some(key))?;
-    let Some(router) = &root.router else { return Ok(vec![root]) };
-    let routes = router.routes();
-    let owner = routes.owners.of_key(routes.layout, key.as_bytes());
-    Ok(vec![node.catalog.group(&owner.name)?])
+async fn chosen_groups(node: &Shared, name: &str, key: Option<&str>) -> Result<Vec<Arc<Group>>> {
+    if let Some(key) = key {
+        return groups(node, &region_of(node, name, key).await?);
+    }
+    let groups = groups(node, name)?;
+    if node.catalog.is_family(name) {
+        node::repair::check_whole_family(&groups).await?;
+    }
+    Ok(groups)
 }

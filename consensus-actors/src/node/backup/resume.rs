@@ -109,7 +109,7 @@ async fn settled_span(group: &Group) -> Result<Option<SettledSpan>> {
 
 /// Returns whether the spans together leave no key out. A gap among the resumed spans means that a
 /// region may still be suspended. A span without an end reaches to the last key.
-fn covers_all_keys(mut spans: Vec<Span>) -> bool {
+pub(in crate::node) fn covers_all_keys(mut spans: Vec<Span>) -> bool {
     sorted::sort_by(&mut spans, |one, other| one.start.cmp(&other.start));
     let mut covered_until = String::new();
     for Span { start, end } in spans {

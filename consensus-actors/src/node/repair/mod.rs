@@ -7,9 +7,16 @@
 mod replica;
 mod rounds;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
-use consensus_core::{NodeId, Outcome, internal::TableDigests};
+use consensus_core::{
+    NodeId, Outcome,
+    effects::EffectQuery,
+    internal::TableDigests,
+    regions::root_of,
+    sorted::SortedMap,
+    spans::{Ownership, Span},
+};
 
 pub(super) use self::replica::serve;
 use self::{
@@ -22,9 +29,10 @@ use crate::{
         error::{Code, Error, Result},
         known_bugs::KnownBug,
     },
-    group::hosted::Group,
+    group::{calls::call::Call, hosted::Group},
     node::{
         Shared,
+        backup::resume::covers_all_keys,
         peer_questions::{Reading, RepairRequest},
     },
 };
@@ -59,6 +67,29 @@ impl Differences {
         }
         self.keys.truncate(count);
     }
+}
+
+/// Checks that these groups have all keys of their family. A node that has just started may not know
+/// all regions, and would report a success for the whole family without them.
+///
+/// Keys that move after this check arrive as one replica's copy, so they no longer differ.
+pub(crate) async fn check_whole_family(groups: &[Arc<Group>]) -> Result {
+    let mut spans_by_root = SortedMap::<&str, Vec<Span>>::new();
+    for region in groups.iter().filter(|group| group.router.is_some()) {
+        let ownership =
+            Call::<Option<Ownership>>::of_effect_query(region.sink(), &EffectQuery::Ownership);
+        let (root, _) = root_of(&region.name);
+        let spans = spans_by_root.entry(root).or_default();
+        match ownership.await? {
+            Some(ownership) => spans.extend(ownership.span),
+            // A group that never had a hand-over has all keys.
+            None => spans.push(Span::default()),
+        }
+    }
+    if spans_by_root.into_values().all(covers_all_keys) || KnownBug::RepairMissesRegion.is_back() {
+        return Ok(());
+    }
+    Err(Error::new(Code::Busy, "this node does not know all regions of the family yet; try again"))
 }
 
 /// Compares all states of a group, or that of `only_key`. Lists up to `limit` keys that differ.

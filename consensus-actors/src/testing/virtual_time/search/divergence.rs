@@ -97,7 +97,7 @@ pub(super) async fn update(service: &Rc<Service>, updated_early: u64) {
     .await;
 }
 
-async fn split(host: &Host) {
+pub(super) async fn split(host: &Host) {
     eventually("a split", async || {
         if groups(host, METERS).len() > 1 {
             return Ok(());
@@ -213,6 +213,17 @@ pub(super) fn groups(host: &Host, name: &str) -> Vec<Arc<Group>> {
     all.filter(|group| is_named(group) && group.is_routed()).collect()
 }
 
+/// Chooses the groups as the routes do.
+async fn checked_groups(host: &Host, name: &str) -> Result<Vec<Arc<Group>>, String> {
+    let groups = groups(host, name);
+    if name != METERS {
+        return Ok(groups);
+    }
+    let checked = async move { node::repair::check_whole_family(&groups).await.map(|()| groups) };
+    let result = host.process.run(checked).await.ok_or("the node has ended")?;
+    result.map_err(|error| error.to_string())
+}
+
 pub(super) async fn send(host: &Host, name: &str, command: Bytes) -> Result {
     let sink = host.shared().catalog.group_or_family(name)?.sink();
     let call: Call<()> = Call::new(sink, Ok(Ask::Command(command)));
@@ -222,7 +233,7 @@ pub(super) async fn send(host: &Host, name: &str, command: Bytes) -> Result {
 
 pub(super) async fn compare(host: &Host, name: &str) -> Result<Vec<Compared>, String> {
     let mut compared = Vec::new();
-    for group in groups(host, name) {
+    for group in checked_groups(host, name).await? {
         let shared = host.shared();
         let comparison = async move { node::repair::compare(&shared, &group, None, 100).await };
         let result = host.process.run(comparison).await.ok_or("the node has ended")?;
@@ -234,7 +245,7 @@ pub(super) async fn compare(host: &Host, name: &str) -> Result<Vec<Compared>, St
 /// Returns the number of states that were replaced.
 pub(super) async fn repair(host: &Host, name: &str, source: u64) -> Result<usize, String> {
     let mut replaced = 0;
-    for group in groups(host, name) {
+    for group in checked_groups(host, name).await? {
         let shared = host.shared();
         let repair =
             async move { node::repair::repair(&shared, &group, node_id(source), None).await };

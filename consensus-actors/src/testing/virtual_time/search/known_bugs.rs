@@ -193,7 +193,9 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         // All founders of a random run have the same list, so a scenario shows this one.
         KnownBug::OtherFoundersAccepted => false,
         // `scenarios/repairs.rs` shows these.
-        KnownBug::RepairIgnoresTables | KnownBug::RepairTakesNoSnapshot => false,
+        KnownBug::RepairIgnoresTables
+        | KnownBug::RepairMissesRegion
+        | KnownBug::RepairTakesNoSnapshot => false,
         KnownBug::DoneBeforeNodeServes => {
             plan.has_eventual_family && plan.actions.contains(&Action::Add)
         }

@@ -13,8 +13,9 @@ use super::run;
 use crate::{
     base::known_bugs::KnownBug,
     config::{protocols::Protocol, sharding::Sharding},
+    node::repair::check_whole_family,
     testing::virtual_time::search::{
-        divergence::{check_repair, compare, groups, query_replica, repair, send, update},
+        divergence::{check_repair, compare, groups, query_replica, repair, send, split, update},
         meters::{DRIFTER, METERS, ODD_NODE, operation},
         plan::Plan,
         service::{Host, Service},
@@ -209,4 +210,22 @@ fn node_without_a_replica_repairs() {
         let compared = compare(&host, METERS).await.expect("all nodes run");
         assert!(compared.iter().all(|group| group.differing == 0), "{compared:?}");
     });
+}
+
+// Goal: a node that knows only the root of a split family does not take it for the whole family.
+#[test]
+fn repair_needs_all_regions() {
+    run(Plan { sharding: Sharding::Range, ..Plan::with_meters(3) }, async |service, _| {
+        let host = service.running(1);
+        let only_root = groups(&host, METERS);
+        split(&host).await;
+        check_whole_family(&only_root).await.expect_err("a region is left out");
+    });
+}
+
+#[test]
+#[should_panic(expected = "a region is left out")]
+fn repair_would_miss_a_region_without_a_check() {
+    KnownBug::put_back(Some(KnownBug::RepairMissesRegion));
+    repair_needs_all_regions();
 }
