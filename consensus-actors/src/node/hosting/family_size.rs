@@ -9,7 +9,7 @@ use super::start_group::other_protocol_error;
 use crate::{
     base::error::{Code, Error, Result},
     config::{Layers, protocols::Protocol, sharding::group_name, table::GROUPS},
-    net::transport::query_address,
+    net::transport::{Standing, query_address},
     node::{
         Shared,
         data_directory::family_file::{self, FAMILIES_FILE, GROUPS_MAX, check_group_count},
@@ -96,7 +96,11 @@ async fn find_family(node: &Arc<Shared>, name: &str, join: Vec<String>) -> Optio
     let (answer, answered) = oneshot::channel();
     // The caller's thread may have no timers.
     node.thread.spawn(async move {
-        let has_peers = !shared.identity.peer_table.peers().is_empty();
+        // The members refuse a node until it is added, so it must not wait for a connection.
+        let peer_table = &shared.identity.peer_table;
+        let is_new = shared.directory.as_ref().is_some_and(|directory| directory.is_new);
+        let awaits_add = is_new && peer_table.standing() == Standing::Waiting;
+        let has_peers = !awaits_add && !peer_table.peers().is_empty();
         let mut found = match shared.transactions.peers() {
             Some(peers) => peers.find_family(&name, has_peers).await,
             None => None,
