@@ -326,7 +326,9 @@ fn replace_leader_of_directory(protocol: Protocol) {
         let node = stage.service.hosts()[0].shared();
         let status = node.directory.as_ref().and_then(|directory| directory.status());
         let leader = status.and_then(|status| status.leader).expect("the directory has a leader");
-        stage.replace(leader.number(), leader.number()).await;
+        let replacement = stage.replace(leader.number(), leader.number());
+        let ended = tokio::time::timeout(Duration::from_secs(20), replacement).await;
+        ended.expect("a change of members ends");
     });
 }
 
