@@ -244,7 +244,7 @@ impl<K: Ord + Clone + Debug, R: Roles> Instances<K, R> {
             }
             self.needed.extend(instance.oldest().map(|oldest| (oldest, key.clone())));
         }
-        self.rewritten = Some(self.last);
+        self.rewritten = (!records.is_empty()).then_some(self.last);
         records
     }
 

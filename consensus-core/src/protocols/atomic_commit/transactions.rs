@@ -281,6 +281,11 @@ impl<R: CommitRole> Transactions<R> {
                 for (token, id, entry) in self.instances.rewrite() {
                     out.push(self.persist(token, id, entry));
                 }
+                // After a restart, the journal may have only records of deleted transactions. Then
+                // nothing was written, so no `Persisted` will release them.
+                if let Some(before) = self.instances.compact() {
+                    out.push(Effect::Compact { before });
+                }
             }
         }
     }

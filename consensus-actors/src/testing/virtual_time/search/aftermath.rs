@@ -144,8 +144,8 @@ pub(super) async fn check_journal_without_family(service: &Rc<Service>, random: 
         keys.retain(|key| regions.contains(&service.observer.borrow().owner(*key)));
         let Some(key) = keys.pop() else { return };
         fill_journals(service, other, key).await;
-        // A family on disk needs time for the checkpoint that releases its records.
-        sleep(Duration::from_millis(300)).await;
+        // Groups need time for the snapshots that release their records.
+        sleep(Duration::from_millis(100)).await;
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::{rc::Rc, time::Duration};
 
-use consensus_actors::Code;
+use consensus_actors::{Code, transaction::CommitProtocol};
 use consensus_core::{
     GroupId,
     mutants::NodeMutant,
@@ -18,6 +18,7 @@ use crate::{
         faults::{Cluster, Outage},
         search::{
             aftermath,
+            desks::Desks,
             operator::Operator,
             plan::Plan,
             program::{FIRED, LEDGER},
@@ -84,11 +85,21 @@ fn session_would_miss_a_write() {
 }
 
 // Goal: the journal of a node stays small after the replicas of a family that it lacks have left.
+// It also releases the records of Paxos Commit, which has been idle since before the restart.
 #[test]
 fn journal_releases_a_dropped_family() {
     let dead_after = Duration::from_secs(4);
     let plan = Plan { sharding: Sharding::Hash, keys: 1, dead_after, ..Plan::calm(4) };
     run(plan, async |service, mut random| {
+        let node = service.running(3).handles.node;
+        within(Duration::from_secs(10), "a booking", async || {
+            let [front, back] = Desks::branches(&node, service.machines.moment());
+            let transaction = node.transaction().protocol(CommitProtocol::PaxosCommit);
+            transaction.branch(front).branch(back).commit().await.map_err(|error| error.to_string())
+        })
+        .await;
+        // The nodes delete a transaction at their second question about it.
+        sleep(Duration::from_secs(11)).await;
         aftermath::check_journal_without_family(&service, &mut random).await;
         let (_, tally) = service.machines.seen();
         assert_eq!(tally.of("journal freed of a dropped family"), 1);
