@@ -9,26 +9,23 @@ pub use crate::{
     protocols::{
         eventual::{invariants::check_eventual_indexes, rounds::pull_times},
         multi_paxos::quorum_rule::{Phase1, QuorumRule, set_quorum_rule},
-        pbft::key_history::next_keyring,
-        pbft::log_time::VOUCHED_TIME_FROM,
+        pbft::{key_history::next_keyring, log_time::VOUCHED_TIME_FROM},
         regions::invariants::{check_map, check_round},
     },
     server::{
         invariants::set_checks,
+        repair::{end_divergence, hold_for_repair},
         sink_calls::{set_call_from_sink, set_outbox_shrunk},
     },
     state::{
         effects::sinks::{SINK_REPLIES_FROM, SinkLimits},
-        replica::invariants::{Checks, check_replica},
+        replica::{
+            inspection::{Inspection, TableDigests},
+            invariants::{Checks, check_replica},
+            repair::{REPAIRS_FROM, RepairStep},
+        },
         spans::invariants::check_hand_over,
         transaction::invariants::check_coordinator,
-    },
-};
-pub use crate::{
-    server::repair::{end_divergence, hold_for_repair},
-    state::replica::{
-        inspection::{Inspection, TableDigests},
-        repair::{REPAIRS_FROM, RepairStep},
     },
 };
 

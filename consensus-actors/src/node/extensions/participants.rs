@@ -111,8 +111,8 @@ async fn recover(node: Weak<Shared>, name: String, service: Arc<dyn Participant>
     }
 }
 
-/// Returns the transactions that will not expire soon, and that no reachable node runs. `None` stands for
-/// none, also if a node does not tell.
+/// Returns the transactions that will not expire soon, and that no reachable node runs. Returns
+/// `None` if there are no such transactions, or if a node does not tell.
 ///
 /// A mistake does no harm to safety: a node that still runs such a transaction repeats it.
 async fn find_abandoned(node: &Shared, branches: &[BranchInfo]) -> Option<Vec<TransactionId>> {

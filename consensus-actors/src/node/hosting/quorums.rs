@@ -126,7 +126,8 @@ pub(in crate::node) fn own_reports(node: &Shared, groups: Vec<String>) -> Vec<(S
     let report = |name: String| {
         let stored = node.directory.as_ref()?.store.settings_of(&name).phase1;
         let is_sharded = node.groups.find(&name).is_some_and(|group| group.is_placed());
-        Some((name, stored.or(is_sharded.then_some(Phase1::Majority))?))
+        let of_regions = is_sharded.then_some(Phase1::Majority);
+        Some((name, stored.or(of_regions)?))
     };
     groups.into_iter().filter_map(report).collect()
 }

@@ -43,7 +43,7 @@ impl Quorum {
         Self {
             voters: voters.voters().len(),
             up: voters.voters().filter(|voter| is_up(*voter)).count(),
-            size: group.map_or(voters.majority(), |group| size_in(group, &voters)),
+            size: group.map_or_else(|| voters.majority(), |group| size_in(group, &voters)),
             witnesses: voters.voters().filter(|voter| members.is_witness(*voter)).count(),
             is_eventual,
         }
@@ -61,7 +61,7 @@ fn size_in(group: &Group, voters: &Members) -> usize {
         return Keyring::quorum_of(voters.voters().len());
     }
     let flexible = group.log.status.quorum_sizes(voters);
-    flexible.map_or(voters.majority(), |sizes| sizes.prepare().max(sizes.accept()))
+    flexible.map_or_else(|| voters.majority(), |sizes| sizes.prepare().max(sizes.accept()))
 }
 
 impl fmt::Display for Quorum {

@@ -85,7 +85,7 @@ impl Meter {
     }
 
     #[query]
-    fn whole(&self) -> Meter {
+    fn whole(&self) -> Self {
         self.clone()
     }
 
