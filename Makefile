@@ -1,7 +1,7 @@
 # CONTRIBUTING.md says when to run which target. Only `make fix` changes source files.
 
 .PHONY: test verify soak check fix nextest build-tests test-docs test-postgres test-ops \
-	verify-rest verify-with-cargo format lint doc packages deny \
+	verify-rest verify-tests verify-lints format lint doc packages deny \
 	bench bench-http bench-postgres bench-regions bench-disk bench-replace bench-peers
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
@@ -52,15 +52,19 @@ build-tests:
 	$(BUILD_TESTS) test $(EVERYTHING) --no-run $(BUILD_ARGS)
 	$(BUILD_TESTS) build $(EVERYTHING) --profile test --example auction --example kv --example queue
 
-# What the second tier adds to the first. Cargo locks its directory, so its commands run in turn.
-# The tests in `ops` mostly wait, and run beside them.
-verify-rest:
-	$(MAKE) --jobs=2 test-ops verify-with-cargo
+# What the second tier adds to the first. The tests with processes mostly wait, so the lints run
+# beside them.
+verify-rest: test-docs
+	$(MAKE) --jobs=2 verify-tests verify-lints
+
+# The lints lock cargo's directory, so these tests skip the check that their programs are built.
+verify-tests:
+	$(MAKE) --old-file=build-tests test-postgres
+	$(MAKE) --old-file=build-tests test-ops
 
 # Without MAKEFLAGS, cargo uses all cores instead of this make's two jobs.
-verify-with-cargo: build-tests
-	MAKEFLAGS= $(MAKE) test-docs test-postgres
-	MAKEFLAGS= $(WHOLE_BUILD) $(HUGE_PAGES) $(LIKE_TESTS) $(MAKE) deny packages lint
+verify-lints:
+	MAKEFLAGS= $(WHOLE_BUILD) $(HUGE_PAGES) $(LIKE_TESTS) $(MAKE) deny lint packages
 
 # nextest does not run the examples in doc comments.
 test-docs: build-tests

@@ -105,7 +105,8 @@ def all_jobs(first_seed: int, target: Path) -> Iterator[Job]:
         yield Job(f"slow-tests-{part}", f"{BUILT_TESTS} soak_ --partition slice:{part}/{SLOW_TEST_JOBS}")
     yield Job("failovers", f"FAILOVER_SECONDS=60 {BUILT_TESTS} failover::")
     yield Job("replacements", "ops/tests/run test_replace")
-    yield Job("sharding", "ops/tests/run test_sharding")
+    for topic in "alerts", "protocols", "sharding":
+        yield Job(topic, f"ops/tests/run test_{topic}")
     yield Job("kills", "KILL_SECONDS=600 ops/tests/run test_effects")
     yield Job("git-dependency", "ops/tests/packages git")
     yield Job("rustdoc", "make doc")

@@ -107,7 +107,7 @@ impl Echo {
 // Goal: each cell of the table is true. Method: a probe uses the row's feature on a cluster with
 // the column's protocol. It must see the feature's result for "yes", and be refused for "no".
 #[test]
-fn table_says_what_each_protocol_refuses() {
+fn soak_table_says_what_each_protocol_refuses() {
     let lines = PAGE.lines().filter(|line| line.starts_with('|'));
     let table: Vec<Vec<&str>> =
         lines.map(|line| line.trim_matches('|').split('|').map(str::trim).collect()).collect();

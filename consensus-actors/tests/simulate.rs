@@ -51,7 +51,7 @@ fn counter_survives_disks(sim: Sim<Counter>) {}
 
 // Goal: without options, a state has all faults that its protocol can have.
 #[simulate(protocols(multi_paxos, zab, epaxos))]
-fn counter_survives_under_other_protocols(sim: Sim<Counter>) {}
+fn soak_counter_survives_under_other_protocols(sim: Sim<Counter>) {}
 
 // Goal: a command that is retried is applied once.
 // Method: the network repeats and loses messages, processes crash, and each execution of the

@@ -29,7 +29,7 @@ fn report(plan: &Plan) -> Report {
 // answered.
 // Method: seeded runs. The command `consensus sim` runs many more.
 #[test]
-fn faults_break_nothing() {
+fn soak_faults_break_nothing() {
     let runs = 200;
     let mut counts = Counts::default();
     let mut asked = 0;

@@ -22,7 +22,7 @@ fn report(plan: Builder, seed: u64, recording: bool) -> Report {
 // Goal: up to a third of the replicas can tell every kind of lie. The others agree, serve their
 // callers, fetch snapshots, change their members, and accuse only liars.
 #[test]
-fn liars_change_nothing() {
+fn soak_liars_change_nothing() {
     let mut counts = Counts::default();
     for (seed, nodes) in (0..40).zip([4, 4, 4, 5, 7].into_iter().cycle()) {
         let report = report(plan(nodes, Faults::byzantine()), seed, false);

@@ -250,7 +250,7 @@ fn whole_nodes_show_known_bugs() {
 // Otherwise no failure could be repeated.
 // Method: run seeds here, one after the other, and then each alone in another process.
 #[test]
-fn same_seed_same_nodes() {
+fn soak_same_seed_same_nodes() {
     let has_all_callers = |plan: &Plan| {
         let has_client = plan.work.contains(&Work::Connect);
         is_small_with_reads(plan) && has_client && plan.has_name_list && plan.has_trips
