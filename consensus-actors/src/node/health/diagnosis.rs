@@ -108,21 +108,37 @@ fn compared_settings(node: &Shared) -> SortedMap<String, SortedMap<String, Strin
     compared
 }
 
-/// Returns how many voters elect a leader, if this node's setting says otherwise.
-fn unexpected_phase1(group: &Group) -> Option<usize> {
-    let membership = group.status().membership;
-    let rule = lock(&group.log.status.quorum_rule).clone()?;
-    let in_force = rule.expected(membership.voters())?.prepare();
-    (in_force != rule.phase1.among(membership.voters())).then_some(in_force)
+/// How many voters elect the leader of a group under Multi-Paxos.
+struct Phase1Sizes {
+    in_force: usize,
+    /// What this node's present setting says.
+    configured: usize,
+    /// What this node has stored when the group first ran here.
+    stored: Option<usize>,
 }
 
-/// Returns the `phase1` that this node has stored, if the group uses another one.
-fn outvoted_phase1(node: NodeId, group: &Group) -> Option<usize> {
-    let membership = group.status().membership;
-    let rule = lock(&group.log.status.quorum_rule).clone()?;
-    let in_force = rule.expected(membership.voters())?.prepare();
-    let stored = rule.reports.get(&node).copied()??.among(membership.voters());
-    (stored != in_force).then_some(stored)
+impl Phase1Sizes {
+    fn of(node: NodeId, group: &Group) -> Option<Self> {
+        let membership = group.status().membership;
+        let voters = membership.voters();
+        let rule = lock(&group.log.status.quorum_rule).clone()?;
+        let own_report = rule.reports.get(&node).copied().flatten();
+        Some(Self {
+            in_force: rule.expected(voters)?.prepare(),
+            configured: rule.phase1.among(voters),
+            stored: own_report.map(|report| report.among(voters)),
+        })
+    }
+
+    /// Returns the size in force, if this node's setting says otherwise.
+    fn unexpected(&self) -> Option<usize> {
+        (self.in_force != self.configured).then_some(self.in_force)
+    }
+
+    /// Returns the stored size, if the group uses another one.
+    fn outvoted(&self) -> Option<usize> {
+        self.stored.filter(|stored| *stored != self.in_force)
+    }
 }
 
 /// Finds out whether a group can commit: its voters can write, and confirm a linearizable read.
@@ -145,8 +161,7 @@ fn probe(
         && group.log.status.versions().framework >= TRANSACTIONS_FROM;
     let read = can_read.then(|| timeout(PROBE_TIMEOUT, group.read_index()));
     let removed = numbers(status.membership.retired());
-    let phase1_in_force = unexpected_phase1(group);
-    let first_phase1 = outvoted_phase1(node.id, group);
+    let phase1 = Phase1Sizes::of(node.id, group);
     let quorum = Quorum::in_force(node, group);
     let keys = group.key_report();
     let effects = group.effect_report();
@@ -156,8 +171,8 @@ fn probe(
             None => None,
         };
         let probed = Probe {
-            first_phase1,
-            phase1_in_force,
+            first_phase1: phase1.as_ref().and_then(Phase1Sizes::outvoted),
+            phase1_in_force: phase1.as_ref().and_then(Phase1Sizes::unexpected),
             is_pending,
             obstacle,
             answers,

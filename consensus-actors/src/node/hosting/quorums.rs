@@ -86,7 +86,9 @@ impl NodeActor {
         }
         let name = new.name.clone();
         let stored = directory.store.settings_of(&name);
-        if let (Some(family), Some(Phase1::Voters(size))) = (&family, stored.phase1) {
+        if let Some(family) = &family
+            && let Some(Phase1::Voters(size)) = stored.phase1
+        {
             let message = format!(
                 "family {:?} cannot be sharded: it began on this node with `phase1` = {size}, and \
                  regions use majorities; leave out `sharding`, and first replace this node with one \

@@ -479,7 +479,7 @@ fn check_hosts_all(node: &Shared, change_request: &MembershipRequest, survey: &S
 /// Refuses a request that a group would accept, but with another result than its verb says.
 fn check_verb(change_request: &MembershipRequest, group: &str, members: &Membership) -> Result {
     let reason = match change_request {
-        // The new node would take the place of nobody, and so stay a learner.
+        // The new node would not take the place of a voter, and so stay a learner.
         MembershipRequest::Replace { dead, new, .. }
             if members.is_retired(*dead)
                 && !members.is_member(*new)

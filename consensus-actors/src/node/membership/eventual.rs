@@ -42,9 +42,8 @@ pub(super) fn can_hand_over(node: &Shared, member: NodeId) -> bool {
 
 /// Refuses a change after which a voter could not copy the data.
 pub(super) fn check(node: &Shared, request: &MembershipRequest, group: &Group) -> Result {
-    let (Some(data), Some(old)) = (group.eventual(), request.removed_member()) else {
-        return Ok(());
-    };
+    let Some(data) = group.eventual() else { return Ok(()) };
+    let Some(old) = request.removed_member() else { return Ok(()) };
     let name = &group.name;
     if data.status().voters == [old] {
         let message = format!(
