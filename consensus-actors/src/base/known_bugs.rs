@@ -107,6 +107,16 @@ pub(crate) enum KnownBug {
     RecoverTrustsWipedDisk,
     /// An operator can force the opposite of a transaction's known decision.
     ForcedDecisionUnchecked,
+    /// A coordinator group that the asked node does not host counts as lost.
+    UnhostedHomeSeemsLost,
+    /// A node that does not host a coordinator group cannot make it give up a transaction.
+    PeerPassesOnNoDemand,
+    /// A transaction, or the command of a remote client, is retried after its key has expired.
+    CallOutlivesKey,
+    /// A restart approves any `public.json`.
+    RestartApprovesUnchecked,
+    /// Remote clients do not learn that the time in the log of a PBFT group is ahead.
+    LogTimeUnreported,
     /// A full outbox refuses the transactions of sinks.
     TransactionOfSinkRefused,
     /// A sink is called although its sender cannot take the reply.
@@ -153,12 +163,28 @@ pub(crate) enum KnownBug {
     SuccessorStaysLearner,
     /// The journal keeps the records of a deleted replica whose family the node does not host.
     UnhostedReplicaKeepsJournal,
+    /// The journal keeps its files for a group that the node does not host.
+    UnhostedGroupKeepsJournal,
+    /// A node does not remember the fields of an eventual state, so it accepts any change of them.
+    FieldTypesForgotten,
     /// Under PBFT, the time in the log stands still until the clocks have caught up with it.
     PbftTimeStandsStill,
     /// A service's branch waits for its expiry although no node runs its transaction.
     AbandonedBranchWaits,
     /// No node ends the branches that a removed learner has prepared under Paxos Commit.
     RemovedLearnerLeavesBranch,
+    /// A group that is new in a restored cluster counts its fencing tokens from zero.
+    LateGroupBeginsAtZero,
+    /// After a restore under another name, `start_once` starts the sagas of the old cluster again.
+    RenamedClusterForgetsSagas,
+    /// A node that has joined a restored cluster does not learn about the restore.
+    JoinedNodeIgnoresRestore,
+    /// A node that keeps running serves although a later restore has replaced most of its cluster.
+    RunningNodeNeverYields,
+    /// A process takes part although its machine was reset to an earlier snapshot.
+    ResumedProcessAccepted,
+    /// The nodes of an eventual group vote for a node that hosts the group with a log.
+    EventualNodeVotesForLog,
     /// A bug in `consensus-core`.
     #[cfg(test)]
     OfCore(NodeMutant),

@@ -5,8 +5,9 @@ use std::{
     path::PathBuf,
     sync::{
         Arc, Mutex, OnceLock,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
+    time::Duration,
 };
 
 use consensus_core::{
@@ -15,7 +16,7 @@ use consensus_core::{
     internal::QuorumRule,
     paxos::Quorums,
     pbft::{EpochProof, Keyring, Signer},
-    replica::Versions,
+    replica::{KEY_LIFETIME, Versions},
     server::TransactionStatus,
     snapshot::Manifest,
     sorted::SortedMap,
@@ -40,7 +41,12 @@ pub(crate) struct GroupStatus {
     pub(crate) storage: Mutex<Option<crate::answers::StorageReport>>,
     /// Whether that replica is still trying a new `upcast` on its states.
     pub(crate) is_checking_upcast: AtomicBool,
+    /// The new fields to which commands have written in vain, and when they last did.
+    pub(crate) discarded_writes: Mutex<SortedMap<&'static str, Time>>,
+    /// Whether the group waits for the snapshots with which a change of its members begins.
+    is_paused_for_change: AtomicBool,
     release: Mutex<ReleaseStatus>,
+    key_lifetime_ms: AtomicU64,
     /// Whether the replica has calls in progress, for which it needs ticks.
     has_calls: AtomicBool,
     /// The time from which it needs a tick for its timers or messages.
@@ -65,6 +71,7 @@ pub(crate) struct GroupStatus {
     voter_time: Mutex<(Time, WallTime)>,
     transactions: Mutex<TransactionStatus>,
     byzantine: Mutex<Option<ByzantineStatus>>,
+    pub(crate) pbft_log: Mutex<PbftLog>,
     /// Under EPaxos: the instances of this node on the fast path, and all of them.
     pub(crate) paths: Mutex<Option<[u64; 2]>>,
     pub(crate) interferes_by_key: bool,
@@ -85,6 +92,15 @@ pub(crate) struct ByzantineStatus {
     pub(crate) keys: Arc<EpochKeys>,
     /// The evidence against each faulty replica, with its file.
     pub(crate) evidence: Vec<(EvidenceFile, Option<PathBuf>)>,
+}
+
+/// What only the roles know of the log of a group under PBFT.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct PbftLog {
+    /// The time that the next command sees at least.
+    pub(crate) time: WallTime,
+    /// Whether no quorum can agree on the last snapshot that this process has taken.
+    pub(crate) is_snapshot_disputed: bool,
 }
 
 /// The keys of a group under PBFT in its present epoch.
@@ -144,7 +160,10 @@ impl GroupStatus {
             storage: Mutex::default(),
             quorum_rule: Mutex::default(),
             is_checking_upcast: AtomicBool::new(false),
+            discarded_writes: Mutex::default(),
+            is_paused_for_change: AtomicBool::new(false),
             release,
+            key_lifetime_ms: AtomicU64::new(KEY_LIFETIME.as_millis() as u64),
             has_calls,
             caught_up,
             changes,
@@ -152,6 +171,7 @@ impl GroupStatus {
             voter_time,
             transactions,
             byzantine: Mutex::default(),
+            pbft_log: Mutex::default(),
             paths: Mutex::default(),
             interferes_by_key: false,
             wake_at: Mutex::default(),
@@ -189,6 +209,14 @@ impl GroupStatus {
     /// sizes than its protocol's usual ones.
     pub(crate) fn quorum_sizes(&self, voters: &Members) -> Option<Quorums> {
         lock(&self.quorum_rule).as_ref()?.expected(voters)
+    }
+
+    pub(crate) fn set_paused_for_change(&self, is_paused: bool) {
+        self.is_paused_for_change.store(is_paused, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_paused_for_change(&self) -> bool {
+        self.is_paused_for_change.load(Ordering::Relaxed)
     }
 
     pub(crate) fn set_added_later(&self) {
@@ -295,6 +323,23 @@ impl GroupStatus {
     /// Returns the versions that the group uses.
     pub(crate) fn versions(&self) -> Versions {
         lock(&self.release).versions
+    }
+
+    pub(crate) fn set_key_lifetime(&self, lifetime: Duration) {
+        self.key_lifetime_ms.store(lifetime.as_millis() as u64, Ordering::Relaxed);
+    }
+
+    /// Returns for how long a call can rely on the group to keep an idempotency key.
+    pub(crate) fn key_lifetime(&self) -> Duration {
+        Duration::from_millis(self.key_lifetime_ms.load(Ordering::Relaxed))
+    }
+
+    /// Returns the new fields to which commands have written in vain in the last hour.
+    pub(crate) fn discarded_fields(&self) -> Vec<String> {
+        let now = self.clock.now();
+        let mut writes = lock(&self.discarded_writes).clone();
+        writes.retain(|_, last_write| now.since(*last_write).as_secs() < 3_600);
+        writes.into_keys().map(str::to_owned).collect()
     }
 
     pub(crate) fn is_stopped(&self) -> bool {

@@ -1,6 +1,6 @@
 //! The calls of a transaction, by participant.
 
-use std::{pin::Pin, sync::Arc};
+use std::{pin::Pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
@@ -14,7 +14,10 @@ use consensus_core::{
 
 use super::participant::{BranchInfo, Participant, Vote};
 use crate::{
-    base::error::{Code, Error, Result},
+    base::{
+        error::{Code, Error, Result},
+        known_bugs::KnownBug,
+    },
     config::sharding::{group_name, group_of},
     group::calls::{
         encoding::check_size,
@@ -192,6 +195,16 @@ impl Plan {
             Some(_) => Role::Group,
         };
         self.branches.iter().map(role).collect()
+    }
+
+    /// Shortens a timeout to the lifetime of the idempotency key. Another call with that key may
+    /// commit meanwhile, and a later attempt of this one would no longer find that out.
+    pub(super) fn limit_to_key_lifetime(&self, timeout: Duration) -> Duration {
+        match &self.key_home {
+            Some(_) if KnownBug::CallOutlivesKey.is_back() => timeout,
+            Some(key_home) => timeout.min(key_home.info.status.key_lifetime()),
+            None => timeout,
+        }
     }
 
     /// Returns whether some group is only read.

@@ -285,7 +285,8 @@ impl<T> Transaction<T> {
     /// Commits the transaction once for a key that the caller chooses, such as `"order-17"`. A
     /// retry with the same key and the same calls gets the first replies, for as long as the
     /// setting `idempotency_key_lifetime` keeps the key (a day by default). Other calls with that
-    /// key to the same families and groups are refused.
+    /// key to the same families and groups are refused. A timeout that is longer than the key's
+    /// lifetime is shortened to it.
     pub fn key(mut self, key: impl AsRef<str>) -> Self {
         match idempotency_key(key.as_ref()) {
             Ok(key) => self.key = Some(key),

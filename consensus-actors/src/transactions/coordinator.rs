@@ -140,7 +140,7 @@ impl Handler<RunWithoutGroup> for Coordinator {
 impl Coordination {
     /// Runs a transaction, and repeats it if another one was in the way, until the time is over.
     async fn repeat(self: &Rc<Self>, plan: &Arc<Plan>, timeout: Duration) -> Result<Vec<Bytes>> {
-        let deadline = Instant::now() + timeout;
+        let deadline = Instant::now() + plan.limit_to_key_lifetime(timeout);
         let pause = &self.write_pause;
         let mut setbacks = Setbacks::default();
         let mut moves = 0;

@@ -417,6 +417,10 @@ impl ReplicaHost {
         }
         let are_watches_due = self.context.group_status.feed.has_followers() && self.publish(now);
         self.context.group_status.set_calls(self.server.needs_ticks() || are_watches_due);
+        // A shorter setting may come into force at any moment, also for the keys that are stored.
+        let key_lifetime =
+            self.server.rules().key_lifetime().min(self.server.config().key_lifetime);
+        self.context.group_status.set_key_lifetime(key_lifetime);
         if mem::replace(&mut self.wake_at, self.server.wake_at()) != self.wake_at {
             self.context.group_status.set_wake_at(self.wake_at);
         }
@@ -744,7 +748,9 @@ impl ReplicaHost {
                 && (!is_placed || members.is_member(peer))
                 && self.context.features.has(peer, Feature::Releases) == Some(true)
             {
-                self.post(peer, Kind::Release, self.server.releases().own().encoded());
+                let mut report = self.server.releases().own().encoded();
+                report.push(u8::from(self.context.peer_table.is_eventual(self.context.group)));
+                self.post(peer, Kind::Release, report);
             }
         }
     }
@@ -822,6 +828,7 @@ impl ReplicaHost {
                 }
             }
             Event::ReleasesChanged => self.on_releases_changed(),
+            Event::WriteDiscarded(field) => self.on_write_discarded(now, field),
             Event::Stopped(Some(reason)) => tracing::error!(
                 %node, %group, %reason,
                 "this node has stopped serving the group; other groups and nodes \

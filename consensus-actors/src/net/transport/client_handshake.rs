@@ -4,7 +4,7 @@
 //! group, and the state machine that the client expects in that group. The client need not know the
 //! cluster's name. It learns the name from the first node, and insists on it from then on.
 
-use std::io;
+use std::{io, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{Interface, NodeId};
@@ -161,6 +161,8 @@ enum Answer {
         is_eventual: bool,
         #[serde(default, skip_serializing_if = "consensus_core::is_default")]
         family_size: usize,
+        #[serde(default)]
+        key_lifetime: Option<Duration>,
     },
     Refused(Refusal),
 }
@@ -224,6 +226,8 @@ pub(crate) struct Host {
     pub(crate) is_eventual: bool,
     /// The number of groups, if the client has named a family with logs; otherwise 0.
     pub(crate) family_size: usize,
+    /// For how long the group keeps an idempotency key. Earlier releases do not tell.
+    pub(crate) key_lifetime: Option<Duration>,
 }
 
 /// Greets a node as a client. The inner error is the node's refusal.
@@ -238,9 +242,9 @@ pub(crate) async fn call(
     handshake::send(&mut stream.write, greeting).await?;
     let answer = handshake::receive(&mut stream.read, ANSWER_BYTES_MAX).await?;
     Ok(match handshake::parse(&answer)? {
-        Answer::Admitted { cluster, node, is_eventual, family_size } => {
+        Answer::Admitted { cluster, node, is_eventual, family_size, key_lifetime } => {
             stream.check_node(node).map_err(io::Error::other)?;
-            Ok(Host { cluster, node, is_eventual, family_size })
+            Ok(Host { cluster, node, is_eventual, family_size, key_lifetime })
         }
         Answer::Refused(refusal) => Err(refusal),
     })
@@ -285,11 +289,11 @@ pub(super) fn check_cluster(
 /// Accepts a client.
 pub(super) async fn admit(
     stream: &mut Stream,
-    Host { cluster, node, is_eventual, family_size }: Host,
+    Host { cluster, node, is_eventual, family_size, key_lifetime }: Host,
 ) -> io::Result<()> {
     handshake::send(
         &mut stream.write,
-        &Answer::Admitted { cluster, node, is_eventual, family_size },
+        &Answer::Admitted { cluster, node, is_eventual, family_size, key_lifetime },
     )
     .await
 }

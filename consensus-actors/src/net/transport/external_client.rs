@@ -126,6 +126,11 @@ pub(crate) trait ClientEndpoint: Send + Sync {
         0
     }
 
+    /// Returns for how long the group keeps an idempotency key.
+    fn key_lifetime(&self) -> Option<Duration> {
+        None
+    }
+
     /// Returns the version of the framework that the group uses.
     fn framework_version(&self) -> u32;
 

@@ -252,6 +252,7 @@ impl Port {
                     node: *node,
                     is_eventual: endpoint.is_eventual(),
                     family_size: endpoint.family_size(),
+                    key_lifetime: endpoint.key_lifetime(),
                 };
                 client_handshake::admit(&mut stream, host).await?;
                 let answers = Arc::clone(&self.answers);

@@ -1,7 +1,7 @@
 //! Admits external clients: finds the group that a client wants, and checks that it has the type
 //! that the client expects.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use consensus_core::{
     Interface, Operation, SubmitError,
@@ -143,6 +143,10 @@ impl ClientEndpoint for AuthorizedEndpoint {
 
     fn family_size(&self) -> usize {
         self.family_size
+    }
+
+    fn key_lifetime(&self) -> Option<Duration> {
+        Some(self.group.log.status.key_lifetime())
     }
 
     fn framework_version(&self) -> u32 {

@@ -13,6 +13,7 @@ use crate::{
     base::{
         clock::NodeClock,
         error::{Code, Error},
+        known_bugs::KnownBug,
     },
     group::calls::pending_call::{CallReceiver, CallSender, PendingCall, RemoteGroup},
     net::transport::{Dialer, client_handshake::Greeting},
@@ -42,6 +43,22 @@ pub(crate) struct ClientConfig {
     pub(crate) clock: NodeClock,
     /// The interval between ticks while there are calls.
     pub(crate) tick: Duration,
+    /// The lifetime of idempotency keys, as a node has last reported it.
+    pub(crate) key_lifetime: Option<Duration>,
+}
+
+/// Shortens the deadline of a command to the lifetime of its idempotency key. A later attempt would
+/// not find the key of the first one.
+pub(super) fn limit_to_key_lifetime(
+    mut call: PendingCall,
+    key_lifetime: Option<Duration>,
+) -> PendingCall {
+    if let (Ask::Keyed { .. }, Some(lifetime)) = (&call.ask, key_lifetime)
+        && !KnownBug::CallOutlivesKey.is_back()
+    {
+        call.deadline = Some(call.deadline.unwrap_or(DEFAULT_DEADLINE).min(lifetime));
+    }
+    call
 }
 
 impl ClientConfig {

@@ -19,7 +19,7 @@ use tokio::{
 };
 
 use super::{
-    config::{Caller, ClientConfig, TIME_LIMIT},
+    config::{Caller, ClientConfig, TIME_LIMIT, limit_to_key_lifetime},
     connection::{self, ConnectError, Connection, Event},
     node_calls::NodeCalls,
 };
@@ -125,7 +125,9 @@ impl ConnectionTask {
                 call = calls.recv(), if open => match call {
                     Some((call, _permit)) => {
                         let Self { config, client, sends_batches, node_calls, .. } = &mut self;
-                        let pass = &mut |call| node_calls.start(call);
+                        let lifetime = config.key_lifetime;
+                        let pass =
+                            &mut |call| node_calls.start(limit_to_key_lifetime(call, lifetime));
                         config.start_calls(client, call, &mut calls, *sends_batches, pass);
                     }
                     None => open = false,
@@ -202,6 +204,7 @@ impl ConnectionTask {
     fn on_admitted(&mut self, framed: FramedConnection, host: Host) {
         tracing::debug!(group = %self.config.name, node = %host.node, "connected");
         self.config.greeting = self.config.greeting.clone().for_cluster(Some(host.cluster.clone()));
+        self.config.key_lifetime = host.key_lifetime;
         self.errors.clear();
         self.sends_batches = false;
         self.connection = Connection::Up(framed, host);

@@ -228,6 +228,7 @@ impl<S: Replicated> Connecting<S> {
             network,
             clock: NodeClock::start(self.surroundings.0.clocks),
             tick: TICK,
+            key_lifetime: None,
         };
         let is_keyed = S::IS_KEYED;
         let is_mergeable = S::MERGE.is_some();
@@ -321,6 +322,8 @@ impl Search {
                 ));
             }
             size = host.family_size;
+            // The client of a region takes calls before it has a connection.
+            config.key_lifetime = host.key_lifetime;
             if host.is_eventual {
                 let (sender, calls) = config.eventual_channel();
                 tasks.push(spawn_on(

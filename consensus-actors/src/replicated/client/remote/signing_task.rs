@@ -10,7 +10,7 @@ use consensus_core::{
     client::{Attempted, Client, ClientEffect, ClusterInfo, Request, Response},
     codec::Encode,
     pbft::{Keyring, RemoteClient},
-    sorted::{SortedMap, SortedSet},
+    sorted::{self, SortedMap, SortedSet},
 };
 use tokio::{
     sync::{mpsc, oneshot, watch},
@@ -19,7 +19,7 @@ use tokio::{
 };
 
 use super::{
-    config::{Caller, ClientConfig, TIME_LIMIT},
+    config::{Caller, ClientConfig, TIME_LIMIT, limit_to_key_lifetime},
     connection::ConnectError,
     replica_link::{LinkEvent, ReplicaLink},
 };
@@ -37,6 +37,8 @@ pub(super) struct SigningTask {
     keys: Keys,
     client: Client<Caller>,
     hosts: SortedMap<String, Host>,
+    /// The lifetime of idempotency keys, once enough nodes have reported one.
+    key_lifetime: Option<Duration>,
     errors: SortedMap<String, ConnectError>,
     /// The members' addresses, as the node at each connected address has last reported them.
     reports: SortedMap<String, ClusterInfo>,
@@ -68,6 +70,7 @@ impl SigningTask {
             keys,
             client: Client::new(TIME_LIMIT),
             hosts: SortedMap::new(),
+            key_lifetime: None,
             errors: SortedMap::new(),
             requests: watch::Sender::default(),
             event_sender,
@@ -132,8 +135,9 @@ impl SigningTask {
                 call = calls.recv(), if open => {
                     open = call.is_some();
                     if let Some((call, _permit)) = call {
-                        let Self { config, client, .. } = &mut self;
-                        config.start_calls(client, call, &mut calls, false, &mut Some);
+                        let Self { config, client, key_lifetime, .. } = &mut self;
+                        let pass = &mut |call| Some(limit_to_key_lifetime(call, *key_lifetime));
+                        config.start_calls(client, call, &mut calls, false, pass);
                     }
                 }
                 Some(event) = self.events.recv() => {
@@ -189,6 +193,11 @@ impl SigningTask {
                 self.errors.insert(address, error);
             }
         }
+        // Faulty nodes must not be able to shorten the deadlines of calls.
+        let mut lifetimes =
+            Vec::from_iter(self.hosts.values().filter_map(|host| host.key_lifetime));
+        sorted::sort(&mut lifetimes);
+        self.key_lifetime = lifetimes.get(keyring.faulty_max()).copied().or(self.key_lifetime);
         // Calls wait while too few replicas could reply. Any replica stands for all as the target.
         let target = if self.hosts.len() >= keyring.one_correct() {
             self.keys.keyring.replicas().next()

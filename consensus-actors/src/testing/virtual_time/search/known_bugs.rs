@@ -175,8 +175,22 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::RefusedNodesElect
         | KnownBug::ReplacedClusterServes
         | KnownBug::RecoverTrustsWipedDisk => false,
-        // `scenarios/forced_decisions.rs` shows this one.
-        KnownBug::ForcedDecisionUnchecked => false,
+        // `scenarios/restores.rs` shows these.
+        KnownBug::LateGroupBeginsAtZero
+        | KnownBug::RenamedClusterForgetsSagas
+        | KnownBug::JoinedNodeIgnoresRestore
+        | KnownBug::RunningNodeNeverYields
+        | KnownBug::ResumedProcessAccepted => false,
+        // `scenarios/mixed_protocols.rs` shows this one.
+        KnownBug::EventualNodeVotesForLog => false,
+        // `scenarios/forced_decisions.rs` shows these.
+        KnownBug::ForcedDecisionUnchecked
+        | KnownBug::UnhostedHomeSeemsLost
+        | KnownBug::PeerPassesOnNoDemand => false,
+        // `scenarios/key_lifetime.rs` shows this one.
+        KnownBug::CallOutlivesKey => false,
+        // `scenarios/pbft.rs` shows these.
+        KnownBug::RestartApprovesUnchecked | KnownBug::LogTimeUnreported => false,
         // `scenarios/sinks.rs` shows these.
         KnownBug::TransactionOfSinkRefused
         | KnownBug::SinkCalledInVain
@@ -216,6 +230,8 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         }
         // Few runs remove a learner in the middle of a booking, so a scenario shows this one.
         KnownBug::RemovedLearnerLeavesBranch => false,
+        // `scenarios/updates.rs` shows these.
+        KnownBug::UnhostedGroupKeepsJournal | KnownBug::FieldTypesForgotten => false,
         KnownBug::OfCore(mutant) => can_show_mutant(mutant, plan),
     }
 }
