@@ -8,7 +8,7 @@ use consensus_core::{
 };
 use tokio::time::timeout;
 
-use super::services::{TransactionServices, takes_demands};
+use super::services::TransactionServices;
 use crate::{
     answers::OpenTransaction,
     base::{
@@ -36,7 +36,7 @@ pub(crate) async fn check_forced_decision(
         return Ok(());
     }
     let Some(home_name) = rows.iter().find_map(|row| row.home.as_deref()) else { return Ok(()) };
-    let home = GroupId::named(home_name);
+    let home = find_home(services, home_name);
     let refuse = |reason: &str| {
         let message = format!("the coordinator group {home_name:?} of transaction {id} {reason}");
         Err(Error::new(Code::OrderRefused, message))
@@ -50,7 +50,6 @@ pub(crate) async fn check_forced_decision(
     let Some(Answer::Decided(actual)) = answer else {
         return check_earlier_overrides(rows, forced);
     };
-    let decides_soon = services.group(home).as_ref().is_some_and(takes_demands);
     match (actual, forced) {
         (Some(Decision::Commit), Decision::Commit) | (Some(Decision::Abort), Decision::Abort) => {
             Ok(())
@@ -61,12 +60,21 @@ pub(crate) async fn check_forced_decision(
         (Some(Decision::Abort), Decision::Commit) => {
             refuse("has aborted it; force `abort` instead")
         }
-        // Nothing else frees the locks before the transaction expires, which may take days.
-        (None, Decision::Abort) if !decides_soon => Ok(()),
-        (None, Decision::Abort | Decision::Commit) => {
-            refuse("is running, and makes the decision itself; wait for the transaction to end")
-        }
+        (None, Decision::Abort | Decision::Commit) => refuse(
+            "is running, and makes the decision itself; wait for the transaction to end, which \
+             takes seconds unless you have yet to finish a rolling update",
+        ),
     }
+}
+
+/// Returns the group that a row names. A row has the id of a group that its node does not host.
+fn find_home(services: &TransactionServices, name: &str) -> GroupId {
+    let named = GroupId::named(name);
+    if services.group(named).is_some() || KnownBug::UnhostedHomeSeemsLost.is_back() {
+        return named;
+    }
+    let number = name.strip_prefix('g').and_then(|digits| u64::from_str_radix(digits, 16).ok());
+    number.map(GroupId).filter(|id| format!("{id:?}") == name).unwrap_or(named)
 }
 
 /// Returns the real decision, if a replica of the home has it or an overridden group has learned it.

@@ -31,6 +31,7 @@ use crate::{
         abort::AbortOnPanic,
         clock::NodeClock,
         error::{Code, Error, Result},
+        known_bugs::KnownBug,
         runtime,
         sync::lock,
     },
@@ -357,7 +358,15 @@ async fn carry_out(services: &TransactionServices, request: Request) -> Answer {
             let answer = match (services.answer_of_deleted(group, &command), services.group(group))
             {
                 (Some(answer), _) => Ok(answer),
-                (None, Some(sink)) => send(sink, &command, None).await,
+                (None, Some(sink)) => match command {
+                    // A peer asks only on behalf of a participant that holds locks.
+                    TransactionCommand::Resolve { id, expires }
+                        if !KnownBug::PeerPassesOnNoDemand.is_back() =>
+                    {
+                        services.demand_decision(group, id, expires).await
+                    }
+                    other => send(sink, &other, None).await,
+                },
                 (None, None) => return Answer::NotHere,
             };
             answer.map(|answer| Answer::Group(answer.encoded().into()))

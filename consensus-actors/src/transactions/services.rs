@@ -257,7 +257,7 @@ impl TransactionServices {
 }
 
 /// Returns whether a home gives up an undecided transaction soon after a participant has asked.
-pub(super) fn takes_demands(sink: &Arc<dyn CallSink>) -> bool {
+fn takes_demands(sink: &Arc<dyn CallSink>) -> bool {
     let Some(group) = sink.group() else { return false };
     let is_byzantine = group.status.byzantine().is_some();
     let needed = if is_byzantine { VOUCHED_TIME_FROM } else { DEMANDS_FROM };

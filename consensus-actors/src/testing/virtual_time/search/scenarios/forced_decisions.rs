@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus_core::{
     GroupId,
-    transaction::{Decision, Participant, TransactionCommand, TransactionId},
+    transaction::{Answer, DEMAND_GRACE, Decision, Participant, TransactionCommand, TransactionId},
 };
 use tokio::time::sleep;
 
@@ -99,4 +99,40 @@ fn forced_decision_cannot_contradict_a_known_one() {
 fn unchecked_forced_decision_aborts_a_committed_transaction() {
     KnownBug::put_back(Some(KnownBug::ForcedDecisionUnchecked));
     forced_decision_cannot_contradict_a_known_one();
+}
+
+// Goal: a node that does not host the home forces nothing while the home runs. The home gives the
+// transaction up when that node demands the decision.
+#[test]
+fn home_on_other_nodes_decides_itself() {
+    on_three_nodes(async |service, leader, follower| {
+        sleep(Duration::from_secs(10)).await;
+        let host = service.running(follower);
+        let node = host.shared();
+        node.groups.stop(NAMES);
+        let home = GroupId::named(NAMES);
+        let expires = service.machines.wall(leader) + Duration::from_secs(3_600);
+        let demand = || node.transactions.demand_decision(home, UNDECIDED, expires);
+        assert_eq!(demand().await.unwrap(), Answer::Decided(None));
+        let row = OpenTransaction { home: Some(format!("{home:?}")), ..row_in_doubt() };
+        assert_eq!(allowed(&host, UNDECIDED, vec![row]).await, [], "beside a running home");
+
+        sleep(DEMAND_GRACE + Duration::from_secs(1)).await;
+        let aborted = Answer::Decided(Some(Decision::Abort));
+        assert_eq!(demand().await.unwrap(), aborted, "after the demand");
+    });
+}
+
+#[test]
+#[should_panic(expected = "beside a running home")]
+fn home_on_other_nodes_would_seem_lost() {
+    KnownBug::put_back(Some(KnownBug::UnhostedHomeSeemsLost));
+    home_on_other_nodes_decides_itself();
+}
+
+#[test]
+#[should_panic(expected = "after the demand")]
+fn home_on_other_nodes_would_wait_for_the_expiry() {
+    KnownBug::put_back(Some(KnownBug::PeerPassesOnNoDemand));
+    home_on_other_nodes_decides_itself();
 }
