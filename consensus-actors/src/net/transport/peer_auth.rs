@@ -42,6 +42,8 @@ pub(crate) struct PeerAuth {
 struct KnownKeys {
     /// The keys that the node's owner has given it.
     own: Keys,
+    /// Whether the node has found these keys at its start, and they do not count as approved yet.
+    is_unchecked: bool,
     /// The keyrings that groups have used, by their epochs.
     used: SortedMap<u64, Arc<Keyring>>,
     /// The present epoch of each group under PBFT.
@@ -85,7 +87,12 @@ impl KnownKeys {
 
 impl PeerAuth {
     pub(crate) fn new(keys: Keys, cluster: &str, node: NodeId) -> Arc<Self> {
-        let known = KnownKeys { own: keys, used: SortedMap::new(), epochs: SortedMap::new() };
+        let known = KnownKeys {
+            own: keys,
+            is_unchecked: false,
+            used: SortedMap::new(),
+            epochs: SortedMap::new(),
+        };
         Arc::new(Self {
             node,
             cluster: cluster.to_owned(),
@@ -100,7 +107,19 @@ impl PeerAuth {
     }
 
     pub(crate) fn set_keys(&self, keys: Keys) {
-        lock(&self.known).own = keys;
+        let mut known = lock(&self.known);
+        known.own = keys;
+        known.is_unchecked = false;
+    }
+
+    /// Notes that the keys serve to sign and to verify, but approve no change until they are set
+    /// again.
+    pub(crate) fn mark_keys_unchecked(&self) {
+        lock(&self.known).is_unchecked = true;
+    }
+
+    pub(crate) fn has_unchecked_keys(&self) -> bool {
+        lock(&self.known).is_unchecked
     }
 
     /// Records the keyring that a group uses from now on.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     base::error::{Code, Error, Result},
     config::Settings,
-    net::transport::Peer,
+    net::transport::{Peer, Restore},
     surroundings::DiskPath,
 };
 
@@ -59,6 +59,9 @@ pub(crate) struct IdentityFile {
     /// The id of the seed from which the cluster was founded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::node) seed: Option<u64>,
+    /// What this node has learnt about that seed, if it has joined. A founder has the seed itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::node) restore: Option<Restore>,
     /// The first members of the directory, and of the groups that did not begin with the founders.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) first_members: Vec<(GroupId, Membership)>,
@@ -68,6 +71,9 @@ pub(crate) struct IdentityFile {
     /// The settings of each group that bind the node's later processes.
     #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
     pub(in crate::node) groups: SortedMap<String, StoredSettings>,
+    /// The digests of the keyrings that the node's owner has last approved, by their epochs.
+    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
+    pub(in crate::node) approved_keyrings: SortedMap<u64, String>,
 }
 
 /// The settings of a group on which other nodes rely.
@@ -120,9 +126,11 @@ impl IdentityFile {
             journal: Some(JournalState::NotYet),
             retired: None,
             seed: None,
+            restore: None,
             first_members: Vec::new(),
             first_open_set: 0,
             groups: SortedMap::new(),
+            approved_keyrings: SortedMap::new(),
         }
     }
 

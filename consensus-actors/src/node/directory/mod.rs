@@ -289,9 +289,12 @@ pub(crate) fn is_waiting(node: &Shared, name: &str) -> bool {
 /// Returns whether a group was added to a running cluster, and has not begun. Such a group does not
 /// count for the node's readiness, since it may begin only after more nodes have been updated.
 pub(crate) fn is_pending(node: &Shared, name: &str, group: &Group) -> bool {
+    let is_member = group.status().membership.is_member(node.id);
+    !has_begun(group) && group.log.status.is_added_later() && (is_member || is_waiting(node, name))
+}
+
+/// Returns whether this node has seen a group serve.
+pub(crate) fn has_begun(group: &Group) -> bool {
     let status = group.status();
-    let is_member = status.membership.is_member(node.id);
-    let has_begun =
-        status.last.0 > 0 || status.leader.is_some() && group.log.status.has_caught_up();
-    !has_begun && group.log.status.is_added_later() && (is_member || is_waiting(node, name))
+    status.last.0 > 0 || status.leader.is_some() && group.log.status.has_caught_up()
 }

@@ -16,7 +16,7 @@ use crate::{
     base::{runtime, sync::lock},
     config::{sharding::family_of, table::CLOCK_ERROR_MAX},
     group::hosted::Group,
-    net::transport::{Feature, PeerHealth},
+    net::transport::{Feature, PeerAuth, PeerHealth},
     node::{
         Shared,
         directory::{is_pending, why_group_cannot_begin},
@@ -87,6 +87,7 @@ pub(in crate::node) async fn of_node(node: &Shared) -> NodeStatus {
         has_keys: node.identity.auth.is_some(),
         key_epoch: listed_keys.as_ref().map(|keyring| keyring.epoch()),
         key_digest: listed_keys.map(|keyring| hex::encode(keyring.digest().as_bytes())),
+        has_unchecked_keys: node.identity.auth.as_deref().is_some_and(PeerAuth::has_unchecked_keys),
         clock_error_max_ms: node.settings.current().get(&CLOCK_ERROR_MAX).as_millis() as u64,
         settings: compared_settings(node),
         program_release: PROGRAM_RELEASE.get().map(|release| (*release).into()),
@@ -165,6 +166,9 @@ fn probe(
     let quorum = Quorum::in_force(node, group);
     let keys = group.key_report();
     let effects = group.effect_report();
+    let discarded_fields = group.log.status.discarded_fields();
+    let is_converting = group.log.status.versions().program < group.kind.state.program.form();
+    let is_paused_by_upcast = is_converting && group.log.status.is_paused_for_change();
     async move {
         let answers = match read {
             Some(read) => Some(matches!(read.await, Ok(Ok(_)))),
@@ -181,6 +185,8 @@ fn probe(
             removed,
             idempotency_keys: keys.await,
             effects: effects.await,
+            discarded_fields,
+            is_paused_by_upcast,
         };
         (name, probed)
     }

@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use actix::{Actor, Addr, Context, Handler, Message};
 use consensus_core::{
-    GroupId, Index, LogConfig, LogProtocol, Members, Membership, NodeId, journal::Recovered,
-    pbft::ByzantineConfig,
+    GroupId, Index, LogConfig, LogProtocol, Members, Membership, NodeId,
+    internal::withhold_approval, journal::Recovered, pbft::ByzantineConfig,
 };
 use tokio::sync::oneshot;
 
@@ -32,7 +32,8 @@ use crate::{
         write_pause::WritePause,
     },
     net::transport::{
-        Dialer, Dispatch, FailureDetector, Features, Links, PeerAuth, PeerTable, Reports, Standing,
+        Dialer, Dispatch, FailureDetector, Features, Links, PeerAuth, PeerTable, Reports, SeedId,
+        Standing,
     },
     node::{
         Shared,
@@ -52,6 +53,7 @@ pub(crate) struct NodeActor {
     pub(in crate::node) founders: BTreeMap<NodeId, String>,
     pub(in crate::node) auth: Option<Arc<PeerAuth>>,
     pub(in crate::node) seed: Option<Arc<Seed>>,
+    pub(in crate::node) seed_id: SeedId,
     pub(in crate::node) data: Option<DiskPath>,
     pub(in crate::node) surroundings: Surroundings,
     pub(in crate::node) write_pause: Arc<WritePause>,
@@ -276,6 +278,9 @@ impl NodeActor {
         let mut config =
             ByzantineConfig::of_type(kind.state, keys.signer(&self.settings.cluster, group));
         config.history = keys.history;
+        if auth.has_unchecked_keys() {
+            withhold_approval(&mut config);
+        }
         config.epoch_in_force = self.epoch_of_new_groups(auth);
         config.clock_error_max = settings.get(&CLOCK_ERROR_MAX);
         config.key_lifetime = settings.get(&IDEMPOTENCY_KEY_LIFETIME);

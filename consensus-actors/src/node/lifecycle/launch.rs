@@ -79,21 +79,21 @@ use crate::{
         access::security::Security,
         backup::copies::SCRATCH,
         data_directory::{
-            DataDirectory, identity_file::IdentityFile, open_journal::open_journal,
+            DataDirectory, identity_file::IdentityFile, open_journal::{open_journal, restore_parked},
             peer_disk_file::PeerDiskFile,
         },
         directory::{self, LocalDirectory},
         hosting::{node_actor::Shutdown, quorums},
-        membership::approvals::check_keys_at_start,
+        membership::approvals::{approve_keys_of_start, check_keys_at_start},
         regions,
         seed::Seed,
     },
     storage::{
         group_files::{read_names, snapshot_directory},
-        journal::{FileDisk, JournalActor},
+        journal::{FileDisk, JournalActor, PARKING_FROM, ParkingPlace},
         snapshots::{Archive, SnapshotDisk, SnapshotDisks},
     },
-    surroundings::{DiskPath, Limits, Platform, Surroundings, Thread, network::Listener},
+    surroundings::{DiskPath, Limits, Platform, Surroundings, Thread, Workers, network::Listener},
 };
 
 /// The names of the threads that every node has.
@@ -209,7 +209,8 @@ impl Opened {
         let data_directory = DataDirectory::open(settings, surroundings, seed.as_deref())?;
         data.join(SCRATCH).remove().ok();
         let identity_file = data_directory.identity_file();
-        let (journal, recovered) = open_journal(&data_directory, settings)?;
+        let (journal, mut recovered) = open_journal(&data_directory, settings)?;
+        let parking = restore_parked(&data, &mut recovered)?;
         if let Some(cut) = &recovered.cut {
             tracing::info!(
                 node = %settings.id, file = %cut.file,
@@ -221,7 +222,8 @@ impl Opened {
         let journal = JournalActor::new(
             journal,
             Box::new(move |error| platform.end_process("the journal", error)),
-        );
+        )
+        .with_parking(parking);
 
         let time = NodeClock::start(Arc::clone(&surroundings.clocks));
         let previous_address = data_directory.previous_address();
@@ -242,7 +244,7 @@ impl Opened {
         );
         if let Some(auth) = &identity.auth {
             auth.read_journal(&recovered);
-            check_keys_at_start(auth)?;
+            check_keys_at_start(auth, &store)?;
         }
         let directory = LocalDirectory::open(
             &identity,
@@ -326,7 +328,7 @@ impl Start {
             settings,
             surroundings,
             thread: threads.node.clone(),
-            data: Some(data),
+            data: Some(data.clone()),
             founders: opened.identity_file.founders,
             join: opened.identity_file.join,
             directory: Some(opened.directory),
@@ -335,7 +337,7 @@ impl Start {
             recovered: opened.recovered,
             records: opened.journal.launch(&threads.journal),
             archive: threads.archive.start_actor(archive),
-            workers,
+            workers: Arc::clone(&workers),
             time: opened.time,
             security,
             seed: opened.seed,
@@ -344,6 +346,7 @@ impl Start {
             public_http: ports.http.public.as_ref().and_then(|port| port.local_addr().ok()),
         };
         let (shared, mut tasks) = assemble(deps, ports.peer)?;
+        shared.records.set_parking_place(parking_place(&shared, data, workers));
         let servers = (ports.serve_http)(ports.http, Arc::clone(&shared))?;
         tasks.extend(spawn_upkeep(&shared, opened.previous_address));
         let disks = shared.identity.reports.disks().clone();
@@ -362,6 +365,16 @@ impl Start {
     }
 }
 
+/// Returns the place for the records of groups that the node does not host.
+fn parking_place(shared: &Shared, data: DiskPath, workers: Workers) -> ParkingPlace {
+    let groups = Arc::downgrade(&shared.groups);
+    let is_open = move || {
+        let hosted = groups.upgrade().map(|groups| groups.all()).unwrap_or_default();
+        hosted.values().any(|group| group.log.status.versions().framework >= PARKING_FROM)
+    };
+    ParkingPlace { data, workers, is_open: Box::new(is_open) }
+}
+
 /// Starts the tasks that only a node with a data directory has.
 fn spawn_upkeep(shared: &Arc<Shared>, previous_address: Option<String>) -> Vec<JoinHandle<()>> {
     let mut tasks = vec![
@@ -372,6 +385,9 @@ fn spawn_upkeep(shared: &Arc<Shared>, previous_address: Option<String>) -> Vec<J
         tasks.extend(regions::spawn_tasks(shared, &directory));
         tasks.push(runtime::spawn(quorums::run(Arc::clone(shared), Arc::clone(&directory))));
         tasks.push(runtime::spawn(directory::run(Arc::clone(shared), directory)));
+    }
+    if let Some(auth) = shared.identity.auth.clone().filter(|auth| auth.has_unchecked_keys()) {
+        tasks.push(runtime::spawn(approve_keys_of_start(Arc::clone(shared), auth)));
     }
     shared.identity.reports.watch_journal(shared.records.clone());
     if let Some(address) = previous_address {
@@ -459,8 +475,8 @@ fn build_identity(
         cluster: settings.cluster.as_str().into(),
         seed_id: SeedId::new(
             identity_file.seed,
-            seed.map(|seed| seed.first_index),
-            Arc::new(move |id| store.adopt_seed(id)),
+            seed.map(Seed::restore).or_else(|| identity_file.restore.clone()),
+            Arc::new(store),
         ),
         founders: identity_file.founders.keys().copied().collect(),
         node: identity_file.node,

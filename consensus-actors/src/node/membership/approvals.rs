@@ -3,6 +3,9 @@
 //! An owner approves by giving their node the next `public.json`. The groups under PBFT count the
 //! signed approvals themselves. The checks here keep an owner from approving by mistake, and
 //! `approved_changes.rs` compares the request of an operator with what is approved.
+//!
+//! The node remembers what its owner has approved. If it starts with another file, it uses those
+//! keys at once, but approves no change until the file has passed the same checks.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,8 +13,9 @@ use consensus_core::{
     NodeId,
     internal::next_keyring,
     pbft::{KeyHistory, Keyring},
+    sorted::SortedMap,
 };
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::{
     answers::Change,
@@ -27,7 +31,8 @@ use crate::{
     },
     node::{
         Shared,
-        directory::is_pending,
+        data_directory::IdentityStore,
+        directory::{has_begun, is_pending},
         peer_questions::{Question, answering_peers},
     },
 };
@@ -35,8 +40,19 @@ use crate::{
 /// How long a peer may take to say whether its owner has approved.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The pause while the program hosts its groups, and that between two checks of a refused file.
+const HOSTING_PAUSE: Duration = Duration::from_millis(20);
+const CHECK_PAUSE: Duration = Duration::from_millis(250);
+
 /// The section of the manual on a change that cannot or should not be completed.
 pub(super) const ABANDONING: &str = "docs/protocols/pbft.md#abandoning-a-change";
+
+/// What a check assumes of a peer that does not say whether its owner has approved a keyring.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SilentPeer {
+    HasApproved,
+    HasNotApproved,
+}
 
 /// Reads this node's directory of keys again.
 pub(crate) fn read_keys(node: &Shared) -> Result<Keys> {
@@ -51,16 +67,10 @@ fn without_keys() -> Error {
 /// Gives this node and its groups the keys of its owner. This approves the changes that they list.
 pub(crate) async fn approve(node: &Shared, keys: Keys, is_preview: bool) -> Result<Change> {
     let auth = node.identity.auth.as_ref().ok_or_else(without_keys)?;
-    check_continues(node, auth, &keys.history)?;
     let present = present_keyring(node, auth);
-    let mut effects = describe_epochs(&present, &keys.history)?;
-    check_no_retired_key(&present, &keys.history)
-        .map_err(|reason| Error::new(Code::BadChange, reason))?;
-    check_keeps_approvals(node, &present, &auth.keys().history, &keys.history).await?;
+    // An owner must be able to correct a mistake while a node is down.
+    let mut effects = check_file(node, auth, &keys.history, SilentPeer::HasNotApproved).await?;
     let next = next_keyring(&keys.history, &present).cloned();
-    if next.is_some() {
-        check_groups_have_begun(node)?;
-    }
     let former = auth.keys().keyring;
     effects.extend(describe_clients(&former, &keys.keyring));
     if effects.is_empty() {
@@ -86,7 +96,7 @@ pub(crate) async fn approve(node: &Shared, keys: Keys, is_preview: bool) -> Resu
     }
     let latest = Arc::clone(&keys.keyring);
     if !is_preview {
-        install(node, auth, keys);
+        install(node, auth, keys)?;
     }
     if !auth.has_run_pbft() {
         let missing = missing_approvers(node, &latest).await;
@@ -97,6 +107,25 @@ pub(crate) async fn approve(node: &Shared, keys: Keys, is_preview: bool) -> Resu
         effects.push(format!("with this one, {}", describe_approvals(&approvers, &present)));
     }
     Ok(Change { done: !is_preview, effect: effects.join("; "), groups: None })
+}
+
+/// Checks that the owner may approve a file. Returns a description of each epoch that would follow.
+async fn check_file(
+    node: &Shared,
+    auth: &PeerAuth,
+    history: &KeyHistory,
+    silent_peer: SilentPeer,
+) -> Result<Vec<String>> {
+    check_continues(node, auth, history)?;
+    let present = present_keyring(node, auth);
+    let descriptions = describe_epochs(&present, history)?;
+    check_no_retired_key(&present, history)
+        .map_err(|reason| Error::new(Code::BadChange, reason))?;
+    check_keeps_approvals(node, &present, history, silent_peer).await?;
+    if next_keyring(history, &present).is_some() {
+        check_groups_have_begun(node)?;
+    }
+    Ok(descriptions)
 }
 
 /// Returns the keyring in force. Without a group under PBFT, only the members show which it is.
@@ -150,10 +179,64 @@ fn check_no_retired_key(present: &Keyring, history: &KeyHistory) -> Result<(), S
     Ok(())
 }
 
-/// Checks the file with which a node starts, since that approves it too.
-pub(crate) fn check_keys_at_start(auth: &PeerAuth) -> Result {
-    check_no_retired_key(&auth.keyring_in_force(), &auth.keys().history)
-        .map_err(|reason| Error::new(Code::Config, reason))
+/// Checks the file with which a node starts, as far as that is possible without its groups and its
+/// peers. If the file has changed, [`approve_keys_of_start`] must follow.
+pub(in crate::node) fn check_keys_at_start(auth: &PeerAuth, store: &IdentityStore) -> Result {
+    let history = auth.keys().history;
+    check_no_retired_key(&auth.keyring_in_force(), &history)
+        .map_err(|reason| Error::new(Code::Config, reason))?;
+    let approved = store.read().approved_keyrings;
+    let has_changed = !approved.is_empty() && approved != digests_of(&history);
+    // Only groups under PBFT sign approvals.
+    if has_changed && auth.has_run_pbft() && !KnownBug::RestartApprovesUnchecked.is_back() {
+        auth.mark_keys_unchecked();
+        return Ok(());
+    }
+    store_approvals(store, &history)
+}
+
+/// Approves the file with which the node has started, as soon as it passes the checks.
+pub(in crate::node) async fn approve_keys_of_start(node: Arc<Shared>, auth: Arc<PeerAuth>) {
+    while node.catalog.is_starting() {
+        sleep(HOSTING_PAUSE).await;
+    }
+    let mut last_refusal = String::new();
+    while auth.has_unchecked_keys() {
+        let keys = auth.keys();
+        // A node that has just started may not have reached its peers yet.
+        let checked = check_file(&node, &auth, &keys.history, SilentPeer::HasApproved).await;
+        // Meanwhile, `keys approve` may have brought yet another file.
+        if !auth.has_unchecked_keys() {
+            return;
+        }
+        let Err(error) = checked.and_then(|_| install(&node, &auth, keys)) else { return };
+        if error.message() != last_refusal {
+            tracing::warn!(node = %node.id, %error, "public.json does not count as approved yet");
+            error.message().clone_into(&mut last_refusal);
+        }
+        sleep(CHECK_PAUSE).await;
+    }
+}
+
+/// Returns the digest of each keyring by its epoch, as `identity.json` has them.
+fn digests_of(history: &KeyHistory) -> SortedMap<u64, String> {
+    let keyrings = history.keyrings().iter();
+    keyrings.map(|keyring| (keyring.epoch(), hex::encode(keyring.digest().as_bytes()))).collect()
+}
+
+fn store_approvals(store: &IdentityStore, history: &KeyHistory) -> Result {
+    store.change(|file| file.approved_keyrings = digests_of(history)).map_err(|error| {
+        let message = format!("cannot store the approval of public.json: {error}; check the disk");
+        Error::new(Code::Disk, message)
+    })
+}
+
+/// Returns the epoch and the digest of each keyring that this node's owner has approved.
+fn stored_approvals(node: &Shared) -> Vec<(u64, [u8; 32])> {
+    let Some(directory) = &node.directory else { return Vec::new() };
+    let decode =
+        |(epoch, text): (u64, String)| Some((epoch, hex::decode(text).ok()?.try_into().ok()?));
+    directory.store.read().approved_keyrings.into_iter().filter_map(decode).collect()
 }
 
 /// Returns whether `next` has a key that was given up before `previous`. It may be stolen.
@@ -178,23 +261,27 @@ fn warn_of_withheld_key(present: &Keyring, next: &Keyring, approvers: &[NodeId])
 async fn check_keeps_approvals(
     node: &Shared,
     present: &Keyring,
-    former: &KeyHistory,
-    new: &KeyHistory,
+    history: &KeyHistory,
+    silent_peer: SilentPeer,
 ) -> Result {
     if KnownBug::ApprovalTakenBack.is_back() {
         return Ok(());
     }
-    for keyring in former.keyrings() {
-        let is_past = keyring.epoch() <= present.epoch() && keyring.digest() != present.digest();
-        if is_past || new.find(keyring.digest()).is_some() {
+    for (epoch, digest) in stored_approvals(node) {
+        let is_same = |keyring: &Keyring| *keyring.digest().as_bytes() == digest;
+        let is_past = epoch <= present.epoch() && !is_same(present);
+        if is_past || history.keyrings().iter().any(|listed| is_same(listed)) {
             continue;
         }
-        if approvers(node, present, keyring).await.len() >= present.quorum() {
+        if approvers_of(node, present, digest, silent_peer).await.len() >= present.quorum() {
+            let verb = match silent_peer {
+                SilentPeer::HasApproved => "may have",
+                SilentPeer::HasNotApproved => "has",
+            };
             let message = format!(
-                "this public.json lacks the keys of epoch {} that a quorum has approved; put the \
-                 previous file back, and make the next one from it with `keys change` \
-                 ({ABANDONING})",
-                keyring.epoch()
+                "this public.json lacks the keys of epoch {epoch} that a quorum {verb} approved; put \
+                 the previous file back, and make the next one from it with `keys change` \
+                 ({ABANDONING})"
             );
             return Err(Error::new(Code::BadChange, message));
         }
@@ -208,8 +295,14 @@ pub(crate) fn check_groups_have_begun(node: &Shared) -> Result {
     if KnownBug::EpochChangesDuringDeployment.is_back() {
         return Ok(());
     }
-    for (name, group) in node.groups.all().iter() {
-        if group.protocol.is_byzantine() && is_pending(node, name, group) {
+    let mut groups = node.groups.all();
+    groups.retain(|_, group| group.protocol.is_byzantine());
+    let has_any_entries = groups.values().any(|group| group.status().last.0 > 0);
+    for (name, group) in groups.iter() {
+        // After a restart, a group that has stored a proposal no longer counts as added later.
+        let is_member = group.status().membership.is_member(node.id);
+        let lags_behind_others = has_any_entries && is_member && !has_begun(group);
+        if lags_behind_others || is_pending(node, name, group) {
             let message = format!(
                 "the new group {name:?} has not begun on this node; deploy the program that hosts \
                  it on the other nodes, and then call again"
@@ -231,13 +324,17 @@ fn describe_clients(former: &Keyring, new: &Keyring) -> Vec<String> {
     descriptions
 }
 
-fn install(node: &Shared, auth: &PeerAuth, keys: Keys) {
+fn install(node: &Shared, auth: &PeerAuth, keys: Keys) -> Result {
     let history = keys.history.clone();
+    if let Some(directory) = &node.directory {
+        store_approvals(&directory.store, &history)?;
+    }
     tracing::info!(node = %node.id, epoch = keys.keyring.epoch(), "the owner has approved these keys");
     auth.set_keys(keys);
     for group in node.groups.all().values().filter(|group| group.protocol.is_byzantine()) {
         group.log.protocol.set_keys(history.clone());
     }
+    Ok(())
 }
 
 /// Refuses keys with which this node could not start again, or which contradict a change that its
@@ -301,6 +398,9 @@ fn names(nodes: &[NodeId]) -> String {
 /// no if this node would skip that keyring, or cannot change its epoch yet.
 pub(in crate::node) fn has_approved(node: &Shared, digest: [u8; 32]) -> bool {
     let Some(auth) = &node.identity.auth else { return false };
+    if auth.has_unchecked_keys() {
+        return stored_approvals(node).iter().any(|(_, approved)| *approved == digest);
+    }
     let history = auth.keys().history;
     let mut listed = history.keyrings().iter();
     let Some(asked) = listed.find(|keyring| *keyring.digest().as_bytes() == digest) else {
@@ -318,9 +418,19 @@ pub(in crate::node) fn has_approved(node: &Shared, digest: [u8; 32]) -> bool {
 /// Returns the replicas of `present` that are up, and say that their owners have approved `next`.
 /// This node counts as one of them.
 pub(super) async fn approvers(node: &Shared, present: &Keyring, next: &Keyring) -> Vec<NodeId> {
+    approvers_of(node, present, *next.digest().as_bytes(), SilentPeer::HasNotApproved).await
+}
+
+async fn approvers_of(
+    node: &Shared,
+    present: &Keyring,
+    digest: [u8; 32],
+    silent_peer: SilentPeer,
+) -> Vec<NodeId> {
+    let assumed = silent_peer == SilentPeer::HasApproved;
     let mut approvers = Vec::new();
     for replica in present.replicas() {
-        if replica == node.id || has_peer_approved(node, replica, next).await {
+        if replica == node.id || ask_for_approval(node, replica, digest).await.unwrap_or(assumed) {
             approvers.push(replica);
         }
     }
@@ -329,19 +439,22 @@ pub(super) async fn approvers(node: &Shared, present: &Keyring, next: &Keyring) 
 
 /// Returns the running peers that do not say that their owners have approved `next`.
 pub(super) async fn missing_approvers(node: &Shared, next: &Keyring) -> Vec<NodeId> {
+    let digest = *next.digest().as_bytes();
     let mut missing = Vec::new();
     for peer in node.identity.peer_table.peer_ids() {
-        if node.identity.is_up(peer) && !has_peer_approved(node, peer, next).await {
+        if node.identity.is_up(peer) && ask_for_approval(node, peer, digest).await != Some(true) {
             missing.push(peer);
         }
     }
     missing
 }
 
-async fn has_peer_approved(node: &Shared, peer: NodeId, next: &Keyring) -> bool {
+/// Returns whether the owner of a peer has approved a keyring; `None` if the peer does not answer.
+async fn ask_for_approval(node: &Shared, peer: NodeId, digest: [u8; 32]) -> Option<bool> {
     let can_answer = answering_peers(node).contains(&peer)
         && node.identity.features.has(peer, Feature::Epochs) == Some(true);
-    let question = Question::HasApproved(*next.digest().as_bytes());
-    can_answer
-        && timeout(ANSWER_TIMEOUT, node.questions.ask(peer, &question)).await == Ok(Some(true))
+    if !can_answer {
+        return None;
+    }
+    timeout(ANSWER_TIMEOUT, node.questions.ask(peer, &Question::HasApproved(digest))).await.ok()?
 }

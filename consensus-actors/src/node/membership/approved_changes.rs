@@ -83,6 +83,11 @@ pub(super) async fn check_approved(
     let requested = Step::of_request(change_request);
     let checked = if let Some(keys) = earliest_keys_without(node, &change_request.change()) {
         check_groups_have_begun(node)?;
+        if auth.has_unchecked_keys() {
+            let message = "this node has not accepted the public.json with which it has started; \
+                           run `keys approve` here";
+            return Err(Error::new(Code::Starting, message));
+        }
         check_next_epoch(node, auth, keys.keyring(), requested).await
     } else if auth.has_run_pbft() {
         check_other_groups_follow(node, &auth.keyring_in_force(), requested)

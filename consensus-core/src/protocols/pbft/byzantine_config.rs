@@ -28,6 +28,13 @@ pub struct ByzantineConfig {
     pub can_read: fn(&[Bytes]) -> bool,
     /// Whether the replica's own secret key must be there. A tool that only reads needs none.
     pub(super) needs_secret: bool,
+    /// Whether `history` counts as the owner's approval of the changes that it lists.
+    pub(super) is_history_approved: bool,
+}
+
+/// Lets a replica use its keys without approving a change, until the host gives it keys again.
+pub fn withhold_approval(config: &mut ByzantineConfig) {
+    config.is_history_approved = false;
 }
 
 /// The default and maximum of `watermark_every`. It keeps a new view within one frame.
@@ -55,6 +62,7 @@ impl ByzantineConfig {
             watermark_every: WATERMARK_EVERY,
             can_read: |_| true,
             needs_secret: false,
+            is_history_approved: true,
         }
     }
 }

@@ -64,6 +64,9 @@ impl Changes {
 impl State {
     /// Returns the keyring that this node's owner approves as the next one.
     pub fn approved(&self) -> Option<&Arc<Keyring>> {
+        if !self.config.byzantine.is_history_approved {
+            return None;
+        }
         let present = self.config.keyring();
         let history = self.config.history();
         if self.config.has_bug(Mutant::LeapApproved) {

@@ -100,6 +100,7 @@ impl Config {
 
     pub(super) fn set_history(&mut self, history: KeyHistory) {
         self.byzantine.history = history;
+        self.byzantine.is_history_approved = true;
         let present = self.keyring().clone();
         self.set_keyring(&present);
     }

@@ -222,6 +222,12 @@ impl CarelessOwners {
         self.approve(fourth).await;
         self.service.owners.borrow_mut().hand_out(first);
         self.assert_refused(first, self.service.keys_of(first), "has not begun").await;
+        self.approve_by_restart(first).await;
+        sleep(Duration::from_secs(3)).await;
+        let node = self.service.await_host(first).await.shared();
+        let in_force = node.identity.auth.as_ref().expect("it has keys").keyring_in_force();
+        let listed = self.service.keys_of(first).keyring;
+        assert!(in_force.epoch() < listed.epoch(), "a restart has approved the change");
         self.deploy_group([third, fourth]).await;
         self.approve_everywhere().await;
         self.await_latest_epoch().await;

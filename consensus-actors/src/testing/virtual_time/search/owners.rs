@@ -111,9 +111,10 @@ pub(super) fn approve_everywhere(service: &Service) {
         // The operator does not wait for the answer, because the node may be paused.
         let approved = host.process.run(approving);
         crate::testing::virtual_time::platform::spawn(async move {
-            // A group without records may have lost its leader since. The next round tries again.
+            // A group without records may have lost its leader since, or the disk may be full. The
+            // next round tries again.
             if let Some(Err(error)) = approved.await
-                && error.code() != Code::Starting
+                && !matches!(error.code(), Code::Starting | Code::Disk)
             {
                 panic!("the keys of the owners are refused: {error}");
             }
