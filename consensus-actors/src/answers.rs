@@ -173,6 +173,9 @@ pub(crate) struct PbftStatus {
     /// The next epoch, if the node's owner has approved one that is not in force yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) approved_epoch: Option<u64>,
+    /// Whether no quorum can agree on the last snapshot that the node has taken since its start.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_snapshot_disputed: bool,
     pub(crate) faulty_max: usize,
     pub(crate) signed: u64,
     pub(crate) verified: u64,
@@ -215,6 +218,9 @@ pub(crate) struct Diagnosis {
     /// The digest of the nodes' keys in that epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) key_digest: Option<String>,
+    /// Whether the node has started with another `public.json`, which has not passed the checks.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_unchecked_keys: bool,
     pub(crate) clock_error_max_ms: u64,
     /// The settings that nodes should share, by group or family. Those of the node have no name.
     pub(crate) settings: SortedMap<String, SortedMap<String, String>>,
@@ -240,6 +246,12 @@ pub(crate) struct Probe {
     pub(crate) removed: Vec<u64>,
     pub(crate) idempotency_keys: Option<KeyReport>,
     pub(crate) effects: Option<EffectReport>,
+    /// The new fields to which commands have recently written before the group had switched.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) discarded_fields: Vec<String>,
+    /// Whether the group has paused for a snapshot that the node's release cannot save.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_paused_by_upcast: bool,
 }
 
 #[derive(Default, Serialize, Deserialize)]

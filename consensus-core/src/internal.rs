@@ -7,9 +7,18 @@ pub use crate::protocols::eventual::host::set_eventual_bug;
 pub use crate::{
     base::invariant::{Checked, Violation, assert_holds, require},
     protocols::{
-        eventual::{invariants::check_eventual_indexes, rounds::pull_times},
+        eventual::{
+            field_types::{FieldTypes, check_field_types},
+            invariants::check_eventual_indexes,
+            rounds::pull_times,
+        },
         multi_paxos::quorum_rule::{Phase1, QuorumRule, set_quorum_rule},
-        pbft::{key_history::next_keyring, log_time::VOUCHED_TIME_FROM},
+        pbft::{
+            byzantine_config::withhold_approval,
+            checkpoints::is_checkpoint_disputed,
+            key_history::next_keyring,
+            log_time::{VOUCHED_TIME_FROM, log_time_of, report_log_time},
+        },
         regions::invariants::{check_map, check_round},
     },
     server::{
@@ -28,6 +37,26 @@ pub use crate::{
         transaction::invariants::check_coordinator,
     },
 };
+
+/// Returns whether a PBFT replica executes nothing more until its next epoch has begun.
+pub fn is_pbft_paused(state: &crate::protocols::pbft::State) -> bool {
+    state.has_executed_stop()
+}
+
+/// Returns whether an EPaxos replica executes nothing more until its next epoch has begun.
+#[cfg(feature = "epaxos")]
+pub fn is_epaxos_paused(state: &crate::protocols::epaxos::State) -> bool {
+    state.has_reached_stop()
+}
+
+/// Puts a known bug back into the transactions of a node, for tests that must find it.
+#[cfg(feature = "mutants")]
+pub fn set_commit_bug<R: crate::protocols::atomic_commit::CommitRole>(
+    transactions: &mut crate::protocols::atomic_commit::Transactions<R>,
+    bug: Option<crate::base::node_mutant::Mutant>,
+) {
+    transactions.node_bugs = crate::base::bug_switch::Bugs::maybe(bug);
+}
 
 /// Puts a known bug back into a replica, for tests that must find it.
 #[cfg(feature = "mutants")]

@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use consensus_core::{
     Input, WallTime,
+    internal::{is_checkpoint_disputed, is_pbft_paused, log_time_of},
     pbft::{self, Control, Pbft, Request, Role, State},
     server::ProtocolOutput,
 };
 
 use crate::group::{
     role::{Hosted, HostedLog, RoleActor, RoleContext},
-    status::EpochKeys,
+    status::{EpochKeys, PbftLog},
 };
 
 /// The actor of the replica that proposes.
@@ -29,6 +30,17 @@ impl Hosted for Pbft {
             Role::Backup(role) => Backup::launch(role, context, first),
             Role::ViewChanging(role) => ViewChanging::launch(role, context, first),
         }
+    }
+
+    fn pbft_log(state: &State) -> Option<PbftLog> {
+        Some(PbftLog {
+            time: log_time_of(state),
+            is_snapshot_disputed: is_checkpoint_disputed(state),
+        })
+    }
+
+    fn is_paused_for_change(state: &State) -> Option<bool> {
+        Some(is_pbft_paused(state))
     }
 
     fn take_notices(state: &mut State) -> Vec<ProtocolOutput> {

@@ -2,6 +2,7 @@
 
 use consensus_core::{
     Effect, Index, Input, Token,
+    internal::is_checkpoint_disputed,
     pbft::{
         Batch, Checkpoint, ClientTable, Executed, Message, Sequence, StableCheckpoint, StatePart,
         Watermark,
@@ -61,6 +62,18 @@ pub(crate) fn with_checkpoint() -> Replica {
         replica.receive(from, Message::Checkpoint(config(from).sign(checkpoint)));
     }
     replica
+}
+
+// Goal: a checkpoint counts as disputed once no quorum can agree on it, and not for one faulty vote.
+#[test]
+fn checkpoint_is_disputed_without_a_possible_quorum() {
+    let mut replica = Replica::new(2);
+    let own = take_snapshot(&mut replica);
+    let other = Checkpoint { state: Batch::null(), ..own };
+    for (from, checkpoint, is_disputed) in [(1, other, false), (3, own, false), (4, other, true)] {
+        replica.receive(from, Message::Checkpoint(config(from).sign(checkpoint)));
+        assert_eq!(is_checkpoint_disputed(replica.process.state()), is_disputed);
+    }
 }
 
 // Goal: a replica forgets its proofs only when a quorum has the decisions on disk (PBFT-P20).

@@ -3,21 +3,26 @@
 use std::{panic::catch_unwind, time::Duration};
 
 use consensus_core::{
-    Effect, Input, WallTime,
+    Effect, Input, Time, WallTime,
+    client::{self, Attempt, Attempted},
     codec::{Decode, Encode},
+    internal::{log_time_of, report_log_time},
     mutants::{Bug, NodeMutant},
-    pbft::{Control, Message, REQUEST_LIFETIME},
+    pbft::{Batch, Control, Message, REQUEST_LIFETIME, RemoteClient, Request},
     replica::{Envelope, GroupCommand},
     transaction::TransactionId,
 };
 
 use crate::{
-    group::{CLIENT, NOW, batch_of, config_with_bug, id, keyed, request, request_with},
+    group::{
+        CLIENT, NOW, batch_of, command, config, config_with_bug, id, keyed, request, request_with,
+        signer,
+    },
     replica::Replica,
 };
 
-fn vouch(replica: &mut Replica, signer: u64, time: WallTime) {
-    replica.decide(batch_of(request_with(signer, |body| {
+fn vouch(replica: &mut Replica, from: u64, time: WallTime) {
+    replica.decide(batch_of(request_with(from, |body| {
         body.client.instance = u64::MAX;
         body.time = time;
     })));
@@ -41,6 +46,39 @@ fn check_vouched_time(bug: Option<Bug>) {
     vouch(&mut replica, 3, later);
     assert_eq!(time_of_command(&mut replica, CLIENT, "second"), Some(later));
     assert_eq!(time_of_command(&mut replica, 1, "withheld"), None);
+}
+
+fn next_request(client: &mut RemoteClient) -> Request {
+    client.push(Attempted { attempt: Attempt(1), request: client::Request::Propose(command("a")) });
+    client.poll(Time::ZERO, NOW, &mut Vec::new()).expect("no request is in flight").clone()
+}
+
+// Goal: a remote client dates its requests by a time that a correct replica has reported. They are
+// then executed once, and expire by the time in the log.
+#[test]
+fn remote_client_follows_the_time_in_the_log() {
+    let ahead = NOW + 10 * REQUEST_LIFETIME;
+    let mut replica = Replica::new(2);
+    replica.decide(Batch { time: ahead, requests: vec![request(1, "early")] });
+    let mut client = RemoteClient::new(signer(CLIENT), 1);
+    let expired = next_request(&mut client);
+    assert_eq!(replica.decide(batch_of(expired.clone())), []);
+
+    for (from, time) in [(4, WallTime(u64::MAX)), (2, log_time_of(replica.process.state()))] {
+        assert!(!client.is_idle());
+        let report = report_log_time(&expired.body, time).expect("the log is ahead");
+        client.on_reply(&config(from).sign(report), &mut Vec::new());
+    }
+    let dated = next_request(&mut client);
+    assert_eq!(dated.body.time, ahead);
+
+    let mut withholding = replica.clone();
+    assert_eq!(replica.decide(batch_of(dated.clone())).len(), 1);
+    assert_eq!(replica.decide(batch_of(dated.clone())), []);
+    for from in [3, 4] {
+        vouch(&mut withholding, from, ahead + 2 * REQUEST_LIFETIME);
+    }
+    assert_eq!(withholding.decide(batch_of(dated)), []);
 }
 
 // Goal: a faulty replica and a client move the time only as far as a correct replica vouches for.
@@ -88,12 +126,12 @@ fn vouched_time_keeps_its_pace() {
 fn demands_wait_for_the_update() {
     let demand =
         keyed(GroupCommand::DemandDecision { id: TransactionId(1), expires: NOW }.encoded());
-    for (signer, is_updated, votes) in [(4, false, false), (4, true, true), (CLIENT, true, false)] {
+    for (from, is_updated, votes) in [(4, false, false), (4, true, true), (CLIENT, true, false)] {
         let mut backup = Replica::new(2);
         if is_updated {
             backup.input(Input::Control(Control::Pace(NOW, 50)));
         }
-        backup.propose(&batch_of(request_with(signer, |body| body.commands.push(demand.clone()))));
+        backup.propose(&batch_of(request_with(from, |body| body.commands.push(demand.clone()))));
         assert_eq!(backup.has_voted(), votes);
     }
 }

@@ -3,7 +3,7 @@
 use std::{sync::LazyLock, time::Duration};
 
 use consensus_core::{
-    pbft::REQUEST_LIFETIME,
+    pbft::Keyring,
     sorted::{self, SortedMap},
 };
 
@@ -49,6 +49,12 @@ fn check_epochs(node: &NodeStatus, out: &mut Findings) {
     let Some(listed) = diagnosis(node).key_epoch.filter(|_| node.standing == "member") else {
         return;
     };
+    if diagnosis(node).has_unchecked_keys {
+        out.add(
+            format!("node {id} has started with a public.json that does not count as approved"),
+            "run `keys approve` there, which accepts the file or says what is wrong with it",
+        );
+    }
     if let Some(epoch) = statuses().map(|pbft| pbft.epoch).max().filter(|epoch| *epoch > listed) {
         out.add(
             format!("the public.json of node {id} has epoch {listed}, but its groups use {epoch}"),
@@ -260,17 +266,29 @@ fn check_log_time(nodes: &[&NodeStatus], out: &mut Findings) {
     if slowed.len() > 1 {
         problem += &format!("; {} groups are slowed in all", slowed.len());
     }
-    let fix = match group.pbft {
-        Some(_) if Duration::from_millis(effects.log_time_ahead_ms) > REQUEST_LIFETIME => {
-            "check the clocks; if clients from `connect` get no answers, call over HTTP, or restore \
-             a backup: docs/clocks.md#after-the-clocks-were-ahead"
-        }
-        Some(_) | None => {
-            "check the clocks; if they are right, wait twice that time, or restart the nodes one at \
-             a time with `clock_slew = 0`: docs/clocks.md#after-the-clocks-were-ahead"
-        }
-    };
-    out.add(problem, fix);
+    out.add(
+        problem,
+        "check the clocks; if they are right, wait twice that time, or restart the nodes one at a \
+         time with `clock_slew = 0`: docs/clocks.md#after-the-clocks-were-ahead",
+    );
+}
+
+/// Reports a group under PBFT whose replicas save different snapshots at the same position.
+///
+/// Two releases may do that during an update. A node forgets the dispute when it restarts, so fewer
+/// than a quorum remember it once the update has ended.
+fn check_snapshots(nodes: &[&NodeStatus], group: &GroupState, out: &mut Findings) {
+    let name = &group.name;
+    let statuses = nodes.iter().filter_map(|node| find_group(node, name)?.pbft.as_ref());
+    let reporter_count = statuses.filter(|pbft| pbft.is_snapshot_disputed).count();
+    if !group.members.is_empty() && reporter_count >= Keyring::quorum_of(group.members.len()) {
+        out.add(
+            format!("no quorum agrees on a snapshot of {name}, so its log keeps growing"),
+            "finish any rolling update; otherwise make the state serialize to the same bytes on all \
+             nodes, above all its nested fields with `#[replica(trust)]`: \
+             docs/protocols/pbft.md#writing-a-state-for-pbft",
+        );
+    }
 }
 
 impl<'a> Cluster<'a> {
@@ -294,6 +312,7 @@ impl<'a> Cluster<'a> {
         for node in &self.nodes {
             self.check_node(node, out);
             check_storage(node, out);
+            super::updates::check(node, out);
             check_epochs(node, out);
             check_latest_keys(node, &self.nodes, out);
             check_same_keys(self.nodes[0], node, out);
@@ -308,6 +327,7 @@ impl<'a> Cluster<'a> {
                 self.check_state(&node.node, &group.name, group, out);
                 check_keys(node, group, out);
                 check_effects(node, group, out);
+                check_snapshots(&self.nodes, group, out);
             }
         }
         super::regions::check(self.placement, out);
@@ -692,6 +712,13 @@ impl<'a> Cluster<'a> {
         if group.disk_stalls && self.node(node).is_none_or(|status| !status.disk_full) {
             let fix = format!("read its log; if the disk is faulty, {}", self.replace(node));
             out.add(format!("the disk of node {node} stalls"), fix);
+        }
+        if let Some(key) = group.eventual.as_ref().and_then(|data| data.unmerged_key.as_ref()) {
+            out.add(
+                format!("the state of the key {key:?} of {name} is too large for node {node}"),
+                "give all nodes the same `journal.segment_bytes`; if that does not help, raise it, \
+                 or remove something from that state",
+            );
         }
         if group.transactions.oldest_ms > Some(IN_DOUBT_MS_MAX) {
             out.add(

@@ -5,11 +5,13 @@ use bytes::Bytes;
 use consensus_core::{
     client::{self, Attempted, Response},
     codec::{Decode, Encode},
+    internal::report_log_time,
     pbft::{Digest, EpochProofs, Evidence, Reply, Request},
 };
 
 use super::{ByzantineContext, ReplicaContext, host::Server};
 use crate::{
+    base::{known_bugs::KnownBug, sync::lock},
     group::status::EpochKeys,
     net::{
         keys::{
@@ -76,6 +78,12 @@ impl SignedReplies {
         if let Some(reply) = server.signed_reply(digest) {
             send(context, client, reply);
             return None;
+        }
+        let log_time = lock(&context.group_status.pbft_log).time;
+        if let Some(report) = report_log_time(&request.body, log_time)
+            && !KnownBug::LogTimeUnreported.is_back()
+        {
+            send(context, client, &report);
         }
         self.waiting.push(waiting);
         Some(request)

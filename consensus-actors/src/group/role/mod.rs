@@ -31,7 +31,7 @@ use crate::{
     base::{abort::AbortOnPanic, clock::NodeClock, runtime},
     group::{
         role_slot::{RoleSlot, SlotRequest},
-        status::EpochKeys,
+        status::{EpochKeys, PbftLog},
     },
 };
 
@@ -45,6 +45,15 @@ pub(crate) trait Hosted: Seated<Message: Encode + Decode, Record: Encode + Decod
 
     /// Returns how many proposals took the fast path, and how many there were, if there is one.
     fn paths(_: &Self::State) -> Option<[u64; 2]> {
+        None
+    }
+
+    fn pbft_log(_: &Self::State) -> Option<PbftLog> {
+        None
+    }
+
+    /// Returns whether the group has paused for a change of members, if the protocol does that.
+    fn is_paused_for_change(_: &Self::State) -> Option<bool> {
         None
     }
 
@@ -90,6 +99,10 @@ pub(crate) trait EffectSink<P: Seated>: 'static {
     fn publish(&mut self, status: Status);
     /// Publishes [`Hosted::paths`].
     fn publish_paths(&mut self, _: [u64; 2]) {}
+    /// Publishes [`Hosted::pbft_log`].
+    fn publish_pbft_log(&mut self, _: PbftLog) {}
+    /// Publishes [`Hosted::is_paused_for_change`].
+    fn publish_pause(&mut self, _: bool) {}
     /// Publishes [`Hosted::take_new_keys`].
     fn publish_keys(&mut self, _: EpochKeys) {}
     fn is_replica_on_disk(&self) -> bool {
@@ -173,6 +186,12 @@ impl<P: Hosted> RoleContext<P> {
         self.sink.publish(status);
         if let Some(paths) = P::paths(&self.state) {
             self.sink.publish_paths(paths);
+        }
+        if let Some(log) = P::pbft_log(&self.state) {
+            self.sink.publish_pbft_log(log);
+        }
+        if let Some(is_paused) = P::is_paused_for_change(&self.state) {
+            self.sink.publish_pause(is_paused);
         }
         self.slot.set_at_rest(P::is_idle(&self.state) && self.outputs.is_empty());
     }

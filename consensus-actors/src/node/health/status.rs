@@ -123,7 +123,7 @@ pub(super) fn describe_status(node: NodeId, name: &str, group: &Group) -> GroupS
         versions,
         members: status.membership.members().map(NodeId::number).collect(),
         eventual,
-        pbft: group.log.status.byzantine().as_ref().map(describe_byzantine),
+        pbft: group.log.status.byzantine().map(|status| describe_byzantine(group, &status)),
         epaxos: lock(&group.log.status.paths)
             .map(|[fast, instances]| EPaxosStatus { instances, fast }),
     }
@@ -138,7 +138,10 @@ fn describe_comparison((index, verdict): (Index, Verdict)) -> Comparison {
     Comparison { index: index.0, result: result.into(), fields }
 }
 
-fn describe_byzantine(ByzantineStatus { keys, evidence }: &ByzantineStatus) -> PbftStatus {
+fn describe_byzantine(
+    group: &Group,
+    ByzantineStatus { keys, evidence }: &ByzantineStatus,
+) -> PbftStatus {
     let evidence = evidence.iter().map(|(evidence, path)| Evidence {
         content: evidence.clone(),
         file: path.as_ref().map(|path| path.display().to_string()),
@@ -148,6 +151,7 @@ fn describe_byzantine(ByzantineStatus { keys, evidence }: &ByzantineStatus) -> P
     PbftStatus {
         epoch: keyring.epoch(),
         approved_epoch: keys.approved.as_ref().map(|next| next.epoch()),
+        is_snapshot_disputed: lock(&group.log.status.pbft_log).is_snapshot_disputed,
         faulty_max: keyring.faulty_max(),
         signed: counters.signed.load(Relaxed),
         verified: counters.verified.load(Relaxed),

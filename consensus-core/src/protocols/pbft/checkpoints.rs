@@ -108,6 +108,19 @@ impl Checkpoints {
     }
 }
 
+/// Returns whether the votes for the last checkpoint that this process has signed differ so much that
+/// no quorum can agree on it. Faulty replicas alone are too few for that.
+pub fn is_checkpoint_disputed(state: &State) -> bool {
+    let Checkpoints { last_signed, latest, votes, .. } = &state.checkpoints;
+    let Some((sequence, _)) = last_signed.filter(|(signed, _)| *signed > latest.sequence()) else {
+        return false;
+    };
+    let bodies = || votes.values().filter_map(|votes| Some(votes.get(&sequence)?.body));
+    let equal_counts = bodies().map(|body| bodies().filter(|other| *other == body).count());
+    let missing_count = state.config.keyring().replicas().len().saturating_sub(bodies().count());
+    equal_counts.max().is_some_and(|count| count + missing_count < state.config.quorum())
+}
+
 impl State {
     /// Returns whether this replica's next request asks for a checkpoint.
     pub(super) fn request_checkpoint_if_due(&mut self) -> bool {

@@ -10,7 +10,7 @@ use super::{
     state::{Notice, State},
 };
 use crate::{
-    base::{codec::Encode, hash::keyed_digest},
+    base::{codec::Encode, hash::keyed_digest, time::WallTime},
     contract::{
         log::Decided,
         process::{Effect, Effects, Ticket},
@@ -57,8 +57,9 @@ impl State {
                 self.clients.record(&request.body);
                 self.pool.on_served(request.body.client.key, self.now);
                 wants_checkpoint |= request.body.wants_checkpoint;
-                if !self.has_expired_in_log(&request.body) {
-                    self.execute_request(request, out);
+                let time = self.log_time();
+                if !self.has_expired_in_log(&request.body, time) {
+                    self.execute_request(request, time, out);
                 }
             }
         }
@@ -75,14 +76,13 @@ impl State {
         out.push(Effect::Apply(vec![Decided { index: self.index, command: None, ticket: None }]));
     }
 
-    fn execute_request(&mut self, request: &Request, out: &mut Effects<Pbft>) {
+    fn execute_request(&mut self, request: &Request, time: WallTime, out: &mut Effects<Pbft>) {
         let own_request = self.calls.in_flight.take_if(|sent| sent.request == *request);
         let signed_at = own_request.as_ref().map(|sent| sent.signed_at);
         let (commands, reads) = match own_request {
             Some(sent) => (sent.commands, sent.reads),
             None => self.remote_tickets(request),
         };
-        let time = self.log_time();
         let mut tickets = commands.into_iter();
         let mut entries = Vec::with_capacity(request.body.commands.len());
         for command in &request.body.commands {

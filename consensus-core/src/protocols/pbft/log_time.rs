@@ -8,13 +8,21 @@
 //! A replica vouches with an empty request of a reserved instance, whose time the client table
 //! keeps like that of any other. Correct replicas send none before all members know this rule. So
 //! earlier releases compute the same table and the same time, whatever faulty replicas send.
+//!
+//! A request that is dated by a correct clock may then seem to have expired. So replicas *report* the
+//! time in the log to a remote client, which dates its next requests by it. No rule against replays
+//! is relaxed for this.
 
 use std::time::Duration;
+
+use bytes::Bytes;
 
 use super::{
     Pbft,
     client_table::REQUEST_LIFETIME,
-    message::Message,
+    keyring::REPLICAS_MAX,
+    keys::Digest,
+    message::{Message, Reply},
     request::{ClientId, Request, RequestBody},
     state::State,
 };
@@ -34,6 +42,37 @@ pub const VOUCHED_TIME_FROM: u32 = 8;
 const VOUCHING_INSTANCE: u64 = u64::MAX;
 
 const VOUCH_EVERY: Duration = Duration::from_secs(1);
+
+/// A remote client numbers its requests from here on once it dates them by the log.
+pub(super) const FIRST_NUMBER_BY_LOG: u64 = 1 << 63;
+
+/// A client whose request is dated earlier than the log by more than this gets a report.
+const UNREPORTED_LAG_MAX: Duration = Duration::from_secs(60);
+
+/// Returns the time that commands see.
+pub fn log_time_of(state: &State) -> WallTime {
+    state.log_time()
+}
+
+/// Returns the report for the client of a request, if it needs one.
+pub fn report_log_time(request: &RequestBody, log_time: WallTime) -> Option<Reply> {
+    (log_time.since(request.time) > UNREPORTED_LAG_MAX).then(|| Reply {
+        request: digest_in_report(request.digest()),
+        responses: vec![Bytes::copy_from_slice(&log_time.0.to_le_bytes())],
+    })
+}
+
+/// Returns the time in a reply that is a report for the request with this digest.
+pub(super) fn reported_log_time(reply: &Reply, request: Digest) -> Option<WallTime> {
+    let [time] = &reply.responses[..] else { return None };
+    let time = u64::from_le_bytes(time[..].try_into().ok()?);
+    (reply.request == digest_in_report(request)).then_some(WallTime(time))
+}
+
+/// No request has this digest, so clients of earlier releases ignore a report.
+fn digest_in_report(request: Digest) -> Digest {
+    Digest::of("log time", &[request.as_bytes()])
+}
 
 /// This replica's part in vouching.
 #[derive(Clone, Debug, Default)]
@@ -56,25 +95,35 @@ impl State {
     /// Returns the time that commands see. It depends only on the executed batches.
     pub(super) fn log_time(&self) -> WallTime {
         let keyring = self.config.keyring();
-        let vouched_by = |replica| {
-            let entry = self.clients.keys.get(&keyring.replica(replica)?.id())?;
-            Some(entry.instances.get(&VOUCHING_INSTANCE)?.time)
-        };
-        let mut times = Vec::from_iter(keyring.replicas().filter_map(vouched_by));
-        times.sort_unstable();
+        let mut times = [WallTime::default(); REPLICAS_MAX];
+        let mut ahead_count = 0;
+        for key in keyring.replicas.values() {
+            let entry = self.clients.keys.get(&key.id());
+            let vouched = entry.and_then(|entry| entry.instances.get(&VOUCHING_INSTANCE));
+            if let Some(vouched) = vouched.filter(|vouched| vouched.time > self.clients.time) {
+                times[ahead_count] = vouched.time;
+                ahead_count += 1;
+            }
+        }
+        // This is empty unless the log is ahead of the clocks, or a replica is faulty.
+        let ahead = &mut times[..ahead_count];
+        ahead.sort_unstable();
         let trusts_any = self.config.log.node_bugs().has(NodeMutant::TimeOfOneReplica);
         let distrusted = if trusts_any { 0 } else { keyring.faulty_max() };
-        let vouched = times.into_iter().nth_back(distrusted).unwrap_or_default();
-        vouched.max(self.clients.time)
+        ahead.iter().nth_back(distrusted).copied().unwrap_or(self.clients.time)
     }
 
-    /// Returns whether a replica's request was withheld for too long while the log was ahead.
+    /// Returns whether a request was withheld for too long while the log was ahead.
     ///
-    /// The client table measures the age by the time of batches. That suits remote clients, which
-    /// date their requests by their clocks. But replicas date theirs by the log.
-    pub(super) fn has_expired_in_log(&self, request: &RequestBody) -> bool {
-        self.log_time().since(request.time) > REQUEST_LIFETIME
-            && self.config.keyring().is_replica(request.client.key)
+    /// The client table measures the age by the time of batches. That suits remote clients while
+    /// they date their requests by their clocks. But replicas always date theirs by the log.
+    pub(super) fn has_expired_in_log(&self, request: &RequestBody, log_time: WallTime) -> bool {
+        let is_dated_by_log = || {
+            request.number >= FIRST_NUMBER_BY_LOG
+                || self.config.keyring().is_replica(request.client.key)
+        };
+        log_time.since(request.time) > REQUEST_LIFETIME
+            && is_dated_by_log()
             && !self.config.log.node_bugs().has(NodeMutant::RequestOutlivesKey)
     }
 

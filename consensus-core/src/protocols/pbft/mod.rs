@@ -29,9 +29,9 @@
 mod admission;
 mod agreement;
 mod backup;
-mod byzantine_config;
+pub(crate) mod byzantine_config;
 mod changes;
-mod checkpoints;
+pub(crate) mod checkpoints;
 mod client_table;
 mod config;
 mod describe;

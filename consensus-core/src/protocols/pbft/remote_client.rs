@@ -6,9 +6,11 @@
 use std::{collections::VecDeque, time::Duration};
 
 use super::{
+    client_table::REQUEST_LIFETIME,
     epoch_proof::{EpochProof, proofs_after},
     keyring::Keyring,
     keys::Digest,
+    log_time::{FIRST_NUMBER_BY_LOG, reported_log_time},
     message::{Reply, Signed},
     mutant::Mutant,
     request::{ClientId, REQUEST_BYTES_MAX, Request, RequestBody, count_fitting},
@@ -18,7 +20,7 @@ use crate::{
     base::{
         bug_switch::Bugs,
         codec::Decode,
-        sorted::SortedMap,
+        sorted::{self, SortedMap},
         time::{Time, WallTime},
     },
     client,
@@ -40,6 +42,8 @@ pub struct RemoteClient {
     signer: Signer,
     id: ClientId,
     number: u64,
+    /// The latest time that the log is known to have reached. No request is dated earlier.
+    log_time: WallTime,
     waiting: VecDeque<Attempted>,
     in_flight: Option<PendingRequest>,
     sends: u32,
@@ -52,6 +56,8 @@ struct PendingRequest {
     digest: Digest,
     attempts: Vec<Attempt>,
     replies: SortedMap<NodeId, Reply>,
+    /// The time in the log, as each replica has reported it.
+    log_times: SortedMap<NodeId, WallTime>,
     sent: u32,
     due: Time,
 }
@@ -64,6 +70,7 @@ impl RemoteClient {
             signer,
             id,
             number: 0,
+            log_time: WallTime::default(),
             waiting: VecDeque::new(),
             in_flight: None,
             sends: SENDS_MIN,
@@ -94,6 +101,7 @@ impl RemoteClient {
         if let Some(pending) = &mut self.in_flight {
             pending.request = self.signer.sign_request((*pending.request.body).clone());
             pending.replies.clear();
+            pending.log_times.clear();
             pending.sent = 0;
             pending.due = Time::ZERO;
         }
@@ -116,9 +124,7 @@ impl RemoteClient {
             |pending: &mut PendingRequest| now >= pending.due && pending.sent >= self.sends;
         if let Some(lost) = self.in_flight.take_if(is_lost) {
             self.sends = SENDS_MAX.min(self.sends * 2);
-            for attempt in lost.attempts {
-                out.push(refused(attempt, SubmitError::LeadershipLost));
-            }
+            lost.give_up(out);
         }
         if self.in_flight.is_none() {
             self.in_flight = self.next_request(wall, out);
@@ -132,7 +138,7 @@ impl RemoteClient {
     fn next_request(&mut self, wall: WallTime, out: &mut Vec<Response>) -> Option<PendingRequest> {
         let sizes = self.waiting.iter().map(|waiting| waiting.request.size());
         let count = count_fitting(sizes, REQUEST_BYTES_MAX);
-        let mut body = RequestBody::new(self.id, self.number + 1, wall);
+        let mut body = RequestBody::new(self.id, self.number + 1, wall.max(self.log_time));
         let mut attempts = Vec::new();
         let mut reads = Vec::new();
         for Attempted { attempt, request } in
@@ -162,6 +168,7 @@ impl RemoteClient {
             digest,
             attempts,
             replies: SortedMap::new(),
+            log_times: SortedMap::new(),
             sent: 0,
             due: Time::ZERO,
         })
@@ -171,6 +178,11 @@ impl RemoteClient {
     pub fn on_reply(&mut self, reply: &Signed<Reply>, out: &mut Vec<Response>) {
         let verifier = self.signer.verifier();
         let Some(pending) = &mut self.in_flight else { return };
+        if let Some(time) = reported_log_time(&reply.body, pending.digest)
+            && verifier.is_signed(reply)
+        {
+            return self.on_log_time(reply.signer, time, out);
+        }
         if reply.body.request != pending.digest || !verifier.is_signed(reply) {
             return;
         }
@@ -187,6 +199,33 @@ impl RemoteClient {
         }));
         self.in_flight = None;
         self.sends = SENDS_MIN;
+    }
+
+    /// Counts a replica's report that the log is ahead of the request in flight.
+    fn on_log_time(&mut self, replica: NodeId, time: WallTime, out: &mut Vec<Response>) {
+        let trusts_any = self.bugs.has(Mutant::ReplyOfOne);
+        let distrusted = if trusts_any { 0 } else { self.keyring().faulty_max() };
+        let Some(pending) = &mut self.in_flight else { return };
+        pending.log_times.insert(replica, time);
+        let mut times = Vec::from_iter(pending.log_times.values().copied());
+        sorted::sort(&mut times);
+        // A request from the future could be withheld until its idempotency key has expired.
+        let Some(reached) = times.into_iter().nth_back(distrusted) else { return };
+        self.log_time = self.log_time.max(reached);
+        self.number = self.number.max(FIRST_NUMBER_BY_LOG);
+        let has_expired = reached.since(pending.request.body.time) > REQUEST_LIFETIME;
+        if let Some(expired) = self.in_flight.take_if(|_| has_expired) {
+            expired.give_up(out);
+        }
+    }
+}
+
+impl PendingRequest {
+    /// Gives the calls back with an unknown outcome. They go into a new request.
+    fn give_up(self, out: &mut Vec<Response>) {
+        for attempt in self.attempts {
+            out.push(refused(attempt, SubmitError::LeadershipLost));
+        }
     }
 }
 

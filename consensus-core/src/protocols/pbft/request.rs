@@ -32,7 +32,7 @@ pub struct RequestBody {
     pub client: ClientId,
     /// The number of the request, from 1. A client has one request in flight.
     pub number: u64,
-    /// The client's clock when it signed the request.
+    /// The client's clock when it signed the request, or the time in the log if that was later.
     pub time: WallTime,
     /// The commands, each in its envelope.
     pub commands: Vec<Bytes>,

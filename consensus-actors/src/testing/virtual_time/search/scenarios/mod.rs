@@ -9,18 +9,23 @@ mod clocks;
 mod directories;
 mod forced_decisions;
 mod handover;
+mod key_lifetime;
 mod keys;
 mod lean;
 mod leases;
 mod members;
+mod mixed_protocols;
+mod pbft;
 mod remote;
 mod repairs;
+mod restores;
 mod rotations;
 mod sagas;
 mod settings;
 mod single_cases;
 mod sinks;
 mod tokens;
+mod updates;
 
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 

@@ -41,7 +41,7 @@ fn setup_with(service: &Service, wrong: WrongSetting) -> Setup {
 }
 
 /// Returns the findings of `doctor` on a node, one in each line.
-async fn doctor(service: &Rc<Service>, node: u64) -> String {
+pub(super) async fn doctor(service: &Rc<Service>, node: u64) -> String {
     sleep(Duration::from_secs(5)).await;
     let host = service.running(node);
     let shared = host.shared();
