@@ -6,7 +6,8 @@ use super::{DataDirectory, identity_file::JournalState, missing_journal};
 use crate::{
     base::error::{Code, Error, Result},
     config::{Settings, table::JOURNAL_SEGMENT},
-    storage::journal::{FileDisk, NodeDisk},
+    storage::journal::{FileDisk, NodeDisk, Parking},
+    surroundings::DiskPath,
 };
 
 pub(in crate::node) fn journal_config(settings: &Settings) -> journal::Config {
@@ -54,6 +55,18 @@ pub(in crate::node) fn open_journal(
             Ok(opened)
         }
     }
+}
+
+/// Adds the records that were moved out of the journal to those that are in it.
+pub(in crate::node) fn restore_parked(
+    data: &DiskPath,
+    recovered: &mut Recovered,
+) -> Result<Parking> {
+    let parking = Parking::restore(data, recovered).map_err(|error| {
+        Error::new(Code::JournalCorrupt, format!("the journal in {}: {error}", data.display()))
+    })?;
+    parking.remove_unused_files(data);
+    Ok(parking)
 }
 
 fn journal_error(error: &JournalError, settings: &Settings) -> Error {

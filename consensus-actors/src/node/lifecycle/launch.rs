@@ -79,7 +79,9 @@ use crate::{
         access::security::Security,
         backup::copies::SCRATCH,
         data_directory::{
-            DataDirectory, identity_file::IdentityFile, open_journal::{open_journal, restore_parked},
+            DataDirectory,
+            identity_file::IdentityFile,
+            open_journal::{open_journal, restore_parked},
             peer_disk_file::PeerDiskFile,
         },
         directory::{self, LocalDirectory},

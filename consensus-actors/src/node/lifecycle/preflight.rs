@@ -28,7 +28,7 @@ use crate::{
         directory::members::first_membership,
         hosting::group_config,
     },
-    storage::group_files,
+    storage::{group_files, journal::Parking},
     surroundings::DiskPath,
 };
 
@@ -141,7 +141,10 @@ fn check_journal(data: &DiskPath, identity_file: &IdentityFile, settings: &Setti
     let id = JournalId(identity_file.incarnation);
     // The journal of a running node can seem damaged, so only the start judges that.
     let opened = Journal::open(ReadOnlyDisk(directory), id, journal::Config::default());
-    let Ok((_, recovered)) = opened else { return Ok(()) };
+    let Ok((_, mut recovered)) = opened else { return Ok(()) };
+    if Parking::restore(data, &mut recovered).is_err() {
+        return Ok(());
+    }
     let mut verdicts = Vec::new();
     for (group, name) in groups {
         let configured = settings.group(&name);

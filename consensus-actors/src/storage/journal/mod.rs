@@ -11,7 +11,8 @@
 //!
 //! A request may have no effect: the group may not have started yet, its snapshot may fail or be
 //! skipped, and an eventual group waits for several requests. So a group that still needs the oldest
-//! file is asked again whenever the journal has grown by a file.
+//! file is asked again whenever the journal has grown by a file. If the node does not host the
+//! group, its records move to a file of their own (`journal/parking.rs`).
 //!
 //! # Durability
 //!
@@ -27,6 +28,7 @@
 
 mod files;
 mod local_files;
+mod parking;
 mod records;
 mod released;
 mod sequential;
@@ -48,6 +50,7 @@ use consensus_core::{
     sorted::{SortedMap, SortedSet},
 };
 pub(crate) use files::{FileDisk, disk_error, list_files};
+pub(crate) use parking::{PARKING_FROM, Parking, ParkingPlace};
 pub(crate) use records::Records;
 pub(crate) use released::{is_full, with_room};
 use writer::SharedJournal;
@@ -109,6 +112,10 @@ impl Message for Register {
     type Result = ();
 }
 
+impl Message for ParkingPlace {
+    type Result = ();
+}
+
 impl Message for Append {
     type Result = ();
 }
@@ -150,6 +157,7 @@ pub(crate) struct JournalActor {
     thread: Option<Thread>,
     groups: SortedMap<GroupId, Arc<dyn Durability>>,
     deleted: SortedSet<GroupId>,
+    parking_place: Option<ParkingPlace>,
     /// The newest waiting record of each group.
     waiting: SortedMap<GroupId, Token>,
     /// The number of messages whose records wait.
@@ -170,6 +178,7 @@ impl JournalActor {
             thread: None,
             groups: SortedMap::new(),
             deleted: SortedSet::new(),
+            parking_place: None,
             waiting: SortedMap::new(),
             waiting_messages: 0,
             is_commit_scheduled: false,
@@ -177,6 +186,12 @@ impl JournalActor {
             segments_at_request: SortedMap::new(),
             directory_asked_for: None,
         }
+    }
+
+    /// Sets what the start of the node has found out about parked records.
+    pub(crate) fn with_parking(self, parking: Parking) -> Self {
+        self.shared.writer().parking = parking;
+        self
     }
 
     /// Returns the counter of durable batches. It counts from the creation of the journal, not from
@@ -263,10 +278,18 @@ impl JournalActor {
             }
             // The node may be starting, and host the group in a moment.
             None if is_first_request => {}
+            None => self.park(group),
+        }
+    }
+
+    fn park(&self, group: GroupId) {
+        let open_place = self.parking_place.as_ref().filter(|place| (place.is_open)());
+        match open_place.filter(|_| !KnownBug::UnhostedGroupKeepsJournal.is_back()) {
+            Some(place) => _ = self.shared.writer().park(group, place),
             None => tracing::warn!(
                 ?group,
-                "the journal keeps old files for a group that this node does not host; host the \
-                 group again, so that the files can be removed"
+                "the journal keeps old files for a group that this node does not host; update the \
+                 framework on all nodes, or host the group again"
             ),
         }
     }
@@ -307,10 +330,19 @@ impl Handler<Register> for JournalActor {
 
     fn handle(&mut self, register: Register, _: &mut Self::Context) {
         let _guard = AbortOnPanic("journal");
+        self.shared.writer().parking.exclude(register.group);
         match register.durability {
             Some(durability) => self.groups.insert(register.group, durability),
             None => self.groups.remove(&register.group),
         };
+    }
+}
+
+impl Handler<ParkingPlace> for JournalActor {
+    type Result = ();
+
+    fn handle(&mut self, place: ParkingPlace, _: &mut Self::Context) {
+        self.parking_place = Some(place);
     }
 }
 

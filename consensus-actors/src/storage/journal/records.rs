@@ -5,7 +5,9 @@ use std::sync::Arc;
 use actix::Addr;
 use consensus_core::{GroupId, Token, codec::Encode};
 
-use super::{Append, Compact, Durability, Flush, JournalActor, Register, writer::SharedJournal};
+use super::{
+    Append, Compact, Durability, Flush, JournalActor, ParkingPlace, Register, writer::SharedJournal,
+};
 
 /// The maximum number of bytes that a role's thread writes to the journal itself. With more records
 /// the thread is busy, and should continue its work while the journal's thread writes.
@@ -74,6 +76,13 @@ impl Records {
         shared.add_unsettled();
         journal.do_send(Append { group, records, upto });
         None
+    }
+
+    /// Lets the journal move the records of groups that the node does not host to this place.
+    pub(crate) fn set_parking_place(&self, place: ParkingPlace) {
+        if let Self::Durable { journal, .. } = self {
+            journal.do_send(place);
+        }
     }
 
     /// Returns whether the disk is full.

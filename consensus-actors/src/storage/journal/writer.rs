@@ -14,7 +14,7 @@ use consensus_core::{
 };
 use tokio::time::Instant;
 
-use super::{NodeDisk, OnFatalError};
+use super::{NodeDisk, OnFatalError, Parking, ParkingPlace};
 use crate::base::sync::lock;
 
 /// A role's thread writes to the journal itself only if the last sync took less than this.
@@ -45,6 +45,7 @@ pub(crate) struct SharedJournal {
 /// The journal, for the thread that holds the lock.
 pub(crate) struct Writer {
     journal: Journal<NodeDisk>,
+    pub(super) parking: Parking,
     on_fatal_error: OnFatalError,
     /// The duration of the last sync. `None` before the first sync.
     last_sync: Option<Duration>,
@@ -58,6 +59,7 @@ impl SharedJournal {
         let counted = Arc::clone(&durable);
         let writer = Writer {
             journal,
+            parking: Parking::default(),
             on_fatal_error,
             last_sync: None,
             sync_durations: None,
@@ -137,11 +139,29 @@ impl Writer {
         group: GroupId,
         records: &[(Token, Vec<u8>)],
     ) -> Result<(), JournalError> {
+        self.parking.exclude(group);
         for (token, record) in records {
-            let staged = self.journal.append(group, *token, record);
+            let staged = self.journal.append(group, self.parking.in_journal(group, *token), record);
             self.report_error(staged)?;
         }
         Ok(())
+    }
+
+    /// Takes the next step to move the records of a group out of the journal, unless the group has
+    /// been hosted since the start of the node.
+    ///
+    /// # Errors
+    /// Those of [`Journal::append`]. The node then ends.
+    pub(super) fn park(
+        &mut self,
+        group: GroupId,
+        place: &ParkingPlace,
+    ) -> Result<(), JournalError> {
+        let Some((token, marker)) = self.parking.advance(group, place) else { return Ok(()) };
+        let staged = self.journal.append(group, token, &marker);
+        // The release takes effect once the next commit has made the marker durable.
+        let released = staged.and_then(|()| self.journal.release(group, token));
+        self.report_error(released)
     }
 
     /// Makes the staged records durable.
@@ -166,7 +186,8 @@ impl Writer {
     /// # Errors
     /// Those of [`Journal::release`]. The node then ends.
     pub(super) fn release(&mut self, group: GroupId, before: Token) -> Result<(), JournalError> {
-        let released = self.journal.release(group, before);
+        self.parking.exclude(group);
+        let released = self.journal.release(group, self.parking.in_journal(group, before));
         self.report_error(released)
     }
 

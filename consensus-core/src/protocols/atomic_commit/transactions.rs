@@ -14,7 +14,9 @@ use bytes::Bytes;
 use super::hosted_message::{IDS_MAX, Message, Record};
 use crate::{
     base::{
+        bug_switch::Bugs,
         codec::{Decode, Encode},
+        node_mutant::Mutant as NodeMutant,
         sorted::SortedMap,
         time::Time,
     },
@@ -157,6 +159,7 @@ pub struct Transactions<R: CommitRole> {
     /// The callers of `Begin` that have no answer yet.
     callers: BTreeMap<Ticket, TransactionId>,
     stage: Stage,
+    pub(crate) node_bugs: Bugs<NodeMutant>,
 }
 
 /// Whether the acceptors are still in use.
@@ -283,7 +286,9 @@ impl<R: CommitRole> Transactions<R> {
                 }
                 // After a restart, the journal may have only records of deleted transactions. Then
                 // nothing was written, so no `Persisted` will release them.
-                if let Some(before) = self.instances.compact() {
+                if !self.node_bugs.has(NodeMutant::IdleCommitKeepsJournal)
+                    && let Some(before) = self.instances.compact()
+                {
                     out.push(Effect::Compact { before });
                 }
             }
@@ -525,6 +530,7 @@ impl<R: CommitRole> Process for Transactions<R> {
             question_at,
             callers,
             stage,
+            node_bugs: Bugs::default(),
         })
     }
 

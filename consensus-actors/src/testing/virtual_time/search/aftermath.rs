@@ -32,7 +32,7 @@ const CLEARLY_LATER: Duration = Duration::from_secs(11);
 const TOKEN_SERVED_WITHIN: Duration = Duration::from_secs(30);
 
 /// A journal removes its oldest file before it has so many.
-const JOURNAL_FILES_MAX: usize = 30;
+pub(super) const JOURNAL_FILES_MAX: usize = 30;
 
 /// The cluster is at rest, and its clocks are right.
 pub(super) async fn check(service: &Rc<Service>, random: &mut Random) {
@@ -133,8 +133,11 @@ pub(super) async fn check_journal_without_family(service: &Rc<Service>, random: 
         return;
     }
     let first_files = journal_files(service, node);
+    let parked_at_first = parked_files(service, node);
     for _ in 0..2 * JOURNAL_FILES_MAX {
         let files = journal_files(service, node);
+        let parked = parked_files(service, node);
+        assert_eq!(parked, parked_at_first, "node {node} keeps the records of a deleted replica");
         if files.iter().all(|file| !first_files.contains(file)) {
             return service.machines.count("journal freed of a dropped family");
         }
@@ -157,6 +160,13 @@ fn regions_on(asked: &Host, node: u64, family: &str) -> Vec<String> {
     regions.into_iter().map(|region| region.name).collect()
 }
 
-fn journal_files(service: &Service, node: u64) -> Vec<String> {
+pub(super) fn journal_files(service: &Service, node: u64) -> Vec<String> {
     service.machines.disk(node).list(format!("{DATA}/journal"))
+}
+
+/// Returns the files with the records of groups that a node has not hosted.
+pub(super) fn parked_files(service: &Service, node: u64) -> Vec<String> {
+    let mut files = service.machines.disk(node).list(DATA);
+    files.retain(|file| file.starts_with("parked-"));
+    files
 }

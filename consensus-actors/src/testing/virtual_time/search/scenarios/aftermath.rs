@@ -107,9 +107,16 @@ fn journal_releases_a_dropped_family() {
 }
 
 #[test]
-#[should_panic(expected = "keeps growing")]
+#[should_panic(expected = "keeps the records of a deleted replica")]
 fn journal_would_keep_a_dropped_family() {
     KnownBug::put_back(Some(KnownBug::UnhostedReplicaKeepsJournal));
+    journal_releases_a_dropped_family();
+}
+
+#[test]
+#[should_panic(expected = "keeps growing")]
+fn journal_would_keep_idle_commits() {
+    KnownBug::put_back(Some(KnownBug::OfCore(NodeMutant::IdleCommitKeepsJournal)));
     journal_releases_a_dropped_family();
 }
 
