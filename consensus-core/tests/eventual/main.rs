@@ -2,6 +2,8 @@
 
 mod absences;
 mod cluster;
+mod field_types;
+mod large_states;
 mod pitfalls;
 mod rounds;
 mod sessions;

@@ -324,6 +324,7 @@ fn merged_state_fits_into_the_journal() {
     assert!(longest_record(&cluster) < file_bytes);
     let status = cluster.replicas[&1].status();
     assert_eq!((status.keys, status.complete_until), (4, None), "no pull counts as complete");
+    assert_eq!(status.unmerged_key.as_deref(), Some("alice"));
     cluster.call(1, request(Action::Delete, Level::One)).unwrap();
     cluster.heal();
     assert_eq!(cluster.items(1), Vec::from_iter(2_000..2_100));

@@ -9,6 +9,7 @@ use consensus_core::{
     GroupId, Index, LogConfig, LogProtocol,
     codec::Decode,
     eventual::{Config, Effect, Input, JournalRecord, Machine, Members, Metadata, Replica, Writer},
+    internal::{FieldTypes, check_field_types},
     raft::Raft,
 };
 use tokio::{sync::oneshot, time::sleep};
@@ -20,6 +21,7 @@ use super::{
 use crate::{
     base::{
         error::{Code, Error, Result},
+        known_bugs::KnownBug,
         runtime,
     },
     config::{
@@ -42,6 +44,7 @@ use crate::{
     },
     node::data_directory::open_journal::journal_config,
     replicated::client::Client,
+    storage::durable_file::replace_json,
     surroundings::Thread,
 };
 
@@ -181,7 +184,7 @@ impl NodeActor {
         config.version_max = version_max(settings.find(&VERSION_MAX));
         #[cfg(test)]
         {
-            let mutant = crate::base::known_bugs::KnownBug::of_core();
+            let mutant = KnownBug::of_core();
             consensus_core::internal::set_eventual_bug(&mut config, mutant);
         }
 
@@ -191,10 +194,30 @@ impl NodeActor {
             found.map(|(token, bytes)| Ok((*token, JournalRecord::decode_all(bytes.clone())?)));
         let records = records.collect::<Result<_, consensus_core::codec::DecodeError>>();
         let records = records.map_err(|error| damaged_journal_error(name, error))?;
-        self.recovered.records.remove(&data);
         let clocks = (self.time.now(), self.time.wall());
         let mut effects = Vec::new();
-        Ok((Replica::recover(config, clocks, records, &mut effects), effects))
+        let replica = Replica::recover(config, clocks, records, &mut effects);
+        self.check_fields(&replica, name, group)?;
+        self.recovered.records.remove(&data);
+        Ok((replica, effects))
+    }
+
+    /// Refuses a program that has renamed or retyped a field since an earlier start of this node.
+    fn check_fields(&self, replica: &Replica, name: &str, group: GroupId) -> Result {
+        let Some(data) = &self.data else { return Ok(()) };
+        let file = format!("fields-{:016x}.json", group.0);
+        let text = data.join(&file).read_text().unwrap_or_default();
+        let earlier: FieldTypes = serde_json::from_str(&text).unwrap_or_default();
+        let fields = check_field_types(replica, &earlier)
+            .map_err(|reason| Error::new(Code::Config, format!("group {name:?}: {reason}")))?;
+        if fields == earlier || KnownBug::FieldTypesForgotten.is_back() {
+            return Ok(());
+        }
+        // A node with a full disk must still start. Its next start stores the fields.
+        if let Err(error) = replace_json(data, &file, &fields) {
+            tracing::warn!(group = name, %error, "cannot store the types of the state's fields");
+        }
+        Ok(())
     }
 }
 

@@ -59,6 +59,8 @@ impl PartialEq for Counter {
 impl Eq for Counter {}
 
 impl Mergeable for Counter {
+    const MERGE_KIND: &'static str = "Counter";
+
     fn load(field: &FieldReader<'_>) -> Result<Self, FieldError> {
         let changes = Changes { origin: field.origin(), ..Changes::default() };
         Ok(Self { value: counting::value(field.record, &field.path), changes })

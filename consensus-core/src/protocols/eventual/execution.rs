@@ -16,7 +16,7 @@ use super::{
     store::{ATTEMPT, STATE, key_of},
 };
 use crate::{
-    base::{clocks::HybridTime, codec::to_compact, time::Time},
+    base::{clocks::HybridTime, codec::to_compact, node_mutant::Mutant as NodeMutant, time::Time},
     contract::{log::Index, process::Ticket},
     state::{
         dot::{Dot, Writer},
@@ -265,6 +265,7 @@ impl Replica {
                 self.add_complete_part(&mut record.context, past);
             }
             check_size(&before, &record, last.writer)?;
+            self.check_room_for_merges(&call.key, &before, &record)?;
             if command.is_none() && self.has_bug_in_outage(Mutant::DeleteLeavesNoMark) {
                 record = Record::default();
             }
@@ -276,6 +277,36 @@ impl Replica {
         out.push(Effect::Ran(call.ticket, dot));
         let answered = self.answered(call, reply, context);
         Ok(Some(Ran { answered, dot, in_runs: in_runs.unwrap_or_default() }))
+    }
+
+    /// Refuses to add to a record that is longer than this replica's share of the longest record.
+    ///
+    /// All that a replica has added to a key, and that is not removed, was in its record after its
+    /// last addition. So a merge of all replicas is no longer than the sum of their shares.
+    fn check_room_for_merges(
+        &self,
+        key: &Bytes,
+        before: &Record,
+        after: &Record,
+    ) -> Result<(), Failure> {
+        let replica_count = self.progress.view.replicas().count().max(1);
+        let share = RECORD_BYTES_MAX.max(self.merged_bytes_max() / replica_count);
+        let stored_bytes = self.store.get(key).map_or(0, |stored| stored.bytes.len());
+        // A command adds no more than this, so most records need not be encoded here.
+        let fits_surely = stored_bytes + RECORD_BYTES_MAX <= share;
+        if fits_surely || self.config.node_bugs.has(NodeMutant::MergesOutgrowJournal) {
+            return Ok(());
+        }
+        let mut live_items = after.items.iter().filter(|(_, item)| item.is_live());
+        let adds = live_items.any(|(place, _)| !before.items.contains_key(place));
+        let bytes = after.encode().len();
+        if !adds || bytes <= share {
+            return Ok(());
+        }
+        Err(Failure::TooLarge(format!(
+            "merges have made the state of this key {bytes} bytes long, and above {share} bytes \
+             commands may only remove from it; remove something, or delete the key"
+        )))
     }
 
     fn cx(&self) -> Cx {

@@ -1,7 +1,7 @@
 //! The traits of fields that can be merged, and how such a field is read from and written to its
 //! record.
 
-use std::fmt::Display;
+use std::{any::type_name, fmt::Display};
 
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
@@ -9,6 +9,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{
     counting,
     counting::Repeat,
+    field_types::{ANY_KEY, Survey},
     record::{Item, Record},
 };
 use crate::{
@@ -54,6 +55,10 @@ pub trait Merge {
     fields"
 )]
 pub trait Mergeable: Default {
+    /// How the value is stored. Nodes keep this text on their disks, so it must not change.
+    #[doc(hidden)]
+    const MERGE_KIND: &'static str = "struct";
+
     /// Builds the value from its record.
     #[doc(hidden)]
     fn load(field: &FieldReader<'_>) -> Result<Self, FieldError>;
@@ -136,16 +141,30 @@ impl Origin {
 pub struct FieldReader<'a> {
     pub(super) record: &'a Record,
     pub(super) path: Vec<u8>,
+    /// Set if a state is read only to list its fields.
+    pub(super) survey: Option<&'a Survey>,
 }
 
 impl<'a> FieldReader<'a> {
     /// Reads the field of a struct.
     pub fn field<T: Mergeable>(&self, name: &'static str) -> Result<T, FieldError> {
-        T::load(&self.child(&to_compact(name))).map_err(|error| error.within(name))
+        let child = self.child(&to_compact(name));
+        if let Some(survey) = self.survey {
+            survey.add(&child.path, T::MERGE_KIND, type_name::<T>());
+        }
+        T::load(&child).map_err(|error| error.within(name))
+    }
+
+    /// Lets a survey see the values of a map, although that has no entries.
+    pub(super) fn survey_values<V: Mergeable>(&self) -> Result<(), FieldError> {
+        if self.survey.is_some() && Survey::enters_map(&self.path) {
+            self.field::<V>(ANY_KEY)?;
+        }
+        Ok(())
     }
 
     pub(super) fn child(&self, segment: &[u8]) -> Self {
-        Self { record: self.record, path: [&self.path, segment].concat() }
+        Self { path: [&self.path, segment].concat(), ..*self }
     }
 
     pub(super) fn origin(&self) -> Origin {
@@ -200,7 +219,7 @@ impl FieldWriter<'_> {
     }
 
     pub(super) fn reader(&self) -> FieldReader<'_> {
-        FieldReader { record: &self.edit.record, path: self.path.clone() }
+        FieldReader { record: &self.edit.record, path: self.path.clone(), survey: None }
     }
 
     /// Checks that a value is the one that was read from this path.
@@ -284,6 +303,8 @@ fn merged<T: Merge + DeserializeOwned>(field: &FieldReader<'_>) -> Result<Option
 
 #[diagnostic::do_not_recommend]
 impl<T: Merge + Clone + Default + Serialize + DeserializeOwned> Mergeable for T {
+    const MERGE_KIND: &'static str = "impl Merge";
+
     fn load(field: &FieldReader<'_>) -> Result<Self, FieldError> {
         merged(field).map(Option::unwrap_or_default)
     }

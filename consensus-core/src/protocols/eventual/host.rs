@@ -171,6 +171,9 @@ pub struct Status {
     pub clocks_ahead: Vec<NodeId>,
     /// How often two replicas had different data under the same version.
     pub mismatches: u64,
+    /// A key that is not merged with a peer's state, because the result would be too large.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unmerged_key: Option<String>,
     /// A hash of all records. Replicas with the same hash are equal.
     pub digest: String,
 }

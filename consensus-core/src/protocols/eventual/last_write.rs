@@ -55,6 +55,8 @@ impl<T: PartialEq> PartialEq for LastWrite<T> {
 impl<T: Eq> Eq for LastWrite<T> {}
 
 impl<T: Serialize + DeserializeOwned> Mergeable for LastWrite<T> {
+    const MERGE_KIND: &'static str = "LastWrite";
+
     fn load(field: &FieldReader<'_>) -> Result<Self, FieldError> {
         // The dot decides between equal times, in the same way on every replica (EVC-P03).
         let values = field.items().filter_map(|(dot, item)| Some((dot, item.timed()?)));

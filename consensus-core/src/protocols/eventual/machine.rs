@@ -11,6 +11,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{
     call::Failure,
     field::{Edit, FieldReader, FieldWriter, Mergeable},
+    field_types::Survey,
     record::{Item, Record},
 };
 use crate::{
@@ -33,6 +34,7 @@ pub struct Machine {
     apply: fn(&mut Edit, &mut Cx, &[u8]) -> Reply,
     answer: fn(&Record, &[u8]) -> Reply,
     pub(crate) state: fn(&Record) -> Reply,
+    try_load: fn(&FieldReader<'_>) -> Result<(), Failure>,
     pub(super) version: u32,
     pub(super) indexes: &'static [Definition],
     load_for_indexes: fn(&Record) -> Option<IndexSource>,
@@ -45,6 +47,7 @@ impl Machine {
             apply: apply::<S>,
             answer: |record, query| encode(&load::<S>(record)?.answer(decode(query)?)),
             state: |record| encode(&load::<S>(record)?),
+            try_load: |reader| Ok(S::load(reader).map(drop)?),
             version: S::VERSION,
             indexes: S::INDEX_DEFINITIONS,
             load_for_indexes: |record| {
@@ -75,6 +78,13 @@ impl Machine {
         }
     }
 
+    /// Builds the state of a record, and drops it.
+    pub(super) fn try_load(&self, record: &Record, survey: Option<&Survey>) -> Result<(), Failure> {
+        let reader = FieldReader { record, path: Vec::new(), survey };
+        let load = AssertUnwindSafe(|| (self.try_load)(&reader));
+        catch_unwind(load).unwrap_or(Err(Failure::Panicked))
+    }
+
     pub(super) fn answer(&self, record: &Record, query: &[u8]) -> Reply {
         let answer = AssertUnwindSafe(|| (self.answer)(record, query));
         catch_unwind(answer).unwrap_or(Err(Failure::Panicked))
@@ -94,7 +104,7 @@ fn apply<S: StateMachine + Mergeable>(edit: &mut Edit, cx: &mut Cx, command: &[u
 }
 
 fn load<S: Mergeable>(record: &Record) -> Result<S, Failure> {
-    Ok(S::load(&FieldReader { record, path: Vec::new() })?)
+    Ok(S::load(&FieldReader { record, path: Vec::new(), survey: None })?)
 }
 
 fn decode<T: DeserializeOwned>(operation: &[u8]) -> Result<T, Failure> {

@@ -120,7 +120,10 @@ impl<'a, K: Ord, V> IntoIterator for &'a AddWinsMap<K, V> {
 }
 
 impl<K: Ord + Serialize + DeserializeOwned, V: Mergeable> Mergeable for AddWinsMap<K, V> {
+    const MERGE_KIND: &'static str = "AddWinsMap";
+
     fn load(field: &FieldReader<'_>) -> Result<Self, FieldError> {
+        field.survey_values::<V>()?;
         let entry = |segment| Ok((decode(segment)?, V::load(&field.child(segment))?));
         let entries = field.segments().into_iter().map(entry).collect::<Result<_, _>>()?;
         Ok(Self { entries, changes: Changes { origin: field.origin(), ..Changes::default() } })

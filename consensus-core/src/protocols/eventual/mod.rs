@@ -41,6 +41,7 @@ mod counter;
 mod counting;
 mod execution;
 mod field;
+pub(crate) mod field_types;
 mod hints;
 pub(crate) mod host;
 mod indexes;

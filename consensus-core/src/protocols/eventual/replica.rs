@@ -47,6 +47,12 @@ use crate::{
 /// The maximum number of answers to peers that wait for the disk. Peers ask again.
 const DEFERRED_MAX: usize = 1 << 16;
 
+/// The maximum length of a record. A longer one would not fit into a message.
+const MERGED_BYTES_MAX: usize = 63 << 20;
+
+/// The status names a key that could not be merged for so many intervals of the comparison.
+const UNMERGED_SYNCS: u32 = 10;
+
 /// Which of a peer's records were merged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Merged {
@@ -101,6 +107,8 @@ pub struct Replica {
     deferred: VecDeque<(Token, NodeId, Message)>,
     requests: u64,
     mismatches: u64,
+    /// The last key whose merge was refused for its length, and when that was.
+    unmerged: Option<(Bytes, Time)>,
 }
 
 impl Replica {
@@ -147,6 +155,7 @@ impl Replica {
             deferred: VecDeque::new(),
             requests: 0,
             mismatches: 0,
+            unmerged: None,
             config,
         };
         replica.replay(records, out);
@@ -360,6 +369,7 @@ impl Replica {
                     "a peer's state of this key is not merged, because the result would not fit into \
                      a journal file; remove something from the state, or raise `journal.segment_bytes`"
                 );
+                self.unmerged = Some((Bytes::copy_from_slice(key), self.now));
                 merged = Merged::AllThatFit;
             } else {
                 self.merge_regardless_of_room(key, theirs, out);
@@ -368,11 +378,16 @@ impl Replica {
         merged
     }
 
+    /// Returns the length of the longest record that this replica can store and send.
+    pub(super) fn merged_bytes_max(&self) -> usize {
+        // The last sixteenth is for headers, and for the records that are staged with this one.
+        MERGED_BYTES_MAX.min(self.config.segment_bytes / 16 * 15)
+    }
+
     /// Returns whether a merge would give a record that the journal refuses, which ends the node.
     fn would_outgrow_journal(&self, key: &Bytes, theirs: &Record, their_bytes: usize) -> bool {
         let own_bytes = self.store.get(key).map_or(0, |stored| stored.bytes.len());
-        // The last sixteenth is for headers, and for the records that are staged with this one.
-        let limit = own_bytes.max(self.config.segment_bytes / 16 * 15);
+        let limit = own_bytes.max(self.merged_bytes_max());
         if own_bytes + their_bytes <= limit {
             return false;
         }
@@ -500,8 +515,16 @@ impl Replica {
             hints: self.hint_counts(),
             clocks_ahead: self.clocks_ahead(),
             mismatches: self.mismatches,
+            unmerged_key: self.unmerged_key(),
             digest: format!("{:016x}", self.store.hash(Default::default())),
         }
+    }
+
+    fn unmerged_key(&self) -> Option<String> {
+        let (key, refused_at) = self.unmerged.as_ref()?;
+        let (_kind, name) = key.split_first()?;
+        let is_recent = self.now < *refused_at + self.config.sync_every * UNMERGED_SYNCS;
+        is_recent.then(|| String::from_utf8_lossy(name).into_owned())
     }
 
     // For the simulator's checks.

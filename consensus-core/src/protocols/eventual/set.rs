@@ -108,6 +108,8 @@ impl<'a, T: Ord> IntoIterator for &'a AddWinsSet<T> {
 }
 
 impl<T: Ord + Serialize + DeserializeOwned> Mergeable for AddWinsSet<T> {
+    const MERGE_KIND: &'static str = "AddWinsSet";
+
     fn load(field: &FieldReader<'_>) -> Result<Self, FieldError> {
         let elements = field.segments().into_iter().map(decode).collect::<Result<_, _>>()?;
         Ok(Self { elements, changes: Changes { origin: field.origin(), ..Changes::default() } })

@@ -93,6 +93,8 @@ impl<T: PartialEq> PartialEq for Versions<T> {
 impl<T: Eq> Eq for Versions<T> {}
 
 impl<T: Serialize + DeserializeOwned> Mergeable for Versions<T> {
+    const MERGE_KIND: &'static str = "Versions";
+
     fn load(field: &FieldReader<'_>) -> Result<Self, FieldError> {
         let stored = field.items().filter_map(|(dot, item)| Some((dot, item.value()?)));
         let values = stored.map(|(dot, value)| Ok((dot, decode(value)?)));
