@@ -27,6 +27,9 @@ pub(crate) trait Hooks {
     /// Notes that a sink has failed at a message.
     fn on_failed_sink_call(&self, message: &Item);
 
+    /// Notes that a command has written to a new field before the group has switched.
+    fn on_write_discarded(&self, group: &str, field: &str);
+
     /// Returns whether one message fills an outbox now.
     fn are_outboxes_shrunk(&self) -> bool;
 

@@ -1,6 +1,9 @@
 //! The role of EPaxos as an actor.
 
-use consensus_core::epaxos::{self, EPaxos, State};
+use consensus_core::{
+    epaxos::{self, EPaxos, State},
+    internal::is_epaxos_paused,
+};
 
 use crate::group::role::{Hosted, HostedLog, RoleActor, RoleContext};
 
@@ -14,6 +17,10 @@ impl Hosted for EPaxos {
 
     fn paths(state: &State) -> Option<[u64; 2]> {
         Some(state.paths())
+    }
+
+    fn is_paused_for_change(state: &State) -> Option<bool> {
+        Some(is_epaxos_paused(state))
     }
 }
 

@@ -2,8 +2,8 @@
 //!
 //! Replicas need the same index for that. A busy group uses the first entry of each interval, by
 //! the time in the log. An idle group uses its last entry.
-//! They also compare at the entry that ends a converting update, since each has run the `upcast` at
-//! another point of the log.
+//! They also compare at the entry that ends an update of the program. Each has begun at another
+//! point of the log to use the new release, with its `upcast` and its nested fields.
 
 use super::{Config, Effect, Effects, Event, Now, Server};
 use crate::{
@@ -12,7 +12,10 @@ use crate::{
         log::Index,
         membership::{Membership, voters::NodeId},
     },
-    state::divergence::{Report, Reports, Verdict},
+    state::{
+        divergence::{Report, Reports, Verdict},
+        replica::Versions,
+    },
 };
 
 pub(super) struct Digests {
@@ -22,7 +25,7 @@ pub(super) struct Digests {
     reports: Reports,
     /// The number of digests that are being computed.
     computing_count: usize,
-    /// The index of the entry that has ended a converting update.
+    /// The index of the entry that has ended an update of the program.
     update_index: Option<Index>,
     /// The applied index when the timer last fired.
     seen: Index,
@@ -152,9 +155,17 @@ impl<C, R> Server<C, R> {
         }
     }
 
-    /// Notes that the last entry has ended a converting update. Returns whether a digest is due.
+    /// Notes that the last entry has raised the program's version. Returns whether a digest is due.
     #[cold]
-    pub(super) fn on_update_ended(&mut self) -> bool {
+    pub(super) fn on_version_raised(&mut self, before: Versions) -> bool {
+        let was_converting = before.program < self.replica.program().form();
+        // A new group is raised too, although it has had only one release.
+        let is_new_group = before == Versions::FIRST;
+        let needs_no_comparison =
+            is_new_group || self.replica.node_bugs.has(NodeMutant::OnlyConversionCompared);
+        if !was_converting && needs_no_comparison {
+            return false;
+        }
         self.digests.update_index = Some(self.replica.applied());
         !self.replica.node_bugs.has(NodeMutant::UpdateNotCompared)
     }

@@ -503,6 +503,7 @@ impl<P: LogProtocol> World<'_, P> {
             | Event::CaughtUp(_)
             | Event::VoterTime(_)
             | Event::TimeAdvanced
+            | Event::WriteDiscarded(_)
             | Event::Transactions(_)
             | Event::Evidence(_)
             | Event::SnapshotDeclined => {}

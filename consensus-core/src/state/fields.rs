@@ -52,11 +52,30 @@ impl Write for Expected<'_> {
 ///
 /// The values of the fields are ignored.
 pub fn encoded_fields(value: &impl Serialize) -> Vec<&'static str> {
-    value.serialize(Names(Vec::new())).unwrap_or_default()
+    value.serialize(Names { names: Vec::new(), unknown: None }).unwrap_or_default()
 }
 
-/// Collects the names of a struct's fields.
-struct Names(Vec<&'static str>);
+/// Returns the fields of a struct that are not `known`, each with its encoded value.
+pub(crate) fn unknown_fields(value: &impl Serialize, known: &[String]) -> Vec<Field> {
+    let mut found = Vec::new();
+    let unknown = Some(UnknownFields { known, found: &mut found });
+    value.serialize(Names { names: Vec::new(), unknown }).ok();
+    found
+}
+
+/// The name of a field, and its encoded value.
+type Field = (&'static str, Vec<u8>);
+
+/// Collects the names of a struct's fields, and on request some of their values.
+struct Names<'a> {
+    names: Vec<&'static str>,
+    unknown: Option<UnknownFields<'a>>,
+}
+
+struct UnknownFields<'a> {
+    known: &'a [String],
+    found: &'a mut Vec<Field>,
+}
 
 /// The value is not a struct.
 #[derive(Debug, thiserror::Error)]
@@ -69,26 +88,33 @@ impl ser::Error for NoStruct {
     }
 }
 
-impl SerializeStruct for Names {
+impl SerializeStruct for Names<'_> {
     type Ok = Vec<&'static str>;
     type Error = NoStruct;
 
     fn serialize_field<T: Serialize + ?Sized>(
         &mut self,
         name: &'static str,
-        _: &T,
+        value: &T,
     ) -> Result<(), NoStruct> {
-        self.0.push(name);
+        self.names.push(name);
+        if let Some(UnknownFields { known, found }) = &mut self.unknown
+            && !known.iter().any(|known| known == name)
+        {
+            let mut encoded = Vec::new();
+            write_unbuffered(&mut encoded, &value, Nils::Ignored).ok();
+            found.push((name, encoded));
+        }
         Ok(())
     }
 
     fn skip_field(&mut self, name: &'static str) -> Result<(), NoStruct> {
-        self.0.push(name);
+        self.names.push(name);
         Ok(())
     }
 
     fn end(self) -> Result<Self::Ok, NoStruct> {
-        Ok(self.0)
+        Ok(self.names)
     }
 }
 
@@ -108,7 +134,7 @@ macro_rules! refuse_compound {
     };
 }
 
-impl Serializer for Names {
+impl Serializer for Names<'_> {
     type Ok = Vec<&'static str>;
     type Error = NoStruct;
     type SerializeSeq = Impossible<Self::Ok, NoStruct>;

@@ -207,6 +207,12 @@ impl<S: StateMachine> StateMachine for Keyed<S> {
         }
     }
 
+    fn withhold_writes(&mut self, known: &[String]) -> Option<&'static str> {
+        let last = self.last.as_ref()?;
+        let state = self.states.get_mut(last)?;
+        self.indexes.change(last, state, false, |state| state.withhold_writes(known))
+    }
+
     fn command_key(ForKey(key, _): &Self::Command) -> Option<Key> {
         Some(Key::of_text(key))
     }

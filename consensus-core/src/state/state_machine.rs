@@ -16,7 +16,7 @@ use crate::{
     state::{
         dot::{Dot, Writer},
         effects::{Collected, Options},
-        fields::encoded_fields,
+        fields::{encoded_fields, unknown_fields},
         index::{Definition, IndexedStates, Values},
         keyed::without_key,
         transaction::Parts,
@@ -173,6 +173,22 @@ pub trait StateMachine: Clone + Default + Serialize + DeserializeOwned + Send + 
     /// that contains data which an earlier version stored under another name must stay unchanged.
     fn withhold(&mut self, known: &[String]) {
         let _ = known;
+    }
+
+    /// Calls [`withhold`](Self::withhold) after a command. Returns a field to which the command has
+    /// written in vain.
+    #[doc(hidden)]
+    fn withhold_writes(&mut self, known: &[String]) -> Option<&'static str> {
+        let mut written = unknown_fields(self, known);
+        self.withhold(known);
+        let reset = unknown_fields(self, known);
+        written.retain(|field| !reset.contains(field));
+        if written.is_empty() {
+            return None;
+        }
+        // A new state begins with its `Default`, which may differ from serde's default of a field.
+        let initial = unknown_fields(&Self::default(), known);
+        written.into_iter().find(|field| !initial.contains(field)).map(|(name, _)| name)
     }
 
     /// Returns the part of the state that a command may change or read; `None` if that may be all

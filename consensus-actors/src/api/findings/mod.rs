@@ -4,6 +4,7 @@ pub(crate) mod cluster;
 mod regions;
 mod settings;
 mod sinks;
+mod updates;
 
 use serde::Serialize;
 

@@ -13,6 +13,7 @@ mod on_disk;
 mod slice;
 mod snapshots;
 mod standby;
+mod updates;
 
 use std::{
     any::Any,

@@ -44,6 +44,8 @@ pub(super) struct Snapshots {
     pub(super) log_bytes: u64,
     /// The work that waits until the lent state is back.
     deferred: Vec<Job>,
+    /// Whether the log says that a conversion keeps a pause of the group from ending.
+    pub(super) has_explained_pause: bool,
 }
 
 impl Snapshots {
@@ -202,6 +204,7 @@ impl ReplicaHost {
     }
 
     pub(super) fn skip_snapshot(&mut self) {
+        self.warn_if_pause_cannot_end();
         self.report_to_protocol(snapshot::Report::Failed);
         self.answer_snapshot_waiters(None);
     }

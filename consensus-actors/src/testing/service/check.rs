@@ -91,9 +91,11 @@ fn run_all(plan: &Plan, seeds: Range<u64>) -> Result<(), String> {
     let mut first: Option<Run> = None;
     let mut last = None;
     let mut coverage = Coverage::default();
+    let mut warnings = BTreeSet::new();
     let make_run = |number| plan_of(number).run(None);
     in_order(threads(), 0..count.saturating_add(1), make_run, |number, run| {
         coverage.add(&run);
+        warnings.extend(run.warnings.iter().cloned());
         if run.has_failed() || number == count {
             last = Some((number, run));
             return ControlFlow::Break(());
@@ -101,6 +103,10 @@ fn run_all(plan: &Plan, seeds: Range<u64>) -> Result<(), String> {
         first.get_or_insert(run);
         ControlFlow::Continue(())
     });
+    for warning in warnings {
+        // Test harnesses would hide `eprintln!` if the test passes.
+        writeln!(std::io::stderr(), "warning: {}: {warning}", plan.options.name).ok();
+    }
     let (number, last) = last.expect("the last run ends the search");
     if number < count {
         return Err(explain_failure(&plan_of(number), last));

@@ -136,6 +136,17 @@ impl Hooks for World {
         self.outboxes.end_sink_call(message, true);
     }
 
+    fn on_write_discarded(&self, group: &str, field: &str) {
+        let subject = Subject::new(group, None);
+        let warning = format!(
+            "what commands write to the new field `{field}` of {subject} is lost until the group \
+             has switched; let them check `cx.version()`"
+        );
+        if self.warnings.borrow_mut().insert(warning.clone()) {
+            self.record("warning", warning);
+        }
+    }
+
     fn are_outboxes_shrunk(&self) -> bool {
         self.outboxes.are_shrunk()
     }

@@ -119,6 +119,7 @@ pub(super) struct Run {
     /// The place of each invariant, and whether any state was checked against it.
     pub(super) invariants: Vec<(String, bool)>,
     pub(super) failure: Option<Failure>,
+    pub(super) warnings: BTreeSet<String>,
     pub(super) lines: Vec<Line>,
     /// The hash of all bytes that were sent and written.
     pub(super) trace: Trace,
@@ -183,6 +184,7 @@ impl Plan {
                 .map(|added| (added.place.to_string(), added.was_checked.get()))
                 .collect(),
             failure: world.failure.take(),
+            warnings: world.warnings.take(),
             lines: world.story.take_lines(),
             trace: world.machines.seen().0,
             taken: world.choices.borrow().taken.clone(),

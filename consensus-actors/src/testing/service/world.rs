@@ -78,6 +78,8 @@ pub(super) struct World {
     /// What `settle` or `advance` is waiting for, or nothing.
     pub(super) current_wait: RefCell<String>,
     pub(super) failure: RefCell<Option<Failure>>,
+    /// What may be a mistake of the program, but may also be intended.
+    pub(super) warnings: RefCell<BTreeSet<String>>,
     start: Start,
     hosts: RefCell<BTreeMap<u64, Rc<Host>>>,
 }
@@ -137,6 +139,7 @@ impl World {
             updated: RefCell::default(),
             current_wait: RefCell::default(),
             failure: RefCell::default(),
+            warnings: RefCell::default(),
             start,
             hosts: RefCell::default(),
         })

@@ -70,7 +70,7 @@ pub(super) struct EpochProgress {
 }
 
 impl State {
-    pub(super) fn has_reached_stop(&self) -> bool {
+    pub(crate) fn has_reached_stop(&self) -> bool {
         self.next_members.is_some()
     }
 

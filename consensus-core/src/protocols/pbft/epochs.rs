@@ -87,7 +87,7 @@ impl State {
     }
 
     /// Returns whether this replica has executed the stop of its epoch.
-    pub(super) fn has_executed_stop(&self) -> bool {
+    pub(crate) fn has_executed_stop(&self) -> bool {
         self.changes.successor.is_some()
     }
 

@@ -34,6 +34,8 @@ pub(crate) struct Collected {
     pub(crate) deletes: bool,
     /// Whether a command has taken a `Cx<Self>`.
     pub(crate) is_used: bool,
+    /// A new field to which a command of a transaction has written before the group uses it.
+    pub(crate) discarded_field: Option<&'static str>,
 }
 
 impl Collected {

@@ -153,6 +153,13 @@ pub trait AnyState: Any + Send {
     fn answer_encoded(&self, query: &[u8], is_locked: Option<&dyn Fn(&Parts) -> bool>) -> Reply;
     /// [`StateMachine::withhold`].
     fn keep_fields(&mut self, kept: &[String]);
+    /// Does what [`Self::keep_fields`] does, after a command. Returns a field to which the command
+    /// has written in vain.
+    #[doc(hidden)]
+    fn discard_writes(&mut self, kept: &[String]) -> Option<&'static str> {
+        self.keep_fields(kept);
+        None
+    }
     /// Ends a command, after [`keep_fields`](Self::keep_fields): removes its state if it has deleted
     /// that, or has left a new key in the default state.
     fn end_command(&mut self, cx: &mut Cx);
@@ -289,6 +296,10 @@ impl<S: StateMachine> AnyState for S {
 
     fn keep_fields(&mut self, kept: &[String]) {
         self.withhold(kept);
+    }
+
+    fn discard_writes(&mut self, kept: &[String]) -> Option<&'static str> {
+        self.withhold_writes(kept)
     }
 
     fn end_command(&mut self, cx: &mut Cx) {

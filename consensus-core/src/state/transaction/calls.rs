@@ -69,8 +69,8 @@ pub(crate) fn carry_out<S: AnyState + ?Sized>(
             }
         };
         let applied = state.apply_encoded(command, &mut cx, true);
-        if let Some(kept) = kept_fields {
-            state.keep_fields(kept);
+        if let Some(field) = kept_fields.and_then(|kept| state.discard_writes(kept)) {
+            cx.collected.discarded_field = Some(field);
         }
         state.end_command(&mut cx);
         if let Some(observer) = observer {

@@ -308,6 +308,11 @@ impl AnyState for StoredStates {
         }
     }
 
+    fn discard_writes(&mut self, kept: &[String]) -> Option<&'static str> {
+        let (_, state) = self.changing.as_mut()?;
+        state.family.discard_writes(kept)
+    }
+
     fn end_command(&mut self, cx: &mut Cx) {
         // A caller's request to delete a state runs no command before this.
         if cx.collected.deletes && self.changing.is_none() {
