@@ -113,6 +113,15 @@ crate::base::bug_switch::mutants! {
     /// Replicas compare their states only at the next interval after a converting update.
     UpdateNotCompared = "node-update-not-compared", "whole_nodes_show_known_bugs",
         "replicas compare their states right after a converting update";
+    /// Replicas compare their states only at the next interval after an update without an `upcast`.
+    OnlyConversionCompared = "node-only-conversion-compared", "nested_field_would_go_unnoticed",
+        "replicas compare their states right after any update of the program's version";
+    /// An eventual replica lets commands add to a state of any size, if it does not grow.
+    MergesOutgrowJournal = "node-merges-outgrow-journal", "merges_would_outgrow_the_journal",
+        "concurrent commands never give a state that no replica can store";
+    /// After a restart, atomic commit releases old records only when it writes new ones.
+    IdleCommitKeepsJournal = "node-idle-commit-keeps-journal", "journal_would_keep_idle_commits",
+        "the journal stays small while no transaction uses Paxos Commit";
     /// A repair replaces states although other entries have followed the one at which it read them.
     StaleRepairApplied = "node-stale-repair-applied", "repair_never_undoes_a_command",
         "a repair undoes no command";
@@ -134,6 +143,10 @@ crate::base::bug_switch::mutants! {
     /// An eventual replica gives up the past of a session without asking all members.
     PastGivenUpEarly = "node-past-given-up-early", "session_would_miss_a_write",
         "a session waits for a write as long as a member may have it";
+    /// `recover` keeps only the EPaxos instances whose commit is on one of its disks.
+    #[cfg_attr(not(feature = "epaxos"), allow(dead_code))]
+    OpenInstancesDropped = "node-open-instances-dropped", "majority_loses_a_commit_without_recovery",
+        "the disks of a majority have every acknowledged command";
     /// One PBFT replica can move the time in the log.
     TimeOfOneReplica = "node-time-of-one-replica", "vouched_time_finds_bugs",
         "a correct replica vouches for the time that commands see";

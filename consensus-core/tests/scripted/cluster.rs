@@ -55,6 +55,10 @@ pub(crate) struct Node<P> {
 }
 
 impl<P: Scripted> Node<P> {
+    pub(crate) fn is_blank(&self) -> bool {
+        self.records.is_empty()
+    }
+
     pub(crate) fn stored_log(&self) -> StoredLog {
         let records = self
             .records

@@ -8,13 +8,14 @@ use consensus_core::{
     Input, LogProtocol, StoredLog, WallTime,
     codec::Encode,
     epaxos::{Control, EPaxos},
+    mutants::{Bug, NodeMutant},
     replica::{Body, Envelope, marked},
     sim::{Sites, StoreFamily, StoreWorkload},
 };
 use test_each_file::test_each_path;
 
 use crate::{
-    cluster::{Cluster, Scripted},
+    cluster::{Cluster, Scripted, id},
     random, script,
 };
 
@@ -73,6 +74,76 @@ fn disks_share_their_commits() {
     assert_eq!(logs.each_ref().map(commands), [1, 1, 0]);
     StoredLog::combine(&mut logs.each_mut());
     assert_eq!(logs.each_ref().map(commands), [2; 3]);
+}
+
+/// Proposes commands on random nodes, and delivers some of the messages. Returns the cluster
+/// and the commands.
+fn interrupted_run(nodes: u64, seed: u64, bug: Option<Bug>) -> (Cluster<EPaxos>, Vec<String>) {
+    let mut cluster = Cluster::new((1..=nodes).map(|node| script::config(node, nodes, bug)));
+    cluster.run(&Vec::from_iter(1..=nodes), 100, None);
+    let mut state = seed;
+    let mut draw = |below: u64| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (state >> 33) % below
+    };
+    let mut commands = Vec::new();
+    for step in 0..nodes * nodes * (2 + draw(12)) {
+        let node = 1 + draw(nodes);
+        if draw(nodes * 3) == 0 {
+            let command = format!("{}c{step}", ["k:", "k:", "l:", ""][draw(4) as usize]);
+            script::carry_out(&mut cluster, "put", &[&node.to_string(), &command], None);
+            commands.push(command);
+        } else {
+            // Half of the runs hold the commits back, so that only one disk has each.
+            let held_back = seed.is_multiple_of(2).then_some("Commit");
+            cluster.deliver((node, 1 + draw(nodes)), held_back);
+        }
+    }
+    (cluster, commands)
+}
+
+/// Checks that the disks of each majority yield what any node has applied, in that order.
+fn check_majorities(bug: Option<Bug>) {
+    for (nodes, seed) in [3, 5].into_iter().flat_map(|nodes| (0..60).map(move |seed| (nodes, seed)))
+    {
+        let (mut cluster, commands) = interrupted_run(nodes, seed, bug);
+        for first in 0..nodes {
+            let majority = (first..=first + nodes / 2).map(|place| 1 + place % nodes);
+            let (blank, written): (Vec<_>, Vec<_>) =
+                majority.partition(|node| cluster.node(*node).is_blank());
+            let mut logs =
+                Vec::from_iter(written.iter().map(|node| cluster.node(*node).stored_log()));
+            let blank = Vec::from_iter(blank.into_iter().map(id));
+            StoredLog::combine_with_blank(&mut Vec::from_iter(&mut logs), &blank);
+            assert!(logs.iter().all(|log| log.unusable == 0) || bug.is_some(), "seed {seed}");
+
+            let entries = logs.first().map(|log| log.entries.clone()).unwrap_or_default();
+            let text_of = |entry| commands.iter().find(|text| EPaxos::entry(text) == entry);
+            let recovered = Vec::from_iter(entries.into_iter().flatten().filter_map(text_of));
+            for (node, other_key) in (1..=nodes).flat_map(|node| [(node, "k:"), (node, "l:")]) {
+                let interferes = |text: &&String| !text.starts_with(other_key);
+                let applied = Vec::from_iter(cluster.node(node).applied.iter().filter(interferes));
+                let kept = Vec::from_iter(recovered.iter().copied().filter(interferes));
+                assert!(
+                    kept.starts_with(&applied),
+                    "seed {seed} loses some of {applied:?}: {kept:?}"
+                );
+            }
+        }
+    }
+}
+
+// Goal: `recover` with the disks of a majority keeps each command that a lost node has applied.
+// Method: runs that end while instances are open.
+#[test]
+fn majority_has_every_applied_command() {
+    check_majorities(None);
+}
+
+#[test]
+#[should_panic(expected = "loses some of")]
+fn majority_loses_a_commit_without_recovery() {
+    check_majorities(Some(Bug::Node(NodeMutant::OpenInstancesDropped)));
 }
 
 // Goal: `recover` gets the commands of both epochs from a node that has switched without a snapshot,

@@ -74,6 +74,12 @@ impl Config {
         Self::with_ranks(&self.log, epoch, self.bugs)
     }
 
+    /// Returns the same settings and epoch for another node.
+    pub(super) fn of(&self, node: NodeId) -> Self {
+        let log = LogConfig { id: node, ..self.log.clone() };
+        Self::with_ranks(&log, self.epoch.clone(), self.bugs)
+    }
+
     /// Gives each member its rank, by which instance ids and dependency vectors name it.
     fn with_ranks(log: &LogConfig, epoch: Epoch, bugs: Bugs<Mutant>) -> Self {
         let voters = epoch.members.voters();
@@ -343,7 +349,7 @@ impl State {
 
     /// Passes a peer's message to its handler. While the disk is full or too many entries wait to
     /// be applied, requests and commits are dropped, since they would add records and entries.
-    fn on_message(&mut self, from: Rank, body: Body, out: &mut Out) {
+    pub(super) fn on_message(&mut self, from: Rank, body: Body, out: &mut Out) {
         match body {
             // This node can take no more work. The sender repeats a request, and this node fetches
             // a missed commit later.

@@ -2,14 +2,23 @@
 //!
 //! A disk has several epochs if its node has switched, and has saved no snapshot since. They are
 //! executed one after another.
+//!
+//! A command is acknowledged as soon as its commit is on one disk, which may be lost. So the
+//! replicas of the remaining disks run the protocol's recovery among themselves, in memory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::{Config, EPaxos, Record, instance::Phase, message::Fact, state::State};
+use super::{
+    Config, EPaxos, Record,
+    instance::{Ballot, Id, Phase, Vector},
+    message::{Fact, Request},
+    state::{Out, State},
+};
 use crate::{
-    base::time::Time,
+    base::{node_mutant::Mutant as NodeMutant, time::Time},
     contract::{
         error::RecoverError,
+        membership::voters::NodeId,
         process::{Effect, Effects, Token},
     },
     protocols::log_protocol::StoredLog,
@@ -69,10 +78,15 @@ fn into_log(epochs: BTreeMap<u64, EPaxos>) -> StoredLog {
 }
 
 impl EPaxos {
-    /// Adds the commits from all disks to each log, and computes its entries again. A command is
-    /// acknowledged once its commit is on one disk, so any single log may lack acknowledged ones.
-    pub(crate) fn combine(logs: &mut [&mut StoredLog]) {
-        let sources = Vec::from_iter(logs.iter().flat_map(|log| log.epochs.clone()));
+    /// Adds the commits from all disks to each log, and computes its entries again. With the disks
+    /// of a majority, the open instances are committed too. The disks of `blank_nodes` count for
+    /// that, although they have no record of the group.
+    pub(crate) fn combine(logs: &mut [&mut StoredLog], blank_nodes: &[NodeId]) {
+        let mut sources = Vec::from_iter(logs.iter().flat_map(|log| log.epochs.clone()));
+        for number in BTreeSet::from_iter(sources.iter().map(|(number, _)| *number)) {
+            let recovered = commit_open_instances(voters_of_epoch(number, logs, blank_nodes));
+            sources.extend(recovered.map(|coordinator| (number, Self(coordinator))));
+        }
         for log in logs {
             let mut epochs = std::mem::take(&mut log.epochs);
             let Some(&first) = epochs.keys().next() else { continue };
@@ -81,6 +95,94 @@ impl EPaxos {
                 epochs.entry(*number).or_insert_with(blank).0.add_commits_of(source);
             }
             **log = into_log(epochs);
+        }
+    }
+}
+
+/// Returns a copy of each voter of an epoch whose votes are known. A node that never entered the
+/// epoch has cast none. One that has dropped the epoch's records is left out.
+fn voters_of_epoch(number: u64, logs: &[&mut StoredLog], blank_nodes: &[NodeId]) -> Vec<State> {
+    let mut voters = Vec::new();
+    let mut without_votes = blank_nodes.to_vec();
+    for log in logs {
+        if let Some(EPaxos(state)) = log.epochs.get(&number) {
+            voters.push(state.clone());
+        } else if let Some((_, EPaxos(earlier))) = log.epochs.range(..number).next() {
+            without_votes.push(earlier.config.log.id);
+        }
+    }
+    voters.retain(|state| state.config.is_voter());
+    let Some(config) = voters.first().map(|voter| voter.config.clone()) else { return voters };
+    let blank = without_votes.into_iter().map(|node| State::blank(config.of(node), Time::ZERO));
+    voters.extend(blank);
+    // The operator may have given two copies of one disk.
+    let mut ranks = BTreeSet::new();
+    voters.retain(|state| state.config.is_voter() && ranks.insert(state.config.me));
+    voters
+}
+
+/// Lets the first voter recover every instance that none of them has committed, and returns that
+/// voter. Returns `None` without a quorum, since a recovery could then contradict a lost commit.
+fn commit_open_instances(mut voters: Vec<State>) -> Option<State> {
+    let config = &voters.first()?.config;
+    let is_skipped = config.log.node_bugs().has(NodeMutant::OpenInstancesDropped);
+    if voters.len() < config.quorum() || is_skipped {
+        return None;
+    }
+    share_newest_snapshot(&mut voters);
+    let (coordinator, peers) = voters.split_first_mut()?;
+    for peer in &*peers {
+        coordinator.add_commits_of(peer);
+        coordinator.instances.highest = coordinator.instances.highest.union(peer.instances.highest);
+    }
+    let mut requests = Out::default();
+    for last_known in coordinator.instances.highest.ends() {
+        let owner = last_known.owner;
+        let first_open = coordinator.instances.committed.prefix.end(owner).next();
+        for counter in first_open.counter..=last_known.counter {
+            let id = Id { owner, counter };
+            if coordinator.instances.committed.contains(id) {
+                continue;
+            }
+            // No voter refuses this ballot, so nothing has to be repeated.
+            let round_of = |voter: &State| voter.instances.vote(id).ballot.round;
+            let highest_round = peers.iter().map(round_of).fold(round_of(coordinator), u32::max);
+            let round = highest_round.saturating_add(1);
+            let ballot = Ballot { round, node: coordinator.config.me };
+            coordinator.ask(id, ballot, Request::Recover, None, &mut requests);
+        }
+    }
+    coordinator.resume_recoveries(&mut requests);
+    exchange_messages(&mut voters, requests);
+    voters.into_iter().next()
+}
+
+/// Lets all voters continue from the newest snapshot. Otherwise a recovery could wait for an
+/// instance that is open on one disk, and dropped on another.
+fn share_newest_snapshot(voters: &mut [State]) {
+    let bases = voters.iter().map(|voter| &voter.snapshots.base);
+    let Some(newest) = bases.max_by_key(|base| base.index).cloned() else { return };
+    let floors = voters.iter().map(|voter| voter.instances.floor);
+    let dropped = floors.fold(Vector::default(), Vector::union);
+    for voter in voters {
+        voter.snapshots.set_base(newest.clone());
+        voter.instances.drop_all(dropped);
+    }
+}
+
+/// Delivers the `requests` of the first voter, and all messages that follow from them.
+fn exchange_messages(voters: &mut [State], requests: Out) {
+    let mut outboxes = VecDeque::from([(voters[0].config.me, requests)]);
+    while let Some((sender, mut outbox)) = outboxes.pop_front() {
+        for effect in outbox.drain() {
+            if let Effect::Send { to, message, .. } = effect
+                && let Some(voter) = voters.iter_mut().find(|voter| voter.config.log.id == to.node)
+            {
+                let mut replies = Out::default();
+                voter.on_message(sender, *message.body, &mut replies);
+                voter.resume_recoveries(&mut replies);
+                outboxes.push_back((voter.config.me, replies));
+            }
         }
     }
 }

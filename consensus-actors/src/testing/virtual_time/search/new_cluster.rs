@@ -123,12 +123,12 @@ pub(super) fn recover(old: &Rc<Service>, random: &mut Random) -> Rc<Service> {
 fn tolerates_a_lost_disk(service: &Service) -> bool {
     let observer = service.observer.borrow();
     let mut memberships = observer.all_members();
-    // Under EPaxos, the disks of a majority may lack the last commands, as its manual says.
-    service.plan.protocol != Protocol::EPaxos
-        && memberships.all(|members| {
-            members.voters().voters().len() >= 2
-                && service.nodes().into_iter().all(|node| !members.is_witness(node_id(node)))
-        })
+    // Under EPaxos, the remaining disks must be a majority.
+    let voters_min = if service.plan.protocol == Protocol::EPaxos { 3 } else { 2 };
+    memberships.all(|members| {
+        members.voters().voters().len() >= voters_min
+            && service.nodes().into_iter().all(|node| !members.is_witness(node_id(node)))
+    })
 }
 
 /// Returns what a recovery from too few disks must still have. A copy of a range that is older
