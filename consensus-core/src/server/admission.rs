@@ -144,7 +144,10 @@ impl<C, R> Server<C, R> {
         if self.config.is_first_release {
             return Ok(None);
         }
-        if self.is_too_early_for_region(now, entry) || self.awaits_scoped_keys(now, entry) {
+        if self.is_too_early_for_region(now, entry)
+            || self.awaits_scoped_keys(now, entry)
+            || self.awaits_higher_numbers(now, entry)
+        {
             return Err(Failure::Refused(SubmitError::NotLeader { leader: None }));
         }
         let is_untrusted_repair = !self.trusts_peers() && GroupCommand::is_repair(entry);

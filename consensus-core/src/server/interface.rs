@@ -170,6 +170,13 @@ pub trait NodeView {
         false
     }
 
+    /// Returns whether the group may have had an earlier life, in a cluster from which this one was
+    /// restored. Its numbers must then be higher than those of that life.
+    #[doc(hidden)]
+    fn may_have_run_before(&self) -> bool {
+        false
+    }
+
     /// Returns whether the protocol's status names this node as the leader.
     fn is_named_leader(&self) -> bool {
         true
@@ -413,6 +420,8 @@ pub enum Event {
     Rerouted,
     /// The group's versions, or the release of a member, have changed.
     ReleasesChanged,
+    /// A command has written to this new field before the group uses it, so the value is lost.
+    WriteDiscarded(&'static str),
     /// The replica has stopped applying entries for this reason, or continues.
     Stopped(Option<String>),
     /// Whether the replica has all that was committed while it knew no leader.

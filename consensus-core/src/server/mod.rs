@@ -20,6 +20,7 @@ mod effects;
 mod forwarding;
 mod interface;
 pub(crate) mod invariants;
+mod late_numbers;
 mod leaderless;
 mod leadership;
 mod locks;
@@ -639,7 +640,7 @@ impl<C, R> Server<C, R> {
         {
             let commands = entry.ticket.and_then(|ticket| self.decoded.take(ticket));
             let time_before = self.replica.now();
-            let was_converting = !self.replica.is_saveable();
+            let versions_before = self.replica.versions();
             let reply = self.replica.apply_commands(entry, commands);
             if !self.replica.node_bugs.has(NodeMutant::FailedReadApplied)
                 && self.stop_if_read_failed(now, out)
@@ -657,10 +658,13 @@ impl<C, R> Server<C, R> {
             let applied = self.on_applied(now, entry, reply, out);
             // All replicas compute the digest after the same entry, so the step ends there.
             is_digest_due = self.digests.is_due(time_before, self.replica.now());
-            if was_converting && self.replica.is_saveable() {
-                is_digest_due |= self.on_update_ended();
+            if versions_before.program < self.replica.versions().program {
+                is_digest_due |= self.on_version_raised(versions_before);
             }
             left = if is_digest_due { 0 } else { left.saturating_sub(applied) };
+        }
+        if let Some(field) = self.replica.discarded_field.take() {
+            out.push(Effect::Note(Event::WriteDiscarded(field)));
         }
         if entries.len() > 0 {
             self.backlog.put_back(ProtocolOutput::Apply(entries));

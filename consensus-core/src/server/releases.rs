@@ -290,8 +290,8 @@ impl<C, R> Server<C, R> {
     #[inline]
     pub(super) fn check_releases(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
         if self.releases.set_versions(self.rules().versions()) {
-            // The review proposes the layout, which the new versions may allow.
-            if self.missing_layout().is_some() {
+            // The review proposes these entries, which the new versions may allow.
+            if self.missing_layout().is_some() || self.has_low_numbers(now) {
                 self.releases.review_soon();
             }
             out.push(Effect::Note(Event::ReleasesChanged));
@@ -323,6 +323,7 @@ impl<C, R> Server<C, R> {
                 Some(Duty::Raise(_)) | None => {}
             }
             self.propose_missing_layout(now);
+            self.propose_higher_numbers(now);
             // Without a leader, no entry marks the moment at which an outgoing member has left.
             if self.config.is_leaderless && now.node.membership().is_joint() {
                 self.releases.review_later(now.time);

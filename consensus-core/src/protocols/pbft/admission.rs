@@ -101,6 +101,7 @@ impl State {
                 },
                 // The backups of an earlier release would refuse the whole batch.
                 Some(GroupCommand::DemandDecision { .. }) => is_replica && self.pace.is_some(),
+                Some(GroupCommand::ContinueNumbers) => is_replica,
                 Some(GroupCommand::KeyLifetime(lifetime)) => {
                     is_replica && lifetime == self.config.byzantine.key_lifetime
                 }

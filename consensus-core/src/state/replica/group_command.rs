@@ -77,6 +77,9 @@ pub enum GroupCommand {
     /// An entry with which an operator compares the replicas, or replaces states that differ.
     #[doc(hidden)]
     Repair(RepairStep),
+    /// The numbers of a group that is new in a restored cluster jump above those of the old one.
+    #[doc(hidden)]
+    ContinueNumbers,
 }
 
 impl GroupCommand {
@@ -172,6 +175,7 @@ impl Encode for GroupCommand {
                 out.push(RepairStep::TAG);
                 out.extend_from_slice(&to_compact(step));
             }
+            Self::ContinueNumbers => out.push(17),
             Self::Transaction(command) => {
                 out.push(TRANSACTION_TAG);
                 command.encode(out);
@@ -207,6 +211,7 @@ impl Decode for GroupCommand {
                 Ok(Self::DemandDecision { id, expires: WallTime(take_u64(input)?) })
             }
             RepairStep::TAG => from_compact(&std::mem::take(input), "repair").map(Self::Repair),
+            17 => Ok(Self::ContinueNumbers),
             tag => Err(DecodeError::UnknownTag { what: "command of the framework", tag }),
         }
     }

@@ -30,6 +30,7 @@ mod key_rows;
 mod key_table;
 mod keyed_commands;
 mod keys;
+mod late_numbers;
 mod lookups;
 mod mutant;
 mod observer;
@@ -68,6 +69,7 @@ pub use keys::{
     SCOPED_KEYS_FROM, SHORT_REPLY_BYTES,
 };
 pub(crate) use keys::{scoped_to_state, unquoted, without_scope};
+pub(crate) use late_numbers::CONTINUED_NUMBERS_FROM;
 #[cfg(feature = "mutants")]
 pub use mutant::Mutant;
 #[cfg(not(feature = "mutants"))]
@@ -121,6 +123,8 @@ pub struct Replica<S: ?Sized> {
     state_type: &'static StateType,
     group: GroupId,
     applied: Index,
+    /// By how much the index that commands see exceeds that of the log: see `late_numbers.rs`.
+    index_offset: u64,
     now: WallTime,
     sessions: Sessions,
     keys: Keys,
@@ -133,6 +137,8 @@ pub struct Replica<S: ?Sized> {
     fields: Vec<String>,
     /// The fields of the state that keep their values; `None` if all do.
     kept_fields: Option<Vec<String>>,
+    /// One of the other fields, if a command has written to it since the server last looked.
+    pub(crate) discarded_field: Option<&'static str>,
     /// The entries that all replicas of the group skip.
     passed_over: BTreeSet<Index>,
     stopped: Option<Box<Stopped>>,
@@ -177,6 +183,7 @@ impl Replica<()> {
             state_type,
             group,
             applied: Index::ZERO,
+            index_offset: 0,
             now: WallTime::default(),
             sessions: Sessions::default(),
             keys: Keys::default(),
@@ -186,6 +193,7 @@ impl Replica<()> {
             versions: Versions::FIRST,
             fields: Vec::new(),
             kept_fields: None,
+            discarded_field: None,
             passed_over: BTreeSet::new(),
             stopped: None,
             transactions: TransactionTable::default(),
@@ -209,6 +217,7 @@ impl Replica<()> {
             state_type: self.state_type,
             group: self.group,
             applied: self.applied,
+            index_offset: self.index_offset,
             now: self.now,
             sessions: self.sessions,
             keys: self.keys,
@@ -218,6 +227,7 @@ impl Replica<()> {
             versions: self.versions,
             fields: self.fields,
             kept_fields: self.kept_fields,
+            discarded_field: self.discarded_field,
             passed_over: self.passed_over,
             stopped: self.stopped,
             transactions: self.transactions,
@@ -258,6 +268,7 @@ impl AnyReplica {
             state_type: self.state_type,
             group: self.group,
             applied: self.applied,
+            index_offset: self.index_offset,
             now: self.now,
             sessions: self.sessions.clone(),
             keys: self.keys.clone(),
@@ -267,6 +278,7 @@ impl AnyReplica {
             versions: self.versions,
             fields: self.fields.clone(),
             kept_fields: self.kept_fields.clone(),
+            discarded_field: None,
             passed_over: self.passed_over.clone(),
             stopped: self.stopped.clone(),
             transactions: self.transactions.clone(),
@@ -567,7 +579,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let is_checked = self.versions.framework >= 1;
         let reply_start = out.len();
         let reply = self.machine.apply_first(commands, &mut cx, is_checked, out);
-        self.withhold_fields();
+        if let Some(kept) = &self.kept_fields {
+            self.discarded_field = self.machine.discard_writes(kept).or(self.discarded_field);
+        }
         if cx.collected.is_used || cx.collected.is_new_key {
             self.end_command(&mut cx);
         }
@@ -645,12 +659,14 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 self.expire_keys();
                 encode_reply(&mut self.scratch, &(), true)
             }
+            GroupCommand::ContinueNumbers => self.continue_numbers(),
             GroupCommand::DemandDecision { id, expires } => self.answer_demand(id, expires),
             GroupCommand::Effect(command) => self.execute_effect_command(command),
             GroupCommand::Transaction(command) => {
                 let reply = self.execute_transaction(command);
-                self.effects
-                    .store(self.transactions.take_effects(), self.state_type.effects.events);
+                let collected = self.transactions.take_effects();
+                self.discarded_field = collected.discarded_field.or(self.discarded_field);
+                self.effects.store(collected, self.state_type.effects.events);
                 self.withhold_fields();
                 reply
             }

@@ -10,7 +10,8 @@
 //! The versions are omitted while the group uses the first ones. Builds that support only the first
 //! versions ignore the bytes after the keys. The transactions are there from version 2 of the
 //! framework on, and the lifetime of keys follows them from version 5 on. The pieces of an
-//! unfinished repair come next. A region that has had a hand-over adds its span.
+//! unfinished repair come next, and then the offset of the index, if there is one. A region that
+//! has had a hand-over adds its span.
 
 use std::{
     io::{self, BufRead, Read, Write},
@@ -193,6 +194,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// must not have reached that index. Sessions end, and idempotency keys stay.
     pub fn begin_new_cluster(&mut self, index: Index) {
         self.applied = index;
+        self.index_offset = 0;
         self.sessions = Sessions::default();
         self.passed_over.clear();
         self.machine.enter_cluster(index.0);
@@ -292,6 +294,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if versions.framework >= KEY_SETTINGS_FROM && !self.bugs.has(Mutant::KeyLifetimeNotSaved) {
             put_u64(out, self.key_lifetime.as_millis() as u64);
             self.put_repair(out);
+            self.put_index_offset(out);
             if let Some(region) = &self.region {
                 out.extend_from_slice(&to_compact(region));
             }
@@ -318,6 +321,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if self.versions.framework >= KEY_SETTINGS_FROM && !input.is_empty() {
             self.key_lifetime = Duration::from_millis(take_u64(input)?);
             self.take_repair(input)?;
+            self.take_index_offset(input)?;
             self.region = (!input.is_empty()).then(|| from_compact(input, "span")).transpose()?;
         }
         Ok(form)

@@ -139,7 +139,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns the index that a command sees.
     #[inline]
     pub(super) fn seen_index(&self) -> Index {
-        Index(self.applied.0 + self.region.as_ref().map_or(0, |region| region.index_offset))
+        let offset_of_region = self.region.as_ref().map_or(0, |region| region.index_offset);
+        Index(self.applied.0 + self.index_offset.max(offset_of_region))
     }
 
     /// Returns false while the versions must stay equal to those of another group.

@@ -1,0 +1,62 @@
+//! Holds back the commands of a group that is new in a restored cluster, until its numbers have
+//! jumped above those of the old cluster (`state/replica/late_numbers.rs`).
+
+use super::{Now, Server};
+use crate::state::{
+    releases::Duty,
+    replica::{CONTINUED_NUMBERS_FROM, EnvelopeRef, GroupCommand},
+};
+
+impl<C, R> Server<C, R> {
+    #[inline]
+    pub(super) fn has_low_numbers(&self, now: Now<'_>) -> bool {
+        now.node.may_have_run_before() && self.replica.counts_from_zero()
+    }
+
+    /// Returns whether the numbers may jump now. The target of a hand-over gets those of its source.
+    fn may_continue_numbers(&self) -> bool {
+        self.replica.can_continue_numbers() && self.replica.may_raise() && !self.awaits_span()
+    }
+
+    /// Proposes the jump if the group needs it and is ready for it, and looks again later.
+    pub(super) fn propose_higher_numbers(&mut self, now: Now<'_>) {
+        if !self.has_low_numbers(now) {
+            return;
+        }
+        self.releases.review_later(now.time);
+        if self.may_continue_numbers() {
+            self.call_group(now.time, &GroupCommand::ContinueNumbers);
+        }
+    }
+
+    /// Returns whether an entry must wait for a jump that is about to happen. It does not wait for
+    /// members that are down or run an earlier release.
+    #[inline]
+    pub(super) fn awaits_higher_numbers(&self, now: Now<'_>, entry: &[u8]) -> bool {
+        self.has_low_numbers(now)
+            && may_see_numbers(entry)
+            && (self.may_continue_numbers() || self.is_first_raise_due(now))
+    }
+
+    /// Returns whether the group is about to be raised from its first versions to one that has the
+    /// jump.
+    fn is_first_raise_due(&self, now: Now<'_>) -> bool {
+        if self.replica.knows_effects() {
+            return false;
+        }
+        let members = now.node.possible_members();
+        let duty = self.releases().duty(&self.replica, (self.config.node, &members), |_| true);
+        let Some(Duty::Raise(GroupCommand::Raise { to, .. })) = duty else { return false };
+        to.framework >= CONTINUED_NUMBERS_FROM
+    }
+}
+
+/// Returns whether an entry may run the user's commands, or draw a fencing token.
+fn may_see_numbers(entry: &[u8]) -> bool {
+    let has_command = EnvelopeRef::read(entry).is_ok_and(|read| read.body.command().is_some());
+    has_command
+        && matches!(
+            GroupCommand::in_entry(entry),
+            None | Some(GroupCommand::Transaction(_) | GroupCommand::Effect(_))
+        )
+}
