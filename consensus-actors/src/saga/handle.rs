@@ -17,6 +17,7 @@ use super::{
     early_write::IdleEpoch,
     listed::{Listed, Saga},
     outcome::PAYLOAD_BYTES_MAX,
+    salts::Salts,
     store::{
         ACTIVE_MAX, Answer, Begin, Command, Ending, OperatorCommand, Query, Refusal, Reply, Row,
         SagaStore, Standing, Times, random_id,
@@ -42,7 +43,7 @@ const REASON_BYTES_MAX: usize = 1 << 10;
 #[derive(Clone)]
 pub struct Sagas {
     name: Arc<str>,
-    salt: u64,
+    salts: Salts,
     pub(super) client: Client<SagaStore>,
     coordinator: Addr<Coordinator>,
     idle_epoch: Arc<IdleEpoch>,
@@ -64,14 +65,14 @@ pub struct Run<S> {
 impl Sagas {
     pub(super) fn new(
         name: Arc<str>,
-        salt: u64,
+        salts: Salts,
         client: Client<SagaStore>,
         coordinator: Addr<Coordinator>,
         idle_epoch: Arc<IdleEpoch>,
         definitions: Arc<Definitions>,
         platform: Arc<dyn Platform>,
     ) -> Self {
-        Self { name, salt, client, coordinator, idle_epoch, definitions, platform }
+        Self { name, salts, client, coordinator, idle_epoch, definitions, platform }
     }
 
     /// Starts a saga. When this returns, the saga is durable: it will be carried out or undone,
@@ -97,7 +98,8 @@ impl Sagas {
     /// As [`Sagas::start`], and [`Code::KeyReused`] if the key was used with another input. Also
     /// [`Code::Busy`] if the number of kept keys has reached the setting `idempotency_keys_max`.
     pub async fn start_once<S: SagaDefinition>(&self, key: &str, input: S) -> Result<Run<S>> {
-        self.begin(self.id_of_key(S::graph().name(), key), &input, None).await
+        let id = self.id_of_key(S::graph().name(), key).await?;
+        self.begin(id, &input, None).await
     }
 
     /// Returns a saga that was started earlier, by its id.
@@ -291,16 +293,37 @@ impl Sagas {
         rows.into_iter().flatten().map(|row| self.listed(row)).collect()
     }
 
-    fn id_of_key(&self, definition: &str, key: &str) -> SagaId {
-        let text = format!("{}{definition:?}{key}", self.salt);
-        SagaId(twox_hash::XxHash3_128::oneshot(text.as_bytes()))
+    /// Returns the id for a key. If the cluster was restored under another name, it may know a saga
+    /// with this key by an id from before.
+    async fn id_of_key(&self, definition: &str, key: &str) -> Result<SagaId> {
+        let id = self.salts.id(definition, key);
+        // A node that joins learns the former names from the first member that it reaches.
+        if self.client.sink().group().is_some_and(|group| !group.status.has_caught_up()) {
+            self.is_known(id).await?;
+        }
+        for former_id in self.salts.former_ids(definition, key) {
+            if self.is_known(former_id).await? {
+                return Ok(former_id);
+            }
+        }
+        Ok(id)
+    }
+
+    /// Returns whether the group has a saga, or at least its key.
+    async fn is_known(&self, saga: SagaId) -> Result<bool> {
+        let query = Query::News { sagas: vec![saga], wishes: Vec::new(), execute: None };
+        match self.client.answer(&query).await? {
+            Answer::News(news) => Ok(!news.told.contains(&(saga, Standing::Unknown))),
+            other => Err(unexpected_answer(&other)),
+        }
     }
 
     /// Returns the sagas that `start_once` has started with this key: at most one of each type.
     pub(crate) async fn with_key(&self, key: &str) -> Result<Vec<Listed>> {
         let mut found = Vec::new();
         for definition in BTreeSet::from_iter(self.definitions.names()) {
-            match self.client.answer(&Query::Look(self.id_of_key(definition, key))).await? {
+            let id = self.id_of_key(definition, key).await?;
+            match self.client.answer(&Query::Look(id)).await? {
                 Answer::Row(row) => found.extend(row.map(|row| self.listed(row))),
                 other => return Err(unexpected_answer(&other)),
             }

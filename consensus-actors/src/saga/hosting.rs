@@ -11,6 +11,7 @@ use super::{
     definition::{Definitions, SagaDefinition},
     definition_check::DefinitionCheck,
     handle::Sagas,
+    salts::Salts,
     store::SagaStore,
 };
 use crate::{
@@ -109,10 +110,10 @@ impl IntoFuture for HostingSagas {
             let client = hosting.await?;
             let group = node.shared.catalog.group(&name)?;
             let name = Arc::<str>::from(name);
-            let salt = salt(&node.shared.cluster, &name);
+            let salts = Salts::new(&node.shared, &name);
             // This number was drawn once, when the node's data directory was created.
             let incarnation = node.shared.identity.incarnation;
-            let id = CoordinatorId(salt ^ incarnation as u64 ^ (incarnation >> 64) as u64);
+            let id = CoordinatorId(salts.own ^ incarnation as u64 ^ (incarnation >> 64) as u64);
             let common = Arc::new(common);
             let thread = &node.shared.thread;
             let surroundings = &node.shared.surroundings;
@@ -131,7 +132,7 @@ impl IntoFuture for HostingSagas {
             let coordinator = Coordinator::launch(context, thread);
             let sagas = Sagas::new(
                 Arc::clone(&name),
-                salt,
+                salts,
                 client,
                 coordinator,
                 Arc::clone(&common.idle_epoch),
@@ -145,12 +146,6 @@ impl IntoFuture for HostingSagas {
             Ok(sagas)
         })
     }
-}
-
-/// Returns the salt for the ids of these sagas. It makes them differ from ids of other groups and
-/// clusters, because one service may serve several of them.
-fn salt(cluster: &str, group: &str) -> u64 {
-    twox_hash::XxHash3_64::oneshot(format!("{cluster:?}{group:?}").as_bytes())
 }
 
 /// Returns the sagas whose logs this group keeps.

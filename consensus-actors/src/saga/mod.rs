@@ -116,6 +116,7 @@ mod notes;
 mod outcome;
 #[cfg(feature = "postgres")]
 pub mod postgres;
+mod salts;
 mod store;
 mod testing;
 #[cfg(test)]

@@ -13,12 +13,13 @@ use consensus_core::{
 use tokio::sync::oneshot;
 
 use crate::{
-    base::clock::NodeClock,
+    base::{clock::NodeClock, known_bugs::KnownBug},
+    config::constants::DIRECTORY,
     group::{
         hosted::HostedType, region::ShardedFamily, registry::Groups, status::GroupStatus,
         write_pause::WritePause,
     },
-    net::transport::{Dialer, FailureDetector, Features, Links, PeerTable, Reports},
+    net::transport::{Dialer, FailureDetector, Features, Links, PeerTable, Reports, SeedId},
     storage::snapshots::Archive,
     surroundings::{DiskPath, Surroundings, Thread, Workers},
     telemetry::recorder::GroupMetrics,
@@ -62,6 +63,7 @@ pub(crate) struct ReplicaContext {
     pub(crate) failure_detector: FailureDetector,
     pub(crate) network: Arc<Dialer>,
     pub(crate) peer_table: PeerTable,
+    pub(crate) seed_id: SeedId,
     pub(crate) kind: &'static HostedType,
     pub(crate) clock: NodeClock,
     pub(crate) reports: Reports,
@@ -130,6 +132,15 @@ impl NodeView for ReplicaContext {
 
     fn is_region(&self) -> bool {
         self.family.as_ref().is_some_and(|family| family.is_placed())
+    }
+
+    /// No other system sees the numbers of the directory. A new group of sagas gets a new id as a
+    /// coordinator, and needs the true indexes of its log.
+    fn may_have_run_before(&self) -> bool {
+        self.seed_id.get().is_some()
+            && &*self.name != DIRECTORY
+            && !self.kind.keeps_sagas
+            && !KnownBug::LateGroupBeginsAtZero.is_back()
     }
 
     fn is_present(&self, peer: NodeId) -> bool {

@@ -71,6 +71,8 @@ struct State {
     /// The peers whose last answer was that this node has the wrong data directory. That still
     /// counts while they are down.
     peers_refusing_directory: BTreeSet<NodeId>,
+    /// The peers at whose addresses a later restore of the cluster has answered last.
+    replaced_peers: BTreeSet<NodeId>,
     /// Whether this process has been in service, or has found a majority that is.
     is_cluster_running: bool,
     /// Whether the wait for the peers is over.
@@ -125,6 +127,18 @@ impl DiskCheck {
         }
     }
 
+    /// Records whether a later restore of the cluster has answered at the address of a peer. Returns
+    /// all peers for which that holds.
+    pub(super) fn record_replaced(&self, peer: NodeId, is_replaced: bool) -> BTreeSet<NodeId> {
+        let replaced_peers = &mut lock(&self.0.state).replaced_peers;
+        if is_replaced {
+            replaced_peers.insert(peer);
+        } else {
+            replaced_peers.remove(&peer);
+        }
+        replaced_peers.clone()
+    }
+
     /// Records that a peer has accepted this node, or why it has refused it.
     pub(super) fn record_answer(
         &self,
@@ -164,6 +178,7 @@ impl DiskCheck {
     pub(super) fn record_unreachable(&self, peer: NodeId) {
         self.change(|state| {
             state.peers_with_other_process.remove(&peer);
+            state.replaced_peers.remove(&peer);
         });
     }
 

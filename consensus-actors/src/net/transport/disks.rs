@@ -3,6 +3,10 @@
 //!
 //! A greeting contains both as two more [features](super::features). A node of the first release
 //! ignores them, and sends none.
+//!
+//! A machine that is reset to a snapshot with its memory keeps its process, and passes that check.
+//! So a node also tells a peer what it has [`Seen`] of it. If that is more than the peer has ever
+//! reported to this node, the peer has gone back in time. A delayed message can only say less.
 
 use std::{
     sync::{Arc, Mutex},
@@ -14,6 +18,7 @@ use consensus_core::{
     identity::{Greeting, Impostor, Process, Record},
     sorted::SortedMap,
 };
+use serde::{Deserialize, Serialize};
 use tokio::{sync::Notify, time::Instant};
 
 use crate::base::sync::lock;
@@ -39,12 +44,21 @@ struct Known {
     record: Record,
     /// When the last report came from the process that greeted last.
     last_report: Option<Instant>,
+    /// The most batches of its own journal that this process has reported to the peer.
+    reported: u64,
+}
+
+/// How far the journal of a node was, by the last report that its peer has received.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Seen {
+    process: u64,
+    batches: u64,
 }
 
 impl Disks {
     /// Starts with this node's own greeting, and with the stored records of its peers.
     pub(crate) fn new(own: Greeting, kept: SortedMap<NodeId, Record>) -> Self {
-        let known = |(node, record)| (node, Known { record, last_report: None });
+        let known = |(node, record)| (node, Known { record, ..Known::default() });
         let peers = Mutex::new(kept.into_iter().map(known).collect());
         Self(Arc::new(Inner { own, peers, changed: Notify::new() }))
     }
@@ -93,7 +107,7 @@ impl Disks {
     }
 
     /// Records how many batches of a peer's journal are durable, as the peer reports.
-    pub(super) fn record_report(&self, peer: NodeId, batches: u64) {
+    pub(crate) fn record_report(&self, peer: NodeId, batches: u64) {
         let mut peers = lock(&self.0.peers);
         let known = peers.entry(peer).or_default();
         known.last_report = Some(Instant::now());
@@ -101,6 +115,26 @@ impl Disks {
             known.record.hear(batches);
             self.0.changed.notify_one();
         }
+    }
+
+    /// Records that this node is about to report this many durable batches to a peer.
+    pub(super) fn record_own_report(&self, peer: NodeId, batches: u64) {
+        let mut peers = lock(&self.0.peers);
+        let known = peers.entry(peer).or_default();
+        known.reported = known.reported.max(batches);
+    }
+
+    /// Returns what this node has seen of a peer's journal.
+    pub(super) fn seen_of(&self, peer: NodeId) -> Option<Seen> {
+        let record = lock(&self.0.peers).get(&peer)?.record;
+        Some(Seen { process: record.process()?.0, batches: record.batches() })
+    }
+
+    /// Tells whether a peer has a report of this process that the process does not remember.
+    pub(super) fn has_forgotten(&self, peer: NodeId, seen: Seen) -> bool {
+        let Greeting { process, began } = self.0.own;
+        let reported = lock(&self.0.peers).get(&peer).map_or(0, |known| known.reported);
+        seen.process == process.0 && seen.batches > reported.max(began)
     }
 
     /// Waits until [`Disks::records`] may have changed. Only one task may wait.
@@ -146,6 +180,19 @@ mod tests {
         assert_eq!(greet(8, 119), Err(Impostor::OldDisk { had: 120, has: 119 }));
         assert_eq!(greet(8, 130), Ok(()));
         assert_eq!(here.records()[&peer], Record::kept(Some(Process(8)), 130));
+    }
+
+    // Goal: a process notices only a report that it has never made. What a peer has seen earlier, or
+    // has seen of another process, proves nothing.
+    #[test]
+    fn only_an_unknown_report_is_forgotten() {
+        let peer = NodeId::new(2).expect("positive");
+        let here = disks(7, 100);
+        let has_forgotten = |process, batches| here.has_forgotten(peer, Seen { process, batches });
+        assert!(!has_forgotten(7, 100) && has_forgotten(7, 101));
+        here.record_own_report(peer, 120);
+        assert!(!has_forgotten(7, 110) && !has_forgotten(7, 120) && has_forgotten(7, 121));
+        assert!(!has_forgotten(8, 121));
     }
 
     // Goal: a process counts as running while it is connected and has sent a report lately. So a

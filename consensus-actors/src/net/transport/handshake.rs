@@ -40,7 +40,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use consensus_core::{GroupId, NodeId, identity::Impostor, identity::Process, msgpack::read_value};
+use consensus_core::{
+    GroupId, NodeId,
+    identity::{Impostor, Process},
+    msgpack::read_value,
+};
 use serde::{Deserialize, Serialize};
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt},
@@ -51,15 +55,16 @@ use twox_hash::XxHash3_128;
 use super::{
     DiskCheck, client_handshake,
     disk_check::IN_SERVICE,
+    disks::Seen,
     failure_detector::FailureDetector,
     features::{Feature, Features},
     frame,
     peer_auth::{IdProofs, PeerAuth},
     peer_rejection::{Cause, PeerRejection},
-    peer_table::{Claim, PeerInfo, PeerTable, Standing, lost_disk_remedy},
+    peer_table::{Claim, PeerInfo, PeerTable, Standing, are_most_voters, lost_disk_remedy},
     reports::Hearing,
     reports::Reports,
-    seed_id::{SeedId, unqualified},
+    seed_id::{Restore, SeedId, unqualified},
     stream::Stream,
 };
 use crate::{base::known_bugs::KnownBug, surroundings::Limits};
@@ -117,6 +122,9 @@ struct Hello {
     /// Set by a caller that only wants to know whether the node serves. Earlier releases ignore it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     readiness: Option<ReadinessOf>,
+    /// What the caller has seen of the journal of the node that it wants.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    seen: Option<Seen>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -152,6 +160,12 @@ enum Welcome {
         proof: Option<Bytes>,
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         later_proofs: Vec<(u64, Bytes)>,
+        /// What the node that answers has seen of the caller's journal.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        seen: Option<Seen>,
+        /// The restore with which the cluster has begun.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        restore: Option<Restore>,
     },
     Shown(NodeInfo),
     Readiness {
@@ -168,6 +182,9 @@ enum Welcome {
         /// The id of the cluster's seed, for a node that wants to join.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         seed: Option<u64>,
+        /// The restore that has written that seed, for the same node.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        restore: Option<Restore>,
         /// When that seed was written, for a node whose cluster has the same name.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         restored_at: Option<u64>,
@@ -280,6 +297,30 @@ impl Identity {
         })
     }
 
+    /// Checks that a peer has seen no more of this process than the process remembers. Otherwise
+    /// this node is excluded for good, as it is for an older copy of its disk.
+    fn check_own_memory(&self, peer: NodeId, seen: Option<Seen>) -> Result<(), PeerRejection> {
+        let has_forgotten = seen.is_some_and(|seen| self.reports.disks().has_forgotten(peer, seen));
+        if !has_forgotten || KnownBug::ResumedProcessAccepted.is_back() {
+            return Ok(());
+        }
+        let successor = "a node with an empty data directory, a new --id";
+        let remedy = lost_disk_remedy(self.node, self.auth.is_some(), successor);
+        let reason = format!(
+            "{} was reset to an earlier snapshot of its machine, without votes and entries that it \
+             had acknowledged to {peer}; {remedy}",
+            self.node
+        );
+        // With keys, a single node's word does not take this one out of service.
+        let is_believed =
+            |auth: &Arc<PeerAuth>| auth.record_refusal(peer, Cause::OldDisk) == Cause::OldDisk;
+        if self.auth.as_ref().is_none_or(is_believed) {
+            self.disk_check.exclude();
+            self.peer_table.retire(&reason);
+        }
+        Err(PeerRejection::new(Cause::Mistaken, reason))
+    }
+
     /// Returns the cause that this node believes. The memory of a peer counts for nothing if that
     /// peer itself has another data directory than before.
     fn weigh_refusal(&self, cause: Cause, refuser: Option<(NodeId, u128)>) -> Cause {
@@ -299,15 +340,26 @@ impl Identity {
         met_count > 0 && 2 * (met_count + 1) > peers.len() + 1
     }
 
-    /// Returns whether this node must yield to a cluster that was restored at this time.
+    /// Records that the node at the address of `peer` has refused this one, and when its cluster was
+    /// restored. Returns whether this node must yield to that cluster.
     ///
-    /// A cluster that is already running never yields. Otherwise a trial restore that uses one
-    /// of its machines would stop it.
-    fn is_superseded_at(&self, restored_at: u64) -> bool {
-        self.seed_id.precedes(restored_at)
-            && !self.disk_check.is_cluster_running()
+    /// A trial restore that uses one of its machines must not stop a running cluster. So that yields
+    /// only if the other one has taken the place of most of its voters.
+    fn is_superseded(&self, peer: NodeId, restored_at: Option<u64>) -> bool {
+        let is_replaced = restored_at.is_some_and(|time| self.seed_id.precedes(time));
+        let replaced_peers = self.disk_check.record_replaced(peer, is_replaced);
+        is_replaced
+            && (!self.disk_check.is_cluster_running() || self.are_most_of_cluster(&replaced_peers))
             && self.peer_table.standing() != Standing::Waiting
             && !KnownBug::ReplacedClusterServes.is_back()
+    }
+
+    /// Returns whether these peers include a majority of the voters of each group.
+    fn are_most_of_cluster(&self, peers: &BTreeSet<NodeId>) -> bool {
+        let groups = self.peer_table.memberships();
+        !groups.is_empty()
+            && groups.iter().all(|members| are_most_voters(peers, members))
+            && !KnownBug::RunningNodeNeverYields.is_back()
     }
 
     /// Checks that a peer has begun with the same nodes as this one. Otherwise, their majorities need
@@ -359,6 +411,7 @@ impl Identity {
             voucher: to.and_then(|to| self.voucher_for(to)),
             relay: None,
             readiness: None,
+            seen: to.and_then(|to| self.reports.disks().seen_of(to)),
             founders: self.founders.to_vec(),
         }
     }
@@ -466,7 +519,15 @@ pub(super) async fn call(
     stream.check_node(peer).map_err(PeerRejection::into_io)?;
     send(&mut stream.write, &Hello { relay, ..identity.greeting(Some(peer), Wish::Link) }).await?;
     match parse(&receive(&mut stream.read, HELLO_BYTES_MAX).await?)? {
-        Welcome::Accepted { incarnation, mut peers, features, proof, later_proofs } => {
+        Welcome::Accepted {
+            incarnation,
+            mut peers,
+            features,
+            proof,
+            later_proofs,
+            seen,
+            restore,
+        } => {
             if let Some(auth) = &identity.auth {
                 let proofs = IdProofs { first: proof, later: later_proofs };
                 auth.check(peer, identity.node, &proofs).map_err(PeerRejection::into_io)?;
@@ -477,6 +538,9 @@ pub(super) async fn call(
             let answering = Claim { node: peer, incarnation, address: None };
             identity.peer_table.check_member(&answering).map_err(PeerRejection::into_io)?;
             identity.check_disk(peer, &features).map_err(PeerRejection::into_io)?;
+            identity.check_own_memory(peer, seen).map_err(PeerRejection::into_io)?;
+            identity.seed_id.learn(restore);
+            identity.disk_check.record_replaced(peer, false);
             identity.peer_table.add_reported_peers(peers);
             identity.features.record_features(peer, &features);
             identity.disk_check.record_features(peer, &features);
@@ -484,7 +548,7 @@ pub(super) async fn call(
         }
         Welcome::Refused { reason, cause, restored_at, refuser, .. } => {
             let cause = identity.weigh_refusal(cause, refuser);
-            let is_superseded = restored_at.is_some_and(|time| identity.is_superseded_at(time));
+            let is_superseded = identity.is_superseded(peer, restored_at);
             let cause = if is_superseded { Cause::Superseded } else { cause };
             let cause =
                 identity.auth.as_ref().map_or(cause, |auth| auth.record_refusal(peer, cause));
@@ -526,9 +590,10 @@ pub(super) async fn query_node(stream: &mut Stream, identity: &Identity) -> io::
         Welcome::Shown(info) => {
             stream.check_node(info.node).map(|()| info).map_err(PeerRejection::into_io)
         }
-        Welcome::Refused { reason, cause, seed, refuser, .. } => {
+        Welcome::Refused { reason, cause, seed, restore, refuser, .. } => {
             let cause = identity.weigh_refusal(cause, refuser);
             if seed.is_some_and(|id| identity.seed_id.offer(id)) {
+                identity.seed_id.learn(restore);
                 return Err(io::Error::other("it is of a restored cluster; this node asks again"));
             }
             // With keys, a single node's word does not take this one out of service.
@@ -645,8 +710,9 @@ async fn answer_node(stream: &mut Stream, identity: &Identity, hello: Hello) -> 
     if let Err(rejection) = checked {
         let PeerRejection { cause, reason, .. } = rejection.clone();
         let refuser = (cause == Cause::Wiped).then_some((identity.node, own_voucher));
-        send(&mut stream.write, &Welcome::Refused { reason, cause, seed, restored_at, refuser })
-            .await?;
+        let restore = seed.and(identity.seed_id.restore().cloned());
+        let refused = Welcome::Refused { reason, cause, seed, restore, restored_at, refuser };
+        send(&mut stream.write, &refused).await?;
         return Err(rejection.into_io());
     }
     match wish {
@@ -660,6 +726,8 @@ async fn answer_node(stream: &mut Stream, identity: &Identity, hello: Hello) -> 
                 features: identity.features(),
                 proof: proofs.first,
                 later_proofs: proofs.later,
+                seen: identity.reports.disks().seen_of(peer),
+                restore: identity.seed_id.restore().cloned(),
             };
             send(&mut stream.write, &accepted).await?;
             Ok(Caller::Peer(AcceptedPeer { peer, process, is_relayed }))
@@ -747,6 +815,7 @@ fn check_hello(hello: Hello, identity: &Identity) -> Result<(), PeerRejection> {
             add_if_vouched(&claim, hello.voucher, identity);
             identity.peer_table.check_member(&claim)?;
             identity.check_disk(claim.node, &hello.features)?;
+            identity.check_own_memory(claim.node, hello.seen)?;
             identity.peer_table.update_address(&claim);
             Ok(())
         }

@@ -327,7 +327,7 @@ impl Link {
         // The report comes last, so that its count of durable batches includes all that the items
         // before it depend on.
         if self.identity.features.has(self.peer, Feature::Reports) == Some(true) {
-            self.identity.reports.append_to(&mut frame, self.identity.hearing());
+            self.identity.reports.append_to(&mut frame, self.peer, self.identity.hearing());
         }
         frame::finish(&mut frame);
 

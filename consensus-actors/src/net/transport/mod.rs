@@ -81,7 +81,7 @@ pub(crate) use probe::known_commands;
 pub(crate) use queue::Queue;
 pub(crate) use reports::{PeerHealth, Reports};
 pub(crate) use requests::{ReplyTo, Requests};
-pub(crate) use seed_id::SeedId;
+pub(crate) use seed_id::{Restore, SeedId, SeedStore};
 pub(crate) use tls_stream::Dialer;
 
 use crate::base::sync::lock;

@@ -163,9 +163,11 @@ impl Reports {
         }
     }
 
-    /// Appends this node's report to a frame.
-    pub(super) fn append_to(&self, frame: &mut Vec<u8>, hearing: Hearing) {
-        put_item(frame, NO_GROUP, Kind::Report, &Report { hearing, ..self.own() });
+    /// Appends this node's report to a frame for `peer`.
+    pub(super) fn append_to(&self, frame: &mut Vec<u8>, peer: NodeId, hearing: Hearing) {
+        let report = Report { hearing, ..self.own() };
+        self.0.disks.record_own_report(peer, report.journal);
+        put_item(frame, NO_GROUP, Kind::Report, &report);
     }
 
     /// Records the report of a peer.

@@ -2,32 +2,77 @@
 
 use std::sync::{Arc, OnceLock};
 
-/// Stores the id, if the node has never been a member. Returns whether it did.
-type Adopt = Arc<dyn Fn(u64) -> bool + Send + Sync>;
+use serde::{Deserialize, Serialize};
+
+use crate::base::known_bugs::KnownBug;
+
+/// The restore or recovery with which a cluster has begun. Its founders read this from their seed,
+/// and tell the nodes that join.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Restore {
+    /// When the seed was written, in microseconds since 1970.
+    pub(crate) at: u64,
+    /// The other names that the cluster had before this restore or an earlier one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) former_names: Vec<String>,
+}
+
+/// Stores what a node that joins learns about the seed of its cluster.
+pub(crate) trait SeedStore: Send + Sync {
+    /// Stores the id, if the node has never been a member. Returns whether it did.
+    fn adopt_seed(&self, id: u64) -> bool;
+
+    /// Stores the restore. If that fails, the node's next process learns it again.
+    fn store_restore(&self, restore: &Restore);
+}
 
 /// The id of the seed from which the cluster was founded, if there was one.
 #[derive(Clone, Default)]
 pub(crate) struct SeedId {
     id: Arc<OnceLock<u64>>,
-    /// When the seed was written, in microseconds since 1970. Only founders know that.
-    restored_at: Option<u64>,
-    adopt: Option<Adopt>,
+    restore: Arc<OnceLock<Restore>>,
+    store: Option<Arc<dyn SeedStore>>,
 }
 
 impl SeedId {
-    pub(crate) fn new(id: Option<u64>, restored_at: Option<u64>, adopt: Adopt) -> Self {
+    pub(crate) fn new(
+        id: Option<u64>,
+        restore: Option<Restore>,
+        store: Arc<dyn SeedStore>,
+    ) -> Self {
         let id = Arc::new(id.map_or_else(OnceLock::new, OnceLock::from));
-        Self { id, restored_at, adopt: Some(adopt) }
+        let restore = Arc::new(restore.map_or_else(OnceLock::new, OnceLock::from));
+        Self { id, restore, store: Some(store) }
+    }
+
+    pub(super) fn restore(&self) -> Option<&Restore> {
+        self.restore.get()
     }
 
     pub(super) fn restored_at(&self) -> Option<u64> {
-        self.restored_at
+        self.restore().map(|restore| restore.at)
+    }
+
+    /// Returns the other names that the cluster had before it was restored.
+    pub(crate) fn former_names(&self) -> &[String] {
+        self.restore().map_or(&[], |restore| &restore.former_names)
+    }
+
+    /// Takes what a node with the same seed reports about the restore, unless that is known.
+    pub(super) fn learn(&self, reported: Option<Restore>) {
+        if let Some((reported, store)) = reported.zip(self.store.as_ref())
+            && self.get().is_some()
+            && self.restore().is_none()
+            && !KnownBug::JoinedNodeIgnoresRestore.is_back()
+        {
+            store.store_restore(self.restore.get_or_init(|| reported));
+        }
     }
 
     /// Returns whether this node knows that its cluster is older than a restore at this time.
     pub(super) fn precedes(&self, restored_at: u64) -> bool {
         let was_never_restored = self.get().is_none();
-        was_never_restored || self.restored_at.is_some_and(|own| own < restored_at)
+        was_never_restored || self.restored_at().is_some_and(|own| own < restored_at)
     }
 
     pub(crate) fn get(&self) -> Option<u64> {
@@ -43,7 +88,7 @@ impl SeedId {
     /// Takes the id of the cluster that a new node asks to join. Returns whether it did.
     pub(super) fn offer(&self, id: u64) -> bool {
         self.get().is_none()
-            && self.adopt.as_ref().is_some_and(|adopt| adopt(id))
+            && self.store.as_ref().is_some_and(|store| store.adopt_seed(id))
             && self.id.set(id).is_ok()
     }
 }

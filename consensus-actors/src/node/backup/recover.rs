@@ -50,7 +50,7 @@ use crate::{
             spans::{Claim, Spans},
         },
     },
-    storage::{group_files, rows::ReplicaFile},
+    storage::{group_files, journal::Parking, rows::ReplicaFile},
     surroundings::{
         DiskPath, Limits, Surroundings,
         disk::{File, Lock, Open},
@@ -63,8 +63,8 @@ pub(crate) struct Survivor {
     pub(crate) identity: IdentityFile,
     pub(crate) groups: SortedMap<GroupId, io::Result<GroupCopy>>,
     names: BTreeMap<GroupId, String>,
-    /// The Multi-Paxos log of each group, whether or not it makes a usable copy. A log that begins
-    /// with a gap, or after a damaged snapshot, may still have the only vote for a command.
+    /// The log of each group under Multi-Paxos or EPaxos, whether or not it makes a usable copy. A
+    /// log that begins with a gap, or after a damaged snapshot, may have the only vote for a command.
     votes: SortedMap<GroupId, StoredLog>,
     journal: Recovered,
     regions: RegionFile,
@@ -136,7 +136,8 @@ impl Survivor {
             JournalId(identity.incarnation),
             journal::Config::default(),
         );
-        let (_, journal) = opened.map_err(io::Error::other)?;
+        let (_, mut journal) = opened.map_err(io::Error::other)?;
+        Parking::restore(path, &mut journal)?;
         let keys = read_keys(identity.node).map_err(io::Error::other)?;
         let seed = Seed::open(path).map_err(io::Error::other)?;
         if journal.records.is_empty() {
@@ -264,10 +265,15 @@ impl Survivor {
         let seed =
             self.seed.as_ref().filter(|seed| seed.groups.contains(&group) && generation <= 1);
         let mut log = with_protocol!(protocol, P => self.read_log::<P>(config, storage, seed))?;
+        if first_record.is_none() {
+            // The log was read as one of Raft. Its term must not beat a log of another protocol.
+            log.term = 0;
+        }
         if log.is_witness {
             return Err(io::Error::other("the node is a witness"));
         }
-        if *protocol == Protocol::MultiPaxos && !KnownBug::VotesAfterGapLost.is_back() {
+        let has_votes = matches!(protocol, Protocol::MultiPaxos | Protocol::EPaxos);
+        if has_votes && !KnownBug::VotesAfterGapLost.is_back() {
             self.votes.insert(group, log.clone());
         }
         let base = match seed {
@@ -624,12 +630,14 @@ fn fill_gaps(survivors: &mut [Survivor]) {
         return;
     }
     for group in Vec::from_iter(choose(survivors).into_keys()) {
+        let blank = survivors.iter().filter(|survivor| survivor.records(group).is_empty());
+        let blank_nodes = Vec::from_iter(blank.map(|survivor| survivor.identity.node));
         let logs =
             survivors.iter_mut().filter_map(|survivor| match survivor.groups.get_mut(&group)? {
                 Ok(copy) => Some(&mut copy.log),
                 Err(_) => survivor.votes.get_mut(&group),
             });
-        StoredLog::combine(&mut Vec::from_iter(logs));
+        StoredLog::combine_with_blank(&mut Vec::from_iter(logs), &blank_nodes);
     }
 }
 
@@ -678,6 +686,10 @@ fn write_seed(
     for survivor in survivors {
         header.cluster.clone_from(&survivor.identity.cluster);
         header.families.extend(read_families(&survivor.path)?);
+        let of_seed = survivor.seed.as_ref().map(Seed::restore);
+        if let Some(restore) = of_seed.or_else(|| survivor.identity.restore.clone()) {
+            header.former_names = restore.former_names;
+        }
     }
     Seed::create(surroundings, data, &header, |seed| {
         seed.decisions = decisions(survivors, directory)?;

@@ -95,7 +95,9 @@ pub(crate) fn restore(
 ) -> io::Result<Contents> {
     let mut contents = Contents::begin(&mut parts)?;
     let mut header = contents.header.clone();
-    header.cluster = cluster.unwrap_or(header.cluster);
+    if let Some(name) = cluster {
+        header.rename(name);
+    }
     let is_new = !data.exists();
     let created = Seed::create(surroundings, data, &header, |seed| {
         while let Some(part) = parts.next_part()? {

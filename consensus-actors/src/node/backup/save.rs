@@ -140,6 +140,7 @@ pub(crate) async fn backup(node: Arc<Shared>, pause_max: Duration) -> Result<Bac
     }
     let header = Header {
         cluster: node.cluster.to_string(),
+        former_names: node.identity.seed_id.former_names().to_vec(),
         time,
         groups: states.len(),
         index_max: states.iter().map(|copy| copy.index.0).max().unwrap_or_default(),

@@ -27,7 +27,7 @@ use crate::{
         sync::lock,
     },
     config::Settings,
-    net::transport::{Peer, Store},
+    net::transport::{Peer, Restore, SeedStore, Store},
     node::seed::Seed,
     storage::durable_file::{keep_reserve_for, replace_vital_json},
     surroundings::{
@@ -167,18 +167,6 @@ impl IdentityStore {
         self.change(|identity_file| identity_file.journal = Some(JournalState::Begun))
     }
 
-    /// Stores the seed of the cluster that the node joins, unless it has been in one before.
-    pub(super) fn adopt_seed(&self, id: u64) -> bool {
-        let stored = self.change(|file| {
-            let has_met = file.peers.values().any(SavedPeer::has_been_met);
-            // The journal tells nothing: an eventual group writes to it when it starts.
-            if file.founders.is_empty() && !has_met {
-                file.set_seed(id);
-            }
-        });
-        stored.is_ok() && lock(&self.identity_file).seed == Some(id)
-    }
-
     pub(super) fn read(&self) -> IdentityFile {
         lock(&self.identity_file).clone()
     }
@@ -197,6 +185,23 @@ impl IdentityStore {
             *identity_file = changed;
         }
         Ok(())
+    }
+}
+
+impl SeedStore for IdentityStore {
+    fn adopt_seed(&self, id: u64) -> bool {
+        let stored = self.change(|file| {
+            let has_met = file.peers.values().any(SavedPeer::has_been_met);
+            // The journal tells nothing: an eventual group writes to it when it starts.
+            if file.founders.is_empty() && !has_met {
+                file.set_seed(id);
+            }
+        });
+        stored.is_ok() && lock(&self.identity_file).seed == Some(id)
+    }
+
+    fn store_restore(&self, restore: &Restore) {
+        self.change(|file| file.restore = Some(restore.clone())).ok();
     }
 }
 

@@ -10,7 +10,7 @@ use consensus_core::{
     snapshot::Cut,
 };
 
-use super::node_actor::NodeActor;
+use super::{node_actor::NodeActor, protocol_filter::ProtocolFilter};
 use crate::{
     base::error::{Code, Error, Result},
     config::{
@@ -372,6 +372,7 @@ impl NodeActor {
             failure_detector: self.failure_detector.clone(),
             network: Arc::clone(&self.network),
             peer_table: self.peer_table.clone(),
+            seed_id: self.seed_id.clone(),
             kind,
             clock: self.time.clone(),
             reports: self.reports.clone(),
@@ -525,6 +526,7 @@ impl NodeActor {
         let (input, running) = self.inputs(&name, &log, Arc::clone(&slot), region);
         let start =
             move |first| start_on(thread, move || start(first, channels, publisher, labels));
+        let input = Arc::new(ProtocolFilter::new(input, self.peer_table.clone()));
         self.start_or_wait(&name, &log.status, input, Box::new(start));
         let snapshots = Open {
             group: storage,

@@ -138,6 +138,7 @@ pub(crate) fn assemble(
         transactions: Arc::clone(&transactions),
         commit_roles: Vec::new(),
         seed: deps.seed.clone(),
+        seed_id: identity.seed_id.clone(),
         write_pause,
         metrics: metrics.clone(),
         data: deps.data,

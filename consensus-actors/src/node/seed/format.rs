@@ -59,6 +59,9 @@ pub(crate) enum Part {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Header {
     pub(crate) cluster: String,
+    /// The other names that the cluster had before it was restored. The ids of sagas depend on them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) former_names: Vec<String>,
     /// The time of the cut, in milliseconds since 1970.
     pub(crate) time: u64,
     pub(crate) groups: usize,
@@ -75,6 +78,14 @@ pub(crate) struct Header {
     pub(crate) key_epoch: Option<u64>,
     /// What the backup lacks.
     pub(crate) warnings: Vec<String>,
+}
+
+impl Header {
+    /// Gives the cluster a name, and remembers the present one if that is another.
+    pub(crate) fn rename(&mut self, name: String) {
+        self.former_names.push(std::mem::replace(&mut self.cluster, name));
+        self.former_names.retain(|former| *former != self.cluster);
+    }
 }
 
 pub(crate) struct Writer<W> {

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     base::error::{Code, Error, Result},
-    net::keys::renewal::Renewal,
+    net::{keys::renewal::Renewal, transport::Restore},
     node::data_directory::{
         family_file::FAMILIES_FILE, missing_journal::is_empty_directory, region_file::Splits,
     },
@@ -45,6 +45,9 @@ pub(crate) type FileWriter<'a> = Writer<BufWriter<&'a mut dyn Write>>;
 pub(crate) struct Seed {
     format: u32,
     pub(crate) cluster: String,
+    /// See [`Header::former_names`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    former_names: Vec<String>,
     /// Nodes with another id, or without one, are refused.
     pub(crate) id: u64,
     /// All logs begin after this index, and so do the epochs and places of sagas.
@@ -63,6 +66,11 @@ pub(crate) struct Seed {
 }
 
 impl Seed {
+    /// Returns what all nodes of the new cluster must know about its beginning.
+    pub(crate) fn restore(&self) -> Restore {
+        Restore { at: self.first_index, former_names: self.former_names.clone() }
+    }
+
     /// Returns how the keys must be renewed for the new cluster, if the old one had keys.
     pub(crate) fn key_renewal(&self) -> Option<Renewal> {
         // The first index is the time of the restore in microseconds.
@@ -92,6 +100,7 @@ impl Seed {
             sharded: header.sharded.clone(),
             splits: header.splits.clone(),
             cluster: header.cluster.clone(),
+            former_names: header.former_names.clone(),
             id: surroundings.platform.random()?,
             first_index: now,
             key_epoch: header.key_epoch,

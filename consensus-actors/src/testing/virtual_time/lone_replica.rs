@@ -96,6 +96,7 @@ fn start_replica(node: NodeId, protocol: &Arc<Tickets>) -> Addr<Replica<NameList
         network: Dialer::new(Arc::new(NoNetwork), None),
         surroundings: Surroundings::of_this_machine(),
         peer_table: PeerTable::new(node, true, SortedMap::new(), Box::new(NoStore)),
+        seed_id: Default::default(),
         kind,
         clock: clock.clone(),
         reports: Reports::new(clock.clone(), Arc::default(), disks()),

@@ -23,7 +23,7 @@ pub(super) struct NameList {
     /// The time of the last command, in milliseconds.
     now: u64,
     /// The index of the last command, and how many commands had the index of the one before them.
-    index: u64,
+    pub(super) index: u64,
     pub(super) batched: u64,
 }
 

@@ -97,7 +97,12 @@ pub(super) fn backup(verb: BackupVerb, surroundings: &Surroundings) -> Result<Ex
             let contents = restored.map_err(failure(&file))?;
             print_contents(&contents, Output::Table, say);
             let key_epoch = contents.header.key_epoch;
-            print_next_steps(&dir, &cluster.unwrap_or(contents.header.cluster), key_epoch);
+            let old_name = &contents.header.cluster;
+            let new_name = cluster.as_ref().unwrap_or(old_name);
+            print_next_steps(&dir, new_name, key_epoch);
+            if new_name != old_name {
+                print_branches_of(old_name);
+            }
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -249,6 +254,16 @@ fn print_contents(contents: &Contents, output: Output, print: fn(String)) {
     print(format!(
         "intact backup of cluster {}, taken {taken}\n{table}\ndecisions: {decisions}",
         header.cluster
+    ));
+}
+
+/// A renamed cluster leaves these branches alone, since the old one may still be running.
+fn print_branches_of(old_name: &str) {
+    say(format_args!(
+        "\nThe new cluster does not end the transactions that {old_name:?} has prepared in \
+         PostgreSQL, and\nthey keep their locks. If that cluster is gone for good, look for them \
+         with\n  SELECT gid, prepared FROM pg_prepared_xacts WHERE gid LIKE 'consensus:%';\n\
+         If there are any, restore without --cluster, so that the new cluster ends them."
     ));
 }
 

@@ -20,7 +20,10 @@ pub(crate) use standing::Standing;
 use tokio::{sync::Notify, time::Instant};
 
 use super::peer_rejection::{Cause, PeerRejection};
-use crate::{base::sync::lock, config::constants::directory_id};
+use crate::{
+    base::sync::lock,
+    config::{constants::directory_id, protocols::Protocol},
+};
 
 /// The greatest number of nodes in a peer table. Further nodes that a peer lists are ignored.
 const PEERS_MAX: usize = 256;
@@ -128,6 +131,8 @@ struct Inner {
     regions: BTreeSet<GroupId>,
     /// The protocols that replicate the hosted groups.
     protocols: BTreeMap<GroupId, String>,
+    /// The peers on which a group is eventual although it is not here, or the reverse.
+    with_other_protocol: SortedMap<GroupId, BTreeSet<NodeId>>,
     /// Whether the node counts as a member as long as its groups have no membership yet.
     was_member: bool,
     /// Whether the cluster has keys, so that some peers may lie.
@@ -167,6 +172,7 @@ impl PeerTable {
             memberships: SortedMap::new(),
             regions: BTreeSet::new(),
             protocols: BTreeMap::new(),
+            with_other_protocol: SortedMap::new(),
             was_member,
             has_keys: false,
             awaits_decision: false,
@@ -357,6 +363,22 @@ impl PeerTable {
         lock(&self.0.inner).protocols.insert(group, protocol.to_owned());
     }
 
+    /// Returns whether this node hosts a group as an eventual one.
+    pub(crate) fn is_eventual(&self, group: GroupId) -> bool {
+        let inner = lock(&self.0.inner);
+        inner.protocols.get(&group).is_some_and(|name| name == Protocol::Eventual.name())
+    }
+
+    /// Records whether a group is eventual on only one of this node and a peer.
+    pub(crate) fn record_other_protocol(&self, group: GroupId, peer: NodeId, differs: bool) {
+        let with_other_protocol = &mut lock(&self.0.inner).with_other_protocol;
+        if differs {
+            with_other_protocol.entry(group).or_default().insert(peer);
+        } else if let Some(peers) = with_other_protocol.get_mut(&group) {
+            peers.remove(&peer);
+        }
+    }
+
     /// Ignores the members of a region from now on.
     pub(crate) fn add_region(&self, group: GroupId) {
         let mut inner = lock(&self.0.inner);
@@ -505,6 +527,12 @@ pub(crate) const REMOVED: &str = concat!(
 const RETIRED: &str =
     "this node is excluded from its cluster: its disk has lost data that it had acknowledged";
 
+/// Why a node does not serve whose protocol for a group is not that of the majority.
+const OTHER_PROTOCOL: &str = concat!(
+    "a group is eventual on this node but not on most others, or the reverse; run `doctor` to see ",
+    "which, and replace this node with one that has the same `protocol` as the others"
+);
+
 /// Says what to do about a node whose data is lost. `successor` describes the node to start.
 pub(crate) fn lost_disk_remedy(node: NodeId, has_keys: bool, successor: &str) -> String {
     if has_keys {
@@ -513,6 +541,12 @@ pub(crate) fn lost_disk_remedy(node: NodeId, has_keys: bool, successor: &str) ->
         );
     }
     format!("start {successor} and --join, and run `replace {} NEW ADDRESS`", node.number())
+}
+
+/// Returns whether `nodes` include a majority of a group's voters.
+pub(super) fn are_most_voters(nodes: &BTreeSet<NodeId>, members: &Membership) -> bool {
+    let voters = members.voters();
+    voters.voters().filter(|voter| nodes.contains(voter)).count() >= voters.majority()
 }
 
 impl Inner {
@@ -622,12 +656,23 @@ impl Inner {
         if let Some(refusal) = refusals().find(|refusal| refusal.cause.is_wrong_directory()) {
             return Standing::Refused(refusal.reason.clone());
         }
+        if self.is_outvoted_in_protocol() {
+            // Otherwise an eventual group would take writes that can never reach another node.
+            return Standing::Refused(OTHER_PROTOCOL.to_owned());
+        }
         let is_unknown = self.memberships.values().all(Membership::is_empty);
         if takes_part || is_unknown && self.was_member {
             Standing::Member
         } else {
             Standing::Waiting
         }
+    }
+
+    /// Returns whether most voters of some group host it in another way than this node.
+    fn is_outvoted_in_protocol(&self) -> bool {
+        self.with_other_protocol.iter().any(|(group, peers)| {
+            self.memberships.get(group).is_some_and(|members| are_most_voters(peers, members))
+        })
     }
 
     /// Makes the table durable. A failure breaks no promise, since what is lost will be learnt

@@ -9,7 +9,8 @@ pub(crate) enum Standing {
     Waiting,
     /// It was removed, as its own groups or a peer report.
     Removed,
-    /// A peer refuses it as another incarnation, or belongs to a later restore of the cluster.
+    /// A peer refuses it as another incarnation, or belongs to a later restore of the cluster. Or
+    /// most nodes use another protocol for one of its groups.
     Refused(String),
     /// Another process of the same node is running.
     Copy(String),

@@ -90,6 +90,7 @@ pub(super) enum Ending {
 
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
+    pub(super) cluster: &'static str,
     /// Whether the nodes host at most the list of names and the trips, with slow timing and with the
     /// real limits. Such a cluster can run for many minutes.
     pub(super) is_lean: bool,
@@ -217,6 +218,7 @@ impl Plan {
     pub(super) fn calm(nodes: u64) -> Self {
         const NEVER: Duration = Duration::from_secs(3_600);
         Self {
+            cluster: "simulated",
             is_lean: false,
             protocol: Protocol::Raft,
             decisions: DecisionProtocol::Paxos,

@@ -37,8 +37,6 @@ use crate::{
     },
 };
 
-pub(super) const CLUSTER: &str = "simulated";
-
 /// The room for regions on a small node.
 const SMALL_CAPACITY: u64 = 30_000;
 
@@ -301,7 +299,7 @@ impl Service {
 
     fn configure(&self, node: u64, setup: &Setup) -> NodeBuilder {
         let plan = &self.plan;
-        let mut builder = Node::builder().cluster(CLUSTER).listen(address(node).to_string());
+        let mut builder = Node::builder().cluster(plan.cluster).listen(address(node).to_string());
         let founders = match setup.wrong_setting {
             Some(WrongSetting::Founders(founders)) => Some(founders),
             Some(_) | None => setup.join.is_empty().then_some(&self.founders[..]),
