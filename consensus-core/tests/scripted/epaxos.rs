@@ -93,6 +93,9 @@ fn interrupted_run(nodes: u64, seed: u64, bug: Option<Bug>) -> (Cluster<EPaxos>,
             let command = format!("{}c{step}", ["k:", "k:", "l:", ""][draw(4) as usize]);
             script::carry_out(&mut cluster, "put", &[&node.to_string(), &command], None);
             commands.push(command);
+        } else if seed.is_multiple_of(3) && draw(nodes * 4) == 0 {
+            // The node takes its peers for dead, and begins to recover their instances.
+            cluster.tick(node, 700);
         } else {
             // Half of the runs hold the commits back, so that only one disk has each.
             let held_back = seed.is_multiple_of(2).then_some("Commit");
