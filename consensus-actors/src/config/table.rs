@@ -163,7 +163,7 @@ settings! {
 
     /// The protocol that replicates the group: raft, multi_paxos, zab, epaxos, pbft or eventual.
     PROTOCOL: Protocol = Key::group("protocol").default("raft").check(protocol)
-        => Differ::No("Only equal nodes vote together, and `add` refuses others."),
+        => Differ::No("Only nodes with the same protocol vote together, and `add` refuses others."),
         Change::No("The node refuses to host the group. Restore a backup instead.");
 
     /// The number of groups over which a family spreads its keys, up to 1024.

@@ -30,6 +30,9 @@ use crate::{
     storage::snapshots::SnapshotListener,
 };
 
+/// For how long `doctor` reports a write that a replica has discarded.
+const DISCARDED_WRITES_SHOWN_FOR: Duration = Duration::from_secs(3_600);
+
 /// The state of a group, for operators and clients.
 #[derive(Debug)]
 pub(crate) struct GroupStatus {
@@ -41,7 +44,7 @@ pub(crate) struct GroupStatus {
     pub(crate) storage: Mutex<Option<crate::answers::StorageReport>>,
     /// Whether that replica is still trying a new `upcast` on its states.
     pub(crate) is_checking_upcast: AtomicBool,
-    /// The new fields to which commands have written in vain, and when they last did.
+    /// The new fields whose values were discarded, and when that last happened.
     pub(crate) discarded_writes: Mutex<SortedMap<&'static str, Time>>,
     /// Whether the group waits for the snapshots with which a change of its members begins.
     is_paused_for_change: AtomicBool,
@@ -334,11 +337,11 @@ impl GroupStatus {
         Duration::from_millis(self.key_lifetime_ms.load(Ordering::Relaxed))
     }
 
-    /// Returns the new fields to which commands have written in vain in the last hour.
+    /// Returns the new fields whose values were discarded in the last hour.
     pub(crate) fn discarded_fields(&self) -> Vec<String> {
         let now = self.clock.now();
         let mut writes = lock(&self.discarded_writes).clone();
-        writes.retain(|_, last_write| now.since(*last_write).as_secs() < 3_600);
+        writes.retain(|_, last_write| now.since(*last_write) < DISCARDED_WRITES_SHOWN_FOR);
         writes.into_keys().map(str::to_owned).collect()
     }
 

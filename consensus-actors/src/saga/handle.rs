@@ -297,8 +297,11 @@ impl Sagas {
     /// with this key by an id from before.
     async fn id_of_key(&self, definition: &str, key: &str) -> Result<SagaId> {
         let id = self.salts.id(definition, key);
-        // A node that joins learns the former names from the first member that it reaches.
-        if self.client.sink().group().is_some_and(|group| !group.status.has_caught_up()) {
+        let has_caught_up =
+            || self.client.sink().group().is_none_or(|group| group.status.has_caught_up());
+        if self.salts.is_restored() && !has_caught_up() {
+            // A node that joins learns the former names from the first member that it reaches. This
+            // query only waits for that.
             self.is_known(id).await?;
         }
         for former_id in self.salts.former_ids(definition, key) {

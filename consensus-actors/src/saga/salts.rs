@@ -25,6 +25,11 @@ impl Salts {
         Self { own: salt(&node.cluster, group), group: Arc::clone(group), seed_id }
     }
 
+    /// Returns whether the cluster has begun with a restore, and so may have had other names.
+    pub(super) fn is_restored(&self) -> bool {
+        self.seed_id.get().is_some()
+    }
+
     /// Returns the id of a new saga with this definition and key.
     pub(super) fn id(&self, definition: &str, key: &str) -> SagaId {
         id_of_key(self.own, definition, key)

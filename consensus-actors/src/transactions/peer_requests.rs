@@ -75,7 +75,14 @@ pub(super) enum Request {
     /// Abort a branch of a service.
     Abort { service: String, id: TransactionId },
     /// Pass an encoded entry of a transaction to a group.
-    Entry { group: GroupId, entry: Bytes },
+    Entry {
+        group: GroupId,
+        entry: Bytes,
+        /// Whether a question for the decision also demands one. Earlier releases neither send nor
+        /// read this.
+        #[serde(default, skip_serializing_if = "consensus_core::is_default")]
+        is_demand: bool,
+    },
     /// Return the number of groups of a family.
     CountGroups { family: String },
 }
@@ -351,7 +358,7 @@ async fn carry_out(services: &TransactionServices, request: Request) -> Answer {
             let groups = services.groups_of_family(&family);
             Ok(groups.map_or(Answer::NotHere, |groups| Answer::Groups(groups as u64)))
         }
-        Request::Entry { group, entry } => {
+        Request::Entry { group, entry, is_demand } => {
             let Ok(command) = TransactionCommand::decode_all(entry) else {
                 return Answer::Failed("the entry cannot be read; update this node".to_owned());
             };
@@ -359,9 +366,8 @@ async fn carry_out(services: &TransactionServices, request: Request) -> Answer {
             {
                 (Some(answer), _) => Ok(answer),
                 (None, Some(sink)) => match command {
-                    // A peer asks only on behalf of a participant that holds locks.
                     TransactionCommand::Resolve { id, expires }
-                        if !KnownBug::PeerPassesOnNoDemand.is_back() =>
+                        if is_demand && !KnownBug::PeerPassesOnNoDemand.is_back() =>
                     {
                         services.demand_decision(group, id, expires).await
                     }
@@ -405,8 +411,9 @@ impl PeerRequests {
         &self,
         group: GroupId,
         command: &TransactionCommand,
+        is_demand: bool,
     ) -> Result<transaction::Answer> {
-        let request = Request::Entry { group, entry: command.encoded().into() };
+        let request = Request::Entry { group, entry: command.encoded().into(), is_demand };
         match self.send(&format!("{group:?}"), &request).await? {
             Answer::Group(answer) => {
                 transaction::Answer::decode_all(answer).map_err(|_| unexpected_answer())

@@ -230,7 +230,7 @@ impl TransactionServices {
         }
         match (self.group(id), self.peers()) {
             (Some(sink), _) => send(sink, command, deadline).await,
-            (None, Some(peers)) => peers.send_to_group(id, command).await,
+            (None, Some(peers)) => peers.send_to_group(id, command, false).await,
             (None, None) => Err(Error::stopping(Outcome::NotApplied)),
         }
     }
@@ -246,6 +246,11 @@ impl TransactionServices {
         let question = TransactionCommand::Resolve { id, expires };
         if let Some(answer) = self.answer_of_deleted(home, &question) {
             return Ok(answer);
+        }
+        if self.group(home).is_none()
+            && let Some(peers) = self.peers()
+        {
+            return peers.send_to_group(home, &question, true).await;
         }
         let Some(sink) = self.group(home).filter(takes_demands) else {
             return self.send_to_group(home, &question, None).await;

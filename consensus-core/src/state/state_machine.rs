@@ -175,8 +175,8 @@ pub trait StateMachine: Clone + Default + Serialize + DeserializeOwned + Send + 
         let _ = known;
     }
 
-    /// Calls [`withhold`](Self::withhold) after a command. Returns a field to which the command has
-    /// written in vain.
+    /// Calls [`withhold`](Self::withhold) after a command. Returns a field whose new value is
+    /// discarded.
     #[doc(hidden)]
     fn withhold_writes(&mut self, known: &[String]) -> Option<&'static str> {
         let mut written = unknown_fields(self, known);
@@ -531,7 +531,8 @@ impl Cx {
         self.last_dot
     }
 
-    /// Returns the position of the command in the log, unique within the group.
+    /// Returns a number that is unique within the group, and grows with the command's position in
+    /// the log. It may jump ahead, for example after a restore.
     pub fn index(&self) -> u64 {
         self.index.0
     }

@@ -13,7 +13,7 @@ pub(super) fn check(node: &NodeStatus, out: &mut Findings) {
                     "{name} has discarded what commands wrote to the new field `{field}` before \
                      the group switched to its version"
                 ),
-                "finish the update, and write the values again if you need them; let commands \
+                "after the update, write the values again if you need them; let commands \
                  check `cx.version()`, as in docs/releases.md#adding-a-field; this finding ends \
                  after an hour",
             );

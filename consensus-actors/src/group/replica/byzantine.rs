@@ -5,7 +5,7 @@ use bytes::Bytes;
 use consensus_core::{
     client::{self, Attempted, Response},
     codec::{Decode, Encode},
-    internal::report_log_time,
+    internal::{VOUCHED_TIME_FROM, report_log_time},
     pbft::{Digest, EpochProofs, Evidence, Reply, Request},
 };
 
@@ -80,7 +80,10 @@ impl SignedReplies {
             return None;
         }
         let log_time = lock(&context.group_status.pbft_log).time;
+        // While the time stands still, all clients would date their requests alike. The table of
+        // clients could then not tell a new client from one that it has forgotten.
         if let Some(report) = report_log_time(&request.body, log_time)
+            && context.group_status.versions().framework >= VOUCHED_TIME_FROM
             && !KnownBug::LogTimeUnreported.is_back()
         {
             send(context, client, &report);

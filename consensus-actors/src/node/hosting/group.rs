@@ -180,6 +180,8 @@ impl HostingPlan {
                 new: NewGroup { thread, family: family.clone(), ..NewGroup::new(&name, kind) },
                 layers: layers.clone(),
             };
+            let unchecked_auth =
+                shared.identity.auth.clone().filter(|auth| auth.has_unchecked_keys());
             let stopped = || Error::stopping(consensus_core::Outcome::NotApplied);
             let Started { protocol, log, eventual, thread } =
                 shared.actor.send(host).await.map_err(|_| stopped())??;
@@ -202,6 +204,13 @@ impl HostingPlan {
             });
             add_region(&shared, &group, thread).await?;
             shared.groups.publish(Arc::clone(&group));
+            // An approval of the keys reaches only the groups that were published by then.
+            if let Some(auth) = unchecked_auth
+                && group.protocol.is_byzantine()
+                && !auth.has_unchecked_keys()
+            {
+                group.log.protocol.set_keys(auth.keys().history);
+            }
             Ok(group)
         })
     }

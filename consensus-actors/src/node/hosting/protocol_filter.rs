@@ -44,10 +44,15 @@ impl ProtocolFilter {
         let differs = rest.first().is_some_and(|there| *there != u8::from(is_eventual_here))
             && !KnownBug::EventualNodeVotesForLog.is_back();
         self.peer_table.record_other_protocol(item.group, from, differs);
-        if differs {
-            lock(&self.ignored_peers).insert(from);
-        } else {
+        if !differs {
             lock(&self.ignored_peers).remove(&from);
+            return Ok(());
+        }
+        let is_news = lock(&self.ignored_peers).insert(from);
+        // The peer has missed this node's report if it has hosted the group later. A peer that
+        // becomes present gets the report again. Only one side answers each time, so that ends.
+        if is_news || !is_eventual_here {
+            self.receiver.set_presence(from, true);
         }
         Ok(())
     }
@@ -65,7 +70,9 @@ impl GroupReceiver for ProtocolFilter {
     }
 
     fn take_decoded(&self, from: NodeId, message: &mut dyn Any) {
-        self.receiver.take_decoded(from, message);
+        if !lock(&self.ignored_peers).contains(&from) {
+            self.receiver.take_decoded(from, message);
+        }
     }
 
     fn set_presence(&self, peer: NodeId, present: bool) {

@@ -208,8 +208,14 @@ impl NodeActor {
         let file = format!("fields-{:016x}.json", group.0);
         let text = data.join(&file).read_text().unwrap_or_default();
         let earlier: FieldTypes = serde_json::from_str(&text).unwrap_or_default();
-        let fields = check_field_types(replica, &earlier)
-            .map_err(|reason| Error::new(Code::Config, format!("group {name:?}: {reason}")))?;
+        let fields = check_field_types(replica, &earlier).map_err(|reason| {
+            let message = format!(
+                "group {name:?}: {reason}; to go back to an earlier release, or if you do not need \
+                 that data, delete {}",
+                data.join(&file).display()
+            );
+            Error::new(Code::Config, message)
+        })?;
         if fields == earlier || KnownBug::FieldTypesForgotten.is_back() {
             return Ok(());
         }

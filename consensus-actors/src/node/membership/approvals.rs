@@ -40,8 +40,10 @@ use crate::{
 /// How long a peer may take to say whether its owner has approved.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The pause while the program hosts its groups, and that between two checks of a refused file.
+/// How often a starting node looks whether the program has hosted its groups.
 const HOSTING_PAUSE: Duration = Duration::from_millis(20);
+
+/// The pause between two checks of a refused file.
 const CHECK_PAUSE: Duration = Duration::from_millis(250);
 
 /// The section of the manual on a change that cannot or should not be completed.

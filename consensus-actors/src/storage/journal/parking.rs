@@ -102,7 +102,10 @@ impl Parking {
         let Some((place, marker_token, checksum)) = last_marker else { return Ok(()) };
         let name = file_name(group, checksum);
         let mut restored = read_file(&data.join(&name), checksum).map_err(|error| {
-            io::Error::other(format!("it needs the file {name}, which cannot be read: {error}"))
+            io::Error::other(format!(
+                "it needs the file {name}, which cannot be read ({error}); put that file back, or \
+                 replace this node"
+            ))
         })?;
         let last_parked = restored.last().map(|(token, _)| *token).unwrap_or_default();
         let shift = marker_token.0.saturating_sub(last_parked.0);

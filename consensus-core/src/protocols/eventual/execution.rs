@@ -297,10 +297,8 @@ impl Replica {
         if fits_surely || self.config.node_bugs.has(NodeMutant::MergesOutgrowJournal) {
             return Ok(());
         }
-        let mut live_items = after.items.iter().filter(|(_, item)| item.is_live());
-        let adds = live_items.any(|(place, _)| !before.items.contains_key(place));
         let bytes = after.encode().len();
-        if !adds || bytes <= share {
+        if bytes <= share || !after.adds_to(before) {
             return Ok(());
         }
         Err(Failure::TooLarge(format!(

@@ -1,6 +1,6 @@
 //! The state of one key without its type, and how two such states are merged.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -41,6 +41,18 @@ pub(super) enum Item {
 }
 
 impl Record {
+    /// Returns whether this record has content that an earlier one lacks. Any change of an entry of
+    /// a map marks its key as present again, which does not count.
+    pub(super) fn adds_to(&self, earlier: &Self) -> bool {
+        let earlier_marks = earlier.items.iter().filter(|(_, item)| **item == Item::Present);
+        let present_paths = BTreeSet::from_iter(earlier_marks.map(|((path, _), _)| path));
+        self.items.iter().any(|(place, item)| {
+            let (path, _) = place;
+            let is_marked_again = *item == Item::Present && present_paths.contains(path);
+            item.is_live() && !is_marked_again && !earlier.items.contains_key(place)
+        })
+    }
+
     pub(super) fn encode(&self) -> Bytes {
         to_compact(self)
     }

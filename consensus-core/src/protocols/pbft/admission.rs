@@ -100,8 +100,9 @@ impl State {
                     | EffectCommand::DropLetter(_) => false,
                 },
                 // The backups of an earlier release would refuse the whole batch.
-                Some(GroupCommand::DemandDecision { .. }) => is_replica && self.pace.is_some(),
-                Some(GroupCommand::ContinueNumbers) => is_replica,
+                Some(GroupCommand::DemandDecision { .. } | GroupCommand::ContinueNumbers) => {
+                    is_replica && self.pace.is_some()
+                }
                 Some(GroupCommand::KeyLifetime(lifetime)) => {
                     is_replica && lifetime == self.config.byzantine.key_lifetime
                 }

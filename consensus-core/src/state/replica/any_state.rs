@@ -153,8 +153,8 @@ pub trait AnyState: Any + Send {
     fn answer_encoded(&self, query: &[u8], is_locked: Option<&dyn Fn(&Parts) -> bool>) -> Reply;
     /// [`StateMachine::withhold`].
     fn keep_fields(&mut self, kept: &[String]);
-    /// Does what [`Self::keep_fields`] does, after a command. Returns a field to which the command
-    /// has written in vain.
+    /// Does what [`Self::keep_fields`] does, after a command. Returns a field whose new value is
+    /// discarded.
     #[doc(hidden)]
     fn discard_writes(&mut self, kept: &[String]) -> Option<&'static str> {
         self.keep_fields(kept);

@@ -21,7 +21,7 @@ use consensus_core::{
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::{
-    config::{ClientConfig, DEFAULT_DEADLINE, TIME_LIMIT},
+    config::{ClientConfig, DEFAULT_DEADLINE, TIME_LIMIT, limit_to_key_lifetime},
     connection::{self, ConnectError, Connection, Event},
 };
 use crate::{
@@ -156,6 +156,7 @@ impl EventualTask {
         if self.calls.len() >= WAITING_MAX {
             return call.refuse(Error::too_many_waiting(WAITING_MAX));
         }
+        let call = limit_to_key_lifetime(call, self.config.key_lifetime);
         let request = match self.group.request(&call) {
             Ok(request) => request,
             Err(error) => return call.refuse(error),
@@ -211,6 +212,7 @@ impl EventualTask {
                     |call: &OpenCall| call.taken_by.is_some_and(|node| node != host.node);
                 self.fail(is_elsewhere, "the node that took the command is lost");
                 self.unsent = self.calls.keys().copied().collect();
+                self.config.key_lifetime = host.key_lifetime;
                 self.connection = Connection::Up(framed, host);
                 self.is_probed = false;
             }

@@ -193,11 +193,13 @@ impl SigningTask {
                 self.errors.insert(address, error);
             }
         }
-        // Faulty nodes must not be able to shorten the deadlines of calls.
+        // Faulty nodes can never make the lifetime seem longer, and once a quorum has reported it,
+        // they cannot make it seem shorter either.
         let mut lifetimes =
             Vec::from_iter(self.hosts.values().filter_map(|host| host.key_lifetime));
         sorted::sort(&mut lifetimes);
-        self.key_lifetime = lifetimes.get(keyring.faulty_max()).copied().or(self.key_lifetime);
+        let vouched = lifetimes.get(lifetimes.len().saturating_sub(keyring.one_correct()));
+        self.key_lifetime = vouched.copied().or(self.key_lifetime);
         // Calls wait while too few replicas could reply. Any replica stands for all as the target.
         let target = if self.hosts.len() >= keyring.one_correct() {
             self.keys.keyring.replicas().next()

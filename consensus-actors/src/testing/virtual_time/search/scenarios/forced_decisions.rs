@@ -112,8 +112,12 @@ fn home_on_other_nodes_decides_itself() {
         node.groups.stop(NAMES);
         let home = GroupId::named(NAMES);
         let expires = service.machines.wall(leader) + Duration::from_secs(3_600);
+        let question = TransactionCommand::Resolve { id: UNDECIDED, expires };
+        node.transactions.send_to_group(home, &question, None).await.unwrap();
+        sleep(DEMAND_GRACE + Duration::from_secs(1)).await;
+
         let demand = || node.transactions.demand_decision(home, UNDECIDED, expires);
-        assert_eq!(demand().await.unwrap(), Answer::Decided(None));
+        assert_eq!(demand().await.unwrap(), Answer::Decided(None), "a question is no demand");
         let row = OpenTransaction { home: Some(format!("{home:?}")), ..row_in_doubt() };
         assert_eq!(allowed(&host, UNDECIDED, vec![row]).await, [], "beside a running home");
 

@@ -62,6 +62,24 @@ fn only_the_protocol_of_the_majority_serves() {
     check_only_majority_serves(Protocol::MultiPaxos, Protocol::Raft);
 }
 
+// Goal: an eventual node learns that it is in the minority, although it has missed the reports of
+// its peers.
+// Method: it hosts the group long after them, and does so again after a restart.
+#[test]
+fn minority_that_hosts_the_group_last_serves_nothing() {
+    on_three_nodes(async move |service, _, _| {
+        host_door(&service, 1, Protocol::Raft).await;
+        host_door(&service, 2, Protocol::Raft).await;
+        for _ in 0..2 {
+            sleep(Duration::from_secs(20)).await;
+            let alone = host_door(&service, 3, Protocol::Eventual).await;
+            sleep(Duration::from_secs(10)).await;
+            assert!(alone.visit().deadline("30s").await.is_err(), "both sides serve");
+            service.reconfigure(3, |_| {}).await;
+        }
+    });
+}
+
 #[test]
 #[should_panic(expected = "both sides serve")]
 fn both_sides_serve_if_eventual_nodes_are_not_kept_apart() {
