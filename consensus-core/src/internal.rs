@@ -2,6 +2,8 @@
 //!
 //! This module is not for users. Any release may change or remove its items.
 
+#[cfg(feature = "epaxos")]
+pub use crate::protocols::epaxos::stored_log::recover_open_instances;
 #[cfg(feature = "mutants")]
 pub use crate::protocols::eventual::host::set_eventual_bug;
 pub use crate::{

@@ -105,6 +105,16 @@ pub(crate) enum KnownBug {
     ReplacedClusterServes,
     /// `recover` accepts a directory that a node has created after losing its disk.
     RecoverTrustsWipedDisk,
+    /// Requests for different changes of members run at the same time.
+    ChangesTakeNoTurns,
+    /// A replica that has stopped serving counts for the margin of a change.
+    StoppedReplicaCounts,
+    /// A node that has lost its disk, and starts without `peers`, serves as a cluster of its own.
+    WipedNodeServesAlone,
+    /// Initial nodes that have got no copy of a restored directory serve as an empty cluster.
+    EmptyNodesOutvoteRestore,
+    /// `recover` counts an older copy of a disk towards a majority.
+    OutdatedDiskVotes,
     /// An operator can force the opposite of a transaction's known decision.
     ForcedDecisionUnchecked,
     /// A coordinator group that the asked node does not host counts as lost.

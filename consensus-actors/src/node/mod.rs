@@ -138,6 +138,7 @@ pub(crate) struct Shared {
     /// `None` in a cluster in memory, whose members cannot change.
     pub(crate) directory: Option<Arc<directory::LocalDirectory>>,
     questions: Requests,
+    announced_changes: membership::turns::AnnouncedChanges,
     pub(crate) surroundings: Surroundings,
     /// The thread of the node's actors.
     pub(crate) thread: Thread,

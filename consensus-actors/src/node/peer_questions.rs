@@ -37,6 +37,9 @@ pub(crate) enum Question {
     /// Answered with the members of the peer's groups. It also announces the removal of a node. Only
     /// for peers with [`Feature::Surveys`].
     Survey { leaving: Option<NodeId> },
+    /// Answered with the changes of members that the peer is making. Only for peers with
+    /// [`Feature::Surveys`].
+    AnnouncedChanges,
     /// A request to the peer's replica of a group that knows repairs.
     Repair { group: String, request: RepairRequest },
     /// Answered with the `phase1` with which each of these groups has first run on the peer. Only for

@@ -255,18 +255,9 @@ impl StoredLog {
     /// Fills the gaps in the logs of one group from each other, where the protocol allows that.
     /// Under Multi-Paxos the highest ballot counts, so a majority's disks have all that was chosen.
     /// Under PBFT, the logs of the latest view also get what their replicas have only prepared.
-    /// Under EPaxos, a majority's disks yield every command that was committed on any disk.
     pub fn combine(logs: &mut [&mut Self]) {
-        Self::combine_with_blank(logs, &[]);
-    }
-
-    /// Does what [`Self::combine`] does, and also counts the disks of `blank_nodes`, which have no
-    /// record of the group.
-    #[doc(hidden)]
-    #[cfg_attr(not(feature = "epaxos"), allow(unused_variables))]
-    pub fn combine_with_blank(logs: &mut [&mut Self], blank_nodes: &[NodeId]) {
         #[cfg(feature = "epaxos")]
-        super::epaxos::EPaxos::combine(logs, blank_nodes);
+        super::epaxos::EPaxos::combine(logs);
         // What PBFT has prepared in an earlier view may have been replaced since.
         let latest_view = logs.iter().map(|log| log.view).max();
         for log in logs.iter_mut().filter(|log| Some(log.view) == latest_view) {

@@ -117,7 +117,11 @@ fn check_majorities(bug: Option<Bug>) {
             let mut logs =
                 Vec::from_iter(written.iter().map(|node| cluster.node(*node).stored_log()));
             let blank = Vec::from_iter(blank.into_iter().map(id));
-            StoredLog::combine_with_blank(&mut Vec::from_iter(&mut logs), &blank);
+            consensus_core::internal::recover_open_instances(
+                &mut Vec::from_iter(&mut logs),
+                &blank,
+            );
+            StoredLog::combine(&mut Vec::from_iter(&mut logs));
             assert!(logs.iter().all(|log| log.unusable == 0) || bug.is_some(), "seed {seed}");
 
             let entries = logs.first().map(|log| log.entries.clone()).unwrap_or_default();

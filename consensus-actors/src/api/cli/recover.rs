@@ -134,6 +134,13 @@ fn print_copies(recovery: &Recovery) {
     }
     sorted::sort(&mut rows);
     say(table(&["GROUP", "NODE", "SNAPSHOT", "LAST INDEX", "LAST COMMAND", "COPY"]).add_rows(rows));
+    for outdated in survivors.iter().filter(|survivor| survivor.is_outdated) {
+        say(format_args!(
+            "{} is an older copy of the disk of {}, so it does not count towards a majority.",
+            outdated.path.display(),
+            outdated.identity.node
+        ));
+    }
 }
 
 fn describe_copy(copy: &GroupCopy, is_used: bool) -> String {

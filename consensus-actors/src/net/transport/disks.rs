@@ -124,6 +124,11 @@ impl Disks {
         known.reported = known.reported.max(batches);
     }
 
+    /// Tells whether this node's journal was empty when its process started.
+    pub(super) fn has_begun_empty(&self) -> bool {
+        self.0.own.began == 0
+    }
+
     /// Returns what this node has seen of a peer's journal.
     pub(super) fn seen_of(&self, peer: NodeId) -> Option<Seen> {
         let record = lock(&self.0.peers).get(&peer)?.record;

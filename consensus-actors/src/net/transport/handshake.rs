@@ -84,8 +84,8 @@ const HELLO_BYTES_MAX: usize = 256 << 10;
 const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The end of the refusal of a node that has begun with other nodes.
-pub(crate) const SAME_FOUNDERS: &str =
-    "give all initial nodes the same --peers, and an empty data directory to those that change";
+pub(crate) const SAME_FOUNDERS: &str = "give all initial nodes the same --peers, and an empty data directory to those that change; \
+     a cluster with data keeps its list, and further nodes use --join";
 
 /// The caller's first frame.
 #[derive(Debug, Serialize, Deserialize)]
@@ -188,8 +188,8 @@ enum Welcome {
         /// When that seed was written, for a node whose cluster has the same name.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         restored_at: Option<u64>,
-        /// The node that remembers another incarnation of the caller, and a [`voucher`] that shows
-        /// its own incarnation.
+        /// The node that refuses the caller's data directory, and a [`voucher`] that shows its own
+        /// incarnation.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         refuser: Option<(NodeId, u128)>,
     },
@@ -324,6 +324,10 @@ impl Identity {
     /// Returns the cause that this node believes. The memory of a peer counts for nothing if that
     /// peer itself has another data directory than before.
     fn weigh_refusal(&self, cause: Cause, refuser: Option<(NodeId, u128)>) -> Cause {
+        // The newcomers with the other list stay silent, since this node refuses them too.
+        if cause == Cause::RivalFounders && self.disk_check.is_cluster_running() {
+            return Cause::Mistaken;
+        }
         let Some((peer, shown)) = refuser else { return cause };
         let known = self.peer_table.peers().get(&peer).and_then(|entry| entry.incarnation);
         let is_stranger =
@@ -343,8 +347,8 @@ impl Identity {
     /// Records that the node at the address of `peer` has refused this one, and when its cluster was
     /// restored. Returns whether this node must yield to that cluster.
     ///
-    /// A trial restore that uses one of its machines must not stop a running cluster. So that yields
-    /// only if the other one has taken the place of most of its voters.
+    /// A trial restore may use one machine of a healthy cluster. So a running cluster yields only if
+    /// the restored one has taken the place of most of its voters.
     fn is_superseded(&self, peer: NodeId, restored_at: Option<u64>) -> bool {
         let is_replaced = restored_at.is_some_and(|time| self.seed_id.precedes(time));
         let replaced_peers = self.disk_check.record_replaced(peer, is_replaced);
@@ -371,7 +375,7 @@ impl Identity {
         }
         // Nodes that have met under an earlier release may have agreed on their members since.
         let peers = self.peer_table.peers();
-        let is_first_meeting = peers.get(&peer).is_some_and(|known| known.incarnation.is_none());
+        let is_first_meeting = peers.get(&peer).is_none_or(|known| known.incarnation.is_none());
         if !is_first_meeting || KnownBug::OtherFoundersAccepted.is_back() {
             return Ok(());
         }
@@ -387,6 +391,32 @@ impl Identity {
             self.node
         );
         Err(PeerRejection::new(cause, reason))
+    }
+
+    /// Stops a node that has founded a cluster alone, if a caller knows its id with another data
+    /// directory. It has then lost its disk, and has started without `peers`.
+    fn check_not_alone_by_mistake(
+        &self,
+        caller: &Claim,
+        shown: Option<u128>,
+    ) -> Result<(), PeerRejection> {
+        let expected = voucher(self.incarnation, caller.node, caller.incarnation);
+        let is_known_with_other_disk = shown.is_some_and(|shown| shown != expected);
+        let is_alone = *self.founders == [self.node] && self.peer_table.peers().is_empty();
+        if !is_known_with_other_disk || !is_alone || KnownBug::WipedNodeServesAlone.is_back() {
+            return Ok(());
+        }
+        let successor = "a node with an empty data directory, a new --id";
+        let reason = format!(
+            "{} has founded a cluster of its own, but {} knows it with another data directory; start \
+             it with that directory, or {}",
+            self.node,
+            caller.node,
+            lost_disk_remedy(self.node, self.auth.is_some(), successor)
+        );
+        let refusal = PeerRejection::by_peer(Cause::Wiped, reason.clone());
+        self.peer_table.record_refusal(caller.node, &refusal);
+        Err(PeerRejection::new(Cause::Mistaken, reason))
     }
 
     fn proofs_for(&self, peer: NodeId) -> IdProofs {
@@ -539,15 +569,23 @@ pub(super) async fn call(
             identity.peer_table.check_member(&answering).map_err(PeerRejection::into_io)?;
             identity.check_disk(peer, &features).map_err(PeerRejection::into_io)?;
             identity.check_own_memory(peer, seen).map_err(PeerRejection::into_io)?;
-            identity.seed_id.learn(restore);
+            // With keys, the peer may lie. A node then believes only the member that it has joined.
+            if identity.auth.is_none() {
+                identity.seed_id.learn(restore);
+            }
             identity.disk_check.record_replaced(peer, false);
             identity.peer_table.add_reported_peers(peers);
             identity.features.record_features(peer, &features);
             identity.disk_check.record_features(peer, &features);
             Ok(())
         }
-        Welcome::Refused { reason, cause, restored_at, refuser, .. } => {
+        Welcome::Refused { reason, cause, restore, restored_at, refuser, .. } => {
             let cause = identity.weigh_refusal(cause, refuser);
+            // A node without data yields even to a single restored node. It has missed its copy.
+            let is_empty = identity.reports.disks().has_begun_empty()
+                && !KnownBug::EmptyNodesOutvoteRestore.is_back();
+            let restored_at =
+                restored_at.or(restore.filter(|_| is_empty).map(|restore| restore.at));
             let is_superseded = identity.is_superseded(peer, restored_at);
             let cause = if is_superseded { Cause::Superseded } else { cause };
             let cause =
@@ -709,7 +747,7 @@ async fn answer_node(stream: &mut Stream, identity: &Identity, hello: Hello) -> 
     identity.peer_table.record_greeting(Some(peer), reason);
     if let Err(rejection) = checked {
         let PeerRejection { cause, reason, .. } = rejection.clone();
-        let refuser = (cause == Cause::Wiped).then_some((identity.node, own_voucher));
+        let refuser = cause.is_wrong_directory().then_some((identity.node, own_voucher));
         let restore = seed.and(identity.seed_id.restore().cloned());
         let refused = Welcome::Refused { reason, cause, seed, restore, restored_at, refuser };
         send(&mut stream.write, &refused).await?;
@@ -802,11 +840,12 @@ fn check_hello(hello: Hello, identity: &Identity) -> Result<(), PeerRejection> {
         let proofs = IdProofs { first: hello.proof, later: hello.later_proofs };
         auth.check(hello.from, addressee, &proofs)?;
     }
+    let claim = Claim { node: hello.from, incarnation: hello.incarnation, address: hello.address };
+    identity.check_not_alone_by_mistake(&claim, hello.voucher)?;
     if let Err(rejection) = identity.check_founders(hello.from, &hello.founders) {
         // The caller may look, but its incarnation is not stored, so that it can begin again.
         return if hello.wish == Wish::Look { Ok(()) } else { Err(rejection) };
     }
-    let claim = Claim { node: hello.from, incarnation: hello.incarnation, address: hello.address };
     match hello.wish {
         Wish::Link => {
             if let Standing::OldDisk(reason) = identity.peer_table.standing() {

@@ -38,6 +38,7 @@ use crate::{
         data_directory::{
             family_file::read_families,
             identity_file::IdentityFile,
+            peer_disk_file::read_journal_lengths,
             read_only_disk::ReadOnlyDisk,
             region_file::{RegionFile, Splits},
         },
@@ -67,6 +68,10 @@ pub(crate) struct Survivor {
     /// log that begins with a gap, or after a damaged snapshot, may have the only vote for a command.
     votes: SortedMap<GroupId, StoredLog>,
     journal: Recovered,
+    /// The number of batches in this node's journal, and in those of its peers as far as it knew.
+    journal_lengths: SortedMap<NodeId, u64>,
+    /// Whether this is an older copy of its node's directory, such as a disk image.
+    pub(crate) is_outdated: bool,
     regions: RegionFile,
     region_names: Vec<String>,
     seed: Option<Seed>,
@@ -136,7 +141,9 @@ impl Survivor {
             JournalId(identity.incarnation),
             journal::Config::default(),
         );
-        let (_, mut journal) = opened.map_err(io::Error::other)?;
+        let (writer, mut journal) = opened.map_err(io::Error::other)?;
+        let mut journal_lengths = read_journal_lengths(path);
+        journal_lengths.insert(identity.node, writer.durable_batches());
         Parking::restore(path, &mut journal)?;
         let keys = read_keys(identity.node).map_err(io::Error::other)?;
         let seed = Seed::open(path).map_err(io::Error::other)?;
@@ -170,6 +177,8 @@ impl Survivor {
             names,
             votes: SortedMap::new(),
             journal,
+            journal_lengths,
+            is_outdated: false,
             regions,
             region_names,
             seed,
@@ -329,6 +338,14 @@ impl Survivor {
         })
     }
 
+    /// Returns the log of a group, even if it makes no usable copy by itself.
+    fn log_mut(&mut self, group: GroupId) -> Option<&mut StoredLog> {
+        match self.groups.get_mut(&group)? {
+            Ok(copy) => Some(&mut copy.log),
+            Err(_) => self.votes.get_mut(&group),
+        }
+    }
+
     /// Returns the checkpoint of a replica on disk, unless it is older than `log`. If it is newer,
     /// the entries that it has are removed from the log.
     fn find_checkpoint(
@@ -392,6 +409,7 @@ impl Recovery {
     /// There must be at least one survivor.
     pub(crate) fn plan(mut survivors: Vec<Survivor>) -> io::Result<Self> {
         check_one_cluster(&survivors)?;
+        mark_outdated(&mut survivors);
         fill_gaps(&mut survivors);
         // The old directory has the decisions of earlier acceptors, and a map that shows moves of
         // keys which the surviving copies may have missed.
@@ -630,14 +648,38 @@ fn fill_gaps(survivors: &mut [Survivor]) {
         return;
     }
     for group in Vec::from_iter(choose(survivors).into_keys()) {
-        let blank = survivors.iter().filter(|survivor| survivor.records(group).is_empty());
-        let blank_nodes = Vec::from_iter(blank.map(|survivor| survivor.identity.node));
-        let logs =
-            survivors.iter_mut().filter_map(|survivor| match survivor.groups.get_mut(&group)? {
-                Ok(copy) => Some(&mut copy.log),
-                Err(_) => survivor.votes.get_mut(&group),
-            });
-        StoredLog::combine_with_blank(&mut Vec::from_iter(logs), &blank_nodes);
+        #[cfg(feature = "epaxos")]
+        recover_open_instances(survivors, group);
+        let logs = survivors.iter_mut().filter_map(|survivor| survivor.log_mut(group));
+        StoredLog::combine(&mut Vec::from_iter(logs));
+    }
+}
+
+/// Lets the disks commit the open instances of a group under EPaxos. Outdated ones have no vote.
+#[cfg(feature = "epaxos")]
+fn recover_open_instances(survivors: &mut [Survivor], group: GroupId) {
+    let mut logs = Vec::new();
+    let mut blank_nodes = Vec::new();
+    for survivor in survivors.iter_mut().filter(|survivor| !survivor.is_outdated) {
+        if survivor.records(group).is_empty() {
+            blank_nodes.push(survivor.identity.node);
+        }
+        logs.extend(survivor.log_mut(group));
+    }
+    consensus_core::internal::recover_open_instances(&mut logs, &blank_nodes);
+}
+
+/// Marks each directory of whose node another directory knows a longer journal.
+fn mark_outdated(survivors: &mut [Survivor]) {
+    let mut longest = SortedMap::<NodeId, u64>::new();
+    for (node, length) in survivors.iter().flat_map(|survivor| survivor.journal_lengths.iter()) {
+        let known = longest.entry(*node).or_default();
+        *known = (*length).max(*known);
+    }
+    for survivor in survivors {
+        let node = survivor.identity.node;
+        survivor.is_outdated = survivor.journal_lengths.get(&node) < longest.get(&node)
+            && !KnownBug::OutdatedDiskVotes.is_back();
     }
 }
 
@@ -672,7 +714,7 @@ fn write_seed(
     let mut chosen = choose(survivors);
     chosen.retain(|group, _| !splits.deleted.contains(group));
     let mut additions = BTreeMap::new();
-    // `Seed::create` checks that the new logs begin above this index.
+    // The new logs begin above this index.
     let mut index_max = 0;
     for (group, copy) in &chosen {
         let commands = eventual_data(survivors, *group)?;
@@ -682,7 +724,9 @@ fn write_seed(
         additions.insert(*group, commands);
     }
     let key_epoch = latest_key_epoch(survivors);
-    let mut header = Header { index_max, sharded, splits, key_epoch, ..Header::default() };
+    let last_command = chosen.values().flatten().filter_map(|copy| copy.time()).max();
+    let time = last_command.unwrap_or_default().0;
+    let mut header = Header { time, index_max, sharded, splits, key_epoch, ..Header::default() };
     for survivor in survivors {
         header.cluster.clone_from(&survivor.identity.cluster);
         header.families.extend(read_families(&survivor.path)?);

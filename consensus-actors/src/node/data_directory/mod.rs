@@ -157,7 +157,7 @@ impl DataDirectory {
 
     /// Returns the path of the file with what is remembered of the peers' disks.
     pub(super) fn peer_disk_file(&self) -> DiskPath {
-        self.shared.path.join("peers")
+        self.shared.path.join(peer_disk_file::PEERS_FILE)
     }
 }
 

@@ -19,6 +19,8 @@ use crate::{
     surroundings::{DiskPath, Thread, disk::File},
 };
 
+pub(super) const PEERS_FILE: &str = "peers";
+
 /// The size of a sector. A disk writes a sector completely or not at all.
 const SECTOR_BYTES: usize = 512;
 
@@ -27,6 +29,13 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 /// How often the file is synced if no peer has started a new process.
 const SYNC_EVERY: Duration = Duration::from_secs(5);
+
+/// Returns how many batches each peer's journal had at least, as a data directory has recorded it.
+pub(in crate::node) fn read_journal_lengths(data: &DiskPath) -> SortedMap<NodeId, u64> {
+    let bytes = data.join(PEERS_FILE).read().unwrap_or_default();
+    let records = bytes.chunks(SECTOR_BYTES).filter_map(read);
+    records.map(|(peer, record)| (peer, record.batches())).collect()
+}
 
 /// The file and its content.
 pub(in crate::node) struct PeerDiskFile {

@@ -32,6 +32,7 @@ use crate::{
         extensions::{routes::RouteRegistry, sagas::SagaRegistry},
         health::readiness,
         hosting::node_actor::NodeActor,
+        membership::turns::AnnouncedChanges,
         peer_questions,
         seed::Seed,
         serving::peer_answers::QuestionInput,
@@ -175,6 +176,7 @@ pub(crate) fn assemble(
         actor: runtime::start_actor(actor),
         surroundings,
         thread: deps.thread,
+        announced_changes: AnnouncedChanges::default(),
         stop_switch: StopSwitch::default(),
     });
     dispatch.add(peer_questions::address(), Arc::new(QuestionInput::new(&shared)));

@@ -3,7 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use consensus_core::{
-    Capability, ChangeError, GroupId, Membership, NodeId, client::Admin, releases::EPOCHS_FROM,
+    Capability, ChangeError, GroupId, Membership, NodeId, Outcome, client::Admin,
+    releases::EPOCHS_FROM,
 };
 use tokio::time::Instant;
 
@@ -16,6 +17,7 @@ use super::{
     new_node::{START_TIMEOUT, check_new_node},
     request::{MemberRole, MembershipRequest},
     survey::{ForeignGroup, Survey},
+    turns::Turn,
 };
 use crate::{
     answers::{Change, GroupChange},
@@ -105,7 +107,13 @@ pub(crate) async fn carry_out(
     timeout: Duration,
 ) -> Result<Change> {
     let until = Instant::now() + crate::base::duration::bounded(timeout);
-    let committed = commit(node, change_request, only, timeout).await?;
+    let committed = match Turn::take(node, change_request, until).await {
+        Ok(_turn) => commit(node, change_request, only, timeout).await?,
+        Err(rival) => {
+            let effect = format!("{change_request} waits for another request, {rival}");
+            return Ok(Change { done: false, effect, groups: None });
+        }
+    };
     while committed.done
         && let Some(reason) = why_unfinished(node, change_request, only).await
     {
@@ -324,7 +332,13 @@ async fn change_each(
         });
         parts.push(GroupChange { group: name, done });
     }
-    refused.map_or(Ok(parts), Err)
+    match refused {
+        Some(error) if parts.iter().any(|part| part.done) => {
+            Err(error.with_outcome(Outcome::Unknown))
+        }
+        Some(error) => Err(error),
+        None => Ok(parts),
+    }
 }
 
 /// Makes a change in a group under PBFT. Returns whether it is done.
@@ -448,6 +462,7 @@ async fn check_change(
     for (name, members, group) in groups {
         let change_request = &request_in(group.as_deref(), change_request);
         check_verb(change_request, &name, &members)?;
+        check_only_successor(node, change_request, &members)?;
         let effect = change_request.effect(&members, |member| node.identity.is_up(member));
         let mut effect = effect.map_err(|error| refusal_of(change_request, &name, &error))?;
         if let Some(group) = group.as_ref().filter(|_| effect.is_some()) {
@@ -505,6 +520,26 @@ fn check_verb(change_request: &MembershipRequest, group: &str, members: &Members
         | MembershipRequest::Replace { .. } => return Ok(()),
     };
     Err(Error::new(Code::BadChange, format!("{change_request}: {reason}")))
+}
+
+/// Refuses a second successor for one member, since both would become voters.
+fn check_only_successor(
+    node: &Shared,
+    change_request: &MembershipRequest,
+    members: &Membership,
+) -> Result {
+    let MembershipRequest::Replace { dead, new, .. } = change_request else { return Ok(()) };
+    for (successor, replaced) in members.joining() {
+        if replaced == Some(*dead) && successor != *new && node.identity.is_up(successor) {
+            let message = format!(
+                "{change_request}: {successor} is replacing {dead} already; finish that, or run \
+                 `remove {}`",
+                successor.number()
+            );
+            return Err(Error::new(Code::ChangeUnderWay, message));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the effect of a change under the quorums of a group, counting only the members that can

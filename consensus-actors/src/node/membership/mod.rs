@@ -11,3 +11,4 @@ pub(crate) mod margin;
 pub(crate) mod new_node;
 pub(crate) mod request;
 pub(crate) mod survey;
+pub(super) mod turns;

@@ -12,7 +12,7 @@ use std::fmt;
 use consensus_core::{Capability, Change, ChangeError, Members, Membership, NodeId};
 
 use super::margin::{Effect, Quorum};
-use crate::group::hosted::Group;
+use crate::{base::sync::lock, group::hosted::Group};
 
 /// A request of an operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -146,7 +146,16 @@ impl MembershipRequest {
         let new_node = self.new_node().map(|(node, _)| node).filter(is_new);
         let is_up = |node: NodeId| new_node == Some(node) || is_up(node);
         let before = Quorum::of(group, membership, membership.voters(), &is_up);
-        let after = Quorum::of(group, &target, &future_voters(&target, &is_up), &is_up);
+        let voters = future_voters(&target, &is_up);
+        // The group would accept the learner, and then never promote it.
+        if let Some(group) = group
+            && let Some(rule) = &*lock(&group.log.status.quorum_rule)
+            && self.incoming_member().is_some()
+            && voters.voters().len() > membership.voters().voters().len()
+        {
+            rule.check_settings(&voters)?;
+        }
+        let after = Quorum::of(group, &target, &voters, &is_up);
         Ok(Some(Effect { before, after }))
     }
 }

@@ -29,6 +29,8 @@ use crate::{
 pub(in crate::node) struct GroupReport {
     members: Membership,
     has_leader: bool,
+    /// Whether the replica serves nothing, for example because its state has diverged.
+    is_stopped: bool,
     /// Only an eventual group has this.
     data: Option<DataReport>,
 }
@@ -58,10 +60,7 @@ impl Survey {
             let answer = timeout(limit, node.questions.ask::<Answer>(peer, question)).await;
             Some((peer, answer.ok()??))
         };
-        let members = node.identity.peer_table.peer_ids();
-        let mut peers = answering_peers(node);
-        peers.retain(|peer| members.contains(peer) && !is_older(node, *peer));
-        let answered = runtime::join_all(peers.into_iter().map(ask)).await;
+        let answered = runtime::join_all(surveyed_peers(node).into_iter().map(ask)).await;
         let mut answers: SortedMap<_, _> = answered.into_iter().flatten().collect();
         answers.insert(node.id, own_answer(node, leaving).await);
         Self { answers, duration: began.elapsed() }
@@ -77,7 +76,9 @@ impl Survey {
         let Some(report) = answer.get(&group.name) else { return true };
         // Under PBFT, a node without the keys in force is connected, but follows no primary.
         let is_left_out = group.protocol.is_byzantine() && !report.has_leader;
-        is_left_out || report.data.as_ref().is_some_and(|data| !data.is_counted)
+        // A stopped replica still votes, but a group of such replicas serves nothing.
+        let is_stopped = report.is_stopped && !KnownBug::StoppedReplicaCounts.is_back();
+        is_left_out || is_stopped || report.data.as_ref().is_some_and(|data| !data.is_counted)
     }
 
     /// Returns a running group that lacks a change, and that only other nodes can change. That
@@ -109,6 +110,14 @@ impl Survey {
     }
 }
 
+/// Returns the members that are up, and know the questions about changes.
+pub(super) fn surveyed_peers(node: &Shared) -> Vec<NodeId> {
+    let members = node.identity.peer_table.peer_ids();
+    let mut peers = answering_peers(node);
+    peers.retain(|peer| members.contains(peer) && !is_older(node, *peer));
+    peers
+}
+
 /// Returns whether the release of a peer does not know the question.
 pub(super) fn is_older(node: &Shared, peer: NodeId) -> bool {
     node.identity.features.has(peer, Feature::Surveys) == Some(false)
@@ -123,7 +132,9 @@ pub(in crate::node) async fn own_answer(node: &Shared, leaving: Option<NodeId>) 
         };
         let status = group.status();
         let has_leader = status.leader.is_some();
-        answer.insert(name, GroupReport { members: status.membership, has_leader, data });
+        let is_stopped = group.log.status.is_stopped();
+        answer
+            .insert(name, GroupReport { members: status.membership, has_leader, is_stopped, data });
     }
     answer
 }

@@ -87,13 +87,7 @@ impl Seed {
         fill: impl FnOnce(&mut Self) -> io::Result<()>,
     ) -> io::Result<()> {
         check_empty(data)?;
-        // The new logs begin at the present time in microseconds, so that indexes and fencing
-        // tokens never go back. No group averages an entry each microsecond, so this is above the
-        // indexes of the old cluster, and of clusters restored from the same backup before.
-        let now = surroundings.clocks.wall().0 * 1_000;
-        if now <= header.index_max {
-            return Err(io::Error::other("this machine's clock is behind the data; correct it"));
-        }
+        let first_index = first_index(header, surroundings.clocks.wall().0)?;
         let directory = data.join(DIRECTORY);
         let mut seed = Self {
             format: if header.sharded.is_empty() { FORMAT } else { WITH_REGIONS },
@@ -102,7 +96,7 @@ impl Seed {
             cluster: header.cluster.clone(),
             former_names: header.former_names.clone(),
             id: surroundings.platform.random()?,
-            first_index: now,
+            first_index,
             key_epoch: header.key_epoch,
             groups: BTreeSet::new(),
             decisions: BTreeMap::new(),
@@ -329,4 +323,39 @@ pub(crate) fn check_parts(file: impl Read) -> io::Result<()> {
     let mut parts = Reader::new(BufReader::new(file))?;
     while parts.next_part()?.is_some() {}
     Ok(())
+}
+
+/// Returns the index after which the logs of a new cluster begin.
+///
+/// It is the present time in microseconds, so that indexes and fencing tokens never go back. No group
+/// averages an entry each microsecond, so this is above the indexes of the old cluster, and of
+/// clusters restored from the same backup before.
+fn first_index(header: &Header, now_ms: u64) -> io::Result<u64> {
+    if now_ms * 1_000 > header.index_max {
+        return Ok(now_ms * 1_000);
+    }
+    if now_ms <= header.time {
+        return Err(io::Error::other(format!(
+            "this machine's clock is behind the data by {} s; correct it",
+            (header.time - now_ms).div_ceil(1_000)
+        )));
+    }
+    // The old cluster was itself restored by a clock that was ahead, so its lead is kept.
+    Ok(header.index_max + (now_ms - header.time) * 1_000)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // Goal: a restore by a clock that was ahead prevents no later one, and indexes still rise. A
+    // clock that is behind the backup is refused.
+    #[test]
+    fn indexes_from_the_future_keep_rising() {
+        let header = |index_max| Header { time: 1_000, index_max, ..Header::default() };
+        assert_eq!(first_index(&header(7), 1_500).unwrap(), 1_500_000);
+        assert_eq!(first_index(&header(9_000_000), 1_500).unwrap(), 9_500_000);
+        assert_eq!(first_index(&header(9_000_000), 1_600).unwrap(), 9_600_000);
+        assert!(first_index(&header(950_000), 900).is_err());
+    }
 }

@@ -47,7 +47,7 @@ mod reads;
 mod recovery;
 mod snapshots;
 mod state;
-mod stored_log;
+pub(crate) mod stored_log;
 
 use std::hash::{Hash, Hasher};
 

@@ -78,24 +78,37 @@ fn into_log(epochs: BTreeMap<u64, EPaxos>) -> StoredLog {
 }
 
 impl EPaxos {
-    /// Adds the commits from all disks to each log, and computes its entries again. With the disks
-    /// of a majority, the open instances are committed too. The disks of `blank_nodes` count for
-    /// that, although they have no record of the group.
-    pub(crate) fn combine(logs: &mut [&mut StoredLog], blank_nodes: &[NodeId]) {
-        let mut sources = Vec::from_iter(logs.iter().flat_map(|log| log.epochs.clone()));
-        for number in BTreeSet::from_iter(sources.iter().map(|(number, _)| *number)) {
-            let recovered = commit_open_instances(voters_of_epoch(number, logs, blank_nodes));
-            sources.extend(recovered.map(|coordinator| (number, Self(coordinator))));
+    /// Adds the commits from all disks to each log, and computes its entries again. A command is
+    /// acknowledged once its commit is on one disk, so any single log may lack acknowledged ones.
+    pub(crate) fn combine(logs: &mut [&mut StoredLog]) {
+        let sources = Vec::from_iter(logs.iter().flat_map(|log| log.epochs.clone()));
+        add_commits(logs, &sources);
+    }
+}
+
+/// Commits the open instances of a group under EPaxos, if these are the logs of a majority. The
+/// disks of `blank_nodes` count for that, although they have no record of the group.
+///
+/// Each disk must be its node's latest, since an older copy has forgotten votes.
+pub fn recover_open_instances(logs: &mut [&mut StoredLog], blank_nodes: &[NodeId]) {
+    let mut sources = Vec::new();
+    for number in BTreeSet::from_iter(logs.iter().flat_map(|log| log.epochs.keys())) {
+        let recovered = commit_open_instances(voters_of_epoch(*number, logs, blank_nodes));
+        sources.extend(recovered.map(|coordinator| (*number, EPaxos(coordinator))));
+    }
+    add_commits(logs, &sources);
+}
+
+/// Adds the commits of replicas, each with the number of its epoch, to each log.
+fn add_commits(logs: &mut [&mut StoredLog], sources: &[(u64, EPaxos)]) {
+    for log in logs {
+        let mut epochs = std::mem::take(&mut log.epochs);
+        let Some(&first) = epochs.keys().next() else { continue };
+        for (number, EPaxos(source)) in sources.iter().filter(|(number, _)| *number >= first) {
+            let blank = || EPaxos(State::blank(source.config.clone(), Time::ZERO));
+            epochs.entry(*number).or_insert_with(blank).0.add_commits_of(source);
         }
-        for log in logs {
-            let mut epochs = std::mem::take(&mut log.epochs);
-            let Some(&first) = epochs.keys().next() else { continue };
-            for (number, Self(source)) in sources.iter().filter(|(number, _)| *number >= first) {
-                let blank = || Self(State::blank(source.config.clone(), Time::ZERO));
-                epochs.entry(*number).or_insert_with(blank).0.add_commits_of(source);
-            }
-            **log = into_log(epochs);
-        }
+        **log = into_log(epochs);
     }
 }
 

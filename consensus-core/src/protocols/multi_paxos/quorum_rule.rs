@@ -15,7 +15,10 @@ use serde::{Deserialize, Serialize};
 use super::{MultiPaxos, PROPOSER, Role};
 use crate::{
     base::sorted::SortedMap,
-    contract::membership::voters::{Members, NodeId},
+    contract::membership::{
+        change::ChangeError,
+        voters::{Members, NodeId},
+    },
     protocols::{log_protocol::LogConfig, single_decree::paxos::Quorums},
 };
 
@@ -73,6 +76,24 @@ impl QuorumRule {
         let usual = reported.get(reported.len() / 2).copied();
         let usual = usual.unwrap_or_else(|| self.phase1.among(voters));
         Some(self.sizes(voters, usual, usual)?.own)
+    }
+
+    /// Checks that this node's settings allow these voters, as a leader does before it changes to them.
+    ///
+    /// # Errors
+    /// [`ChangeError::QuorumSizes`].
+    pub fn check_settings(&self, voters: &Members) -> Result<(), ChangeError> {
+        let prepare = match self.phase1 {
+            Phase1::Majority => voters.majority(),
+            Phase1::Voters(count) => count,
+        };
+        let accept = self.phase2.unwrap_or_else(|| voters.majority());
+        match Quorums::new(voters, prepare, accept) {
+            Ok(_) => Ok(()),
+            Err(_) => {
+                Err(ChangeError::QuorumSizes { voters: voters.voters().len(), prepare, accept })
+            }
+        }
     }
 
     /// Returns `None` if there are no voters.

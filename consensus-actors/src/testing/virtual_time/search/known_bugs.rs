@@ -171,9 +171,14 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::RemovedNodeLeadsDirectory => false,
         // `scenarios/tokens.rs` shows this one.
         KnownBug::OutdatedRoutesRefuseToken => false,
+        // `scenarios/members.rs` and `scenarios/repairs.rs` show these.
+        KnownBug::ChangesTakeNoTurns | KnownBug::StoppedReplicaCounts => false,
         // `scenarios/directories.rs` shows these.
         KnownBug::RefusedNodesElect
         | KnownBug::ReplacedClusterServes
+        | KnownBug::WipedNodeServesAlone
+        | KnownBug::EmptyNodesOutvoteRestore
+        | KnownBug::OutdatedDiskVotes
         | KnownBug::RecoverTrustsWipedDisk => false,
         // `scenarios/restores.rs` shows these.
         KnownBug::LateGroupBeginsAtZero

@@ -14,7 +14,7 @@ use crate::{
             faults::Cluster,
             machines::{DATA, client_machine},
             random::Random,
-            search::{plan::Plan, service::Service},
+            search::{mistakes::settings::WrongSetting, plan::Plan, service::Service},
         },
     },
 };
@@ -185,4 +185,98 @@ fn recover_refuses_the_disk_of_an_empty_second_cluster() {
 fn recover_mixes_clusters_if_it_checks_only_the_first_disk() {
     KnownBug::put_back(Some(KnownBug::RecoverTrustsWipedDisk));
     recover_refuses_the_disk_of_an_empty_second_cluster();
+}
+
+/// Starts a node again on an empty disk, with these nodes in `peers`.
+async fn wipe_and_found(service: &Rc<Service>, node: u64, founders: &'static [u64]) {
+    swap_disk(service, node, &empty_disk());
+    let wrong = Some(WrongSetting::Founders(founders));
+    service.reconfigure(node, |setup| setup.wrong_setting = wrong).await;
+}
+
+// Goal: a node that has lost its disk, and starts without its peers, serves no empty state.
+#[test]
+fn wiped_node_does_not_serve_alone() {
+    on_three_nodes(async |service, _, _| {
+        add_name(&service.running(1), 1).await;
+        wipe_and_found(&service, 3, &[3]).await;
+        sleep(Duration::from_secs(20)).await;
+        assert_refuses(&service, 3, "knows it with another data directory").await;
+        assert_eq!(add_name(&service.running(1), 2).await.length, 2);
+    });
+}
+
+#[test]
+#[should_panic(expected = "a second cluster serves")]
+fn wiped_node_would_serve_alone() {
+    KnownBug::put_back(Some(KnownBug::WipedNodeServesAlone));
+    wiped_node_does_not_serve_alone();
+}
+
+// Goal: if an operator grows a cluster by a longer list in `peers`, the nodes with the data go on
+// serving, and the empty ones serve nothing.
+#[test]
+fn longer_list_of_peers_founds_no_second_cluster() {
+    on_three_nodes(async |service, _, _| {
+        const ALL: &[u64] = &[1, 2, 3, 4, 5];
+        add_name(&service.running(1), 1).await;
+        wipe_and_found(&service, 3, ALL).await;
+        service.start_new_node(service.setup(3));
+        service.start_new_node(service.setup(3));
+        sleep(Duration::from_secs(30)).await;
+        assert_refuses(&service, 4, "further nodes use --join").await;
+        assert_eq!(add_name(&service.running(1), 2).await.length, 2);
+    });
+}
+
+// Goal: if only one initial node has got the recovered directory, the others serve no empty state.
+#[test]
+fn nodes_without_the_recovered_directory_serve_nothing() {
+    on_three_nodes(async |old, _, _| {
+        add_name(&old.running(1), 1).await;
+        let recovered = recover_from(&old, 1);
+        old.nodes().into_iter().for_each(|node| old.give_up(node));
+        let fill = |founder| {
+            if founder == 4 {
+                old.machines.disk(founder).copy_from(&recovered);
+            }
+        };
+        let new = old.found_successor(Plan::lean(3), old.plan.sharding, fill);
+        sleep(Duration::from_secs(30)).await;
+        assert_refuses(&new, 5, "give it a copy of the new data directory").await;
+    });
+}
+
+#[test]
+#[should_panic(expected = "a second cluster serves")]
+fn empty_nodes_would_outvote_the_recovered_one() {
+    KnownBug::put_back(Some(KnownBug::EmptyNodesOutvoteRestore));
+    nodes_without_the_recovered_directory_serve_nothing();
+}
+
+// Goal: `recover` tells an older copy of a disk from the latest one, which alone has all its votes.
+#[test]
+fn recovery_notices_an_older_copy() {
+    on_three_nodes(async |service, _, _| {
+        add_name(&service.running(1), 1).await;
+        let image = empty_disk();
+        image.copy_from(&service.machines.disk(2));
+        add_name(&service.running(1), 2).await;
+        sleep(Duration::from_secs(10)).await;
+
+        let are_outdated = || {
+            let recovery = plan_recovery(&service, &[2, 3]).expect("the disks are of one cluster");
+            Vec::from_iter(recovery.survivors.iter().map(|survivor| survivor.is_outdated))
+        };
+        assert_eq!(are_outdated(), [false, false]);
+        swap_disk(&service, 2, &image);
+        assert_eq!(are_outdated(), [true, false], "the image has a vote");
+    });
+}
+
+#[test]
+#[should_panic(expected = "the image has a vote")]
+fn older_copy_would_vote_in_a_recovery() {
+    KnownBug::put_back(Some(KnownBug::OutdatedDiskVotes));
+    recovery_notices_an_older_copy();
 }

@@ -1,6 +1,6 @@
 //! What a change of members reports must be true, also if the operator makes mistakes.
 
-use std::{rc::Rc, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, rc::Rc, sync::Arc, time::Duration};
 
 use consensus_actors::{Code, Result, eventual::Level};
 use tokio::time::sleep;
@@ -9,7 +9,7 @@ use super::{Stage, lean::add_name, run};
 use crate::{
     answers::Change,
     api::findings::{Findings, cluster::Cluster as Diagnosed},
-    base::known_bugs::KnownBug,
+    base::{known_bugs::KnownBug, runtime::join_all},
     config::{protocols::Protocol, sharding::Sharding},
     node::{
         Shared,
@@ -25,6 +25,7 @@ use crate::{
         platform::spawn,
         search::{
             absence::replace_running_node,
+            divergence::update,
             operator::{Action, Operator},
             plan::Plan,
             program::{NAMES, PageClient},
@@ -350,4 +351,72 @@ fn soak_family_that_returns_follows_a_repeated_change() {
         complete_at(&service, 1, &stage.operator.past_changes[0]).await;
         await_service(&service).await;
     });
+}
+
+// Goal: if each node is asked at the same time to remove itself, all groups keep the same node.
+#[test]
+fn simultaneous_removals_take_turns() {
+    operate(Plan { groups: 4, keys: 0, ..Plan::calm(3) }, async |stage| {
+        let service = &stage.service;
+        let remove_itself = |node| async move {
+            for _ in 0..10 {
+                request_at(service, node, &removal(node)).await.ok();
+            }
+        };
+        join_all((1..=3).map(remove_itself)).await;
+
+        // A removed node may not have learned of the later changes.
+        let last_voters = |group: &str| {
+            let views = (1..=3).filter_map(|node| service.status(node, group));
+            let voters = views.map(|status| Vec::from_iter(status.membership.voters().voters()));
+            voters.min_by_key(Vec::len).expect("the group is hosted")
+        };
+        let groups = service.running(1).shared().groups.on_all_nodes();
+        let kept = BTreeSet::from_iter(groups.keys().map(|group| last_voters(group)));
+        assert_eq!(kept.len(), 1, "the groups keep different nodes: {kept:?}");
+        assert!(kept.iter().all(|voters| voters.len() == 1), "{kept:?}");
+    });
+}
+
+#[test]
+#[should_panic(expected = "the groups keep different nodes")]
+fn simultaneous_removals_would_split_the_groups() {
+    KnownBug::put_back(Some(KnownBug::ChangesTakeNoTurns));
+    simultaneous_removals_take_turns();
+}
+
+// Goal: a voter that `phase1` and `phase2` do not allow is refused before it becomes a learner.
+#[test]
+fn voter_that_does_not_fit_the_quorums_is_refused() {
+    let plan = Plan { protocol: Protocol::MultiPaxos, quorums: Some((3, 1)), ..Plan::lean(3) };
+    operate(plan, async |stage| {
+        let new = stage.service.start_new_node(stage.service.setup(1));
+        stage.service.await_host(new).await;
+        let add = |role| MembershipRequest::Add {
+            node: node_id(new),
+            address: address(new).to_string(),
+            role,
+        };
+        let refusal = preview(&stage.service, add(MemberRole::Voter)).await.unwrap_err();
+        assert_eq!(refusal.code(), Code::BadChange, "{refusal}");
+        preview(&stage.service, add(MemberRole::Learner)).await.expect("a learner has no vote");
+    });
+}
+
+// Goal: a replica that has diverged does not count as one that keeps the group serving.
+#[test]
+fn healthy_replica_stays_beside_a_diverged_one() {
+    run(Plan::with_meters(3), async |service, _| {
+        update(&service, 1).await;
+        let refusal = preview(&service, removal(3)).await.expect_err("one healthy replica is left");
+        assert_eq!(refusal.code(), Code::NoMajority, "{refusal}");
+        preview(&service, removal(1)).await.expect("two healthy replicas stay");
+    });
+}
+
+#[test]
+#[should_panic(expected = "one healthy replica is left")]
+fn diverged_replica_would_count_for_the_margin() {
+    KnownBug::put_back(Some(KnownBug::StoppedReplicaCounts));
+    healthy_replica_stays_beside_a_diverged_one();
 }
