@@ -584,8 +584,8 @@ pub(super) async fn call(
             // A node without data yields even to a single restored node. It has missed its copy.
             let is_empty = identity.reports.disks().has_begun_empty()
                 && !KnownBug::EmptyNodesOutvoteRestore.is_back();
-            let restored_at =
-                restored_at.or(restore.filter(|_| is_empty).map(|restore| restore.at));
+            let missed_restore = restore.filter(|_| is_empty).map(|restore| restore.at);
+            let restored_at = restored_at.or(missed_restore);
             let is_superseded = identity.is_superseded(peer, restored_at);
             let cause = if is_superseded { Cause::Superseded } else { cause };
             let cause =
@@ -748,7 +748,7 @@ async fn answer_node(stream: &mut Stream, identity: &Identity, hello: Hello) -> 
     if let Err(rejection) = checked {
         let PeerRejection { cause, reason, .. } = rejection.clone();
         let refuser = cause.is_wrong_directory().then_some((identity.node, own_voucher));
-        let restore = seed.and(identity.seed_id.restore().cloned());
+        let restore = identity.seed_id.restore().filter(|_| seed.is_some()).cloned();
         let refused = Welcome::Refused { reason, cause, seed, restore, restored_at, refuser };
         send(&mut stream.write, &refused).await?;
         return Err(rejection.into_io());

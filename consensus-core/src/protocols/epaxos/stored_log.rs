@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{
     Config, EPaxos, Record,
-    instance::{Ballot, Id, Phase, Vector},
+    instance::{Ballot, Id, Phase, Rank, Vector},
     message::{Fact, Request},
     state::{Out, State},
 };
@@ -166,7 +166,8 @@ fn commit_open_instances(mut voters: Vec<State>) -> Option<State> {
         }
     }
     coordinator.resume_recoveries(&mut requests);
-    exchange_messages(&mut voters, requests);
+    let sender = coordinator.config.me;
+    exchange_messages(&mut voters, sender, requests);
     voters.into_iter().next()
 }
 
@@ -183,9 +184,9 @@ fn share_newest_snapshot(voters: &mut [State]) {
     }
 }
 
-/// Delivers the `requests` of the first voter, and all messages that follow from them.
-fn exchange_messages(voters: &mut [State], requests: Out) {
-    let mut outboxes = VecDeque::from([(voters[0].config.me, requests)]);
+/// Delivers the `requests` of the voter `first_sender`, and all messages that follow from them.
+fn exchange_messages(voters: &mut [State], first_sender: Rank, requests: Out) {
+    let mut outboxes = VecDeque::from([(first_sender, requests)]);
     while let Some((sender, mut outbox)) = outboxes.pop_front() {
         for effect in outbox.drain() {
             if let Effect::Send { to, message, .. } = effect

@@ -20,7 +20,6 @@ use bytes::Bytes;
 use super::{
     Pbft,
     client_table::REQUEST_LIFETIME,
-    keyring::REPLICAS_MAX,
     keys::Digest,
     message::{Message, Reply},
     request::{ClientId, Request, RequestBody},
@@ -95,18 +94,11 @@ impl State {
     /// Returns the time that commands see. It depends only on the executed batches.
     pub(super) fn log_time(&self) -> WallTime {
         let keyring = self.config.keyring();
-        let mut times = [WallTime::default(); REPLICAS_MAX];
-        let mut ahead_count = 0;
-        for key in keyring.replicas.values() {
-            let entry = self.clients.keys.get(&key.id());
-            let vouched = entry.and_then(|entry| entry.instances.get(&VOUCHING_INSTANCE));
-            if let Some(vouched) = vouched.filter(|vouched| vouched.time > self.clients.time) {
-                times[ahead_count] = vouched.time;
-                ahead_count += 1;
-            }
-        }
+        let entries = keyring.replicas.values().filter_map(|key| self.clients.keys.get(&key.id()));
+        let vouched =
+            entries.filter_map(|entry| Some(entry.instances.get(&VOUCHING_INSTANCE)?.time));
         // This is empty unless the log is ahead of the clocks, or a replica is faulty.
-        let ahead = &mut times[..ahead_count];
+        let mut ahead = Vec::from_iter(vouched.filter(|time| *time > self.clients.time));
         ahead.sort_unstable();
         let trusts_any = self.config.log.node_bugs().has(NodeMutant::TimeOfOneReplica);
         let distrusted = if trusts_any { 0 } else { keyring.faulty_max() };

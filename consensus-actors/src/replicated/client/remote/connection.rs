@@ -43,7 +43,8 @@ pub(super) struct ConnectError {
 
 /// An event on the connection.
 pub(super) enum Event {
-    ConnectFinished(Result<(FramedConnection, Host), ConnectError>),
+    Connected(Box<FramedConnection>, Host),
+    ConnectFailed(ConnectError),
     Io(io::Result<framed_connection::Event>),
 }
 
@@ -52,7 +53,10 @@ impl Connection {
     pub(super) async fn next(&mut self) -> Event {
         match self {
             Self::Down => std::future::pending().await,
-            Self::Connecting(attempt) => Event::ConnectFinished(attempt.await),
+            Self::Connecting(attempt) => match attempt.await {
+                Ok((framed, host)) => Event::Connected(Box::new(framed), host),
+                Err(error) => Event::ConnectFailed(error),
+            },
             Self::Up(framed, _) => Event::Io(framed.next(true).await),
         }
     }

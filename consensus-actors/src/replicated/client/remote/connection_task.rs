@@ -185,8 +185,8 @@ impl ConnectionTask {
 
     fn on_event(&mut self, event: Event) {
         match event {
-            Event::ConnectFinished(Ok((framed, host))) => self.on_admitted(framed, host),
-            Event::ConnectFinished(Err(error)) => self.on_connect_error(error),
+            Event::Connected(framed, host) => self.on_admitted(*framed, host),
+            Event::ConnectFailed(error) => self.on_connect_error(error),
             Event::Io(Ok(framed_connection::Event::Received(frame))) => {
                 self.probe_sent_at = None;
                 if let Err(error) = self.on_frame(frame) {

@@ -207,16 +207,16 @@ impl EventualTask {
 
     fn on_event(&mut self, event: Event) {
         match event {
-            Event::ConnectFinished(Ok((framed, host))) if host.is_eventual => {
+            Event::Connected(framed, host) if host.is_eventual => {
                 let is_elsewhere =
                     |call: &OpenCall| call.taken_by.is_some_and(|node| node != host.node);
                 self.fail(is_elsewhere, "the node that took the command is lost");
                 self.unsent = self.calls.keys().copied().collect();
                 self.config.key_lifetime = host.key_lifetime;
-                self.connection = Connection::Up(framed, host);
+                self.connection = Connection::Up(*framed, host);
                 self.is_probed = false;
             }
-            Event::ConnectFinished(_) => {
+            Event::Connected(..) | Event::ConnectFailed(_) => {
                 self.addresses.rotate_left(1);
                 self.connection = Connection::Down;
             }
