@@ -326,7 +326,12 @@ impl ReplicaHost {
                 answer: caller,
                 parent,
             } = call;
-            let ReplicaContext { group, name, .. } = &self.context;
+            let ReplicaContext { group, name, peer_table, .. } = &self.context;
+            // Other refused nodes find no leader, but this one is its own.
+            if let Some(reason) = peer_table.alone_by_mistake() {
+                caller.send(Err(Error::new(Code::NoPart, format!("call another node: {reason}"))));
+                continue;
+            }
             if let Err(error) = eventual.apply_to_log(&mut ask, after, *group, name) {
                 caller.send(Err(error));
                 continue;

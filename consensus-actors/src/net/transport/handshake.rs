@@ -414,8 +414,7 @@ impl Identity {
             caller.node,
             lost_disk_remedy(self.node, self.auth.is_some(), successor)
         );
-        let refusal = PeerRejection::by_peer(Cause::Wiped, reason.clone());
-        self.peer_table.record_refusal(caller.node, &refusal);
+        self.peer_table.record_alone_by_mistake(caller.node, &reason);
         Err(PeerRejection::new(Cause::Mistaken, reason))
     }
 

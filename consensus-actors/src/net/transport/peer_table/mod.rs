@@ -118,6 +118,8 @@ struct Shared {
     /// Notifies that an unknown node called. Other nodes may know it.
     unknown_caller: Notify,
     readiness: OnceLock<Readiness>,
+    /// Why the node refuses all calls, although it needs no peer to answer them.
+    alone_by_mistake: OnceLock<String>,
 }
 
 /// Returns why this node does not serve its groups, or the one that is named.
@@ -193,6 +195,7 @@ impl PeerTable {
             changed,
             unknown_caller,
             readiness: OnceLock::new(),
+            alone_by_mistake: OnceLock::new(),
         }))
     }
 
@@ -507,6 +510,17 @@ impl PeerTable {
     /// Returns why the node at an address to join refuses this one.
     pub(crate) fn join_refusal(&self) -> Option<String> {
         Some(lock(&self.0.inner).join_refusal.as_ref()?.reason.clone())
+    }
+
+    /// Records that this node has founded a cluster alone, although it belongs to that of `peer`.
+    pub(super) fn record_alone_by_mistake(&self, peer: NodeId, reason: &str) {
+        self.record_refusal(peer, &PeerRejection::by_peer(Cause::Wiped, reason.to_owned()));
+        self.0.alone_by_mistake.get_or_init(|| reason.to_owned());
+    }
+
+    /// Returns why this node must not serve as a cluster of its own. It takes no lock.
+    pub(crate) fn alone_by_mistake(&self) -> Option<&str> {
+        self.0.alone_by_mistake.get().map(String::as_str)
     }
 
     /// Records that a peer refuses this node, or this node the peer. Returns whether the refusal is
