@@ -281,7 +281,7 @@ impl Survivor {
         if log.is_witness {
             return Err(io::Error::other("the node is a witness"));
         }
-        let has_votes = matches!(protocol, Protocol::MultiPaxos | Protocol::EPaxos);
+        let has_votes = *protocol == Protocol::MultiPaxos || protocol.is_leaderless();
         if has_votes && !KnownBug::VotesAfterGapLost.is_back() {
             self.votes.insert(group, log.clone());
         }
