@@ -28,12 +28,20 @@ pub(crate) struct Catalog {
     groups: Arc<Groups>,
     /// Whether all groups are hosted. Until then, an unknown group may still be added.
     all_hosted: AtomicBool,
+    /// Each call that is hosting a group or a family holds a clone of this.
+    hosting_calls: Arc<()>,
     started: Instant,
 }
 
 impl Catalog {
     pub(super) fn new(id: NodeId, groups: Arc<Groups>) -> Self {
-        Self { id, groups, all_hosted: AtomicBool::new(false), started: Instant::now() }
+        Self {
+            id,
+            groups,
+            all_hosted: AtomicBool::new(false),
+            hosting_calls: Arc::default(),
+            started: Instant::now(),
+        }
     }
 
     /// Records that the program has hosted all its groups.
@@ -54,6 +62,16 @@ impl Catalog {
     /// Returns whether more groups may be hosted soon.
     pub(crate) fn is_starting(&self) -> bool {
         !self.is_complete() && self.uptime() <= STARTING_PERIOD
+    }
+
+    /// Notes that the program is hosting a group or a family, until the result is dropped.
+    pub(crate) fn begin_hosting(&self) -> Arc<()> {
+        Arc::clone(&self.hosting_calls)
+    }
+
+    /// Returns whether a starting program is in the middle of hosting a group or a family.
+    pub(super) fn is_hosting(&self) -> bool {
+        self.is_starting() && Arc::strong_count(&self.hosting_calls) > 1
     }
 
     /// Returns whether the node hosts a family of this name.

@@ -64,7 +64,10 @@ pub(crate) fn unready_reason(node: &Shared, only: Option<&str>) -> Option<String
     if groups.is_empty() && !has_placed_family(node) && !hears_majority(node) {
         return Some("fewer than a majority of the nodes can be reached".to_owned());
     }
-    why_groups_do_not_serve(node, &groups)
+    // The groups that a program has hosted first may serve before it has the others.
+    let is_hosting = only.is_none() && node.catalog.is_hosting();
+    let still_hosting = is_hosting.then(|| "the program is still hosting its groups".to_owned());
+    why_groups_do_not_serve(node, &groups).or(still_hosting)
 }
 
 /// Lets peers ask whether this node serves. A change of the members waits for that.

@@ -140,6 +140,7 @@ fn host_family(
     plan: PlanGroup,
 ) -> HostedGroups {
     Box::pin(async move {
+        let _hosting = node.shared.catalog.begin_hosting();
         let whole = plan(name.clone());
         let protocol = whole.chosen_protocol()?;
         let unfit = |reason| Error::new(Code::Config, format!("family {name:?}: {reason}"));

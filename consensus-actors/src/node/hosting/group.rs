@@ -175,6 +175,7 @@ impl HostingPlan {
                 return Err(Error::new(Code::Config, message));
             }
             let layers = layers?;
+            let _hosting = shared.catalog.begin_hosting();
             changed_settings::adopt(&shared, &name, &layers).await?;
             let host = Host {
                 new: NewGroup { thread, family: family.clone(), ..NewGroup::new(&name, kind) },
