@@ -143,7 +143,7 @@ async fn replying_to_another_type(node: &Node, calls: Count) -> Result<Orders> {
     orders(node).await
 }
 
-// Goal: nobody is charged by a sink whose reply the sender could never apply.
+// Goal: no customer is charged by a sink whose reply the sender could never apply.
 #[simulate(service = replying_to_another_type, seeds = 1, nodes = 1, faults(none))]
 async fn sink_with_a_foreign_reply_is_not_called(sim: ServiceSim<Orders>, calls: Count) -> Result {
     sim.any().at("ada").pay(5).await?;

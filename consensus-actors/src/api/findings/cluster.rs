@@ -114,6 +114,13 @@ fn check_latest_keys(node: &NodeStatus, all: &[&NodeStatus], out: &mut Findings)
     }
 }
 
+/// Returns whether two nodes host some group with different protocols.
+fn differ_in_protocol(one: &NodeStatus, other: &NodeStatus) -> bool {
+    one.groups.iter().any(|group| {
+        find_group(other, &group.name).is_some_and(|there| there.protocol != group.protocol)
+    })
+}
+
 fn members(node: &NodeStatus) -> impl Iterator<Item = &Member> + Clone {
     diagnosis(node).members.members.iter()
 }
@@ -507,6 +514,9 @@ impl<'a> Cluster<'a> {
                     format!("node {} and node {id} refuse each other{reason}", node.node),
                     "correct the settings of one of them, and restart it",
                 );
+            } else if !member.up && self.node(id).is_some_and(|peer| differ_in_protocol(node, peer))
+            {
+                // Such nodes close their first connections. Another finding names that cause.
             } else if !member.up && self.nodes.iter().any(is_up) {
                 out.add(
                     format!("node {id} cannot be reached from node {}{reason}", node.node),

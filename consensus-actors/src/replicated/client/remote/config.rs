@@ -53,7 +53,8 @@ pub(super) fn limit_to_key_lifetime(
     mut call: PendingCall,
     key_lifetime: Option<Duration>,
 ) -> PendingCall {
-    if let (Ask::Keyed { .. }, Some(lifetime)) = (&call.ask, key_lifetime)
+    if let Some(lifetime) = key_lifetime
+        && matches!(call.ask, Ask::Keyed { .. })
         && !KnownBug::CallOutlivesKey.is_back()
     {
         call.deadline = Some(call.deadline.unwrap_or(DEFAULT_DEADLINE).min(lifetime));
