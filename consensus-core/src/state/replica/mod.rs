@@ -82,7 +82,7 @@ pub use program::{FRAMEWORK_VERSION, Program, Versions};
 pub use reply::{REPLY_BYTES_MAX, Rejection, Reply};
 pub(crate) use reply::{copy_reply, encode_reply};
 pub use saved::{RestoreError, SaveError};
-pub(crate) use saved::{put_reply, take_reply};
+pub(crate) use saved::{put_reply, skip_tables, take_reply};
 pub use sessions::{SESSION_LIFETIME, SESSION_WINDOW, SESSIONS_MAX};
 #[doc(hidden)]
 pub use size::Size;

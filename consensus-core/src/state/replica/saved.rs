@@ -12,6 +12,8 @@
 //! framework on, and the lifetime of keys follows them from version 5 on. The pieces of an
 //! unfinished repair come next, and then the offset of the index, if there is one. A region that
 //! has had a hand-over adds its span.
+//!
+//! If the tables have 4 GiB or more, their length is written as 0, and then as a u64.
 
 use std::{
     io::{self, BufRead, Read, Write},
@@ -40,6 +42,12 @@ use crate::{
     contract::log::Index,
     state::{effects::Tables, spans::Ownership},
 };
+
+/// The framework version from which on the tables may have 4 GiB or more.
+const LONG_TABLES_FROM: u32 = 8;
+
+/// Stands in place of the length of such tables. No tables are empty, so this is unambiguous.
+const LONG_LENGTH_FOLLOWS: u32 = 0;
 
 /// The reason why a replica cannot be restored from a snapshot.
 #[derive(Debug, thiserror::Error)]
@@ -121,13 +129,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let [head, tail] = self.tables_around_keys();
         let no_keys = Keys::default();
         let keys = if self.bugs.has(Mutant::KeysNotSaved) { &no_keys } else { &self.keys };
-        let length =
-            u32::try_from(head.len() + keys.encoded_bytes() + tail.len()).map_err(|_| {
-                io::Error::other(
-                    "sessions and keys take more than 4 GiB; lower `idempotency_key_lifetime`",
-                )
-            })?;
-        out.write_all(&length.to_le_bytes())?;
+        let length = head.len() + keys.encoded_bytes() + tail.len();
+        write_length_of_tables(length as u64, self.versions.framework, out)?;
         out.write_all(&head)?;
         keys.write(out)?;
         out.write_all(&tail)
@@ -328,6 +331,44 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 }
 
+fn write_length_of_tables(length: u64, framework: u32, out: &mut dyn Write) -> io::Result<()> {
+    if let Ok(short_length) = u32::try_from(length) {
+        return out.write_all(&short_length.to_le_bytes());
+    }
+    if framework < LONG_TABLES_FROM {
+        return Err(io::Error::other(
+            "sessions and keys take more than 4 GiB, which the previous release cannot read; \
+             finish the update of all nodes, or lower `idempotency_key_lifetime`",
+        ));
+    }
+    out.write_all(&LONG_LENGTH_FOLLOWS.to_le_bytes())?;
+    out.write_all(&length.to_le_bytes())
+}
+
+fn read_length_of_tables(input: &mut dyn Read) -> io::Result<u64> {
+    let mut bytes = [0; 4];
+    input.read_exact(&mut bytes)?;
+    let short_length = u32::from_le_bytes(bytes);
+    if short_length != LONG_LENGTH_FOLLOWS {
+        return Ok(short_length.into());
+    }
+    let mut bytes = [0; 8];
+    input.read_exact(&mut bytes)?;
+    Ok(u64::from_le_bytes(bytes))
+}
+
+/// Skips the tables at the beginning of a snapshot. Returns the position after them.
+pub(crate) fn skip_tables(input: &mut dyn Read) -> io::Result<u64> {
+    // Its limit counts down, which gives the position for both forms of the length.
+    let mut counted = input.take(u64::MAX);
+    let mut tables = TableReader::new(&mut counted)?.input;
+    io::copy(&mut tables, &mut io::sink())?;
+    if tables.limit() > 0 {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    Ok(u64::MAX - counted.limit())
+}
+
 /// Reads the tables before the state, a part at a time.
 struct TableReader<'a> {
     input: io::Take<&'a mut dyn Read>,
@@ -336,9 +377,8 @@ struct TableReader<'a> {
 
 impl<'a> TableReader<'a> {
     fn new(input: &'a mut dyn Read) -> io::Result<Self> {
-        let mut length = [0; 4];
-        input.read_exact(&mut length)?;
-        Ok(Self { input: input.take(u32::from_le_bytes(length).into()), buffer: Bytes::new() })
+        let length = read_length_of_tables(input)?;
+        Ok(Self { input: input.take(length), buffer: Bytes::new() })
     }
 
     /// Decodes the next value. After an error, `take` is repeated with more bytes.
@@ -427,6 +467,44 @@ pub(crate) fn take_reply(input: &mut Bytes) -> Result<Reply, DecodeError> {
         0 => Ok(Ok(Bytes::copy_from_slice(&take_bytes(input)?))),
         tag => {
             Rejection::of_tag(tag).map(Err).ok_or(DecodeError::UnknownTag { what: "reply", tag })
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // Goal: tables of any length can be saved, and the previous release gets only the form that it
+    // knows.
+    // Method: write and read the lengths around 4 GiB, at both versions of the framework.
+    #[test]
+    fn tables_may_exceed_four_gibibytes() {
+        let encode = |length, framework| {
+            let mut bytes = Vec::new();
+            write_length_of_tables(length, framework, &mut bytes).map(|()| bytes)
+        };
+        let longest_short = u64::from(u32::MAX);
+        for length in [32, longest_short, longest_short + 1, 256 << 30] {
+            let bytes = encode(length, LONG_TABLES_FROM).unwrap();
+            let mut unread = bytes.as_slice();
+            assert_eq!(TableReader::new(&mut unread).unwrap().input.limit(), length);
+            assert!(unread.is_empty());
+        }
+        assert_eq!(encode(longest_short, LONG_TABLES_FROM - 1).unwrap(), [0xff; 4]);
+        let refusal = encode(longest_short + 1, LONG_TABLES_FROM - 1).unwrap_err();
+        assert!(refusal.to_string().contains("finish the update"), "{refusal}");
+    }
+
+    // Goal: the check of a large snapshot finds the state after both forms of the length.
+    #[test]
+    fn tables_are_skipped_in_both_forms() {
+        let short_form = [&6_u32.to_le_bytes()[..], b"tables", b"state"].concat();
+        let long_form = [&[0; 4][..], &6_u64.to_le_bytes(), b"tables", b"state"].concat();
+        for snapshot in [short_form, long_form] {
+            let position = skip_tables(&mut snapshot.as_slice()).unwrap() as usize;
+            assert_eq!(&snapshot[position..], b"state");
+            assert!(skip_tables(&mut &snapshot[..position - 1]).is_err());
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::{
     borrow::Borrow,
     fmt::Display,
-    io::{self, BufReader, Read},
+    io::{self, BufReader},
     ops::Range,
     panic::{AssertUnwindSafe, catch_unwind},
 };
@@ -11,7 +11,7 @@ use std::{
 use super::{
     Cut, Manifest, Mutant, Reader, SnapshotError,
     manifest::{CHUNK_BYTES_MAX, is_too_long, sum},
-    parts::{Outline, skip},
+    parts::Outline,
     store,
 };
 use crate::{
@@ -24,7 +24,7 @@ use crate::{
     contract::process::GroupId,
     state::{
         effects::Tables,
-        replica::{AnyReplica, AnyState, Replica, RestoreError, StateType},
+        replica::{AnyReplica, AnyState, Replica, RestoreError, StateType, skip_tables},
         state_machine::StateMachine,
     },
     storage::journal::{Disk, DiskError},
@@ -226,9 +226,7 @@ impl<D: Disk> Draft<D> {
         let mut body =
             BufReader::new(Reader::of_file(&mut self.disk, manifest.clone(), file.clone()));
         // The tables come first, after their length. They have no type of the user.
-        let mut length = [0; 4];
-        body.read_exact(&mut length)?;
-        let mut start = length.len() as u64 + skip(&mut body, u32::from_le_bytes(length).into())?;
+        let mut start = skip_tables(&mut body)?;
         if has_effects {
             start += size_of::<u64>() as u64
                 + io::copy(&mut Tables::section(&mut body)?, &mut io::sink())?;

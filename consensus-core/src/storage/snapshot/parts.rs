@@ -158,7 +158,7 @@ fn is_small(bytes: &Range<u64>) -> bool {
 }
 
 /// Skips `length` bytes, and returns their number.
-pub(super) fn skip(input: &mut dyn Read, length: u64) -> io::Result<u64> {
+fn skip(input: &mut dyn Read, length: u64) -> io::Result<u64> {
     // `io::copy` clears a large buffer each time, and most values are short.
     match [0; 64].get_mut(..length as usize) {
         Some(short) => input.read_exact(short).map(|()| length),
