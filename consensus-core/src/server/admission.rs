@@ -146,7 +146,7 @@ impl<C, R> Server<C, R> {
         }
         if self.is_too_early_for_region(now, entry)
             || self.awaits_scoped_keys(now, entry)
-            || self.awaits_higher_numbers(now, entry)
+            || self.awaits_number_jump(now, entry)
         {
             return Err(Failure::Refused(SubmitError::NotLeader { leader: None }));
         }

@@ -291,7 +291,7 @@ impl<C, R> Server<C, R> {
     pub(super) fn check_releases(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
         if self.releases.set_versions(self.rules().versions()) {
             // The review proposes these entries, which the new versions may allow.
-            if self.missing_layout().is_some() || self.has_low_numbers(now) {
+            if self.missing_layout().is_some() || self.needs_number_jump(now) {
                 self.releases.review_soon();
             }
             out.push(Effect::Note(Event::ReleasesChanged));
@@ -323,7 +323,7 @@ impl<C, R> Server<C, R> {
                 Some(Duty::Raise(_)) | None => {}
             }
             self.propose_missing_layout(now);
-            self.propose_higher_numbers(now);
+            self.propose_number_jump(now);
             // Without a leader, no entry marks the moment at which an outgoing member has left.
             if self.config.is_leaderless && now.node.membership().is_joint() {
                 self.releases.review_later(now.time);

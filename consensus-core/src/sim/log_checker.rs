@@ -494,7 +494,7 @@ impl<'a> Replay<'a> {
             // No key expires within a run.
             GroupCommand::KeyLifetime(_) => return encode_reply(&mut Vec::new(), &(), true),
             GroupCommand::DemandDecision { .. }
-            | GroupCommand::ContinueNumbers
+            | GroupCommand::JumpNumbers
             | GroupCommand::Repair(_)
             | GroupCommand::HandOver(_)
             | GroupCommand::Effect(_)

@@ -100,7 +100,7 @@ impl State {
                     | EffectCommand::DropLetter(_) => false,
                 },
                 // The backups of an earlier release would refuse the whole batch.
-                Some(GroupCommand::DemandDecision { .. } | GroupCommand::ContinueNumbers) => {
+                Some(GroupCommand::DemandDecision { .. } | GroupCommand::JumpNumbers) => {
                     is_replica && self.pace.is_some()
                 }
                 Some(GroupCommand::KeyLifetime(lifetime)) => {

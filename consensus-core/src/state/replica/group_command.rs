@@ -79,7 +79,7 @@ pub enum GroupCommand {
     Repair(RepairStep),
     /// The numbers of a group that is new in a restored cluster jump above those of the old one.
     #[doc(hidden)]
-    ContinueNumbers,
+    JumpNumbers,
 }
 
 impl GroupCommand {
@@ -175,7 +175,7 @@ impl Encode for GroupCommand {
                 out.push(RepairStep::TAG);
                 out.extend_from_slice(&to_compact(step));
             }
-            Self::ContinueNumbers => out.push(17),
+            Self::JumpNumbers => out.push(17),
             Self::Transaction(command) => {
                 out.push(TRANSACTION_TAG);
                 command.encode(out);
@@ -211,7 +211,7 @@ impl Decode for GroupCommand {
                 Ok(Self::DemandDecision { id, expires: WallTime(take_u64(input)?) })
             }
             RepairStep::TAG => from_compact(&std::mem::take(input), "repair").map(Self::Repair),
-            17 => Ok(Self::ContinueNumbers),
+            17 => Ok(Self::JumpNumbers),
             tag => Err(DecodeError::UnknownTag { what: "command of the framework", tag }),
         }
     }

@@ -30,9 +30,9 @@ mod key_rows;
 mod key_table;
 mod keyed_commands;
 mod keys;
-mod late_numbers;
 mod lookups;
 mod mutant;
+mod number_jump;
 mod observer;
 mod pages;
 mod program;
@@ -69,11 +69,11 @@ pub use keys::{
     SCOPED_KEYS_FROM, SHORT_REPLY_BYTES,
 };
 pub(crate) use keys::{scoped_to_state, unquoted, without_scope};
-pub(crate) use late_numbers::CONTINUED_NUMBERS_FROM;
 #[cfg(feature = "mutants")]
 pub use mutant::Mutant;
 #[cfg(not(feature = "mutants"))]
 pub(crate) use mutant::Mutant;
+pub(crate) use number_jump::NUMBER_JUMP_FROM;
 #[doc(hidden)]
 pub use observer::{Cause, Observed, Observer, key_and_operation};
 pub(crate) use observer::{Observation, copy_for};
@@ -123,7 +123,7 @@ pub struct Replica<S: ?Sized> {
     state_type: &'static StateType,
     group: GroupId,
     applied: Index,
-    /// By how much the index that commands see exceeds that of the log: see `late_numbers.rs`.
+    /// By how much the index that commands see exceeds that of the log: see `number_jump.rs`.
     index_offset: u64,
     now: WallTime,
     sessions: Sessions,
@@ -659,7 +659,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 self.expire_keys();
                 encode_reply(&mut self.scratch, &(), true)
             }
-            GroupCommand::ContinueNumbers => self.continue_numbers(),
+            GroupCommand::JumpNumbers => self.jump_numbers(),
             GroupCommand::DemandDecision { id, expires } => self.answer_demand(id, expires),
             GroupCommand::Effect(command) => self.execute_effect_command(command),
             GroupCommand::Transaction(command) => {

@@ -62,7 +62,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             Some(Ok(GroupCommand::DemandDecision { .. })) if !self.knows_demands() => {
                 return Err("not all members of the group know demands yet".to_owned());
             }
-            Some(Ok(GroupCommand::ContinueNumbers)) if !self.can_continue_numbers() => {
+            Some(Ok(GroupCommand::JumpNumbers)) if !self.knows_number_jump() => {
                 return Err("not all members of the group can continue its numbers".to_owned());
             }
             Some(Ok(GroupCommand::Transaction(transaction))) => {
@@ -215,7 +215,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             }
             GroupCommand::KeyLifetime(_)
             | GroupCommand::Advance { .. }
-            | GroupCommand::ContinueNumbers
+            | GroupCommand::JumpNumbers
             | GroupCommand::DemandDecision { .. }
             | GroupCommand::Effect(_)
             | GroupCommand::Transaction(_) => {}

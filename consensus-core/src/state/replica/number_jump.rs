@@ -10,11 +10,11 @@ use bytes::Bytes;
 use super::{AnyState, Rejection, Replica, Reply, reply::encode_reply};
 use crate::base::codec::{DecodeError, put_u64, take_u8, take_u64};
 
-/// The framework version from which on groups know [`ContinueNumbers`](super::GroupCommand).
-pub(crate) const CONTINUED_NUMBERS_FROM: u32 = 8;
+/// The framework version from which on groups know [`JumpNumbers`](super::GroupCommand).
+pub(crate) const NUMBER_JUMP_FROM: u32 = 8;
 
 /// A time in the year 2001, in microseconds. No log that began at zero reaches this index.
-const CONTINUED_INDEX_MIN: u64 = 1_000_000_000_000_000;
+const JUMPED_INDEX_MIN: u64 = 1_000_000_000_000_000;
 
 /// Precedes the offset in a snapshot. Nothing else at that place begins with this byte.
 const OFFSET_MARK: u8 = 0xc0;
@@ -22,23 +22,23 @@ const OFFSET_MARK: u8 = 0xc0;
 impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns whether the group's numbers count from zero, and not from a time.
     pub(crate) fn counts_from_zero(&self) -> bool {
-        self.seen_index().0 < CONTINUED_INDEX_MIN
+        self.seen_index().0 < JUMPED_INDEX_MIN
     }
 
     /// Returns whether all members know the entry that lets the numbers jump.
-    pub(crate) fn can_continue_numbers(&self) -> bool {
-        self.versions.framework >= CONTINUED_NUMBERS_FROM
+    pub(crate) fn knows_number_jump(&self) -> bool {
+        self.versions.framework >= NUMBER_JUMP_FROM
     }
 
     /// Raises the revisions, and the index that commands see, to the time in microseconds. Only the
     /// first such entry has an effect.
-    pub(super) fn continue_numbers(&mut self) -> Reply {
+    pub(super) fn jump_numbers(&mut self) -> Reply {
         // Only a faulty replica sends it so early. A snapshot could not keep its result.
-        if !self.can_continue_numbers() {
+        if !self.knows_number_jump() {
             return Err(Rejection::Malformed);
         }
         if self.counts_from_zero() {
-            let first = self.now.0.saturating_mul(1_000).max(CONTINUED_INDEX_MIN);
+            let first = self.now.0.saturating_mul(1_000).max(JUMPED_INDEX_MIN);
             self.index_offset = first - self.applied.0;
             self.effects.numbers.counter = self.effects.counter().max(first);
         }

@@ -1,41 +1,41 @@
 //! Holds back the commands of a group that is new in a restored cluster, until its numbers have
-//! jumped above those of the old cluster (`state/replica/late_numbers.rs`).
+//! jumped above those of the old cluster (`state/replica/number_jump.rs`).
 
 use super::{Now, Server};
 use crate::state::{
     releases::Duty,
-    replica::{CONTINUED_NUMBERS_FROM, EnvelopeRef, GroupCommand},
+    replica::{EnvelopeRef, GroupCommand, NUMBER_JUMP_FROM},
 };
 
 impl<C, R> Server<C, R> {
     #[inline]
-    pub(super) fn has_low_numbers(&self, now: Now<'_>) -> bool {
+    pub(super) fn needs_number_jump(&self, now: Now<'_>) -> bool {
         now.node.may_have_run_before() && self.replica.counts_from_zero()
     }
 
     /// Returns whether the numbers may jump now. The target of a hand-over gets those of its source.
-    fn may_continue_numbers(&self) -> bool {
-        self.replica.can_continue_numbers() && self.replica.may_raise() && !self.awaits_span()
+    fn may_jump_numbers(&self) -> bool {
+        self.replica.knows_number_jump() && self.replica.may_raise() && !self.awaits_span()
     }
 
     /// Proposes the jump if the group needs it and is ready for it, and looks again later.
-    pub(super) fn propose_higher_numbers(&mut self, now: Now<'_>) {
-        if !self.has_low_numbers(now) {
+    pub(super) fn propose_number_jump(&mut self, now: Now<'_>) {
+        if !self.needs_number_jump(now) {
             return;
         }
         self.releases.review_later(now.time);
-        if self.may_continue_numbers() {
-            self.call_group(now.time, &GroupCommand::ContinueNumbers);
+        if self.may_jump_numbers() {
+            self.call_group(now.time, &GroupCommand::JumpNumbers);
         }
     }
 
     /// Returns whether an entry must wait for a jump that is about to happen. It does not wait for
     /// members that are down or run an earlier release.
     #[inline]
-    pub(super) fn awaits_higher_numbers(&self, now: Now<'_>, entry: &[u8]) -> bool {
-        self.has_low_numbers(now)
+    pub(super) fn awaits_number_jump(&self, now: Now<'_>, entry: &[u8]) -> bool {
+        self.needs_number_jump(now)
             && may_see_numbers(entry)
-            && (self.may_continue_numbers() || self.is_first_raise_due(now))
+            && (self.may_jump_numbers() || self.is_first_raise_due(now))
     }
 
     /// Returns whether the group is about to be raised from its first versions to one that has the
@@ -47,7 +47,7 @@ impl<C, R> Server<C, R> {
         let members = now.node.possible_members();
         let duty = self.releases().duty(&self.replica, (self.config.node, &members), |_| true);
         let Some(Duty::Raise(GroupCommand::Raise { to, .. })) = duty else { return false };
-        to.framework >= CONTINUED_NUMBERS_FROM
+        to.framework >= NUMBER_JUMP_FROM
     }
 }
 
