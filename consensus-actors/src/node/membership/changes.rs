@@ -372,6 +372,10 @@ impl AffectedGroup {
         self.group.as_ref().is_some_and(|group| group.protocol.is_byzantine())
     }
 
+    pub(super) fn has_voter(&self, node: NodeId) -> bool {
+        self.group.as_ref().is_some_and(|group| group.status().membership.is_voter(node))
+    }
+
     /// Returns the group if it is an eventual one, and has yet to make the change.
     pub(super) fn unchanged_eventual(&self) -> Option<&Arc<Group>> {
         self.group.as_ref().filter(|group| group.is_eventual() && self.effect.is_some())

@@ -1,7 +1,10 @@
 //! What an operator is told about a change before it begins.
 
 use super::{
-    changes::AffectedGroup, eventual, margin::weakest_region, request::MembershipRequest,
+    changes::AffectedGroup,
+    eventual,
+    margin::weakest_region,
+    request::{MemberRole, MembershipRequest},
     survey::is_older,
 };
 use crate::node::Shared;
@@ -36,7 +39,7 @@ fn describe_groups(change_request: &MembershipRequest, affected: &[AffectedGroup
         }
     }
     match &effects[..] {
-        [] => format!("{change_request} is already done"),
+        [] => describe_repeat(change_request, affected),
         [(effect, _)] => format!("{change_request} {effect}"),
         _ => {
             let each = effects.iter();
@@ -44,6 +47,18 @@ fn describe_groups(change_request: &MembershipRequest, affected: &[AffectedGroup
             format!("{change_request} {}", each.collect::<Vec<_>>().join("; "))
         }
     }
+}
+
+/// Describes a request that changes nothing.
+fn describe_repeat(change_request: &MembershipRequest, affected: &[AffectedGroup]) -> String {
+    // This is not refused, because a script may repeat `add --learner` and `promote`.
+    if let MembershipRequest::Add { node, role: MemberRole::Learner, .. } = change_request
+        && affected.iter().any(|group| group.has_voter(*node))
+    {
+        let number = node.number();
+        return format!("{node} is a voter, and stays one; `demote {number}` makes it a learner");
+    }
+    format!("{change_request} is already done")
 }
 
 /// Says which data a member that leaves may take with it.

@@ -293,6 +293,17 @@ fn margin_of_an_eventual_group_ignores_witnesses() {
     });
 }
 
+// Goal: `add --learner` of a voter does not claim that the node is a learner.
+#[test]
+fn voter_is_not_reported_as_a_learner() {
+    operate(Plan::lean(3), async |stage| {
+        let address = address(2).to_string();
+        let add = MembershipRequest::Add { node: node_id(2), address, role: MemberRole::Learner };
+        let effect = preview(&stage.service, add).await.expect("it is harmless");
+        assert_eq!(effect, "n2 is a voter, and stays one; `demote 2` makes it a learner");
+    });
+}
+
 // Goal: `replace` after `remove` is refused, and its advice works.
 #[test]
 fn removed_node_is_not_replaced() {
