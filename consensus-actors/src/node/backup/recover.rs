@@ -47,7 +47,7 @@ use crate::{
         seed::{
             FileWriter, Seed,
             format::{Header, Part, Writer},
-            read_parts,
+            read_parts, restore_of,
             spans::{Claim, Spans},
         },
     },
@@ -730,8 +730,7 @@ fn write_seed(
     for survivor in survivors {
         header.cluster.clone_from(&survivor.identity.cluster);
         header.families.extend(read_families(&survivor.path)?);
-        let of_seed = survivor.seed.as_ref().map(Seed::restore);
-        if let Some(restore) = of_seed.or_else(|| survivor.identity.restore.clone()) {
+        if let Some(restore) = restore_of(survivor.seed.as_ref(), &survivor.identity) {
             header.former_names = restore.former_names;
         }
     }

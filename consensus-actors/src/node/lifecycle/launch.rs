@@ -88,7 +88,7 @@ use crate::{
         hosting::{node_actor::Shutdown, quorums},
         membership::approvals::{approve_keys_of_start, check_keys_at_start},
         regions,
-        seed::Seed,
+        seed::{Seed, restore_of},
     },
     storage::{
         group_files::{read_names, snapshot_directory},
@@ -475,11 +475,7 @@ fn build_identity(
     Identity {
         limits,
         cluster: settings.cluster.as_str().into(),
-        seed_id: SeedId::new(
-            identity_file.seed,
-            seed.map(Seed::restore).or_else(|| identity_file.restore.clone()),
-            Arc::new(store),
-        ),
+        seed_id: SeedId::new(identity_file.seed, restore_of(seed, &identity_file), Arc::new(store)),
         founders: identity_file.founders.keys().copied().collect(),
         node: identity_file.node,
         incarnation: identity_file.incarnation,

@@ -23,7 +23,8 @@ use crate::{
     base::error::{Code, Error, Result},
     net::{keys::renewal::Renewal, transport::Restore},
     node::data_directory::{
-        family_file::FAMILIES_FILE, missing_journal::is_empty_directory, region_file::Splits,
+        family_file::FAMILIES_FILE, identity_file::IdentityFile,
+        missing_journal::is_empty_directory, region_file::Splits,
     },
     storage::durable_file::replace_json,
     surroundings::{DiskPath, FileCursor, Surroundings, disk::Open},
@@ -65,12 +66,18 @@ pub(crate) struct Seed {
     directory: Option<DiskPath>,
 }
 
-impl Seed {
-    /// Returns what all nodes of the new cluster must know about its beginning.
-    pub(crate) fn restore(&self) -> Restore {
-        Restore { at: self.first_index, former_names: self.former_names.clone() }
+/// Returns what a node knows about the restore with which its cluster began. A founder has the
+/// seed, and a node that has joined has stored what its peers told it.
+pub(in crate::node) fn restore_of(seed: Option<&Seed>, identity: &IdentityFile) -> Option<Restore> {
+    match seed {
+        Some(seed) => {
+            Some(Restore { at: seed.first_index, former_names: seed.former_names.clone() })
+        }
+        None => identity.restore.clone(),
     }
+}
 
+impl Seed {
     /// Returns how the keys must be renewed for the new cluster, if the old one had keys.
     pub(crate) fn key_renewal(&self) -> Option<Renewal> {
         // The first index is the time of the restore in microseconds.
