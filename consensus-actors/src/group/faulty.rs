@@ -88,8 +88,8 @@ impl<P: HostedLog> EffectSink<P> for FaultySink<P> {
         }
     }
 
-    fn persist(&mut self, records: &[(Token, P::Record)], awaited: bool) -> Option<Token> {
-        self.sink.persist(records, awaited)
+    fn persist(&mut self, records: &[(Token, P::Record)]) -> Option<Token> {
+        self.sink.persist(records)
     }
 
     fn deliver(&mut self, outputs: Vec<ProtocolOutput>) {

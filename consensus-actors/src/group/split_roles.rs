@@ -251,7 +251,6 @@ where
     fn persist(
         &mut self,
         records: &[(Token, <ColocatedRoles<R> as Process>::Record)],
-        awaited: bool,
     ) -> Option<Token> {
         let count = records.len();
         let last = records.last().map(|(token, _)| *token);
@@ -261,7 +260,7 @@ where
         let numbered =
             numbered.map(|(token, record)| (numbering.assign(part, *token), record.clone()));
         let numbered: Vec<_> = numbered.collect();
-        self.part_records.records.append(self.channels.storage, &numbered, awaited)?;
+        self.part_records.records.append(self.channels.storage, &numbered)?;
         numbering.settle_last(count);
         last
     }

@@ -169,8 +169,8 @@ pub(crate) struct GroupEffectSink {
 }
 
 impl<P: Hosted> EffectSink<P> for GroupEffectSink {
-    fn persist(&mut self, records: &[(Token, P::Record)], awaited: bool) -> Option<Token> {
-        self.records.append(self.channels.storage, records, awaited)
+    fn persist(&mut self, records: &[(Token, P::Record)]) -> Option<Token> {
+        self.records.append(self.channels.storage, records)
     }
 
     fn send(&mut self, messages: Drain<'_, (Address, P::Message)>) {

@@ -126,9 +126,7 @@ impl EventualReplica {
                 calls.push((self.ticket, request));
             }
         }
-        // If peers must store the change too, this thread stays free to send it to them.
-        let is_awaited = calls.iter().all(|(_, request)| request.level == Level::One);
-        self.step(vec![Input::Calls(calls)], is_awaited);
+        self.step(vec![Input::Calls(calls)]);
     }
 
     /// Ends the early calls whose deadlines have passed. Starts the others if the group has begun.
@@ -147,14 +145,14 @@ impl EventualReplica {
         }
     }
 
-    /// Steps the core. `is_awaited` says whether only the disk delays an answer.
-    fn step(&mut self, inputs: Vec<Input>, is_awaited: bool) {
+    /// Passes inputs to the core, carries out their effects, and publishes the status when it is due.
+    fn step(&mut self, inputs: Vec<Input>) {
         let clocks = (self.services.clock.now(), self.services.clock.wall());
         for input in inputs {
             self.core.step(clocks, input, &mut self.effects);
         }
         while !self.effects.is_empty() {
-            if let Some(durable) = self.carry_out(is_awaited) {
+            if let Some(durable) = self.carry_out() {
                 self.core.step(clocks, Input::Persisted(durable), &mut self.effects);
             }
         }
@@ -179,8 +177,8 @@ impl EventualReplica {
         }
     }
 
-    /// Carries out the waiting effects. Returns the last record if all are durable already.
-    fn carry_out(&mut self, is_awaited: bool) -> Option<consensus_core::Token> {
+    /// Carries out the waiting effects. Returns the last token if the node stores no records.
+    fn carry_out(&mut self) -> Option<consensus_core::Token> {
         let Services { group, data, records, links, features, log, .. } = &self.services;
         let mut written = Vec::new();
         let mut compacted = None;
@@ -217,7 +215,7 @@ impl EventualReplica {
         for (peer, items) in items {
             links.send(peer, items);
         }
-        let durable = records.append(*data, &written, is_awaited);
+        let durable = records.append(*data, &written);
         if let Some(before) = compacted {
             records.compact(*data, before);
         }
@@ -322,11 +320,10 @@ impl Handler<Step> for EventualReplica {
 
     fn handle(&mut self, Step(inputs): Step, _: &mut Self::Context) {
         let _guard = AbortOnPanic("eventual replica");
-        let is_awaited = inputs.iter().any(|input| matches!(input, Input::Receive(..)));
         let has_begun = inputs.iter().any(
             |input| matches!(input, Input::Metadata(_, members) if !members.voters.is_empty()),
         );
-        self.step(inputs, is_awaited);
+        self.step(inputs);
         self.review_early_calls(has_begun);
     }
 }
@@ -337,7 +334,7 @@ impl Handler<Raise> for EventualReplica {
     fn handle(&mut self, Raise(framework): Raise, _: &mut Self::Context) {
         let _guard = AbortOnPanic("eventual replica");
         self.core.raise(framework, &mut self.effects);
-        self.step(Vec::new(), false);
+        self.step(Vec::new());
     }
 }
 
@@ -347,7 +344,7 @@ impl Handler<NotifyWhenIdle> for EventualReplica {
     fn handle(&mut self, NotifyWhenIdle(waiter): NotifyWhenIdle, _: &mut Self::Context) {
         let _guard = AbortOnPanic("eventual replica");
         self.idle.push(waiter);
-        self.step(Vec::new(), false);
+        self.step(Vec::new());
     }
 }
 
@@ -357,7 +354,7 @@ impl Handler<CloseWatches> for EventualReplica {
     fn handle(&mut self, _: CloseWatches, _: &mut Self::Context) {
         let _guard = AbortOnPanic("eventual replica");
         self.core.close_watches(&mut self.effects);
-        self.step(Vec::new(), false);
+        self.step(Vec::new());
     }
 }
 

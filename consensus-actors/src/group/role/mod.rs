@@ -83,10 +83,9 @@ pub(crate) trait HostedLog: LogProtocol<Config: Clone + Send> + Hosted {
 
 /// Carries out the effects of a role.
 pub(crate) trait EffectSink<P: Seated>: 'static {
-    /// Makes records durable, in order. `awaited` says whether messages to peers wait for them.
-    /// Returns the last token if the records are already durable. Otherwise the slot is notified
-    /// later.
-    fn persist(&mut self, records: &[(Token, P::Record)], awaited: bool) -> Option<Token>;
+    /// Makes records durable, in order. Returns the last token if the node stores no records.
+    /// Otherwise the slot is notified later.
+    fn persist(&mut self, records: &[(Token, P::Record)]) -> Option<Token>;
     /// Sends messages to peers, in order.
     fn send(&mut self, messages: Drain<'_, (Address, P::Message)>);
     /// Hands outputs to the replica, in order.
@@ -197,7 +196,7 @@ impl<P: Hosted> RoleContext<P> {
     }
 
     /// Carries out the effects of a batch, with one message to the journal, one to each peer and
-    /// one to the replica. Returns the last token if all records are already durable.
+    /// one to the replica. Returns the last token if the node stores no records.
     fn release(&mut self, now: Time) -> Option<Token> {
         let Self { records, messages, outputs, .. } = self;
         let mut orders = Vec::new();
@@ -247,18 +246,14 @@ impl<P: Hosted> RoleContext<P> {
             self.sink.send(messages.drain(..));
             messages.shrink_to(BUFFERED_MAX);
         }
-        let durable = if records.is_empty() {
-            None
-        } else {
-            self.sink.persist(records, !self.deferred.is_empty())
-        };
+        let durable = if records.is_empty() { None } else { self.sink.persist(records) };
         records.clear();
         records.shrink_to(BUFFERED_MAX);
         if let Some(before) = compact {
             self.sink.compact(before);
         }
-        // If the records are durable, another step follows at once. It sends the answers that wait
-        // for them, so that a follower answers before it applies.
+        // On a node without a journal, another step follows at once. It sends the answers that wait
+        // for the records, so that a follower answers before it applies.
         let waits = durable.is_some() || outputs.can_wait(now);
         if !(outputs.is_empty() || P::COLLECTS_ENTRIES && waits) {
             self.sink.deliver(outputs.take());

@@ -186,7 +186,7 @@ impl Hosted for Relay {
 struct StatusReport(mpsc::Sender<Status>);
 
 impl EffectSink<Relay> for StatusReport {
-    fn persist(&mut self, _: &[(Token, Count)], _: bool) -> Option<Token> {
+    fn persist(&mut self, _: &[(Token, Count)]) -> Option<Token> {
         None
     }
     fn send(&mut self, _: Drain<'_, (Address, Count)>) {}

@@ -84,8 +84,10 @@ const HELLO_BYTES_MAX: usize = 256 << 10;
 const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The end of the refusal of a node that has begun with other nodes.
-pub(crate) const SAME_FOUNDERS: &str = "give all initial nodes the same --peers, and an empty data directory to those that change; \
-     a cluster with data keeps its list, and further nodes use --join";
+pub(crate) const SAME_FOUNDERS: &str = concat!(
+    "give all initial nodes the same --peers, and an empty data directory to those that change; ",
+    "a cluster with data keeps its list, and further nodes use --join"
+);
 
 /// The caller's first frame.
 #[derive(Debug, Serialize, Deserialize)]

@@ -314,11 +314,7 @@ pub(crate) struct DecisionEffectSink {
 }
 
 impl<R: DecisionRole> EffectSink<Decisions<R>> for DecisionEffectSink {
-    fn persist(
-        &mut self,
-        records: &[(Token, <Decisions<R> as Process>::Record)],
-        awaited: bool,
-    ) -> Option<Token> {
+    fn persist(&mut self, records: &[(Token, <Decisions<R> as Process>::Record)]) -> Option<Token> {
         self.sets.add_names(records.iter().map(|(_, record)| Arc::clone(&record.name)));
         for (_, record) in records {
             let longest = self.sizes.entry(Arc::clone(&record.name)).or_default();
@@ -326,7 +322,7 @@ impl<R: DecisionRole> EffectSink<Decisions<R>> for DecisionEffectSink {
             *longest += more;
             self.bytes.fetch_add(more, Ordering::Relaxed);
         }
-        self.records.append(self.waiters.group, records, awaited)
+        self.records.append(self.waiters.group, records)
     }
 
     fn send(&mut self, messages: Drain<'_, (Address, <Decisions<R> as Process>::Message)>) {

@@ -141,7 +141,7 @@ impl NodeActor {
             Effect::Persist { token, record } => (token, record),
             _ => unreachable!("a recovery only writes"),
         });
-        if let Some(durable) = self.records.append(data, &first.collect::<Vec<_>>(), false) {
+        if let Some(durable) = self.records.append(data, &first.collect::<Vec<_>>()) {
             inbox.send(Input::Persisted(durable));
         }
         self.groups.connect(data, Arc::clone(&inbox) as _);

@@ -16,13 +16,6 @@
 //! an election may start. A replica with much to apply does it in slices, so that the roles on the
 //! same thread can send their heartbeats.
 //!
-//! The journal's thread is bypassed where it would cost more time than it saves
-//! (`journal/records.rs`). This is the case for records of up to 2 KiB that a message to a peer
-//! waits for, as on a follower. The thread of the roles writes and syncs them itself, if nothing
-//! else is on its way to the disk and the last sync took less than a millisecond. The role learns
-//! in the same step that they are durable. If the disk stalls during such a sync, the node's other
-//! groups are delayed, once.
-//!
 //! A caller on the node's own thread (`Node::arbiter`) wakes no other thread. A group's state may
 //! run on another arbiter (`Hosting::on_arbiter`, `own_thread`), and an external client on the
 //! runtime of its callers (`on_this_runtime`).

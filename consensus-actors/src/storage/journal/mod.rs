@@ -1,5 +1,9 @@
 //! The node's journal: the actor that writes for all groups.
 //!
+//! All records are written on the journal's own thread. A role could save two switches of threads by
+//! writing a small record itself. But if the disk then hung, the role's thread would hang too, and
+//! its calls would miss their deadlines.
+//!
 //! # Removal of old files
 //!
 //! The journal removes its files from the oldest on. So a group with few requests could prevent the
@@ -37,8 +41,8 @@ mod writer;
 
 use std::{
     sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -53,7 +57,7 @@ pub(crate) use files::{FileDisk, disk_error, list_files};
 pub(crate) use parking::{PARKING_FROM, Parking, ParkingPlace};
 pub(crate) use records::Records;
 pub(crate) use released::{is_full, with_room};
-use writer::SharedJournal;
+use writer::Writer;
 
 use crate::{
     base::{abort::AbortOnPanic, known_bugs::KnownBug},
@@ -87,8 +91,7 @@ pub(crate) struct Register {
 pub(crate) struct Append {
     pub(crate) group: GroupId,
     pub(crate) records: Vec<(Token, Vec<u8>)>,
-    /// The last record of this message. If the sender has staged the records itself, `records` is
-    /// empty.
+    /// The last record of this message.
     pub(crate) upto: Token,
 }
 
@@ -140,6 +143,13 @@ impl Message for Commit {
 /// asked to make room.
 const SEGMENTS_MAX: usize = 8;
 
+/// A batch with the records of this many messages shows that the journal is busy. A single command
+/// does not cause as many at once.
+const BUSY_MESSAGES_MIN: usize = 3;
+
+/// The journal then counts as busy for this many batches.
+const BUSY_BATCHES: usize = 4;
+
 /// The pause before the next attempt to write to a full disk.
 const FULL_RETRY: Duration = Duration::from_secs(1);
 
@@ -149,9 +159,21 @@ pub(crate) type NodeDisk = Box<dyn Disk + Send>;
 /// Ends the node after an error that makes its journal unreliable. Nothing is written afterwards.
 pub(crate) type OnFatalError = Box<dyn FnMut(&JournalError) + Send>;
 
+/// What other threads read or set without waiting for the journal's thread.
+#[derive(Default)]
+pub(crate) struct SharedJournal {
+    /// The number of durable batches since the creation of the journal.
+    durable: Arc<AtomicU64>,
+    is_full: AtomicBool,
+    /// How many complete segments the regions may keep.
+    segments_allowed: AtomicUsize,
+    sync_durations: OnceLock<metrics::Histogram>,
+}
+
 /// The actor that writes the journal, on a thread of its own. It writes all waiting records of all
 /// groups with one write and one sync.
 pub(crate) struct JournalActor {
+    writer: Writer,
     shared: Arc<SharedJournal>,
     /// The thread that the actor was launched on.
     thread: Option<Thread>,
@@ -162,6 +184,8 @@ pub(crate) struct JournalActor {
     waiting: SortedMap<GroupId, Token>,
     /// The number of messages whose records wait.
     waiting_messages: usize,
+    /// For how many more batches the journal counts as busy, so that it expects further records.
+    busy_batches: usize,
     is_commit_scheduled: bool,
     /// The newest segment for which groups were asked to make room.
     segment_asked_for: Option<u64>,
@@ -173,14 +197,17 @@ pub(crate) struct JournalActor {
 impl JournalActor {
     /// Creates the actor for a recovered journal.
     pub(crate) fn new(journal: Journal<NodeDisk>, on_fatal_error: OnFatalError) -> Self {
+        let shared = Arc::default();
         Self {
-            shared: Arc::new(SharedJournal::new(journal, on_fatal_error)),
+            writer: Writer::new(journal, on_fatal_error, Arc::clone(&shared)),
+            shared,
             thread: None,
             groups: SortedMap::new(),
             deleted: SortedSet::new(),
             parking_place: None,
             waiting: SortedMap::new(),
             waiting_messages: 0,
+            busy_batches: 0,
             is_commit_scheduled: false,
             segment_asked_for: None,
             segments_at_request: SortedMap::new(),
@@ -189,15 +216,15 @@ impl JournalActor {
     }
 
     /// Sets what the start of the node has found out about parked records.
-    pub(crate) fn with_parking(self, parking: Parking) -> Self {
-        self.shared.writer().parking = parking;
+    pub(crate) fn with_parking(mut self, parking: Parking) -> Self {
+        self.writer.parking = parking;
         self
     }
 
     /// Returns the counter of durable batches. It counts from the creation of the journal, not from
     /// this start.
     pub(crate) fn durable(&self) -> Arc<AtomicU64> {
-        self.shared.durable()
+        Arc::clone(&self.shared.durable)
     }
 
     /// Starts the actor on a thread. Returns the handle that sends records to it.
@@ -216,10 +243,11 @@ impl JournalActor {
     }
 
     fn commit(&mut self, ctx: &mut Context<Self>) {
-        let committed = self.shared.writer().commit();
-        match committed {
+        match self.writer.commit() {
             Ok(()) => {
-                self.shared.on_batch(std::mem::take(&mut self.waiting_messages));
+                let is_busy = std::mem::take(&mut self.waiting_messages) >= BUSY_MESSAGES_MIN;
+                self.busy_batches =
+                    if is_busy { BUSY_BATCHES } else { self.busy_batches.saturating_sub(1) };
                 self.make_room();
                 self.report_full(false);
                 for (group, upto) in std::mem::take(&mut self.waiting) {
@@ -243,17 +271,17 @@ impl JournalActor {
     /// room.
     fn make_room(&mut self) {
         let allowed = SEGMENTS_MAX.max(self.shared.segments_allowed.load(Ordering::Relaxed));
-        let Some((segment, holders)) = self.shared.writer().holders(allowed) else { return };
+        let Some((segment, holders)) = self.writer.holders(allowed) else { return };
         if self.segment_asked_for != Some(segment) {
             // Otherwise such a group would be asked again as soon as it has written its records.
             let kept: usize = self.groups.values().map(|group| group.segments_kept()).sum();
-            if self.shared.writer().holders(allowed + 2 * kept).is_none() {
+            if self.writer.holders(allowed + 2 * kept).is_none() {
                 return;
             }
             self.segment_asked_for = Some(segment);
             self.segments_at_request.clear();
         }
-        let segments = self.shared.writer().segments();
+        let segments = self.writer.segments();
         for group in holders {
             if self.is_request_due(group, segments) {
                 self.request_room(group, segments);
@@ -274,7 +302,7 @@ impl JournalActor {
         match self.groups.get(&group) {
             Some(holder) => holder.make_room(),
             None if self.deleted.contains(&group) => {
-                _ = self.shared.writer().release(group, Token(u64::MAX))
+                _ = self.writer.release(group, Token(u64::MAX))
             }
             // The node may be starting, and host the group in a moment.
             None if is_first_request => {}
@@ -282,10 +310,10 @@ impl JournalActor {
         }
     }
 
-    fn park(&self, group: GroupId) {
+    fn park(&mut self, group: GroupId) {
         let open_place = self.parking_place.as_ref().filter(|place| (place.is_open)());
         match open_place.filter(|_| !KnownBug::UnhostedGroupKeepsJournal.is_back()) {
-            Some(place) => _ = self.shared.writer().park(group, place),
+            Some(place) => _ = self.writer.park(group, place),
             None => tracing::warn!(
                 ?group,
                 "the journal keeps old files for a group that this node does not host; update the \
@@ -297,7 +325,7 @@ impl JournalActor {
     /// Asks the directory to make room as soon as it alone needs the oldest segment. It is nearly
     /// always idle, so every node would otherwise keep the maximum number of segments.
     fn move_directory(&mut self) {
-        let Some((segment, holders)) = self.shared.writer().holders(0) else { return };
+        let Some((segment, holders)) = self.writer.holders(0) else { return };
         if holders == [directory_id()]
             && self.directory_asked_for.replace(segment) != Some(segment)
             && let Some(directory) = self.groups.get(&directory_id())
@@ -307,7 +335,7 @@ impl JournalActor {
     }
 
     fn report_full(&mut self, full: bool) {
-        if self.shared.set_full(full) == full {
+        if self.shared.is_full.swap(full, Ordering::AcqRel) == full {
             return;
         }
         if full {
@@ -330,7 +358,7 @@ impl Handler<Register> for JournalActor {
 
     fn handle(&mut self, register: Register, _: &mut Self::Context) {
         let _guard = AbortOnPanic("journal");
-        self.shared.writer().parking.exclude(register.group);
+        self.writer.parking.exclude(register.group);
         match register.durability {
             Some(durability) => self.groups.insert(register.group, durability),
             None => self.groups.remove(&register.group),
@@ -351,7 +379,7 @@ impl Handler<Append> for JournalActor {
 
     fn handle(&mut self, append: Append, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("journal");
-        let staged = self.shared.writer().stage(append.group, &append.records);
+        let staged = self.writer.stage(append.group, &append.records);
         if staged.is_err() {
             return ctx.terminate();
         }
@@ -363,7 +391,7 @@ impl Handler<Append> for JournalActor {
             // If all cores are in use, this thread has probably displaced one that is about to send
             // more records. Those can share the sync. With a free core, this returns at once.
             if let Some(thread) = &self.thread
-                && self.shared.is_busy()
+                && self.busy_batches > 0
             {
                 thread.give_way();
             }
@@ -376,7 +404,7 @@ impl Handler<Compact> for JournalActor {
 
     fn handle(&mut self, compact: Compact, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("journal");
-        let released = self.shared.writer().release(compact.group, compact.before);
+        let released = self.writer.release(compact.group, compact.before);
         match released {
             Ok(()) => {
                 self.make_room();

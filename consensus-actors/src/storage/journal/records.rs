@@ -1,17 +1,13 @@
 //! The handle through which a group's records reach the disk.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use actix::Addr;
 use consensus_core::{GroupId, Token, codec::Encode};
 
 use super::{
-    Append, Compact, Durability, Flush, JournalActor, ParkingPlace, Register, writer::SharedJournal,
+    Append, Compact, Durability, Flush, JournalActor, ParkingPlace, Register, SharedJournal,
 };
-
-/// The maximum number of bytes that a role's thread writes to the journal itself. With more records
-/// the thread is busy, and should continue its work while the journal's thread writes.
-const DIRECT_WRITE_BYTES_MAX: usize = 2 << 10;
 
 /// The destination of a group's records.
 #[derive(Clone)]
@@ -24,8 +20,10 @@ pub(crate) enum Records {
 
 impl Records {
     pub(crate) fn record_syncs_in(&self, durations: Option<metrics::Histogram>) {
-        if let Self::Durable { shared, .. } = self {
-            shared.writer().sync_durations = durations;
+        if let Self::Durable { shared, .. } = self
+            && let Some(durations) = durations
+        {
+            shared.sync_durations.get_or_init(|| durations);
         }
     }
 
@@ -43,37 +41,12 @@ impl Records {
         }
     }
 
-    /// Makes records durable, in order. Returns the last token if they already are durable, or if
-    /// the node stores no records.
-    ///
-    /// If a message waits for the records (`awaited`), they are few, and the journal is idle, this
-    /// thread writes them at once. Waking the journal's thread and being woken by it would take as
-    /// long as the write itself on a fast disk.
-    pub(crate) fn append(
-        &self,
-        group: GroupId,
-        records: &[(Token, impl Encode)],
-        awaited: bool,
-    ) -> Option<Token> {
-        let Self::Durable { journal, shared } = self else {
-            return records.last().map(|(token, _)| *token);
-        };
+    /// Makes records durable, in order. If the node stores no records, they count as durable at
+    /// once, and this returns the last token.
+    pub(crate) fn append(&self, group: GroupId, records: &[(Token, impl Encode)]) -> Option<Token> {
         let upto = records.last().map(|(token, _)| *token)?;
-        let encoded = records.iter().map(|(token, record)| (*token, record.encoded()));
-        let mut records: Vec<_> = encoded.collect();
-        let bytes: usize = records.iter().map(|(_, record)| record.len()).sum();
-        if awaited
-            && bytes <= DIRECT_WRITE_BYTES_MAX
-            && let Some(mut writer) = shared.try_lock_idle()
-        {
-            writer.stage(group, &records).ok()?;
-            if writer.commit().is_ok() {
-                return Some(upto);
-            }
-            // The records are staged. If the disk is full, the actor waits for space.
-            records.clear();
-        }
-        shared.add_unsettled();
+        let Self::Durable { journal, .. } = self else { return Some(upto) };
+        let records = records.iter().map(|(token, record)| (*token, record.encoded())).collect();
         journal.do_send(Append { group, records, upto });
         None
     }
@@ -88,7 +61,7 @@ impl Records {
     /// Returns whether the disk is full.
     pub(crate) fn is_disk_full(&self) -> bool {
         match self {
-            Self::Durable { shared, .. } => shared.is_full(),
+            Self::Durable { shared, .. } => shared.is_full.load(Ordering::Acquire),
             Self::Volatile => false,
         }
     }
@@ -103,7 +76,7 @@ impl Records {
     /// Lets the journal keep so many complete segments before it asks groups to make room.
     pub(crate) fn allow_segments(&self, count: usize) {
         if let Self::Durable { shared, .. } = self {
-            shared.segments_allowed.store(count, std::sync::atomic::Ordering::Relaxed);
+            shared.segments_allowed.store(count, Ordering::Relaxed);
         }
     }
 

@@ -103,7 +103,7 @@ fn records_are_reported_after_the_sync() {
         let durability = Arc::new(RecordingDurability(Arc::clone(&events)));
         records.register(group, durability);
         for token in 1..=2 {
-            assert_eq!(records.append(group, &[(Token(token), Record)], false), None);
+            assert_eq!(records.append(group, &[(Token(token), Record)]), None);
         }
         tokio::time::sleep(2 * FULL_RETRY).await;
     });
@@ -112,43 +112,8 @@ fn records_are_reported_after_the_sync() {
     assert_eq!(*lock(&events), expected);
 }
 
-// Goal: records that a peer waits for are written at once if the journal is idle and its disk is
-// known to be fast, but never before records that are on their way to the actor. Large writes are
-// left to the journal's thread.
-#[test]
-fn idle_journal_is_written_without_its_actor() {
-    let events = Events::default();
-    let disk: NodeDisk =
-        Box::new(RecordingDisk(MemoryDisk::new(), Arc::clone(&events), Arc::default()));
-    let (journal, _) = Journal::open(disk, JournalId(1), Config::default()).expect("it is empty");
-    let group = GroupId(1);
-    actix::System::new().block_on(async {
-        tokio::time::pause();
-        let actor = JournalActor::new(journal, Box::new(|error| panic!("{error}")));
-        let records = actor.launch_here();
-        records.register(group, Arc::new(RecordingDurability(Arc::clone(&events))));
-        let append = |tokens: std::ops::RangeInclusive<u64>| {
-            let all: Vec<_> = tokens.map(|token| (Token(token), Record)).collect();
-            records.append(group, &all, true)
-        };
-        let wait = || tokio::time::sleep(Duration::from_millis(20));
-        assert_eq!(append(1..=1), None, "nobody knows yet how quick the disk is");
-        wait().await;
-        lock(&events).clear();
-        assert_eq!(append(2..=3), Some(Token(3)));
-        assert_eq!(*lock(&events), ["synced"], "and nobody else is told");
-        assert_eq!(append(4..=33), None, "three kilobytes are much");
-        assert_eq!(append(34..=34), None, "what is on its way comes first");
-        assert_eq!(*lock(&events), ["synced"]);
-        wait().await;
-        assert_eq!(append(35..=35), Some(Token(35)));
-    });
-    let expected = ["synced", "synced", "some persisted", "synced"];
-    assert_eq!(*lock(&events), expected);
-}
-
-// Goal: if another thread writes instead of the actor and finds the disk full, the actor waits for
-// space. The group is notified that the disk is full, and later that its records are durable.
+// Goal: if the disk has no space for the next segment, the actor waits for space. The group is
+// notified that the disk is full, and later that its records are durable.
 #[test]
 fn actor_waits_until_the_disk_has_space() {
     let events = Events::default();
@@ -163,19 +128,37 @@ fn actor_waits_until_the_disk_has_space() {
         let actor = JournalActor::new(journal, Box::new(|error| panic!("{error}")));
         let records = actor.launch_here();
         records.register(group, Arc::new(RecordingDurability(Arc::clone(&events))));
+        let append = async |token| {
+            lock(&events).clear();
+            records.append(group, &[(Token(token), Record)]);
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        };
         let mut last = 1;
-        assert_eq!(records.append(group, &[(Token(1), Record)], true), None);
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        append(last).await;
         refused.store(2, Ordering::Relaxed);
-        while records.append(group, &[(Token(last + 1), Record)], true).is_some() {
+        while !records.is_disk_full() {
             last += 1;
+            append(last).await;
         }
-        assert!(last > 1, "the segment has room for some");
-        lock(&events).clear();
+        assert!(last > 2, "the segment has room for some");
         tokio::time::sleep(2 * FULL_RETRY).await;
     });
     let expected = ["full", "synced", "synced", "room", "some persisted"];
     assert_eq!(*lock(&events), expected);
+}
+
+struct CountSegments;
+
+impl Message for CountSegments {
+    type Result = usize;
+}
+
+impl Handler<CountSegments> for JournalActor {
+    type Result = usize;
+
+    fn handle(&mut self, _: CountSegments, _: &mut Self::Context) -> usize {
+        self.writer.segments()
+    }
 }
 
 /// Lets a busy group fill a journal whose first record belongs to an idle group. That group starts
@@ -189,18 +172,18 @@ fn requests_to_a_late_group() -> usize {
     let [idle, busy] = [1, 2].map(GroupId);
     actix::System::new().block_on(async {
         let actor = JournalActor::new(journal, Box::new(|error| panic!("{error}")));
-        let shared = Arc::clone(&actor.shared);
         let records = actor.launch_here();
+        let Records::Durable { journal, .. } = &records else { panic!("it has a journal") };
         let mut token = Token::default();
         let mut grow_to = async |segments: usize| {
-            while shared.writer().segments() < segments {
+            while journal.send(CountSegments).await.expect("it runs") < segments {
                 token = token.next();
-                records.append(busy, &[(token, Record)], false);
+                records.append(busy, &[(token, Record)]);
                 records.compact(busy, token);
                 records.flush().await;
             }
         };
-        records.append(idle, &[(Token(1), Record)], false);
+        records.append(idle, &[(Token(1), Record)]);
         grow_to(SEGMENTS_MAX + 2).await;
         records.register(idle, Arc::new(RecordingDurability(Arc::clone(&events))));
         grow_to(SEGMENTS_MAX + 5).await;

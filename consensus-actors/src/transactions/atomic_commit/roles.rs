@@ -135,9 +135,8 @@ impl<R: CommitRoles> EffectSink<Transactions<R>> for RoleEffectSink {
     fn persist(
         &mut self,
         records: &[(Token, <Transactions<R> as Process>::Record)],
-        awaited: bool,
     ) -> Option<Token> {
-        self.records.append(self.home, records, awaited)
+        self.records.append(self.home, records)
     }
 
     fn send(&mut self, messages: Drain<'_, (Address, <Transactions<R> as Process>::Message)>) {

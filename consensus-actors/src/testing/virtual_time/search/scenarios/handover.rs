@@ -1,4 +1,4 @@
-//! Tests of leaders that hand over: because their disk stalls, or because their node is about to
+//! Tests of nodes whose disk stalls, and of leaders that hand over because their node is about to
 //! end.
 
 use std::{cell::Cell, rc::Rc, time::Duration};
@@ -8,8 +8,14 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::lean::{add_name, on_three_nodes};
-use crate::testing::virtual_time::search::{plan::LEAN_ELECTION_TIMEOUT, program::NAMES};
+use super::{
+    lean::{add_name, on_three_nodes},
+    settings::doctor,
+};
+use crate::testing::virtual_time::{
+    name_list::command,
+    search::{plan::LEAN_ELECTION_TIMEOUT, program::NAMES},
+};
 
 // Goal: a leader whose disk stalls hands over to a node with a good disk, and calls continue. When
 // the disk is good again, all nodes have the same state.
@@ -38,6 +44,26 @@ fn leader_whose_disk_stalls_hands_over() {
         let states = service.states().await;
         assert_eq!(states.len(), 3);
         assert!(states.iter().all(|state| state.names() == [1, 2, 3, 4]), "{states:?}");
+    });
+}
+
+// Goal: a follower whose disk stalls still ends its calls in time, and `doctor` names the disk.
+// Method: its disk is fast and idle, and then takes ten minutes for each sync.
+#[test]
+fn follower_whose_disk_stalls_keeps_answering() {
+    on_three_nodes(async |service, leader, follower| {
+        let node = service.running(follower);
+        add_name(&node, 1).await;
+        sleep(LEAN_ELECTION_TIMEOUT).await;
+        service.machines.disk(follower).set_sync_delay(Duration::from_secs(600));
+        for name in 2..=5 {
+            let began = Instant::now();
+            let result = node.names().apply(&command(name, 0)).deadline("2s").await;
+            assert!(began.elapsed() < Duration::from_secs(3), "a call ends late: {result:?}");
+        }
+        sleep(LEAN_ELECTION_TIMEOUT).await;
+        let findings = doctor(&service, leader).await;
+        assert!(findings.contains(&format!("the disk of node {follower} stalls")), "{findings}");
     });
 }
 
