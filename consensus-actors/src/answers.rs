@@ -56,6 +56,8 @@ pub(crate) struct NodeStatus {
     /// The phi of each silent peer.
     pub(crate) suspected: SortedMap<u64, Option<f64>>,
     pub(crate) disk_full: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) disk_stalls: bool,
     pub(crate) tls: Option<TlsStatus>,
     /// The groups that are no regions.
     pub(crate) groups: Vec<GroupState>,

@@ -109,6 +109,8 @@ pub(crate) enum KnownBug {
     ChangesTakeNoTurns,
     /// A replica that has stopped serving counts for the margin of a change.
     StoppedReplicaCounts,
+    /// A node whose disk stalls is ready, and counts for the margin of a change.
+    StalledDiskCounts,
     /// A node that has lost its disk, and starts without `peers`, serves as a cluster of its own.
     WipedNodeServesAlone,
     /// Initial nodes that have got no copy of a restored directory serve as an empty cluster.

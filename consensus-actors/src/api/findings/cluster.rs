@@ -371,6 +371,11 @@ impl<'a> Cluster<'a> {
         }
     }
 
+    fn report_stalled_disk(&self, node: &u64, out: &mut Findings) {
+        let fix = format!("read its log; if the disk is faulty, {}", self.replace(node));
+        out.add(format!("the disk of node {node} stalls"), fix);
+    }
+
     /// Reports the reasons that no other finding explains.
     fn check_readiness(&self, out: &mut Findings) {
         for node in &self.nodes {
@@ -443,6 +448,9 @@ impl<'a> Cluster<'a> {
             }
             ("refused", _) => self.report_refusal(status, out),
             _ => {}
+        }
+        if status.disk_stalls {
+            self.report_stalled_disk(node, out);
         }
         if status.disk_full {
             out.add(
@@ -720,8 +728,7 @@ impl<'a> Cluster<'a> {
             out.add(format!("{name} has stopped on node {peer}"), "run `doctor` there");
         }
         if group.disk_stalls && self.node(node).is_none_or(|status| !status.disk_full) {
-            let fix = format!("read its log; if the disk is faulty, {}", self.replace(node));
-            out.add(format!("the disk of node {node} stalls"), fix);
+            self.report_stalled_disk(node, out);
         }
         if let Some(key) = group.eventual.as_ref().and_then(|data| data.unmerged_key.as_ref()) {
             out.add(

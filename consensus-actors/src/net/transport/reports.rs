@@ -20,7 +20,7 @@ use consensus_core::{
 use super::{Disks, Kind, put_item};
 use crate::{
     base::{clock::NodeClock, sync::lock},
-    storage::journal::Records,
+    storage::journal::{DiskHealth, Records},
 };
 
 /// A node's report about itself.
@@ -30,7 +30,7 @@ pub(crate) struct Report {
     pub(crate) clocks: ClockReading,
     /// How many batches of its journal are durable.
     pub(crate) journal: u64,
-    is_disk_full: bool,
+    disk: DiskHealth,
     hearing: Hearing,
 }
 
@@ -66,7 +66,7 @@ impl Hearing {
 pub(crate) struct PeerHealth {
     /// How far its wall clock is ahead of this node's.
     pub(crate) clock_offset_ms: i64,
-    pub(crate) is_disk_full: bool,
+    pub(crate) disk: DiskHealth,
     pub(crate) hearing: Hearing,
 }
 
@@ -75,8 +75,14 @@ impl Encode for Report {
         put_u64(out, self.clocks.wall.0);
         put_u64(out, self.clocks.steady.0);
         put_u64(out, self.journal);
-        if self.is_disk_full || self.hearing != Hearing::default() {
-            out.extend([self.is_disk_full, self.hearing.lacks_quorum].map(u8::from));
+        if self.disk != DiskHealth::Writable || self.hearing != Hearing::default() {
+            let disk = match self.disk {
+                DiskHealth::Writable => 0,
+                DiskHealth::Full => 1,
+                // Earlier releases read every value but 1 as a writable disk.
+                DiskHealth::Stalled => 2,
+            };
+            out.extend([disk, u8::from(self.hearing.lacks_quorum)]);
         }
         if self.hearing.silent != 0 {
             out.extend(self.hearing.silent.to_le_bytes());
@@ -91,14 +97,18 @@ impl Decode for Report {
         let steady = WallTime(take_u64(input)?);
         let journal = take_u64(input)?;
         // The report of a healthy node ends here.
-        let is_disk_full = input.first() == Some(&1);
+        let disk = match input.first() {
+            Some(1) => DiskHealth::Full,
+            Some(2) => DiskHealth::Stalled,
+            _ => DiskHealth::Writable,
+        };
         let lacks_quorum = input.get(1) == Some(&1);
         let silent = match input[..] {
             [_, _, low, high, ..] => u16::from_le_bytes([low, high]),
             _ => 0,
         };
         let hearing = Hearing { lacks_quorum, silent };
-        Ok(Self { clocks: ClockReading { wall, steady }, journal, is_disk_full, hearing })
+        Ok(Self { clocks: ClockReading { wall, steady }, journal, disk, hearing })
     }
 }
 
@@ -132,7 +142,7 @@ impl Reports {
         &self.0.disks
     }
 
-    /// Reports from now on whether the disk of this journal is full.
+    /// Reports from now on whether the disk of this journal is full or stalls.
     pub(crate) fn watch_journal(&self, records: Records) {
         self.0.records.set(records).ok();
     }
@@ -144,8 +154,8 @@ impl Reports {
         let health = |(peer, (report, at)): (NodeId, (Report, Time))| {
             let own = wall.0.saturating_sub(now.since(at).as_millis() as u64);
             let clock_offset_ms = report.clocks.wall.0.wrapping_sub(own).cast_signed();
-            let Report { is_disk_full, hearing, .. } = report;
-            (peer, PeerHealth { clock_offset_ms, is_disk_full, hearing })
+            let Report { disk, hearing, .. } = report;
+            (peer, PeerHealth { clock_offset_ms, disk, hearing })
         };
         self.peers().into_iter().map(health).collect()
     }
@@ -154,11 +164,11 @@ impl Reports {
     pub(crate) fn own(&self) -> Report {
         // Items that are already in a frame depend only on batches that are durable by now.
         let journal = self.0.journal.load(Ordering::Acquire);
-        let is_disk_full = self.0.records.get().is_some_and(Records::is_disk_full);
+        let disk = self.0.records.get().map(Records::disk_health).unwrap_or_default();
         Report {
             clocks: self.0.clock.reading(self.0.clock.now()),
             journal,
-            is_disk_full,
+            disk,
             hearing: Hearing::default(),
         }
     }

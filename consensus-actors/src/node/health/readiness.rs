@@ -17,6 +17,7 @@ use crate::{
         directory::{is_pending, members::hears_majority, why_group_cannot_begin},
         regions::{drain_and_move::has_placed_family, summary::unready_region},
     },
+    storage::journal::DiskHealth,
 };
 
 /// Returns why the node does not serve all its groups, or the group or family `only`.
@@ -130,9 +131,15 @@ fn why_groups_do_not_serve(
     if let Some(leaderless) = leaderless {
         return Some(format!("no leader known for {leaderless}"));
     }
-    if node.records.is_disk_full() {
-        let reason = "the disk is full: free space; until then, other nodes lead its groups";
-        return Some(reason.to_owned());
+    match node.records.disk_health() {
+        DiskHealth::Writable => {}
+        DiskHealth::Full => {
+            let reason = "the disk is full: free space; until then, other nodes lead its groups";
+            return Some(reason.to_owned());
+        }
+        DiskHealth::Stalled => {
+            return Some("the disk stalls: check it, or replace this node".to_owned());
+        }
     }
     let obstacle = groups.iter().find_map(|(name, group)| obstacle(node, name, group, &peers));
     if obstacle.is_some() {
@@ -175,18 +182,18 @@ pub(in crate::node) fn obstacle(
     let phase2 = || group.log.status.quorum_sizes(voters).map(|sizes| sizes.accept());
     let quorum = byzantine.as_ref().map(|byzantine| byzantine.keys.keyring().quorum());
     let quorum = quorum.or_else(phase2).unwrap_or_else(|| voters.majority());
-    let is_full = |voter: &NodeId| match peers.get(voter) {
-        Some(peer) => peer.is_disk_full,
-        None => *voter == node.id && node.records.is_disk_full(),
+    let has_bad_disk = |voter: &NodeId| match peers.get(voter) {
+        Some(peer) => peer.disk != DiskHealth::Writable,
+        None => *voter == node.id && node.records.disk_health() != DiskHealth::Writable,
     };
     // The leader may hear a node that a follower does not hear.
     let counts_silence = byzantine.is_some()
         || status.leader == Some(node.id)
-        || voters.voters().any(|voter| is_full(&voter));
+        || voters.voters().any(|voter| has_bad_disk(&voter));
     let is_silent =
         |voter: &NodeId| counts_silence && node.identity.failure_detector.is_silent(*voter);
     let able_voters =
-        Vec::from_iter(voters.voters().filter(|voter| !is_full(voter) && !is_silent(voter)));
+        Vec::from_iter(voters.voters().filter(|voter| !has_bad_disk(voter) && !is_silent(voter)));
     let able = able_voters.len();
     if able >= quorum {
         if let Some(byzantine) = &byzantine
@@ -200,7 +207,7 @@ pub(in crate::node) fn obstacle(
         return clock_obstacle(node, name, group, peers);
     }
     Some(format!(
-        "{name} cannot commit: it needs {quorum} voters that are up and have room on their \
+        "{name} cannot commit: it needs {quorum} voters that are up and can write to their \
          disks, and has {able}"
     ))
 }

@@ -17,6 +17,7 @@ use crate::{
     group::{hosted::Group, status::ByzantineStatus},
     net::transport::external_client::CLIENTS_MAX,
     node::{Shared, directory::upkeep::lost_acceptors, regions::summary::describe_regions},
+    storage::journal::DiskHealth,
 };
 
 pub(crate) fn describe_node(node: &Shared) -> NodeStatus {
@@ -37,6 +38,7 @@ pub(crate) fn describe_node(node: &Shared) -> NodeStatus {
         clients: Clients { connected: node.client_limit.count(), max: CLIENTS_MAX },
         suspected: suspected.into_iter().map(|(peer, phi)| (peer.number(), Some(phi))).collect(),
         disk_full: node.records.is_disk_full(),
+        disk_stalls: node.records.disk_health() == DiskHealth::Stalled,
         tls: node.security.tls.as_ref().map(|tls| TlsStatus {
             mode: tls.mode.name().into(),
             days_left: tls.days_left(),

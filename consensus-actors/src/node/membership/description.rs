@@ -52,11 +52,12 @@ fn describe_groups(change_request: &MembershipRequest, affected: &[AffectedGroup
 /// Describes a request that changes nothing.
 fn describe_repeat(change_request: &MembershipRequest, affected: &[AffectedGroup]) -> String {
     // This is not refused, because a script may repeat `add --learner` and `promote`.
-    if let MembershipRequest::Add { node, role: MemberRole::Learner, .. } = change_request
-        && affected.iter().any(|group| group.has_voter(*node))
-    {
-        let number = node.number();
-        return format!("{node} is a voter, and stays one; `demote {number}` makes it a learner");
+    if let MembershipRequest::Add { node, role: MemberRole::Learner, .. } = change_request {
+        let groups_with_vote = affected.iter().filter(|group| group.has_voter(*node));
+        let names = Vec::from_iter(groups_with_vote.map(|group| group.name.as_str())).join(", ");
+        if !names.is_empty() {
+            return format!("{node} stays a voter of {names}; `demote` makes it a learner");
+        }
     }
     format!("{change_request} is already done")
 }

@@ -8,6 +8,7 @@ use crate::{
     base::known_bugs::KnownBug,
     group::hosted::Group,
     node::{Shared, regions::summary::describe_regions},
+    storage::journal::DiskHealth,
 };
 
 /// The voters of a group, and how many of them are up.
@@ -98,13 +99,14 @@ impl fmt::Display for Effect {
     }
 }
 
-/// Returns whether a member is up, and has room on its disk.
+/// Returns whether a member is up, and can write to its disk.
 pub(super) fn can_write(node: &Shared, member: NodeId) -> bool {
     if member == node.id {
-        return !node.records.is_disk_full();
+        return node.records.disk_health() == DiskHealth::Writable;
     }
     let health = node.identity.reports.health();
-    node.identity.is_up(member) && !health.get(&member).is_some_and(|peer| peer.is_disk_full)
+    node.identity.is_up(member)
+        && health.get(&member).is_none_or(|peer| peer.disk == DiskHealth::Writable)
 }
 
 /// Returns the region that survives the fewest failures once its replica on `outgoing` has moved.

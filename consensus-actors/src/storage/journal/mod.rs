@@ -41,7 +41,7 @@ mod writer;
 
 use std::{
     sync::{
-        Arc, OnceLock,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
@@ -55,12 +55,13 @@ use consensus_core::{
 };
 pub(crate) use files::{FileDisk, disk_error, list_files};
 pub(crate) use parking::{PARKING_FROM, Parking, ParkingPlace};
-pub(crate) use records::Records;
+pub(crate) use records::{DiskHealth, Records};
 pub(crate) use released::{is_full, with_room};
+use tokio::time::Instant;
 use writer::Writer;
 
 use crate::{
-    base::{abort::AbortOnPanic, known_bugs::KnownBug},
+    base::{abort::AbortOnPanic, known_bugs::KnownBug, sync::lock},
     config::constants::directory_id,
     surroundings::Thread,
 };
@@ -168,6 +169,14 @@ pub(crate) struct SharedJournal {
     /// How many complete segments the regions may keep.
     segments_allowed: AtomicUsize,
     sync_durations: OnceLock<metrics::Histogram>,
+    /// Since when records have been waiting without any batch becoming durable.
+    waiting_since: Mutex<Option<Instant>>,
+}
+
+impl SharedJournal {
+    fn note_waiting_records(&self) {
+        lock(&self.waiting_since).get_or_insert_with(Instant::now);
+    }
 }
 
 /// The actor that writes the journal, on a thread of its own. It writes all waiting records of all
@@ -243,8 +252,11 @@ impl JournalActor {
     }
 
     fn commit(&mut self, ctx: &mut Context<Self>) {
+        // The last batch has reset the time, although these records may have been on their way then.
+        self.shared.note_waiting_records();
         match self.writer.commit() {
             Ok(()) => {
+                *lock(&self.shared.waiting_since) = None;
                 let is_busy = std::mem::take(&mut self.waiting_messages) >= BUSY_MESSAGES_MIN;
                 self.busy_batches =
                     if is_busy { BUSY_BATCHES } else { self.busy_batches.saturating_sub(1) };

@@ -1,6 +1,9 @@
 //! The handle through which a group's records reach the disk.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use actix::Addr;
 use consensus_core::{GroupId, Token, codec::Encode};
@@ -8,6 +11,19 @@ use consensus_core::{GroupId, Token, codec::Encode};
 use super::{
     Append, Compact, Durability, Flush, JournalActor, ParkingPlace, Register, SharedJournal,
 };
+use crate::base::{known_bugs::KnownBug, sync::lock};
+
+/// A disk stalls if records wait for longer than this. A disk that is only busy stays far below it.
+const STALLED_AFTER: Duration = Duration::from_secs(3);
+
+/// Whether a node can store records, and so count for a quorum.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum DiskHealth {
+    #[default]
+    Writable,
+    Full,
+    Stalled,
+}
 
 /// The destination of a group's records.
 #[derive(Clone)]
@@ -45,8 +61,9 @@ impl Records {
     /// once, and this returns the last token.
     pub(crate) fn append(&self, group: GroupId, records: &[(Token, impl Encode)]) -> Option<Token> {
         let upto = records.last().map(|(token, _)| *token)?;
-        let Self::Durable { journal, .. } = self else { return Some(upto) };
+        let Self::Durable { journal, shared } = self else { return Some(upto) };
         let records = records.iter().map(|(token, record)| (*token, record.encoded())).collect();
+        shared.note_waiting_records();
         journal.do_send(Append { group, records, upto });
         None
     }
@@ -64,6 +81,17 @@ impl Records {
             Self::Durable { shared, .. } => shared.is_full.load(Ordering::Acquire),
             Self::Volatile => false,
         }
+    }
+
+    pub(crate) fn disk_health(&self) -> DiskHealth {
+        let Self::Durable { shared, .. } = self else { return DiskHealth::Writable };
+        if self.is_disk_full() {
+            return DiskHealth::Full;
+        }
+        let waiting_since = *lock(&shared.waiting_since);
+        let is_stalled = waiting_since.is_some_and(|since| since.elapsed() > STALLED_AFTER)
+            && !KnownBug::StalledDiskCounts.is_back();
+        if is_stalled { DiskHealth::Stalled } else { DiskHealth::Writable }
     }
 
     /// Waits until all waiting records are written.

@@ -10,7 +10,6 @@ use consensus_core::{
 };
 
 use super::*;
-use crate::base::sync::lock;
 
 /// The recorded events, in order.
 type Events = Arc<Mutex<Vec<&'static str>>>;

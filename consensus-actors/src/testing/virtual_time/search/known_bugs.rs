@@ -172,7 +172,9 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         // `scenarios/tokens.rs` shows this one.
         KnownBug::OutdatedRoutesRefuseToken => false,
         // `scenarios/members.rs` and `scenarios/repairs.rs` show these.
-        KnownBug::ChangesTakeNoTurns | KnownBug::StoppedReplicaCounts => false,
+        KnownBug::ChangesTakeNoTurns
+        | KnownBug::StoppedReplicaCounts
+        | KnownBug::StalledDiskCounts => false,
         // `scenarios/directories.rs` shows these.
         KnownBug::RefusedNodesElect
         | KnownBug::ReplacedClusterServes

@@ -300,7 +300,7 @@ fn voter_is_not_reported_as_a_learner() {
         let address = address(2).to_string();
         let add = MembershipRequest::Add { node: node_id(2), address, role: MemberRole::Learner };
         let effect = preview(&stage.service, add).await.expect("it is harmless");
-        assert_eq!(effect, "n2 is a voter, and stays one; `demote 2` makes it a learner");
+        assert_eq!(effect, format!("n2 stays a voter of {NAMES}; `demote` makes it a learner"));
     });
 }
 
@@ -430,4 +430,37 @@ fn healthy_replica_stays_beside_a_diverged_one() {
 fn diverged_replica_would_count_for_the_margin() {
     KnownBug::put_back(Some(KnownBug::StoppedReplicaCounts));
     healthy_replica_stays_beside_a_diverged_one();
+}
+
+// Goal: a node whose disk stalls is not taken for a healthy one, although it answers its peers.
+// Method: Multi-Paxos, whose roles do not notice a stall themselves.
+#[test]
+fn healthy_node_stays_beside_a_stalled_disk() {
+    operate(Plan { protocol: Protocol::MultiPaxos, ..Plan::lean(3) }, async |stage| {
+        let service = &stage.service;
+        service.machines.disk(3).set_sync_delay(Duration::from_secs(120));
+        // The first write keeps the disk busy, and the second one has to wait.
+        for name in 1..=2 {
+            add_name(&service.running(1), name).await;
+            sleep(Duration::from_secs(10)).await;
+        }
+        let refusal = preview(service, removal(2)).await.expect_err("one healthy disk is left");
+        assert_eq!(refusal.code(), Code::NoMajority, "{refusal}");
+        preview(service, removal(3)).await.expect("two healthy disks stay");
+        assert!(!service.running(3).is_ready());
+        let findings = doctor(service).await;
+        assert!(findings.contains("the disk of node 3 stalls"), "{findings}");
+
+        service.machines.disk(3).set_sync_delay(Duration::ZERO);
+        sleep(Duration::from_secs(120)).await;
+        assert!(service.running(3).is_ready());
+        preview(service, removal(2)).await.expect("the disk has recovered");
+    });
+}
+
+#[test]
+#[should_panic(expected = "one healthy disk is left")]
+fn stalled_disk_would_count_for_the_margin() {
+    KnownBug::put_back(Some(KnownBug::StalledDiskCounts));
+    healthy_node_stays_beside_a_stalled_disk();
 }
