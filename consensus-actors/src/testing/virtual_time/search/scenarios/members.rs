@@ -365,9 +365,14 @@ fn soak_family_that_returns_follows_a_repeated_change() {
 }
 
 // Goal: if each node is asked at the same time to remove itself, all groups keep the same node.
+// Method: it is a race, so it runs in several clusters, whose groups have different leaders.
 #[test]
 fn simultaneous_removals_take_turns() {
-    operate(Plan { groups: 4, keys: 0, ..Plan::calm(3) }, async |stage| {
+    (2..=8).for_each(remove_all_at_once);
+}
+
+fn remove_all_at_once(groups: u64) {
+    operate(Plan { groups, keys: 0, ..Plan::calm(3) }, async |stage| {
         let service = &stage.service;
         let remove_itself = |node| async move {
             for _ in 0..10 {

@@ -75,11 +75,14 @@ fn oversized_request_of_a_peer_is_refused() {
 #[test]
 fn response_to_an_earlier_run_is_ignored() {
     on_three_nodes(async |service, leader, follower| {
+        // This write keeps the follower's disk busy, so that the next one has to wait.
+        service.machines.disk(follower).set_sync_delay(Duration::from_secs(60));
+        add_name_once(&service.running(leader), 1).await.expect("all nodes run");
+        sleep(Duration::from_secs(1)).await;
         let third = service.nodes().into_iter().find(|node| ![leader, follower].contains(node));
         service.machines.crash(third.expect("there are three"), false);
         let former = service.running(follower);
-        service.machines.disk(follower).set_sync_delay(Duration::from_secs(60));
-        let asking = spawn_local(async move { add_name_once(&former, 1).await });
+        let asking = spawn_local(async move { add_name_once(&former, 2).await });
         sleep(Duration::from_secs(1)).await;
         service.machines.crash(follower, false);
         service.machines.disk(follower).set_sync_delay(Duration::ZERO);
@@ -88,10 +91,10 @@ fn response_to_an_earlier_run_is_ignored() {
 
         service.bring_back(follower).await;
         let next = service.running(follower);
-        assert_eq!(add_name_once(&next, 2).await.expect("two of three serve").of, 2);
+        assert_eq!(add_name_once(&next, 3).await.expect("two of three serve").of, 3);
         sleep(Duration::from_secs(5)).await;
         for state in service.states().await {
-            assert_eq!(state.names(), [1, 2], "the request of the earlier run was not applied");
+            assert_eq!(state.names(), [1, 2, 3], "the request of the earlier run was not applied");
         }
     });
 }
