@@ -63,7 +63,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 return Err("not all members of the group know demands yet".to_owned());
             }
             Some(Ok(GroupCommand::JumpNumbers)) if !self.knows_number_jump() => {
-                return Err("not all members of the group can continue its numbers".to_owned());
+                return Err("not all members of the group know jumps of numbers yet".to_owned());
             }
             Some(Ok(GroupCommand::Transaction(transaction))) => {
                 return self.check_transaction(&transaction).map(|()| None);

@@ -13,7 +13,7 @@
 //! unfinished repair come next, and then the offset of the index, if there is one. A region that
 //! has had a hand-over adds its span.
 //!
-//! If the tables have 4 GiB or more, their length is written as 0, and then as a u64.
+//! If the tables have 4 GiB or more, the u32 is 0, and their length follows as a u64.
 
 use std::{
     io::{self, BufRead, Read, Write},
@@ -46,7 +46,7 @@ use crate::{
 /// The framework version from which on the tables may have 4 GiB or more.
 const LONG_TABLES_FROM: u32 = 8;
 
-/// Stands in place of the length of such tables. No tables are empty, so this is unambiguous.
+/// Stands in place of the length of such tables. The tables are never empty, so no length is 0.
 const LONG_LENGTH_FOLLOWS: u32 = 0;
 
 /// The reason why a replica cannot be restored from a snapshot.
