@@ -111,6 +111,8 @@ pub(crate) enum KnownBug {
     StoppedReplicaCounts,
     /// A node whose disk stalls is ready, and counts for the margin of a change.
     StalledDiskCounts,
+    /// A snapshot is pruned while a worker restores a replica from it.
+    SnapshotPrunedWhileRead,
     /// A node that has lost its disk, and starts without `peers`, serves as a cluster of its own.
     WipedNodeServesAlone,
     /// Initial nodes that have got no copy of a restored directory serve as an empty cluster.

@@ -8,7 +8,7 @@
 
 use std::{
     io::{self, Read},
-    sync::Arc,
+    sync::{Arc, Weak},
 };
 
 use actix::{Actor, Context, Handler, Message};
@@ -20,7 +20,10 @@ use consensus_core::{
     sorted::SortedMap,
 };
 
-use crate::{base::abort::AbortOnPanic, surroundings::Workers};
+use crate::{
+    base::{abort::AbortOnPanic, known_bugs::KnownBug},
+    surroundings::Workers,
+};
 
 /// The directory with a group's snapshots.
 pub(crate) type SnapshotDisk = Box<dyn Disk + Send>;
@@ -71,6 +74,8 @@ struct SnapshotDir {
     reports: Arc<dyn Reports>,
     listener: Arc<dyn SnapshotListener>,
     on_disk: Option<OnArchiveEvent>,
+    /// The snapshots that workers are reading. The protocol may have moved on to later ones.
+    being_read: Vec<Weak<Manifest>>,
 }
 
 /// The actor that manages the snapshots of all groups of a node.
@@ -124,7 +129,11 @@ impl Archive {
                 }
                 dir.reports.report(Report::Stored { from, snapshot, next, whole });
             }
-            Order::Prune { used } => {
+            Order::Prune { mut used } => {
+                if !KnownBug::SnapshotPrunedWhileRead.is_back() {
+                    let being_read = dir.being_read.iter().filter_map(Weak::upgrade);
+                    used.extend(being_read.map(|manifest| manifest.id()));
+                }
                 if let Err(error) = dir.store.prune(dir.keep, &used) {
                     dir.log_failure(&error.into());
                 }
@@ -137,6 +146,15 @@ impl Archive {
 }
 
 impl SnapshotDir {
+    /// Returns the wanted snapshots. Each is kept from being pruned until its manifest is dropped.
+    fn begin_reading(&mut self, is_wanted: &dyn Fn(&Manifest) -> bool) -> Vec<Arc<Manifest>> {
+        let wanted = self.store.manifests().filter(|manifest| is_wanted(manifest));
+        let manifests = Vec::from_iter(wanted.cloned().map(Arc::new));
+        self.being_read.retain(|manifest| manifest.strong_count() > 0);
+        self.being_read.extend(manifests.iter().map(Arc::downgrade));
+        manifests
+    }
+
     fn publish_list(&self) {
         self.listener.set_snapshots(self.store.manifests().cloned().collect());
         if let Some(on_event) = &self.on_disk {
@@ -248,7 +266,7 @@ struct Verified {
     group: GroupId,
     /// Whether the snapshot that the log begins after is lost.
     is_lost: bool,
-    intact: Vec<Manifest>,
+    intact: Vec<Arc<Manifest>>,
     /// The snapshots that cannot be read, each with the reason.
     damaged: Vec<(SnapshotId, String)>,
 }
@@ -322,11 +340,12 @@ impl Handler<Open> for Archive {
             tracing::error!(group = %name, %file, "a damaged snapshot is ignored");
         }
         let covered = cut.as_ref().map(|cut| cut.index).unwrap_or_default();
-        let manifests: Vec<_> =
-            store.manifests().filter(|manifest| manifest.cut.index >= covered).cloned().collect();
-        let dir =
-            SnapshotDir { state, name, store, keep, reports, listener, on_disk: on_disk.clone() };
+        let being_read = Vec::new();
+        let mut dir =
+            SnapshotDir { state, name, store, keep, reports, listener, on_disk, being_read };
+        let manifests = dir.begin_reading(&|manifest| manifest.cut.index >= covered);
         dir.publish_list();
+        let on_disk = dir.on_disk.clone();
         self.groups.insert(group, dir);
         if let Some(on_event) = on_disk {
             return on_event(ArchiveEvent::Opened(covered));
@@ -400,7 +419,7 @@ impl Handler<Verified> for Archive {
             dir.reports.report(Report::Lost);
         }
         for manifest in &verified.intact {
-            dir.reports.report(Report::Saved(Saved::from(manifest)));
+            dir.reports.report(Report::Saved(Saved::from(&**manifest)));
         }
         dir.publish_list();
     }
@@ -508,8 +527,8 @@ impl Handler<Restore> for Archive {
     fn handle(&mut self, order: Restore, _: &mut Self::Context) {
         let _guard = AbortOnPanic("archive");
         let Restore { group, snapshot, on_restored } = order;
-        let Some(dir) = self.groups.get(&group) else { return };
-        let manifest = dir.store.manifests().find(|manifest| manifest.id() == snapshot).cloned();
+        let Some(dir) = self.groups.get_mut(&group) else { return };
+        let manifest = dir.begin_reading(&|manifest| manifest.id() == snapshot).pop();
         let disks = Arc::clone(&self.disks);
         let name = Arc::clone(&dir.name);
         let reports = Arc::clone(&dir.reports);

@@ -1,11 +1,12 @@
 //! Tests of the actor layer in one thread, under tokio's paused clock, on the parts in `simulator`.
 //!
-//! `search/` runs whole nodes: at random from a seed, and in scripted scenarios. `link_order.rs` and
-//! `lone_replica.rs` each test one part of a node, without a cluster.
+//! `search/` runs whole nodes: at random from a seed, and in scripted scenarios. The other files
+//! with tests each test one part of a node, without a cluster.
 //!
 //! A disk in memory takes no time. So if something is reported before it is durable, this only
 //! shows when the disk is full or the power fails. `journal/tests.rs` tests it directly.
 
+mod archive;
 mod link_order;
 mod lone_replica;
 mod name_list;

@@ -175,6 +175,8 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::ChangesTakeNoTurns
         | KnownBug::StoppedReplicaCounts
         | KnownBug::StalledDiskCounts => false,
+        // `archive.rs` shows this.
+        KnownBug::SnapshotPrunedWhileRead => false,
         // `scenarios/directories.rs` shows these.
         KnownBug::RefusedNodesElect
         | KnownBug::ReplacedClusterServes
