@@ -4,6 +4,7 @@ use std::{
     io::{BufRead, BufReader, Write},
     net::{SocketAddr, TcpListener},
     process::Command,
+    sync::atomic::{AtomicBool, Ordering},
     thread,
 };
 
@@ -204,9 +205,34 @@ fn an_unknown_outcome_exits_with_three() {
     assert!(fails(torn, &call, 3).contains("CX190"));
 }
 
+// Goal: a change of members that a node has accepted is never reported as not applied.
+// Method: a node that accepts the first request, and then has no leader.
+#[test]
+fn accepted_change_has_an_unknown_outcome() {
+    const UNFINISHED: &str = r#"{"done":false,"effect":"removing n2"}"#;
+    const REFUSAL: &str =
+        r#"{"status":503,"code":"CX101","detail":"no leader","outcome":"not_applied"}"#;
+    let has_accepted = AtomicBool::new(false);
+    let node = respond_with_status(move |request| {
+        let is_repeat = !request.contains("preview") && has_accepted.swap(true, Ordering::Relaxed);
+        let (status, body) = if is_repeat { (503, REFUSAL) } else { (202, UNFINISHED) };
+        Some((status, body.to_owned()))
+    });
+    let accepted = counter(node, &["remove", "2", "--yes"]);
+    assert!(accepted.code == Some(3) && accepted.err.contains("(unknown)"), "{accepted:?}");
+    let refused = counter(node, &["remove", "2", "--yes"]);
+    assert!(refused.code == Some(1) && refused.err.contains("(not_applied)"), "{refused:?}");
+}
+
 /// Serves HTTP on a port until the test ends. Each request gets an answer, or its connection is
 /// closed.
 fn respond(answer: impl Fn(&str) -> Option<String> + Send + 'static) -> SocketAddr {
+    respond_with_status(move |request| Some((200, answer(request)?)))
+}
+
+fn respond_with_status(
+    answer: impl Fn(&str) -> Option<(u16, String)> + Send + 'static,
+) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let address = listener.local_addr().expect("a bound socket");
     thread::spawn(move || {
@@ -218,9 +244,11 @@ fn respond(answer: impl Fn(&str) -> Option<String> + Send + 'static) -> SocketAd
             while stream.read_line(&mut line).is_ok_and(|length| length > 2) {
                 line.clear();
             }
-            if let Some(body) = answer(&first) {
+            if let Some((status, body)) = answer(&first) {
                 let length = body.len();
-                let head = "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Type: text/plain\r\n";
+                let head = format!(
+                    "HTTP/1.1 {status} \r\nConnection: close\r\nContent-Type: text/plain\r\n"
+                );
                 write!(stream.get_mut(), "{head}Content-Length: {length}\r\n\r\n{body}").ok();
             }
         }

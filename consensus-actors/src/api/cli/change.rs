@@ -10,6 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use consensus_core::Outcome;
 use serde_json::Value;
 
 use super::{
@@ -22,7 +23,10 @@ use super::{
     options::{AcceptLoss, Add, Changing, Demote, Output, Promote, Remove, Replace},
     say, warn,
 };
-use crate::{answers::Change, base::error::Result};
+use crate::{
+    answers::{Change, to_json},
+    base::error::Result,
+};
 
 /// The interval at which a change in progress is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -138,19 +142,34 @@ fn change(mut request: Request, options: &Changing) -> Result<ExitCode> {
     }
 
     let until = Instant::now() + crate::base::duration::bounded(options.wait);
-    let mut shown = effect;
+    let (status, body) = request.send(addr, false)?;
+    if status >= 300 {
+        return Ok(print_error(&body, output));
+    }
+    await_end(&request, addr, body, effect, until, output)
+        .map_err(|error| error.with_outcome(Outcome::Unknown))
+}
+
+/// Repeats a request that the node has accepted with the answer `body`, until the change is done.
+/// `shown` is the last line that the user has seen.
+///
+/// The change may take effect although a repeat is refused, so no error here means "not applied".
+fn await_end(
+    request: &Request,
+    addr: &Endpoint,
+    mut body: Value,
+    mut shown: String,
+    until: Instant,
+    output: Output,
+) -> Result<ExitCode> {
     loop {
-        let (status, body) = request.send(addr, false)?;
-        if status >= 300 {
-            return Ok(print_error(&body, output));
-        }
         let is_over = Instant::now() >= until;
         let Change { done: is_done, effect, groups } = typed(&body)?;
         if !is_done && output == Output::Table {
             // Unless a group is still changing, the answer says what the change waits for.
             let is_group_changing = groups.iter().flatten().any(|group| !group.done);
             let line =
-                if is_group_changing { catch_up_progress(addr, &request)? } else { Some(effect) };
+                if is_group_changing { catch_up_progress(addr, request)? } else { Some(effect) };
             if let Some(line) = line.filter(|line| *line != shown) {
                 say(&line);
                 shown = line;
@@ -160,6 +179,14 @@ fn change(mut request: Request, options: &Changing) -> Result<ExitCode> {
             return Ok(finish(&body, is_done, output));
         }
         thread::sleep(CHECK_INTERVAL);
+        let (status, mut answer) = request.send(addr, false)?;
+        if status >= 300 {
+            if let Some(problem) = answer.as_object_mut() {
+                problem.insert("outcome".to_owned(), to_json(&Outcome::Unknown));
+            }
+            return Ok(print_error(&answer, output));
+        }
+        body = answer;
     }
 }
 

@@ -322,8 +322,12 @@ async fn change_each(
     let begun: Vec<_> = affected.into_iter().filter_map(begin).collect();
     let mut parts = Vec::new();
     let mut refused = None;
+    let mut have_all_refused = true;
     for (name, answer) in begun {
-        let done = answer.await.map_err(Error::application)?.unwrap_or_else(|error| {
+        let answer = answer.await.map_err(Error::application)?;
+        have_all_refused &=
+            answer.as_ref().is_err_and(|error| error.outcome() == Outcome::NotApplied);
+        let done = answer.unwrap_or_else(|error| {
             // After a deadline, the change is in progress, or waits for another change.
             if error.code() != Code::Deadline && refused.is_none() {
                 refused = Some(error.with_prefix(&format!("in group {name:?}: ")));
@@ -333,10 +337,8 @@ async fn change_each(
         parts.push(GroupChange { group: name, done });
     }
     match refused {
-        Some(error) if parts.iter().any(|part| part.done) => {
-            Err(error.with_outcome(Outcome::Unknown))
-        }
-        Some(error) => Err(error),
+        Some(error) if have_all_refused => Err(error),
+        Some(error) => Err(error.with_outcome(Outcome::Unknown)),
         None => Ok(parts),
     }
 }
