@@ -32,7 +32,8 @@ pub(super) enum Missed {
     Split,
     /// A state grows. The node returns over a slow link.
     Growth,
-    /// Two voters are added. Then all nodes that the absent one knows fail.
+    /// Two voters are added, as far as the protocol allows. Then all nodes that the absent one
+    /// knows fail.
     NewVoters,
     /// A learner is added. Then all voters fail.
     Learner,
@@ -75,8 +76,10 @@ pub(super) async fn play(
             service.machines.network.set_rate(absent, Some(rate));
         }
         Missed::NewVoters => {
-            operator.add(MemberRole::Voter).await;
-            operator.add(MemberRole::Voter).await;
+            let free_places = service.plan.protocol.voters_max().saturating_sub(former_nodes.len());
+            for _ in 0..free_places.min(2) {
+                operator.add(MemberRole::Voter).await;
+            }
             sleep(Duration::from_secs(3)).await;
             crash(service, &former_nodes);
         }
