@@ -111,6 +111,10 @@ pub(crate) enum KnownBug {
     StoppedReplicaCounts,
     /// A node whose disk stalls is ready, and counts for the margin of a change.
     StalledDiskCounts,
+    /// A change of members does not test the disks, so it misses the stall of an idle node.
+    IdleDiskUnprobed,
+    /// Under PBFT, a new node reports a change as done that a group has not made.
+    AssumedMembersCount,
     /// A snapshot is pruned while a worker restores a replica from it.
     SnapshotPrunedWhileRead,
     /// A node that has lost its disk, and starts without `peers`, serves as a cluster of its own.

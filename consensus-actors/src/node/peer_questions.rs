@@ -45,6 +45,9 @@ pub(crate) enum Question {
     /// Answered with the `phase1` with which each of these groups has first run on the peer. Only for
     /// peers with [`Feature::Quorums`].
     Phase1(Vec<String>),
+    /// Answered once the peer knows whether its disk stalls. Only for peers with
+    /// [`Feature::Surveys`].
+    ProbeDisk,
 }
 
 /// What the node that compares or repairs a group asks of each replica.

@@ -665,10 +665,14 @@ impl<'a> Cluster<'a> {
             out.add(obstacle, "fix the other findings");
         } else if probe.is_some_and(|probe| probe.answers == Some(false)) && group.stopped.is_none()
         {
-            out.add(
-                format!("{name} has a leader, but does not answer node {id}"),
-                "read the logs of this node and of the leader",
-            );
+            if group.eventual.is_some() {
+                out.add(format!("{name} does not answer node {id}"), "read the log of this node");
+            } else {
+                out.add(
+                    format!("{name} has a leader, but does not answer node {id}"),
+                    "read the logs of this node and of the leader",
+                );
+            }
         }
     }
 

@@ -16,7 +16,7 @@ use super::{
     margin::{Effect, can_write},
     new_node::{START_TIMEOUT, check_new_node},
     request::{MemberRole, MembershipRequest},
-    survey::{ForeignGroup, Survey},
+    survey::{ForeignGroup, Survey, probe_disks},
     turns::Turn,
 };
 use crate::{
@@ -145,6 +145,13 @@ async fn commit(
         let parts = change_each(change_request, signing, timeout).await?;
         return Ok(Change { done: false, effect, groups: Some(parts) });
     }
+    // A refusal of a later step does not undo the earlier ones.
+    let has_several_steps = member_to_drain(node, change_request).is_some()
+        || change_request.outgoing_member().is_some()
+            && affected.iter().any(|group| group.unchanged_eventual().is_some());
+    let of_later_step = |error: Error| {
+        if has_several_steps { error.with_outcome(Outcome::Unknown) } else { error }
+    };
     if let Some(leaving) = member_to_drain(node, change_request) {
         // A removed node is cut off, so its successor joins and its replicas leave before that.
         let state = node.directory.as_ref().and_then(|directory| directory.state());
@@ -163,17 +170,20 @@ async fn commit(
                 return Ok(Change { effect, ..added });
             }
         }
-        let drained = drain_and_move::drain(node, leaving, true, false).await?;
+        let drained =
+            drain_and_move::drain(node, leaving, true, false).await.map_err(of_later_step)?;
         if !drained.done {
             return Ok(drained);
         }
     }
-    if let Some(reason) = hand_over_data(node, change_request, &affected, timeout).await? {
+    let handed_over = hand_over_data(node, change_request, &affected, timeout).await;
+    if let Some(reason) = handed_over.map_err(of_later_step)? {
         return Ok(Change { done: false, effect: reason, groups: None });
     }
     let has_other_groups = node.groups.all().len() != 1;
     let scope = only.filter(|_| has_other_groups).map_or(Scope::All, Scope::Only);
-    let changed = change_groups(node, change_request, affected, scope, timeout).await?;
+    let changed = change_groups(node, change_request, affected, scope, timeout).await;
+    let changed = changed.map_err(of_later_step)?;
     let awaits_directory = !changed.done && changed.groups.iter().flatten().all(|part| part.done);
     let effect = if awaits_directory {
         format!("{change_request} waits for the directory group")
@@ -254,6 +264,7 @@ async fn check_request(
     if change_request.removed_member().is_some() && !KnownBug::RemovalSkipsDrain.is_back() {
         check_regions_are_known(node).await?;
     }
+    probe_disks(node).await;
     // The other groups trust all nodes. A faulty one must not be able to use them to prevent the
     // change, so they are not even checked before the groups under PBFT have made it.
     let scope = if awaits_pbft(node, change_request) { Scope::UnderPbft } else { Scope::All };

@@ -12,8 +12,12 @@ use super::{
 };
 use crate::{
     base::known_bugs::KnownBug,
+    group::hosted::Group,
     net::transport::{Standing, query_obstacle},
-    node::{Shared, directory::is_pending},
+    node::{
+        Shared,
+        directory::{has_begun, is_pending},
+    },
 };
 
 /// Returns why a change is not done, although the groups of this node have committed it.
@@ -48,6 +52,9 @@ async fn why_groups_lag(
         return Some(format!("this node does not host {name:?}; repeat the request at {host}"));
     }
     for (name, group) in node.groups.on_all_nodes() {
+        if let Some(reason) = why_members_are_assumed(request, &group, &survey) {
+            return Some(reason);
+        }
         let is_concerned = group.is_eventual()
             && only.is_none_or(|wanted| name == wanted)
             && group.status().membership.is_member(node.id)
@@ -60,6 +67,24 @@ async fn why_groups_lag(
         }
     }
     None
+}
+
+/// Under PBFT, a replica without entries assumes that its group is new, and has the members of the
+/// node's other groups. Its node is then ready, although the group may never have added it.
+fn why_members_are_assumed(
+    request: &MembershipRequest,
+    group: &Group,
+    survey: &Survey,
+) -> Option<String> {
+    if !group.protocol.is_byzantine() || KnownBug::AssumedMembersCount.is_back() {
+        return None;
+    }
+    let name = &group.name;
+    if !has_begun(group) {
+        return Some(format!("{name:?} has not begun on this node; repeat the request at another"));
+    }
+    let blank = request.incoming_member().filter(|member| survey.is_blank(*member, group))?;
+    Some(format!("{blank} does not serve yet: it has not copied {name:?}"))
 }
 
 async fn obstacle_of(

@@ -20,8 +20,10 @@ use crate::{
     net::transport::Feature,
     node::{
         Shared,
+        directory::has_begun,
         peer_questions::{Question, answering_peers},
     },
+    storage::journal::STALLED_AFTER,
 };
 
 /// A group whose members are those of the cluster, as one node has it.
@@ -29,6 +31,7 @@ use crate::{
 pub(in crate::node) struct GroupReport {
     members: Membership,
     has_leader: bool,
+    has_begun: bool,
     /// Whether the replica serves nothing, for example because its state has diverged.
     is_stopped: bool,
     /// Only an eventual group has this.
@@ -81,6 +84,12 @@ impl Survey {
         is_left_out || is_stopped || report.data.as_ref().is_some_and(|data| !data.is_counted)
     }
 
+    /// Returns whether a member has answered that it has never seen a group serve.
+    pub(super) fn is_blank(&self, member: NodeId, group: &Group) -> bool {
+        let report = self.answers.get(&member).and_then(|answer| answer.get(&group.name));
+        report.is_some_and(|report| !report.has_begun)
+    }
+
     /// Returns a running group that lacks a change, and that only other nodes can change. That
     /// happens during an update that adds or drops a group.
     pub(super) fn foreign_group(
@@ -110,6 +119,29 @@ impl Survey {
     }
 }
 
+/// Lets all members write to their disks, because an idle node does not notice a stall. They report
+/// the result with each frame that they send afterwards.
+pub(super) async fn probe_disks(node: &Shared) {
+    if KnownBug::IdleDiskUnprobed.is_back() {
+        return;
+    }
+    let limit = STALLED_AFTER + node.settings.lock().get(&ELECTION_TIMEOUT);
+    let probe = |member| async move {
+        if member == node.id {
+            probe_own_disk(node).await;
+        } else {
+            timeout(limit, node.questions.ask::<()>(member, &Question::ProbeDisk)).await.ok();
+        }
+    };
+    let members = surveyed_peers(node).into_iter().chain([node.id]);
+    runtime::join_all(members.map(probe)).await;
+}
+
+pub(in crate::node) async fn probe_own_disk(node: &Shared) {
+    let data = node.surroundings.path(&node.settings.lock().data);
+    node.records.probe_disk(&data).await;
+}
+
 /// Returns the members that are up, and know the questions about changes.
 pub(super) fn surveyed_peers(node: &Shared) -> Vec<NodeId> {
     let members = node.identity.peer_table.peer_ids();
@@ -133,8 +165,9 @@ pub(in crate::node) async fn own_answer(node: &Shared, leaving: Option<NodeId>) 
         let status = group.status();
         let has_leader = status.leader.is_some();
         let is_stopped = group.log.status.is_stopped();
-        answer
-            .insert(name, GroupReport { members: status.membership, has_leader, is_stopped, data });
+        let has_begun = has_begun(&group);
+        let members = status.membership;
+        answer.insert(name, GroupReport { members, has_leader, has_begun, is_stopped, data });
     }
     answer
 }

@@ -50,6 +50,10 @@ async fn answer_question(node: Arc<Shared>, question: Question, reply_to: ReplyT
             reply_to.send(&repair::serve(&node, &group, request).await);
         }
         Question::Survey { leaving } => reply_to.send(&survey::own_answer(&node, leaving).await),
+        Question::ProbeDisk => {
+            survey::probe_own_disk(&node).await;
+            reply_to.send(&());
+        }
         Question::AnnouncedChanges => reply_to.send(&node.announced_changes.list()),
         Question::NotRunning(ids) => reply_to.send(&node.transactions.running.exclude_from(ids)),
         Question::Diagnosis => send_json(reply_to, &diagnosis::of_node(&node).await),

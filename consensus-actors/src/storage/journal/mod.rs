@@ -55,15 +55,15 @@ use consensus_core::{
 };
 pub(crate) use files::{FileDisk, disk_error, list_files};
 pub(crate) use parking::{PARKING_FROM, Parking, ParkingPlace};
-pub(crate) use records::{DiskHealth, Records};
+pub(crate) use records::{DiskHealth, Records, STALLED_AFTER};
 pub(crate) use released::{is_full, with_room};
-use tokio::time::Instant;
+use tokio::{sync::oneshot, time::Instant};
 use writer::Writer;
 
 use crate::{
     base::{abort::AbortOnPanic, known_bugs::KnownBug, sync::lock},
     config::constants::directory_id,
-    surroundings::Thread,
+    surroundings::{DiskPath, Thread},
 };
 
 /// Receives notifications about a group's records in the journal.
@@ -92,8 +92,6 @@ pub(crate) struct Register {
 pub(crate) struct Append {
     pub(crate) group: GroupId,
     pub(crate) records: Vec<(Token, Vec<u8>)>,
-    /// The last record of this message.
-    pub(crate) upto: Token,
 }
 
 /// Releases the records of a group before `before`.
@@ -107,6 +105,12 @@ pub(crate) struct Delete(pub(crate) GroupId);
 
 /// Writes all waiting records. The answer is sent afterwards.
 pub(crate) struct Flush;
+
+/// Writes and syncs a small file, so that an idle journal learns whether its disk stalls.
+struct Probe {
+    file: DiskPath,
+    done: oneshot::Sender<()>,
+}
 
 /// Writes the collected records. The actor sends this message to itself, so messages that already
 /// wait are handled first.
@@ -133,6 +137,10 @@ impl Message for Delete {
 }
 
 impl Message for Flush {
+    type Result = ();
+}
+
+impl Message for Probe {
     type Result = ();
 }
 
@@ -396,7 +404,9 @@ impl Handler<Append> for JournalActor {
             return ctx.terminate();
         }
         self.waiting_messages += 1;
-        self.waiting.insert(append.group, append.upto);
+        if let Some((last, _)) = append.records.last() {
+            self.waiting.insert(append.group, *last);
+        }
         if !self.is_commit_scheduled {
             self.is_commit_scheduled = true;
             ctx.notify(Commit);
@@ -445,6 +455,20 @@ impl Handler<Flush> for JournalActor {
         if self.is_commit_scheduled {
             self.commit(ctx);
         }
+    }
+}
+
+impl Handler<Probe> for JournalActor {
+    type Result = ();
+
+    fn handle(&mut self, Probe { file, done }: Probe, _: &mut Self::Context) {
+        self.shared.note_waiting_records();
+        // Only the duration counts. The journal may have room although the disk has none for this.
+        if let Ok(opened) = file.open_or_create() {
+            opened.write_at(0, &[0]).and_then(|()| opened.sync()).ok();
+        }
+        *lock(&self.shared.waiting_since) = None;
+        done.send(()).ok();
     }
 }
 

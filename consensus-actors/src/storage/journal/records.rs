@@ -7,14 +7,18 @@ use std::{
 
 use actix::Addr;
 use consensus_core::{GroupId, Token, codec::Encode};
+use tokio::{sync::oneshot, time::timeout};
 
 use super::{
-    Append, Compact, Durability, Flush, JournalActor, ParkingPlace, Register, SharedJournal,
+    Append, Compact, Durability, Flush, JournalActor, ParkingPlace, Probe, Register, SharedJournal,
 };
-use crate::base::{known_bugs::KnownBug, sync::lock};
+use crate::{
+    base::{known_bugs::KnownBug, sync::lock},
+    surroundings::DiskPath,
+};
 
 /// A disk stalls if records wait for longer than this. A disk that is only busy stays far below it.
-const STALLED_AFTER: Duration = Duration::from_secs(3);
+pub(crate) const STALLED_AFTER: Duration = Duration::from_secs(3);
 
 /// Whether a node can store records, and so count for a quorum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -64,7 +68,7 @@ impl Records {
         let Self::Durable { journal, shared } = self else { return Some(upto) };
         let records = records.iter().map(|(token, record)| (*token, record.encoded())).collect();
         shared.note_waiting_records();
-        journal.do_send(Append { group, records, upto });
+        journal.do_send(Append { group, records });
         None
     }
 
@@ -89,9 +93,21 @@ impl Records {
             return DiskHealth::Full;
         }
         let waiting_since = *lock(&shared.waiting_since);
-        let is_stalled = waiting_since.is_some_and(|since| since.elapsed() > STALLED_AFTER)
+        let is_stalled = waiting_since.is_some_and(|since| since.elapsed() >= STALLED_AFTER)
             && !KnownBug::StalledDiskCounts.is_back();
         if is_stalled { DiskHealth::Stalled } else { DiskHealth::Writable }
+    }
+
+    /// Writes to the data directory, and waits until that has ended or the disk counts as stalled.
+    pub(crate) async fn probe_disk(&self, data: &DiskPath) {
+        let Self::Durable { journal, shared } = self else { return };
+        if self.disk_health() != DiskHealth::Writable {
+            return;
+        }
+        let (done, has_ended) = oneshot::channel();
+        shared.note_waiting_records();
+        journal.do_send(Probe { file: data.join("probe"), done });
+        timeout(STALLED_AFTER, has_ended).await.ok();
     }
 
     /// Waits until all waiting records are written.

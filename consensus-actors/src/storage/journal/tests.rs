@@ -209,8 +209,8 @@ fn journal_uses_many_files() {
     let directory = tempfile::tempdir().expect("there is room");
     let group = GroupId::named("hits");
     let open = || {
-        let disk = FileDisk::new(crate::surroundings::DiskPath::local(directory.path()))
-            .with_spare(SEGMENT_BYTES as u64);
+        let disk =
+            FileDisk::new(DiskPath::local(directory.path())).with_spare(SEGMENT_BYTES as u64);
         let config = Config::builder().segment_bytes(SEGMENT_BYTES).build().expect("it is valid");
         Journal::open(disk, JournalId(7), config).expect("nothing is wrong")
     };

@@ -48,6 +48,8 @@ pub(super) enum KeyMistake {
     SuccessorLostHalfway,
     /// The successor is lost when only one group has it.
     SuccessorLostInOneGroup,
+    /// A replacement that one group has not made is repeated at the successor, after its restart.
+    RequestAtSuccessor,
     /// The owners give up an approved addition, and first try that with their previous file.
     AdditionAbandoned,
     /// A node never gets its rotated key, and an owner tries to bring the retired one back.
@@ -59,9 +61,10 @@ pub(super) enum KeyMistake {
 impl KeyMistake {
     const UNDER_ANY_PROTOCOL: [Self; 4] =
         [Self::TooFewApprovals, Self::SeveralEpochs, Self::SuccessorLost, Self::AdditionAbandoned];
-    const ONLY_UNDER_PBFT: [Self; 4] = [
+    const ONLY_UNDER_PBFT: [Self; 5] = [
         Self::SuccessorLostHalfway,
         Self::SuccessorLostInOneGroup,
+        Self::RequestAtSuccessor,
         Self::KeyWithheld,
         Self::RotationDuringDeployment,
     ];
@@ -104,6 +107,7 @@ pub(super) async fn make_mistakes(service: &Rc<Service>, random: &mut Random) {
             KeyMistake::SuccessorLost => owners.lose_successor(nodes).await,
             KeyMistake::SuccessorLostHalfway => owners.lose_successor_halfway(nodes).await,
             KeyMistake::SuccessorLostInOneGroup => owners.lose_successor_in_one_group(nodes).await,
+            KeyMistake::RequestAtSuccessor => owners.request_at_successor(nodes).await,
             KeyMistake::AdditionAbandoned => owners.abandon_addition(nodes).await,
             KeyMistake::KeyWithheld => owners.withhold_key(nodes).await,
             KeyMistake::RotationDuringDeployment => owners.rotate_during_deployment(nodes).await,
@@ -174,12 +178,36 @@ impl CarelessOwners {
 
     async fn lose_successor_in_one_group(&mut self, [called, dead, ..]: [u64; 4]) {
         let lost = self.lose_and_approve_successor(dead, called).await;
-        let host = self.service.await_host(called).await;
-        let ledger = host.shared().catalog.group(LEDGER).expect("it is hosted");
-        let change = Admin::Change(replacement(dead, lost).change());
-        let changing = async move { ledger.admin(change, Some(STEP_TIME_MAX)).await };
-        host.process.run(changing).await.expect("the node runs").expect("a quorum has approved");
+        self.change_one_group(called, LEDGER, replacement(dead, lost)).await;
         let new = self.lose_and_approve_successor(lost, called).await;
+        self.replace(called, dead, new).await;
+    }
+
+    async fn request_at_successor(&mut self, [called, dead, ..]: [u64; 4]) {
+        let new = self.lose_and_approve_successor(dead, called).await;
+        let groups = self.service.await_host(called).await.shared().groups.all();
+        for (name, group) in groups.iter() {
+            if group.protocol.is_byzantine() && name != LEDGER {
+                self.change_one_group(called, name, replacement(dead, new)).await;
+            }
+        }
+        let successor = self.service.await_host(new).await.shared();
+        within(STEP_TIME_MAX, "the successor's first group", async || {
+            successor.check_membership().map_err(|error| error.to_string())
+        })
+        .await;
+        drop(successor);
+        for attempt in 1..=8 {
+            sleep(Duration::from_secs(1)).await;
+            if attempt == 2 {
+                self.service.reconfigure(new, |_| {}).await;
+            }
+            let answer = self.request(new, replacement(dead, new)).await;
+            let is_done = answer.is_ok_and(|progress| progress.done);
+            let ledger = self.service.await_host(called).await.shared().catalog.group(LEDGER);
+            let members = ledger.expect("it is hosted").status().membership;
+            assert!(!is_done || members.is_member(node_id(new)), "a group lacks the new node");
+        }
         self.replace(called, dead, new).await;
     }
 
@@ -251,6 +279,14 @@ impl CarelessOwners {
             })
             .await;
         }
+    }
+
+    async fn change_one_group(&self, called: u64, name: &str, change: MembershipRequest) {
+        let host = self.service.await_host(called).await;
+        let group = host.shared().catalog.group(name).expect("it is hosted");
+        let change = Admin::Change(change.change());
+        let changing = async move { group.admin(change, Some(STEP_TIME_MAX)).await };
+        host.process.run(changing).await.expect("the node runs").expect("a quorum has approved");
     }
 
     /// Sends only the first request of a replacement, which changes the groups under PBFT.

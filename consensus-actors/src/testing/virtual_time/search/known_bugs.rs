@@ -65,6 +65,7 @@ pub(super) fn all() -> impl Iterator<Item = KnownBug> {
         KnownBug::AbandonedEpochBlocks,
         KnownBug::ApprovalTakenBack,
         KnownBug::UnreadableCopyIsLost,
+        KnownBug::AssumedMembersCount,
         KnownBug::EpochChangesDuringDeployment,
         KnownBug::LongerPromiseForgotten,
         KnownBug::FirstPhase1Forgotten,
@@ -174,7 +175,8 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         // `scenarios/members.rs` and `scenarios/repairs.rs` show these.
         KnownBug::ChangesTakeNoTurns
         | KnownBug::StoppedReplicaCounts
-        | KnownBug::StalledDiskCounts => false,
+        | KnownBug::StalledDiskCounts
+        | KnownBug::IdleDiskUnprobed => false,
         // `archive.rs` shows this.
         KnownBug::SnapshotPrunedWhileRead => false,
         // `scenarios/directories.rs` shows these.
@@ -209,6 +211,7 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         | KnownBug::AbandonedEpochBlocks
         | KnownBug::ApprovalTakenBack
         | KnownBug::UnreadableCopyIsLost
+        | KnownBug::AssumedMembersCount
         | KnownBug::EpochChangesDuringDeployment => !plan.key_mistakes.is_empty(),
         KnownBug::OwnQuorumsUsed => plan.quorums.is_some(),
         KnownBug::FirstPhase1Forgotten => plan.quorums.is_some(),

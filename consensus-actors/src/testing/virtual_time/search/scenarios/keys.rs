@@ -67,6 +67,19 @@ fn successor_that_only_one_group_has_is_replaced() {
     play(Protocol::Pbft, KeyMistake::SuccessorLostInOneGroup);
 }
 
+// Goal: a new node does not take a group that has not added it for one that is yet to begin.
+#[test]
+fn successor_reports_no_change_that_a_group_lacks() {
+    play(Protocol::Pbft, KeyMistake::RequestAtSuccessor);
+}
+
+#[test]
+#[should_panic(expected = "a group lacks the new node")]
+fn successor_would_trust_its_assumed_members() {
+    KnownBug::put_back(Some(KnownBug::AssumedMembersCount));
+    successor_reports_no_change_that_a_group_lacks();
+}
+
 // Goal: owners can give up a change, but not by taking back their approvals.
 #[test]
 fn addition_is_abandoned_by_a_further_epoch() {

@@ -469,3 +469,28 @@ fn stalled_disk_would_count_for_the_margin() {
     KnownBug::put_back(Some(KnownBug::StalledDiskCounts));
     healthy_node_stays_beside_a_stalled_disk();
 }
+
+// Goal: a stalled disk does not count for the margin although no group has written to it.
+#[test]
+fn stall_of_an_idle_disk_is_found() {
+    operate(Plan::lean(3), async |stage| {
+        let service = &stage.service;
+        sleep(Duration::from_secs(10)).await;
+        service.machines.disk(3).set_sync_delay(Duration::from_secs(20));
+        // A simulated disk delays what follows a sync, so the first probe still ends in time.
+        preview(service, removal(3)).await.expect("two healthy disks stay");
+        let refusal = preview(service, removal(2)).await.expect_err("one healthy disk is left");
+        assert_eq!(refusal.code(), Code::NoMajority, "{refusal}");
+
+        service.machines.disk(3).set_sync_delay(Duration::ZERO);
+        sleep(Duration::from_secs(60)).await;
+        preview(service, removal(2)).await.expect("the disk has recovered");
+    });
+}
+
+#[test]
+#[should_panic(expected = "one healthy disk is left")]
+fn stall_of_an_idle_disk_would_be_missed() {
+    KnownBug::put_back(Some(KnownBug::IdleDiskUnprobed));
+    stall_of_an_idle_disk_is_found();
+}
