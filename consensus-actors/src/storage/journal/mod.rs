@@ -463,12 +463,19 @@ impl Handler<Probe> for JournalActor {
 
     fn handle(&mut self, Probe { file, done }: Probe, _: &mut Self::Context) {
         self.shared.note_waiting_records();
-        // Only the duration counts. The journal may have room although the disk has none for this.
-        if let Ok(opened) = file.open_or_create() {
-            opened.write_at(0, &[0]).and_then(|()| opened.sync()).ok();
+        // The journal needs neither a further descriptor nor free space to go on.
+        let is_broken = match file.open_or_create() {
+            Ok(opened) => {
+                let written = opened.write_at(0, &[0]).and_then(|()| opened.sync());
+                written.is_err_and(|error| !is_full(&error))
+            }
+            Err(error) => error.kind() == std::io::ErrorKind::ReadOnlyFilesystem,
+        };
+        // A broken disk counts as stalled until the journal itself has written to it.
+        if !is_broken {
+            *lock(&self.shared.waiting_since) = None;
+            done.send(()).ok();
         }
-        *lock(&self.shared.waiting_since) = None;
-        done.send(()).ok();
     }
 }
 

@@ -7,7 +7,7 @@ use std::{
 
 use actix::Addr;
 use consensus_core::{GroupId, Token, codec::Encode};
-use tokio::{sync::oneshot, time::timeout};
+use tokio::{sync::oneshot, time::sleep};
 
 use super::{
     Append, Compact, Durability, Flush, JournalActor, ParkingPlace, Probe, Register, SharedJournal,
@@ -98,16 +98,20 @@ impl Records {
         if is_stalled { DiskHealth::Stalled } else { DiskHealth::Writable }
     }
 
-    /// Writes to the data directory, and waits until that has ended or the disk counts as stalled.
+    /// Writes to the data directory, and waits until that succeeds or the disk counts as stalled.
     pub(crate) async fn probe_disk(&self, data: &DiskPath) {
         let Self::Durable { journal, shared } = self else { return };
         if self.disk_health() != DiskHealth::Writable {
             return;
         }
-        let (done, has_ended) = oneshot::channel();
+        let (done, has_succeeded) = oneshot::channel();
         shared.note_waiting_records();
         journal.do_send(Probe { file: data.join("probe"), done });
-        timeout(STALLED_AFTER, has_ended).await.ok();
+        tokio::select! {
+            biased;
+            Ok(()) = has_succeeded => {}
+            () = sleep(STALLED_AFTER) => {}
+        }
     }
 
     /// Waits until all waiting records are written.
