@@ -18,6 +18,10 @@ const TIME_LIMIT_MS = 15_000;
 /** @type {EventSource | undefined} */
 let watch;
 
+// Over HTTP/1.1, a browser opens at most six connections to a site, and each watch holds one. So only
+// the tab that was used last has a watch. The others read their lots together with the lists.
+const otherTabs = new BroadcastChannel("watch");
+
 /** @param {string} id */
 function element(id) {
   return /** @type {HTMLElement} */ (document.getElementById(id));
@@ -95,16 +99,36 @@ async function refresh() {
   await showAccount();
   const answer = await send("GET", "/lots");
   showLots(element("open-lots"), await answer.json());
+  await readUnwatchedLot();
 }
 
-function watchChosenLot() {
+async function readUnwatchedLot() {
+  const lot = chosenLot();
+  if (watch || !lot) return;
+  const answer = await send("GET", pathOf(lot));
+  const auction = await answer.json();
+  // A watch that has begun meanwhile may have shown a newer state.
+  if (!watch) element("lot-state").textContent = describe(auction);
+}
+
+function stopWatching() {
   watch?.close();
   watch = undefined;
+}
+
+function showChosenLot() {
   const lot = chosenLot();
   element("lot").hidden = !lot;
   element("lot-name").textContent = lot;
   element("lot-state").textContent = "";
+  watchChosenLot();
+}
+
+function watchChosenLot() {
+  stopWatching();
+  const lot = chosenLot();
   if (!lot) return;
+  otherTabs.postMessage("stop watching");
   watch = new EventSource(`${pathOf(lot)}/watch`);
   watch.onmessage = (event) => {
     element("lot-state").textContent = describe(JSON.parse(event.data).reply);
@@ -156,6 +180,8 @@ onSubmit("sign-in", ({ token }) => localStorage.setItem("token", token));
 onSubmit("sign-out", () => localStorage.removeItem("token"));
 onSubmit("sell", ({ lot, seconds }) => send("PUT", `${pathOf(lot)}?seconds=${seconds}`));
 onSubmit("bid", ({ cents }) => send("POST", `${pathOf(chosenLot())}/bids?cents=${cents}`));
-addEventListener("hashchange", watchChosenLot);
-watchChosenLot();
+otherTabs.onmessage = stopWatching;
+addEventListener("focus", watchChosenLot);
+addEventListener("hashchange", showChosenLot);
+showChosenLot();
 keepFresh();
