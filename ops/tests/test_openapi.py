@@ -94,6 +94,10 @@ class Answers(Case):
             media_type = answer.getheader("Content-Type").split(";")[0]
             described = operation["responses"].get(str(answer.status), operation["responses"]["default"])["content"]
             self.assertIn(media_type, described, f"{method} {template}: {answer.status}")
+            if answer.getheader("Session-Token") or template.endswith("/watch"):
+                self.assertIn("Session-Token", [parameter["name"] for parameter in operation["parameters"]], template)
+            if answer.getheader("Session-Token"):
+                self.assertIn("Session-Token", operation["responses"]["200"]["headers"], template)
             if "json" in media_type:
                 schema = described[media_type]["schema"] | {"components": self.document["components"]}
                 jsonschema.Draft202012Validator(schema).validate(json.load(answer))
@@ -111,6 +115,8 @@ class Answers(Case):
                 status = self.check(first, method, template, query, group=group, calls=calls)
             if "{group}" not in template and any(part in template for part in ["/scan/", "/queries/", "/indexes/"]):
                 self.assertEqual(status, 200, template)
+
+        self.assertIn('"timeout"', json.dumps(self.document["paths"]["/v1/transactions"]["post"]["requestBody"]))
 
         third = self.node(3, "mixed")
         third.start(join=first.peer, listen=third.peer)

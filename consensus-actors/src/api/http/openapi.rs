@@ -114,9 +114,7 @@ impl Document {
                 let mut described = self.describe_call(operation, method == "POST");
                 described["tags"] = json!([name]);
                 if method == "GET" {
-                    let mut watch = described.clone();
-                    watch["responses"]["200"] =
-                        stream(&described["responses"]["200"]["content"][JSON]["schema"]);
+                    let watch = describe_watch(&described);
                     self.add(
                         method,
                         &format!("{path}/watch"),
@@ -285,6 +283,16 @@ fn page_of_keys(reply: Option<&Value>) -> Value {
     object(properties)
 }
 
+/// Describes the watch of a query. In a session, each of its answers has the next token.
+fn describe_watch(query: &Value) -> Value {
+    let mut answer = query["responses"]["200"]["content"][JSON]["schema"].clone();
+    answer["properties"]["token"] = text();
+    let mut watch = query.clone();
+    watch["responses"]["200"] = stream(&answer);
+    add_header(&mut watch, SESSION_TOKEN);
+    watch
+}
+
 /// Describes an answer of server-sent events, each of which has `data` of this schema.
 fn stream(data: &Value) -> Value {
     let schema = json!({ "type": "string", "contentMediaType": JSON, "contentSchema": data });
@@ -348,7 +356,9 @@ fn describe_route(route: &RouteInfo) -> Value {
             call["properties"]["key"] = text();
             call["properties"]["arguments"] =
                 json!({ "type": "object", "additionalProperties": true });
-            Some(object(json!({ "calls": { "type": "array", "items": call } })))
+            let mut body = object(json!({ "calls": { "type": "array", "items": call } }));
+            body["properties"]["timeout"] = text();
+            Some(body)
         }
         _ => None,
     };
@@ -356,8 +366,10 @@ fn describe_route(route: &RouteInfo) -> Value {
         described["requestBody"] = json!({ "required": true, "content": content(JSON, body) });
     }
     described["parameters"] = parameters.into();
-    if route.name.starts_with("delete_") {
+    if SESSION_ROUTES.iter().any(|beginning| route.name.starts_with(beginning)) {
         add_session(&mut described);
+    }
+    if route.name.starts_with("delete_") {
         add_header(&mut described, "Consensus-Write");
     }
     if route.name.ends_with("_by_form") { with_form(described) } else { described }
@@ -383,6 +395,10 @@ fn with_form(mut operation: Value) -> Value {
     operation["requestBody"] = json!({ "required": true, "content": content(FORM, form) });
     operation
 }
+
+/// How the names of the routes begin that take and return a session token.
+const SESSION_ROUTES: [&str; 6] =
+    ["count_keys", "delete_", "list_keys", "look_up", "run_transaction", "scan"];
 
 /// The routes that answer 202 while their work goes on.
 const SLOW_ROUTES: [&str; 9] = [

@@ -19,7 +19,7 @@ use actix_service::{
 };
 use actix_web::{
     App, FromRequest, HttpMessage, HttpRequest, HttpResponse, Resource, ResponseError, Route,
-    body::{BoxBody, MessageBody},
+    body::{self, BodySize, BoxBody, MessageBody},
     dev::{AppConfig, Payload, ResourceDef, ServiceRequest, ServiceResponse},
     error::InternalError,
     http::{
@@ -74,6 +74,8 @@ impl RouteSource for AddRoutes {}
 
 impl Routes {
     /// Adds a route for callers with at least this role. With `None`, it needs no credentials.
+    ///
+    /// A route for GET also answers HEAD, unless its path has a route for that.
     pub fn route(&mut self, path: &str, role: impl Into<Option<Role>>, route: Route) -> &mut Self {
         self.add(path, role.into(), route);
         self
@@ -131,25 +133,32 @@ impl Routes {
 
     fn configure(self, config: &mut web::ServiceConfig) {
         for PathRoutes { path, routes, methods } in self.paths {
+            let get_has_head = methods.contains(&Method::GET) && !methods.contains(&Method::HEAD);
             let wrong_method_route = web::to(move |request: HttpRequest| {
-                ready(wrong_method(
-                    &request,
-                    &Vec::from_iter(methods.iter().map(Method::as_str)),
-                    false,
-                ))
+                let allowed = Vec::from_iter(methods.iter().map(Method::as_str));
+                ready(wrong_method(&request, &allowed, get_has_head))
             });
             let resource =
                 self.data.iter().fold(web::resource(&path), |resource, add| add(resource));
-            config.service(
-                routes
-                    .into_iter()
-                    .chain([(wrong_method_route, None)])
-                    .map(|(route, role)| guarded(&path, role, route, &self.middleware))
-                    .fold(resource, Resource::route),
-            );
+            let resource = routes
+                .into_iter()
+                .chain([(wrong_method_route, None)])
+                .map(|(route, role)| guarded(&path, role, route, &self.middleware))
+                .fold(resource, Resource::route);
+            config.service(resource.wrap_fn(move |mut request, routes| {
+                // The connection remembers the real method, and sends no body.
+                if get_has_head && request.method() == Method::HEAD {
+                    request.head_mut().method = Method::GET;
+                    request.extensions_mut().insert(SentAsHead);
+                }
+                routes.call(request)
+            }));
         }
     }
 }
+
+/// Marks a HEAD request that the route for GET answers.
+struct SentAsHead;
 
 /// Returns the methods that a route accepts. actix-web shows them only by checking a request.
 fn methods_of(route: &Route) -> Vec<Method> {
@@ -314,7 +323,8 @@ async fn check_and_call(
     let mut exchange = Exchange::new(&http);
     let needs =
         Needs { role: guard.role, delays_shutdown: true, reads_body: true, logs_body: false };
-    let Handled { request, response } =
+    let is_head = http.extensions().contains::<SentAsHead>();
+    let Handled { request, mut response } =
         match exchange.begin(node_of(&http)?, &http, &mut payload, needs).await {
             Ok(body) => {
                 call_admitted(&guard, next, ServiceRequest::from_parts(http, body.into())).await
@@ -325,6 +335,10 @@ async fn check_and_call(
             }
             Err(error) => Handled { request: Some(http), response: error.error_response() },
         };
+    // A stream may never end, and the connection would wait for that although it sends nothing.
+    if is_head && response.body().size() == BodySize::Stream {
+        response = response.set_body(BoxBody::new(body::None::new()));
+    }
     let response = exchange.end(response);
     match request {
         Some(request) => Ok(ServiceResponse::new(request, response)),
