@@ -35,7 +35,8 @@ async fn main(node: Node) -> consensus_actors::Result {
     };
     let settlement = Settlement {
         accounts: node.family::<Account>("accounts").await?,
-        ledger: node.postgres("ledger", database).await?,
+        // With `lazy`, the node starts and serves its accounts even while the database is down.
+        ledger: node.postgres("ledger", database).lazy().await?,
     };
     node.arbiter().spawn(settlement.run(node.id()));
     node.run().await

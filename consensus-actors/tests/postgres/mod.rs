@@ -11,7 +11,9 @@ mod branches;
 mod database;
 mod duplicates;
 mod executors;
+mod failover;
 mod failures;
+mod like_psql;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod proxy;

@@ -30,16 +30,18 @@ const CENTS: i64 = 100;
 async fn connecting_through(rule: Rule, ledger: &Ledger, node: &Node, name: &str) -> Connecting {
     let config = ledger.config();
     let port = proxy::start(&config, rule).await;
-    node.postgres(name, format!("host=127.0.0.1 port={port}")).configure(|proxied| {
-        proxied.dbname(config.get_dbname().expect("the database of the test"));
-        proxied.user(config.get_user().unwrap_or("postgres"));
-        if let Some(password) = config.get_password() {
-            proxied.password(password);
-        }
-    })
+    node.postgres(name, format!("host=127.0.0.1 port={port} sslmode=disable")).configure(
+        |proxied| {
+            proxied.dbname(config.get_dbname().expect("the database of the test"));
+            proxied.user(config.get_user().unwrap_or("postgres"));
+            if let Some(password) = config.get_password() {
+                proxied.password(password);
+            }
+        },
+    )
 }
 
-fn is_commit(message: &[u8]) -> bool {
+pub(crate) fn is_commit(message: &[u8]) -> bool {
     message.windows(15).any(|part| part == b"COMMIT PREPARED")
 }
 

@@ -75,21 +75,13 @@ impl Server {
             skipped();
             return None;
         };
-        let directory = tempfile::Builder::new().prefix("pg").tempdir().expect("a directory");
-        let user = user(directory.path());
-        let running = Mutex::new(None);
-        let own = OwnServer { programs, user, directory, prepared_max, running };
+        let own = OwnServer::new(programs, prepared_max);
         let mut initdb = own.command("initdb");
         initdb.args(["-A", "trust", "-U", "postgres", "-E", "UTF8", "--locale=C", "--no-sync"]);
         assert_success("initdb", initdb.arg("-D").arg(own.data()).output());
         fs::write(own.data().join("postgresql.auto.conf"), "listen_addresses = ''\n")
             .expect("written");
-        own.run();
-        let socket = own.directory.path().display();
-        Some(Self {
-            config: format!("host={socket} user=postgres dbname=postgres"),
-            own: Some(own),
-        })
+        Some(own.into_running())
     }
 
     /// Returns the connection string.
@@ -102,7 +94,7 @@ impl Server {
     /// # Panics
     /// Panics if the tests did not start the server.
     pub(crate) fn kill_and_restart(&self) {
-        let own = self.own.as_ref().expect("a server of the tests");
+        let own = self.own();
         let server = own.pid().expect("it runs");
         assert_success("kill", Command::new("kill").args(["-KILL", &server]).output());
         own.end();
@@ -113,7 +105,7 @@ impl Server {
     /// be among them.
     #[allow(dead_code, reason = "not all tests that include this file configure the server")]
     pub(crate) fn restart_with(&self, files: &[(&str, &str)]) {
-        let own = self.own.as_ref().expect("a server of the tests");
+        let own = self.own();
         own.end();
         let owner = fs::metadata(own.data()).expect("it has data").uid();
         for (name, content) in files {
@@ -131,13 +123,66 @@ impl Server {
     /// Panics if the tests did not start the server.
     #[allow(dead_code, reason = "not all tests that include this file restart the server")]
     pub(crate) fn restart(&self) {
-        let own = self.own.as_ref().expect("a server of the tests");
+        let own = self.own();
         own.end();
         own.run();
     }
 }
 
+/// These panic if the tests did not start the server.
+#[allow(dead_code, reason = "not all tests that include this file need them")]
+impl Server {
+    /// Starts a standby that follows this server.
+    pub(crate) fn start_standby(&self) -> Self {
+        let standby = OwnServer::new(self.own().programs.clone(), self.own().prepared_max);
+        let mut copy = standby.command("pg_basebackup");
+        copy.args(["--write-recovery-conf", "--checkpoint=fast", "--no-sync", "-d", &self.config]);
+        assert_success("pg_basebackup", copy.arg("-D").arg(standby.data()).output());
+        standby.into_running()
+    }
+
+    /// Returns the directory of the server's socket.
+    pub(crate) fn directory(&self) -> String {
+        self.own().directory.path().display().to_string()
+    }
+
+    pub(crate) fn program(&self, name: &str) -> PathBuf {
+        self.own().programs.join(name)
+    }
+
+    /// Sends a signal to all processes of the server.
+    pub(crate) fn signal(&self, name: &str) {
+        self.own().signal(name);
+    }
+
+    pub(crate) fn stop(&self) {
+        self.own().end();
+    }
+
+    fn own(&self) -> &OwnServer {
+        self.own.as_ref().expect("a server of the tests")
+    }
+}
+
 impl OwnServer {
+    fn new(programs: PathBuf, prepared_max: u32) -> Self {
+        let directory = tempfile::Builder::new().prefix("pg").tempdir().expect("a directory");
+        let user = user(directory.path());
+        Self { programs, user, directory, prepared_max, running: Mutex::new(None) }
+    }
+
+    fn into_running(self) -> Server {
+        self.run();
+        let socket = self.directory.path().display();
+        Server { config: format!("host={socket} user=postgres dbname=postgres"), own: Some(self) }
+    }
+
+    fn signal(&self, name: &str) {
+        let Some(server) = self.pid() else { return };
+        let script = format!("kill -{name} {server} $(pgrep -P {server})");
+        Command::new("sh").args(["-c", &script]).output().expect("a shell");
+    }
+
     fn data(&self) -> PathBuf {
         self.directory.path().join("data")
     }
@@ -229,6 +274,8 @@ impl OwnServer {
 
 impl Drop for OwnServer {
     fn drop(&mut self) {
+        // A test may have frozen some of its processes.
+        self.signal("CONT");
         self.end();
     }
 }
@@ -238,7 +285,7 @@ pub(crate) fn skipped() {
     let _ = writeln!(io::stderr(), "skipped: no PostgreSQL");
 }
 
-/// Returns the directory of the latest `initdb` and `postgres`.
+/// Returns the directory with the latest programs of PostgreSQL.
 fn programs() -> Option<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
@@ -249,7 +296,8 @@ fn programs() -> Option<PathBuf> {
     });
     let versions = versions.into_iter().rev().map(|version| version.join("bin"));
     let mut places = env::split_paths(&path).chain(versions).chain(["/usr/local/bin".into()]);
-    places.find(|place| ["initdb", "postgres"].iter().all(|name| place.join(name).is_file()))
+    let needed = ["initdb", "postgres", "pg_basebackup", "psql"];
+    places.find(|place| needed.iter().all(|name| place.join(name).is_file()))
 }
 
 /// Returns the user for the server if it must not run as the present one, and makes this user the

@@ -11,8 +11,8 @@ use std::{
 use consensus_actors::{
     Error as NodeError, Result,
     saga::postgres::{
-        Barrier, Error,
-        tokio_postgres::{Client, Config, NoTls},
+        self, Barrier, Connection, Error,
+        tokio_postgres::{Client, types::Type},
     },
 };
 use tokio::time::timeout;
@@ -30,7 +30,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub(crate) struct Database {
     text: String,
-    config: Config,
+    servers: postgres::Database,
     schema: String,
 }
 
@@ -44,13 +44,17 @@ impl fmt::Debug for Database {
 impl Database {
     /// Parses a connection string, `host=localhost user=postgres` or a URL.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let config: Config = text.parse().map_err(|error| {
+        let mut has_host = false;
+        let servers = postgres::Database::configured(text, |config| {
+            has_host = !config.get_hosts().is_empty() || !config.get_hostaddrs().is_empty();
+        });
+        let servers = servers.map_err(|error| {
             format!("{error}; write \"host=localhost user=postgres\", or a URL, postgres://..")
         })?;
-        if config.get_hosts().is_empty() && config.get_hostaddrs().is_empty() {
+        if !has_host {
             return Err("the host is missing; write \"host=localhost user=postgres\"".to_owned());
         }
-        Ok(Self { text: text.to_owned(), config, schema: SCHEMA.to_owned() })
+        Ok(Self { text: text.to_owned(), servers, schema: SCHEMA.to_owned() })
     }
 
     /// Uses the schema that belongs to this data directory. A new data directory gets a new schema.
@@ -96,16 +100,11 @@ impl Database {
     }
 
     /// Connects to the database.
-    pub(super) async fn connect(&self) -> Result<Client, Error> {
-        let mut config = self.config.clone();
-        config.application_name(&self.schema);
-        let (client, connection) = config.connect(NoTls).await.map_err(Error::Database)?;
-        // `connection` does the client's I/O, so it must be polled as long as the client is used.
-        actix_web::rt::spawn(async move {
-            if let Err(error) = connection.await {
-                tracing::warn!("a connection to the database is lost: {}", Error::Database(error));
-            }
-        });
+    pub(super) async fn connect(&self) -> Result<Connection, Error> {
+        let client = self.servers.connect().await?;
+        let set_name = "SELECT set_config('application_name', $1, false)";
+        let named = client.execute_typed(set_name, &[(&self.schema, Type::TEXT)]).await;
+        named.map_err(Error::Database)?;
         Ok(client)
     }
 
@@ -137,7 +136,10 @@ CREATE TABLE IF NOT EXISTS {schema}.asked (
     /// # Errors
     /// If the database cannot be reached, or refuses.
     pub(crate) async fn create(&self) -> Result {
-        let done = async { self.prepare(&self.connect().await?).await };
+        let done = async {
+            let client = self.connect().await?;
+            self.prepare(&client).await
+        };
         with_timeout(done).await
     }
 

@@ -11,7 +11,7 @@ use actix_web::http::StatusCode;
 use consensus_actors::saga::{
     Guarded, Request,
     postgres::{
-        Barrier, Error,
+        Barrier, Connection, Error,
         tokio_postgres::{Client, types::Type},
     },
 };
@@ -49,7 +49,7 @@ pub(super) struct Parcels {
     prepared: OnceCell<()>,
     permits: Semaphore,
     /// Connections that are not in use.
-    idle: Mutex<Vec<Client>>,
+    idle: Mutex<Vec<Connection>>,
     count_request: String,
     insert_parcel: String,
     select_parcels: String,
@@ -152,14 +152,15 @@ impl Parcels {
         // The first request that reaches the database creates the tables, if they are missing.
         self.prepared.get_or_try_init(async || self.database.prepare(&client).await).await?;
         let done = work(&mut client).await;
-        if !client.is_closed() {
+        // After an error, the server may be one that is no longer the primary.
+        if done.is_ok() {
             self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(client);
         }
         done
     }
 
     /// Returns an unused connection, if there is one. Removes those that are lost.
-    fn idle(&self) -> Option<Client> {
+    fn idle(&self) -> Option<Connection> {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
         idle.retain(|client| !client.is_closed());
         idle.pop()

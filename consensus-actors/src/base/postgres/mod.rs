@@ -9,6 +9,16 @@ use tokio_postgres::{Transaction, types::Type};
 /// change.
 const CREATING: i64 = 0x5a6a_ba44_1e40;
 
+/// Makes the present transaction wait for the synchronous standbys, and warn if it stops waiting,
+/// whatever the role or the program has set. The first column says whether there are such standbys.
+///
+/// These are not settings of the session, because a pooler may give each transaction another one.
+pub(crate) const DURABLE_COMMIT: &str = "\
+    SELECT current_setting('synchronous_standby_names') <> '', \
+        set_config('client_min_messages', 'warning', true), \
+        CASE WHEN current_setting('synchronous_commit') <> 'remote_apply' \
+        THEN set_config('synchronous_commit', 'on', true) END";
+
 /// How long a transaction waits for locks, and how long it may be idle.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
@@ -23,8 +33,7 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Sets the limits for this transaction. Also makes sure that a commit is durable when the
-    /// server confirms it, if the session has turned that off.
+    /// Sets the limits for this transaction.
     pub(crate) async fn set(
         self,
         transaction: &Transaction<'_>,
@@ -32,9 +41,7 @@ impl Limits {
         // Zero would mean no limit.
         let millis = |time: Duration| time.as_millis().clamp(1, i32::MAX as u128).to_string();
         let statement = "SELECT set_config('lock_timeout', $1, true), \
-                         set_config('idle_in_transaction_session_timeout', $2, true), \
-                         CASE WHEN current_setting('synchronous_commit') = 'off' \
-                         THEN set_config('synchronous_commit', 'on', true) END";
+                         set_config('idle_in_transaction_session_timeout', $2, true)";
         let lock_timeout = millis(self.lock_timeout);
         let idle = millis(self.idle);
         let values = [(&lock_timeout as _, Type::TEXT), (&idle as _, Type::TEXT)];

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio_postgres::{Client, Transaction};
 
-use super::{Abort, Error, Participant, list, pool::DURABLE_COMMITS};
+use super::{Abort, Error, Participant, list, outcomes::Outcomes};
 use crate::{
-    base::{error::Result as NodeResult, sync::lock},
+    base::{error::Result as NodeResult, postgres::DURABLE_COMMIT, sync::lock},
     group::calls::encoding::encode_outcome,
     transactions::{
         panic_guard::catch_panic,
@@ -50,10 +50,11 @@ impl Participant {
         statements: &impl AsyncFn(&mut Transaction<'_>) -> Result<T, Abort>,
     ) -> Result<Vote, Error> {
         let mut connection = self.shared.branches.connection().await?;
+        let outcomes = connection.outcomes();
         let mut transaction = self.begin(&mut connection).await?;
         let result = catch_panic(statements(&mut transaction)).await.ok_or(Error::Panicked)?;
         let reply = result.and_then(|value| encode_outcome(&value).map_err(Abort::failed));
-        let vote = self.conclude(transaction, info, reply).await;
+        let vote = self.conclude(transaction, outcomes, info, reply).await;
         connection.keep();
         vote
     }
@@ -62,10 +63,11 @@ impl Participant {
     /// sent to another thread.
     pub(super) async fn run_text(&self, info: BranchInfo, statements: &str) -> Result<Vote, Error> {
         let mut connection = self.shared.branches.connection().await?;
+        let outcomes = connection.outcomes();
         let transaction = self.begin(&mut connection).await?;
         let result = transaction.batch_execute(statements).await.map_err(Abort::from);
         let reply = result.and_then(|()| encode_outcome(&()).map_err(Abort::failed));
-        let vote = self.conclude(transaction, info, reply).await;
+        let vote = self.conclude(transaction, outcomes, info, reply).await;
         connection.keep();
         vote
     }
@@ -82,12 +84,13 @@ impl Participant {
     async fn conclude(
         &self,
         transaction: Transaction<'_>,
+        outcomes: &Outcomes,
         info: BranchInfo,
         reply: Result<Bytes, Abort>,
     ) -> Result<Vote, Error> {
         let abort = match reply {
             Ok(reply) => {
-                self.prepare(transaction, info).await?;
+                self.prepare(transaction, outcomes, info).await?;
                 return Ok(Vote::Yes(reply));
             }
             Err(abort) => abort,
@@ -104,20 +107,25 @@ impl Participant {
     ///
     /// If a statement has failed before and the program has ignored that, `PREPARE TRANSACTION`
     /// rolls back without an error. So the branch is looked for afterwards.
-    async fn prepare(&self, transaction: Transaction<'_>, info: BranchInfo) -> Result<(), Error> {
+    async fn prepare(
+        &self,
+        transaction: Transaction<'_>,
+        outcomes: &Outcomes,
+        info: BranchInfo,
+    ) -> Result<(), Error> {
         let shared = &*self.shared;
-        let name = shared.names.name(info);
+        let name = outcomes.names.name(info);
         let prepare = format!("PREPARE TRANSACTION '{name}'");
         // Only the role that prepares a branch may end it. Deferred triggers still run as the role
         // that the program has chosen.
         let reset = format!(
-            "SET CONSTRAINTS ALL IMMEDIATE; RESET SESSION AUTHORIZATION; RESET ROLE; {DURABLE_COMMITS}"
+            "SET CONSTRAINTS ALL IMMEDIATE; RESET SESSION AUTHORIZATION; RESET ROLE; {DURABLE_COMMIT}"
         );
         // They are sent together, and the server carries them out in this order.
         let (was_reset, inserted, prepared, found) = tokio::join!(
             biased;
             transaction.batch_execute(&reset),
-            shared.outcomes.insert(&transaction, info.id),
+            outcomes.insert(&transaction, info.id),
             transaction.batch_execute(&prepare),
             list(transaction.client(), &name),
         );

@@ -2,25 +2,24 @@
 
 use std::{future::IntoFuture, pin::Pin, sync::Arc, time::Duration};
 
+use tokio::time::timeout;
 use tokio_postgres::{
-    Client, Config, IsolationLevel, NoTls, Socket,
+    Config, IsolationLevel, Socket,
     tls::{MakeTlsConnect, TlsConnect},
 };
 
 use super::{
-    Participant, Shared, connection_string,
+    Participant, Shared, TIME_LIMIT,
     error::Error,
-    names::Names,
-    outcomes::{self, Outcomes, create_table},
-    pool::{Connector, Opener, Pool},
-    tls::TlsOptions,
-    within_time_limit,
+    outcomes,
+    pool::{Opener, Pool},
 };
 use crate::{
     base::{
         error::{Code, Error as NodeError, Result as NodeResult},
         postgres::Limits,
     },
+    net::postgres::{Connector, Dialer, Options},
     node::Node,
     transactions::service::Service,
 };
@@ -28,16 +27,15 @@ use crate::{
 /// The maximum number of connections for statements, unless the program sets another one.
 const CONNECTIONS: usize = 8;
 
-type WithTls = Box<dyn FnOnce(Config) -> Arc<dyn Connector> + Send>;
-
 /// A database about to take part in the transactions of a node: `.await` connects to it.
 #[must_use = "a database takes part once this is awaited"]
 pub struct Connecting {
     node: Node,
     name: String,
-    config: Result<(Config, Option<TlsOptions>), String>,
+    options: Result<Options, String>,
     /// The encryption that the program has chosen.
-    tls: Option<WithTls>,
+    tls: Option<Arc<dyn Connector>>,
+    is_lazy: bool,
     connections: usize,
     limits: Limits,
     isolation_level: IsolationLevel,
@@ -48,8 +46,7 @@ impl Node {
     /// Lets a PostgreSQL database take part in the transactions of this node: see
     /// [`transaction::postgres`](crate::transaction::postgres).
     ///
-    /// `config` is a connection string of [`tokio_postgres`]: `host=localhost user=bank`, or a URL.
-    /// It may also have libpq's options `sslmode`, `sslrootcert`, `sslcert` and `sslkey`.
+    /// `config` is a connection string of libpq: `host=localhost user=bank`, or a URL.
     /// The node creates the table `transaction_outcome` if it does not exist.
     ///
     /// All nodes of the cluster must connect to the database under the same name and as the same
@@ -59,13 +56,15 @@ impl Node {
     /// # Errors
     /// [`Code::Config`] if the connection string is invalid, or if the server allows no prepared
     /// transactions. [`Code::GroupExists`] if the node has a participant of this name.
-    /// [`Code::Application`] if the database cannot be reached, or refuses.
+    /// [`Code::Application`] if the database cannot be reached, or refuses, unless you call
+    /// [`Connecting::lazy`].
     pub fn postgres(&self, name: impl Into<String>, config: impl AsRef<str>) -> Connecting {
         Connecting {
             node: self.clone(),
             name: name.into(),
-            config: connection_string::parse(config.as_ref()),
+            options: Options::parse(config.as_ref()),
             tls: None,
+            is_lazy: false,
             connections: CONNECTIONS,
             limits: Limits::default(),
             isolation_level: IsolationLevel::ReadCommitted,
@@ -75,6 +74,14 @@ impl Node {
 }
 
 impl Connecting {
+    /// Lets the node start while the database is down. `.await` then checks only the connection
+    /// string and its files, and the node connects in the background. Until it has, transactions
+    /// with the database fail, and the log and `doctor` say why.
+    pub fn lazy(mut self) -> Self {
+        self.is_lazy = true;
+        self
+    }
+
     /// Encrypts the connections with another library, such as `postgres-native-tls`. It then checks
     /// the certificates, whatever the connection string says.
     pub fn tls<T>(mut self, tls: T) -> Self
@@ -84,15 +91,15 @@ impl Connecting {
         T::TlsConnect: Send,
         <T::TlsConnect as TlsConnect<Socket>>::Future: Send,
     {
-        self.tls = Some(Box::new(|config| Arc::new((config, tls))));
+        self.tls = Some(Arc::new(tls));
         self
     }
 
     /// Changes the configuration, for example to set a password that the connection string lacks:
     /// `.configure(|config| { config.password(password); })`.
     pub fn configure(mut self, change: impl FnOnce(&mut Config)) -> Self {
-        if let Ok((config, _)) = &mut self.config {
-            change(config);
+        if let Ok(options) = &mut self.options {
+            change(&mut options.config);
         }
         self
     }
@@ -150,31 +157,28 @@ impl Connecting {
             );
             NodeError::new(Code::Config, message)
         };
-        let connector: Arc<dyn Connector> = match (self.config.map_err(invalid)?, self.tls) {
-            ((config, _), Some(with_tls)) => with_tls(config),
-            ((config, Some(tls)), None) => Arc::new((config, tls.connector().map_err(invalid)?)),
-            ((config, None), None) => Arc::new((config, NoTls)),
+        let dialer = Dialer::new(self.options.map_err(invalid)?, self.tls).map_err(invalid)?;
+        let time_limit = dialer.search_time().saturating_add(TIME_LIMIT);
+        let opener = Opener {
+            dialer,
+            arbiter: node.arbiter(),
+            cluster: Arc::clone(&node.shared.cluster),
+            participant: name.clone(),
+            outcomes_kept: self.outcomes_kept,
+            outcomes: Arc::default(),
         };
-        let mut opener = Opener { connector, arbiter: node.arbiter(), note_timeline: None };
-        let schema = within_time_limit(async {
-            let pool = Pool::new(opener.clone(), 1);
-            let connection = pool.connection().await?;
-            let schema = prepare_database(&connection).await?;
-            connection.keep();
-            Ok(schema)
-        });
-        let schema = schema.await.map_err(|error| {
-            NodeError::from(error).with_prefix(&format!("the database {name:?} cannot be used: "))
-        })?;
-        let names = Names::new(&node.shared.cluster, &name, &schema);
-        let outcomes = Outcomes::new(&schema, names, self.outcomes_kept);
-        opener.note_timeline = Some(outcomes.note_timeline());
         let [branches, endings] = [(); 2].map(|()| Pool::new(opener.clone(), connections));
+        if !self.is_lazy {
+            let unusable = |error| {
+                NodeError::from(error)
+                    .with_prefix(&format!("the database {name:?} cannot be used: "))
+            };
+            let opened = timeout(time_limit, endings.connection()).await;
+            opened.unwrap_or(Err(Error::Late(time_limit))).map_err(unusable)?.keep();
+        }
         let participant = Participant {
             shared: Arc::new(Shared {
                 name: name.clone(),
-                names,
-                outcomes,
                 limits: self.limits,
                 isolation_level: self.isolation_level,
                 branches,
@@ -185,16 +189,6 @@ impl Connecting {
         };
         node.participant(name, participant)
     }
-}
-
-/// Checks that the server allows prepared transactions, and creates the table of the participant.
-/// Returns the table's schema.
-async fn prepare_database(client: &Client) -> Result<String, Error> {
-    let limit = client.query_typed_one("SHOW max_prepared_transactions", &[]).await?;
-    if limit.try_get::<_, &str>(0)? == "0" {
-        return Err(Error::Disabled);
-    }
-    create_table(client).await
 }
 
 impl std::fmt::Debug for Connecting {

@@ -62,6 +62,9 @@ pub enum Error {
     /// The node is stopping.
     #[error("the node is stopping; call another node")]
     Stopping,
+    /// No host has accepted a connection, or only a standby has.
+    #[error("cannot connect to the database: {0}")]
+    Unreachable(String),
 }
 
 impl Error {
@@ -114,9 +117,11 @@ impl From<Error> for NodeError {
             Error::RolledBack { .. } => Code::UnknownTransaction,
             Error::Late(_) => Code::Deadline,
             Error::Stopping => Code::Stopping,
-            Error::Ended | Error::Panicked | Error::Failed(_) | Error::Database(_) => {
-                Code::Application
-            }
+            Error::Ended
+            | Error::Panicked
+            | Error::Failed(_)
+            | Error::Database(_)
+            | Error::Unreachable(_) => Code::Application,
         };
         Self::new(code, error.to_string()).with_outcome(Outcome::Unknown)
     }

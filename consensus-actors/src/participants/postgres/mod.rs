@@ -49,6 +49,8 @@
 //!   serializable, as transactions of groups are.
 //! * A transaction returns when its decision is stored. A moment later the database commits.
 //!   Until then, a plain `SELECT` returns the old rows, and `SELECT .. FOR SHARE` waits.
+//! * If the server has synchronous standbys, a branch counts as prepared or ended only when they
+//!   have that, even if a timeout or an operator has cancelled the wait.
 //! * A prepared branch keeps its locks until the decision is known. If the home group has no
 //!   leader, that may take long. The locks survive a restart of the server.
 //!
@@ -61,13 +63,10 @@
 
 mod branch;
 mod connecting;
-mod connection_string;
 mod error;
 mod names;
-mod old_certificates;
 mod outcomes;
 mod pool;
-mod tls;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -81,7 +80,7 @@ use tokio::time::timeout;
 pub use tokio_postgres;
 use tokio_postgres::{Client, IsolationLevel, error::SqlState, types::Type};
 
-use self::{branch::into_vote, names::Names, outcomes::Outcomes, pool::Pool};
+use self::{branch::into_vote, pool::Pool};
 pub use self::{connecting::Connecting, error::Error};
 pub use crate::saga::postgres::Abort;
 use crate::{
@@ -113,8 +112,6 @@ pub struct Participant {
 
 struct Shared {
     name: String,
-    names: Names,
-    outcomes: Outcomes,
     limits: Limits,
     isolation_level: IsolationLevel,
     /// The connections for the statements of branches.
@@ -145,7 +142,7 @@ impl Participant {
     /// # Errors
     /// [`Error::RolledBack`] if the branch was rolled back. After other errors, repeat it.
     pub async fn commit_prepared(&self, id: TransactionId) -> Result<(), Error> {
-        within_time_limit(self.end(id, Decision::Commit)).await
+        self.within_time_limit(self.end(id, Decision::Commit)).await
     }
 
     /// Rolls back the prepared branch of a transaction. Does nothing if there is none. The node
@@ -154,24 +151,23 @@ impl Participant {
     /// # Errors
     /// If the branch may still be there. Then repeat it.
     pub async fn rollback_prepared(&self, id: TransactionId) -> Result<(), Error> {
-        within_time_limit(self.end(id, Decision::Abort)).await
+        self.within_time_limit(self.end(id, Decision::Abort)).await
     }
 
     async fn end(&self, id: TransactionId, decision: Decision) -> Result<(), Error> {
         let shared = &*self.shared;
         let connection = shared.endings.connection().await?;
+        let outcomes = connection.outcomes();
         let client = &*connection;
         let known = lock(&shared.prepared).remove(&id);
         let name = match known {
             Some(name) => Some(name),
-            None => list(client, &shared.names.prefix_of(id)).await?.pop(),
+            None => list(client, &outcomes.names.prefix_of(id)).await?.pop(),
         };
         let is_ended = match name {
             Some(name) => {
                 // The log comes first: the answer to the rollback may be lost.
-                if decision == Decision::Abort
-                    && shared.outcomes.precedes_failover(client, &name).await?
-                {
+                if decision == Decision::Abort && outcomes.precedes_failover(client, &name).await? {
                     tracing::error!(
                         participant = %shared.name, transaction = %id,
                         "a branch without a decision is rolled back after a failover of the \
@@ -184,11 +180,12 @@ impl Participant {
             None => false,
         };
         // An aborted branch may never have been prepared.
-        if !is_ended
-            && decision == Decision::Commit
-            && !shared.outcomes.is_committed(client, id).await?
-        {
-            let confirmation = shared.outcomes.confirmation(id);
+        let is_lost =
+            !is_ended && decision == Decision::Commit && !outcomes.is_committed(client, id).await?;
+        // This also keeps a former primary from reporting the branches of its successor as lost.
+        outcomes.await_standbys(client).await?;
+        if is_lost {
+            let confirmation = outcomes.confirmation(id);
             let error = Error::RolledBack { id, confirmation };
             tracing::error!(participant = %shared.name, transaction = %id, "{error}");
             return Err(error);
@@ -200,11 +197,16 @@ impl Participant {
     async fn list_in_doubt(&self) -> Result<Vec<BranchInfo>, Error> {
         let shared = &*self.shared;
         let connection = shared.endings.connection().await?;
-        let names = list(&connection, &shared.names.prefix()).await?;
+        let outcomes = connection.outcomes();
+        if connection.query_typed_one("SELECT pg_is_in_recovery()", &[]).await?.try_get(0)? {
+            let reason = "only a standby answers; promote it, or name the primary in `host`";
+            return Err(Error::Unreachable(reason.to_owned()));
+        }
+        let names = list(&connection, &outcomes.names.prefix()).await?;
         let mut in_doubt = Vec::new();
         let mut unreadable = BTreeSet::new();
         for name in names {
-            match shared.names.parse(&name) {
+            match outcomes.names.parse(&name) {
                 Some(branch) => in_doubt.push(branch),
                 None => {
                     unreadable.insert(name);
@@ -219,14 +221,31 @@ impl Participant {
                  keeps its locks; end it with COMMIT PREPARED or ROLLBACK PREPARED"
             );
         }
-        match shared.outcomes.delete_old(&connection).await {
+        match outcomes.delete_old(&connection).await {
             Ok(()) => connection.keep(),
             Err(error) => {
                 let error = Error::Database(error);
                 tracing::debug!(participant = %shared.name, "cannot delete old outcomes: {error}");
             }
         }
+        // An old connection keeps working when the server refuses new ones, as after a change of
+        // the password. That must be reported, but must not keep branches from being ended.
+        if in_doubt.is_empty() && shared.branches.is_empty() {
+            shared.branches.connection().await?.keep();
+        }
         Ok(in_doubt)
+    }
+
+    async fn within_time_limit<T>(
+        &self,
+        work: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        timeout(TIME_LIMIT, work).await.unwrap_or_else(|_| {
+            // If the server hangs, each further connection to it would take as long to fail.
+            self.shared.branches.close_idle_connections();
+            self.shared.endings.close_idle_connections();
+            Err(Error::Late(TIME_LIMIT))
+        })
     }
 }
 
@@ -251,10 +270,6 @@ async fn list(client: &Client, prefix: &str) -> Result<Vec<String>, Error> {
     Ok(rows.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>()?)
 }
 
-async fn within_time_limit<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-    timeout(TIME_LIMIT, work).await.unwrap_or(Err(Error::Late(TIME_LIMIT)))
-}
-
 impl participant::Participant for Participant {
     fn prepare(&self, info: BranchInfo, request: Bytes) -> ParticipantFuture<'_, NodeResult<Vote>> {
         Box::pin(async move {
@@ -273,6 +288,6 @@ impl participant::Participant for Participant {
     }
 
     fn in_doubt(&self) -> ParticipantFuture<'_, NodeResult<Vec<BranchInfo>>> {
-        Box::pin(async move { Ok(within_time_limit(self.list_in_doubt()).await?) })
+        Box::pin(async move { Ok(self.within_time_limit(self.list_in_doubt()).await?) })
     }
 }

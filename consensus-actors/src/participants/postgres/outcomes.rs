@@ -26,7 +26,7 @@ use tokio_postgres::{Client, Transaction, types::Type};
 
 use super::{error::Error, names::Names};
 use crate::base::{
-    postgres::{creating, quoted},
+    postgres::{DURABLE_COMMIT, creating, quoted},
     sync::lock,
 };
 
@@ -55,7 +55,7 @@ const DELETED_AT_ONCE: u64 = 1_000;
 
 /// The rows of one participant.
 pub(super) struct Outcomes {
-    names: Names,
+    pub(super) names: Names,
     table: String,
     insert: String,
     renew: String,
@@ -124,6 +124,30 @@ impl Outcomes {
         Ok(client.execute_typed(&self.renew, &values).await? > 0)
     }
 
+    /// Waits until the synchronous standbys have all that this server has committed so far.
+    ///
+    /// A branch that is gone here may still be prepared there: its end may have stopped waiting, or
+    /// the server may have restarted meanwhile. Standbys get the log in order, so it is enough that
+    /// a later commit has waited for them. If that stops waiting, the connection reports an error.
+    pub(super) async fn await_standbys(
+        &self,
+        client: &Client,
+    ) -> Result<(), tokio_postgres::Error> {
+        let standbys = client.query_typed_one("SHOW synchronous_standby_names", &[]).await?;
+        if standbys.try_get::<_, &str>(0)?.is_empty() {
+            return Ok(());
+        }
+        // A transaction waits only if it has written something, even if it has undone that.
+        let table = &self.table;
+        let row = format!("({}, lpad(pg_backend_pid()::text, 32, 'f')::uuid)", self.names.number());
+        let statements = format!(
+            "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; {DURABLE_COMMIT}; \
+             SAVEPOINT unwritten; INSERT INTO {table} (participant, id) VALUES {row}; \
+             ROLLBACK TO unwritten; COMMIT"
+        );
+        client.batch_execute(&statements).await
+    }
+
     /// Returns the statement with which an operator says that a branch was committed by hand.
     pub(super) fn confirmation(&self, id: TransactionId) -> String {
         let table = &self.table;
@@ -131,10 +155,12 @@ impl Outcomes {
         format!("INSERT INTO {table} (participant, id) VALUES ({number}, '{id}')")
     }
 
-    /// Returns the statement that adds the row of the server's timeline.
+    /// Returns the statement that adds the row of the server's timeline. It does not wait for a
+    /// standby, which a server may lack just after its promotion.
     pub(super) fn note_timeline(&self) -> String {
         format!(
-            "INSERT INTO {} (participant, id) SELECT {}, lpad(timeline, 32, '0')::uuid \
+            "SET LOCAL synchronous_commit = local; \
+             INSERT INTO {} (participant, id) SELECT {}, lpad(timeline, 32, '0')::uuid \
              FROM left(pg_walfile_name(pg_current_wal_lsn()), 8) AS timeline \
              WHERE timeline <> '00000001' ON CONFLICT DO NOTHING",
             self.table,

@@ -5,20 +5,21 @@
 
 use std::{
     ops::{Deref, DerefMut},
-    pin::Pin,
     sync::Arc,
     time::Duration,
 };
 
 use actix::ArbiterHandle;
 use deadpool::managed::{self, Metrics, Object, PoolError, QueueMode, RecycleError, RecycleResult};
-use tokio::{sync::oneshot, time::timeout};
-use tokio_postgres::{
-    CancelToken, Client, Config, Socket,
-    tls::{MakeTlsConnect, TlsConnect},
-};
+use tokio::sync::OnceCell;
+use tokio_postgres::Client;
 
-use super::{TIME_LIMIT, error::Error};
+use super::{
+    error::Error,
+    names::Names,
+    outcomes::{Outcomes, create_table},
+};
+use crate::net::postgres::{self, Dialer};
 
 /// After this time without use a connection is not used again. A firewall may have dropped it
 /// without telling anybody.
@@ -27,82 +28,50 @@ const UNUSED_MAX: Duration = Duration::from_secs(60);
 /// No server allows more connections.
 const CONNECTIONS_MAX: usize = 1 << 18;
 
-/// Makes a session confirm a commit only when its synchronous standbys have it, whatever the
-/// defaults of its role are.
-pub(super) const DURABLE_COMMITS: &str = "SELECT set_config('synchronous_commit', 'on', false) \
-                                          WHERE current_setting('synchronous_commit') <> 'remote_apply'";
+/// Makes `COMMIT PREPARED` wait for the synchronous standbys, whatever the defaults of the role are.
+/// That statement runs outside of transactions, so this must be a setting of the session.
+const DURABLE_SESSION: &str = "SELECT set_config('synchronous_commit', 'on', false) \
+                               WHERE current_setting('synchronous_commit') <> 'remote_apply'";
 
-type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
-
-/// The channel for the client of a new connection.
-type Opened = oneshot::Sender<Result<Client, tokio_postgres::Error>>;
-
-/// The way to a server, without the type of its encryption.
-pub(super) trait Connector: Send + Sync {
-    /// Opens a connection and sends its client to the channel. Then it carries out what the client
-    /// requests, until the client is dropped.
-    fn connect(&self, opened: Opened) -> Task;
-
-    /// Cancels the statement that a connection runs, if any.
-    fn cancel(&self, token: CancelToken) -> Task;
-}
-
-impl<T> Connector for (Config, T)
-where
-    T: MakeTlsConnect<Socket> + Clone + Send + Sync + 'static,
-    T::Stream: Send,
-    T::TlsConnect: Send,
-    <T::TlsConnect as TlsConnect<Socket>>::Future: Send,
-{
-    fn connect(&self, opened: Opened) -> Task {
-        let (config, tls) = self.clone();
-        Box::pin(async move {
-            match config.connect(tls).await {
-                Ok((client, connection)) => {
-                    opened.send(Ok(client)).ok();
-                    // If the connection is lost, the client reports it.
-                    connection.await.ok();
-                }
-                Err(error) => {
-                    opened.send(Err(error)).ok();
-                }
-            }
-        })
-    }
-
-    fn cancel(&self, token: CancelToken) -> Task {
-        let tls = self.1.clone();
-        // If the server cannot be reached, it ends the statement when it notices that.
-        Box::pin(async move { drop(timeout(TIME_LIMIT, token.cancel_query(tls)).await) })
-    }
-}
-
-/// Opens the connections of a pool.
+/// Opens the connections of a participant's pools.
 #[derive(Clone)]
 pub(super) struct Opener {
-    pub(super) connector: Arc<dyn Connector>,
+    pub(super) dialer: Arc<Dialer>,
     pub(super) arbiter: ArbiterHandle,
-    /// The statement that notes the server's timeline, once its table exists.
-    pub(super) note_timeline: Option<String>,
+    pub(super) cluster: Arc<str>,
+    pub(super) participant: String,
+    pub(super) outcomes_kept: Duration,
+    /// The first connection sets this, because it depends on the schema that has the table.
+    pub(super) outcomes: Arc<OnceCell<Outcomes>>,
+}
+
+impl Opener {
+    /// Checks that the server allows prepared transactions, and creates the participant's table.
+    async fn prepare_database(&self, client: &Client) -> Result<Outcomes, Error> {
+        let limit = client.query_typed_one("SHOW max_prepared_transactions", &[]).await?;
+        if limit.try_get::<_, &str>(0)? == "0" {
+            return Err(Error::Disabled);
+        }
+        let schema = create_table(client).await?;
+        let names = Names::new(&self.cluster, &self.participant, &schema);
+        Ok(Outcomes::new(&schema, names, self.outcomes_kept))
+    }
 }
 
 impl managed::Manager for Opener {
-    type Type = Client;
+    type Type = postgres::Connection;
     type Error = Error;
 
-    async fn create(&self) -> Result<Client, Error> {
-        let (opened, client) = oneshot::channel();
-        self.arbiter.spawn(self.connector.connect(opened));
-        let client = client.await.map_err(|_| Error::Stopping)??;
-        client.batch_execute(DURABLE_COMMITS).await?;
-        if let Some(statement) = &self.note_timeline {
-            // Some managed servers do not tell their timeline.
-            client.batch_execute(statement).await.ok();
-        }
+    async fn create(&self) -> Result<Self::Type, Error> {
+        let client = self.dialer.connect(Some(&self.arbiter)).await.map_err(Error::Unreachable)?;
+        client.batch_execute(DURABLE_SESSION).await?;
+        let outcomes = self.outcomes.get_or_try_init(|| self.prepare_database(&client)).await?;
+        // Some managed servers do not tell their timeline.
+        client.batch_execute(&outcomes.note_timeline()).await.ok();
         Ok(client)
     }
 
-    async fn recycle(&self, client: &mut Client, metrics: &Metrics) -> RecycleResult<Error> {
+    async fn recycle(&self, client: &mut Self::Type, metrics: &Metrics) -> RecycleResult<Error> {
         let is_usable = !client.is_closed() && metrics.last_used() < UNUSED_MAX;
         if is_usable { Ok(()) } else { Err(RecycleError::message("it may be closed")) }
     }
@@ -133,9 +102,21 @@ impl Pool {
             Err(_) => Err(Error::Stopping),
         }
     }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.status().size == 0
+    }
+
+    pub(super) fn close_idle_connections(&self) {
+        self.0.retain(|_, _| false);
+    }
 }
 
-impl Connection<'_> {
+impl<'a> Connection<'a> {
+    pub(super) fn outcomes(&self) -> &'a Outcomes {
+        self.opener.outcomes.get().expect("opening a connection sets it")
+    }
+
     /// Leaves the connection to the next user. Its session must not be in a transaction.
     pub(super) fn keep(mut self) {
         self.client = None;
@@ -158,10 +139,7 @@ impl DerefMut for Connection<'_> {
 
 impl Drop for Connection<'_> {
     fn drop(&mut self) {
-        if let Some(client) =
-            self.client.take().map(Object::take).filter(|client| !client.is_closed())
-        {
-            self.opener.arbiter.spawn(self.opener.connector.cancel(client.cancel_token()));
-        }
+        // Taking it out of the pool closes it.
+        drop(self.client.take().map(Object::take));
     }
 }

@@ -8,9 +8,8 @@ use tokio_postgres::error::SqlState;
 use super::super::{Guarded, PAYLOAD_BYTES_MAX, StepOutcome, Undo};
 use crate::base::postgres::full_message;
 
-/// Why a step was neither carried out nor refused. The effect is rolled back, except for
-/// [`Error::Commit`], where that is not known. In all cases the outcome is unknown: the step is
-/// requested again, and the barrier then finds whatever was committed.
+/// Why a step was neither carried out nor refused. The outcome is unknown: the step is requested
+/// again, and the barrier then finds whatever was committed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -50,6 +49,15 @@ pub enum Error {
     /// A number that does not fit into the tables, or a row that the barrier did not write.
     #[error("the barrier cannot use its tables: {0}")]
     Odd(String),
+    /// No host has accepted a connection.
+    #[error("cannot connect to the database: {0}")]
+    Unreachable(String),
+    /// The step is committed on the server, but a failover may still lose it.
+    #[error(
+        "the synchronous standby of the database has not confirmed the commit; send the request \
+         again, and if the standby is only slow, grant pg_read_all_stats to the database user"
+    )]
+    Unreplicated,
 }
 
 impl Error {
@@ -85,9 +93,12 @@ impl From<Result<Guarded<()>, Error>> for Undo {
 impl ResponseError for Error {
     fn status_code(&self) -> StatusCode {
         match self {
-            Self::Busy(_) | Self::Database(_) | Self::Commit(_) | Self::Effect(_) => {
-                StatusCode::SERVICE_UNAVAILABLE
-            }
+            Self::Busy(_)
+            | Self::Database(_)
+            | Self::Commit(_)
+            | Self::Effect(_)
+            | Self::Unreachable(_)
+            | Self::Unreplicated => StatusCode::SERVICE_UNAVAILABLE,
             Self::NoTables(_) | Self::Unencodable(_) | Self::TooLarge(_) | Self::Odd(_) => {
                 StatusCode::INTERNAL_SERVER_ERROR
             }

@@ -48,6 +48,7 @@
 //! * An executor that was replaced commits nothing after the database has received a request of the
 //!   next one.
 //! * If the reply to a commit is lost, the outcome is unknown. The next attempt finds the result.
+//! * If the server has synchronous standbys, a step is answered only when they have its commit.
 //! * A program that is suspended during a transaction loses the transaction after
 //!   [`Barrier::idle`], so that it does not block others.
 //!
@@ -55,28 +56,42 @@
 //!
 //! The effects are only as durable as the setup of the database. If a lagging replica becomes the
 //! primary, it lacks the latest effects and their rows, but the sagas treat them as done.
+//!
+//! Open your connections with [`Database`], or grant their role `pg_read_all_stats`. With neither,
+//! the barrier misses that a standby lacks a step if its commit is cancelled, and the barrier's
+//! next one too, within half a second.
 
+mod database;
 mod error;
+mod standbys;
 mod tables;
 
-use std::time::Duration;
+use std::{sync::Once, time::Duration};
 
 use bytes::Bytes;
 #[cfg(feature = "mutants")]
 use consensus_core::saga::Mutant;
 use consensus_core::saga::{self as core, Admission, Answer, Op, Request};
 use serde::{Serialize, de::DeserializeOwned};
+use tokio::time::Instant;
 pub use tokio_postgres;
 use tokio_postgres::{Client, IsolationLevel, Transaction};
 
-pub use self::error::{Abort, Error};
-use self::tables::{StatementError, Tables};
+pub use self::{
+    database::Database,
+    error::{Abort, Error},
+};
+use self::{
+    standbys::{Standbys, await_standbys},
+    tables::{StatementError, Tables},
+};
 use super::{
     guard::{Guarded, replayed},
     outcome::{PAYLOAD_BYTES_MAX, truncate_cause},
 };
+pub use crate::net::postgres::Connection;
 use crate::{
-    base::postgres::Limits,
+    base::postgres::{DURABLE_COMMIT, Limits},
     group::calls::encoding::{decode, encode},
 };
 
@@ -89,6 +104,9 @@ const TRIED_BY_ONE_OF: u128 = 64;
 /// The deletion waits for steps that are under way, and new steps wait for the deletion. So it
 /// waits for at most [`Barrier::lock_timeout`] divided by this number.
 const CLEANUP_TIMEOUT_DIVISOR: u32 = 20;
+
+/// A commit that takes longer than this may have been cancelled by a person or a watchdog.
+const PROMPT_COMMIT: Duration = Duration::from_millis(500);
 
 /// The memory of a participant, in two tables of its database: `saga_barrier` has a row for each
 /// step, and `saga_epoch` a row for each coordinator.
@@ -248,7 +266,11 @@ impl Barrier {
         let output = match memory.admit(of) {
             Admission::Run(output) => output,
             Admission::Replay(answer) => {
-                self.commit(transaction, &memory, of).await?;
+                // The standbys may lack the first commit. They have it if they have this one.
+                let has_standbys = self.commit_step(transaction, &memory, of).await?;
+                if has_standbys {
+                    self.confirm_replication(client, of).await?;
+                }
                 return Ok(replayed(of.key.op, answer));
             }
             Admission::Busy | Admission::Sealed | Admission::Stale { .. } => {
@@ -271,7 +293,10 @@ impl Barrier {
             Err(Abort::Failed(error)) => return Err(error),
         };
         memory.finish(of, Some(answer));
-        self.commit(transaction, &memory, of).await?;
+        let has_standbys = self.commit_step(transaction, &memory, of).await?;
+        if has_standbys {
+            self.confirm_replication(client, of).await?;
+        }
         self.delete_ended(client, of, heard).await;
         Ok(reply)
     }
@@ -300,7 +325,7 @@ impl Barrier {
     async fn raise_epoch(&self, client: &mut Client, of: Request) -> Result<(), Error> {
         let transaction = self.begin(client, self.limits).await?;
         self.tables.raise_epoch(&transaction, of).await.map_err(|error| self.to_error(error))?;
-        transaction.commit().await.map_err(Error::Commit)
+        commit_durably(transaction).await.map(drop)
     }
 
     /// Deletes the rows of ended sagas, once there are enough of them. The step is already
@@ -332,18 +357,40 @@ impl Barrier {
         memory
     }
 
-    /// Writes the new state of a step, and commits the transaction.
-    async fn commit(
+    /// Writes the new state of a step, and commits the transaction. Returns whether the server has
+    /// synchronous standbys.
+    async fn commit_step(
         &self,
         transaction: Transaction<'_>,
         memory: &core::Barrier,
         of: Request,
-    ) -> Result<(), Error> {
+    ) -> Result<bool, Error> {
         if let Some(row) = memory.row(of) {
             let noted = self.tables.update_step(&transaction, of, row).await;
             noted.map_err(|error| self.to_error(error))?;
         }
-        transaction.commit().await.map_err(Error::Commit)
+        commit_durably(transaction).await
+    }
+
+    /// Checks that the synchronous standbys have what this client has committed.
+    async fn confirm_replication(&self, client: &mut Client, of: Request) -> Result<(), Error> {
+        static WARNING: Once = Once::new();
+        // Our own connections have already turned a cancelled wait into an error.
+        if Connection::owns(client) || await_standbys(client).await? == Standbys::CaughtUp {
+            return Ok(());
+        }
+        WARNING.call_once(|| {
+            tracing::warn!(
+                "a barrier cannot see how far the synchronous standby is; connect with \
+                 saga::postgres::Database, or grant pg_read_all_stats to the database user"
+            );
+        });
+        // Locking a row writes to the server's log, so this commit waits for the standbys again.
+        let transaction = self.begin(client, self.limits).await?;
+        self.read_epoch(&transaction, of).await?;
+        let began = Instant::now();
+        commit_durably(transaction).await?;
+        if began.elapsed() > PROMPT_COMMIT { Err(Error::Unreplicated) } else { Ok(()) }
     }
 
     fn to_error(&self, error: impl Into<StatementError>) -> Error {
@@ -352,6 +399,13 @@ impl Barrier {
             StatementError::Odd(what) => Error::Odd(what),
         }
     }
+}
+
+/// Commits a transaction. Returns whether the server has synchronous standbys.
+async fn commit_durably(transaction: Transaction<'_>) -> Result<bool, Error> {
+    let row = transaction.query_typed_one(DURABLE_COMMIT, &[]).await.map_err(Error::Database)?;
+    transaction.commit().await.map_err(Error::Commit)?;
+    Ok(row.get(0))
 }
 
 /// Encodes the output of a step, if it fits into the log of the saga.

@@ -1,0 +1,146 @@
+//! One connection to a server, and the task that reads and writes its socket.
+
+use std::{
+    collections::BTreeSet,
+    fmt,
+    future::poll_fn,
+    ops::{Deref, DerefMut},
+    ptr,
+    sync::Mutex,
+    time::Duration,
+};
+
+use futures_util::future::BoxFuture;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    sync::oneshot,
+    time::{sleep, timeout},
+};
+use tokio_postgres::{
+    AsyncMessage, Client, Config, Error, Socket,
+    error::{DbError, Severity},
+    tls::{MakeTlsConnect, TlsConnect},
+};
+
+use crate::base::sync::lock;
+
+/// How long a dropped connection may take to end its session properly. If it takes longer, a statement
+/// is probably still running, and would keep its locks.
+const CLOSE_TIME_LIMIT: Duration = Duration::from_millis(100);
+
+/// How long the request to cancel a statement may take.
+const CANCEL_TIME_LIMIT: Duration = Duration::from_secs(10);
+
+/// The addresses of the clients of all open [`Connection`]s. A barrier gets only a `&Client`, and
+/// has no other way to tell where that comes from.
+static OWN_CLIENTS: Mutex<BTreeSet<usize>> = Mutex::new(BTreeSet::new());
+
+/// A connection to a database, which dereferences to a client of [`tokio_postgres`].
+///
+/// Dropping it cancels its statement and closes its socket, even if the server hangs. If the server
+/// stops waiting for its synchronous standby during a commit, the connection closes, so that the
+/// commit returns an error.
+pub struct Connection {
+    /// It is boxed so that its address stays the same.
+    client: Box<Client>,
+    /// Its drop ends the task of the socket.
+    _in_use: oneshot::Sender<()>,
+}
+
+impl Connection {
+    /// Returns whether a client belongs to a connection of this type.
+    pub(crate) fn owns(client: &Client) -> bool {
+        lock(&OWN_CLIENTS).contains(&address_of(client))
+    }
+}
+
+fn address_of(client: &Client) -> usize {
+    ptr::from_ref(client).addr()
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        lock(&OWN_CLIENTS).remove(&address_of(&self.client));
+    }
+}
+
+impl Deref for Connection {
+    type Target = Client;
+
+    fn deref(&self) -> &Client {
+        &self.client
+    }
+}
+
+impl DerefMut for Connection {
+    fn deref_mut(&mut self) -> &mut Client {
+        &mut self.client
+    }
+}
+
+impl fmt::Debug for Connection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Connection").finish_non_exhaustive()
+    }
+}
+
+/// A library for TLS, without its type.
+pub(crate) trait Connector: Send + Sync {
+    /// Opens a connection, whose task runs on the caller's runtime.
+    fn connect<'a>(&'a self, config: &'a Config) -> BoxFuture<'a, Result<Connection, Error>>;
+}
+
+impl<T> Connector for T
+where
+    T: MakeTlsConnect<Socket> + Clone + Send + Sync + 'static,
+    T::Stream: Send,
+    T::TlsConnect: Send,
+    <T::TlsConnect as TlsConnect<Socket>>::Future: Send,
+{
+    fn connect<'a>(&'a self, config: &'a Config) -> BoxFuture<'a, Result<Connection, Error>> {
+        Box::pin(async move {
+            let (client, socket) = config.connect(self.clone()).await?;
+            let (in_use, dropped) = oneshot::channel();
+            let unused = async {
+                dropped.await.ok();
+                sleep(CLOSE_TIME_LIMIT).await;
+            };
+            let token = client.cancel_token();
+            let tls = self.clone();
+            tokio::spawn(async move {
+                tokio::select! {
+                    biased;
+                    () = serve(socket) => return,
+                    () = unused => {}
+                }
+                timeout(CANCEL_TIME_LIMIT, token.cancel_query(tls)).await.ok();
+            });
+            let client = Box::new(client);
+            lock(&OWN_CLIENTS).insert(address_of(&client));
+            Ok(Connection { client, _in_use: in_use })
+        })
+    }
+}
+
+/// Carries out what the client requests. If the connection is lost, the client reports that.
+async fn serve(
+    mut socket: tokio_postgres::Connection<Socket, impl AsyncRead + AsyncWrite + Unpin>,
+) {
+    while let Some(Ok(message)) = poll_fn(|cx| socket.poll_message(cx)).await {
+        let AsyncMessage::Notice(notice) = message else { continue };
+        if is_about_unconfirmed_commit(&notice) {
+            tracing::warn!(
+                "the database has stopped waiting for its synchronous standby, so a commit does \
+                 not count as durable yet; check the standby"
+            );
+            // The server's next message reports success, and must not reach the client.
+            return;
+        }
+        tracing::debug!("the database says: {notice}");
+    }
+}
+
+/// This warning has no code of its own, and its text is translated. So the source file identifies it.
+fn is_about_unconfirmed_commit(notice: &DbError) -> bool {
+    notice.parsed_severity() == Some(Severity::Warning) && notice.file() == Some("syncrep.c")
+}
