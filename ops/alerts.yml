@@ -73,6 +73,13 @@ groups:
         annotations:
           summary: "A transaction holds locks on {{ $labels.instance }}; run `tx list`"
           runbook: docs/transactions.md
+      - alert: ParticipantDown
+        expr: consensus_participant_up == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot use {{ $labels.participant }}; `doctor` says why"
+          runbook: docs/postgres.md#while-the-database-is-down
       - alert: SagaStuck
         expr: consensus_sagas_stuck > 0
         for: 1m
@@ -101,6 +108,13 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires within 30 days"
           runbook: docs/operating.md#renew-certificates
+      - alert: PublicCertificateExpiring
+        expr: consensus_public_certificate_expiry_days < 7
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The public certificate of {{ $labels.instance }} expires within 7 days"
+          runbook: docs/public-routes.md#with-tls
       - alert: ReloadFailed
         expr: consensus_reload_failed == 1
         for: 5m

@@ -59,6 +59,8 @@ pub(crate) struct NodeStatus {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) disk_stalls: bool,
     pub(crate) tls: Option<TlsStatus>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) public_tls: Option<PublicTlsStatus>,
     /// The groups that are no regions.
     pub(crate) groups: Vec<GroupState>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -89,10 +91,20 @@ pub(crate) struct TlsStatus {
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
+pub(crate) struct PublicTlsStatus {
+    pub(crate) days_left: f64,
+    pub(crate) reload_error: Option<String>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct ParticipantStatus {
     pub(crate) name: String,
     /// `None` if the service is down.
     pub(crate) in_doubt: Option<usize>,
+    /// Why the service is down.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) error: Option<String>,
 }
 
 #[derive(Default, Serialize, Deserialize)]

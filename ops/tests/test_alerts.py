@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.parse import quote
 
+import certificates
 import yaml
 from cluster import OPS, PORTS, Case, Writer, cli, eventually, request, start
 
@@ -37,7 +38,9 @@ class Alerts(Case):
         for node in nodes:
             node.secure()
             node.env["POST"] = "1"
-        evaluate = self.start_prometheus(start(nodes))
+        (lonely,) = self.cluster(1, program="settlement", public_http=f"127.0.0.1:{next(PORTS)}", public_tls_dir=Path("public").resolve())
+        lonely.secure()
+        evaluate = self.start_prometheus([*start(nodes), lonely])
         first.tell("get", first.peer, Path("tls/admin").resolve())
         first.call("add", by=1)
         for panel in json.loads((OPS / "dashboard.json").read_text())["panels"]:
@@ -45,7 +48,7 @@ class Alerts(Case):
         for recorded in "fixture_lines_total", "consensus_proposals_total", "consensus_commit_duration_seconds_sum":
             eventually(lambda recorded=recorded: evaluate(f"{recorded} > 0"))
         # The machine's own disk may be slow.
-        eventually(lambda: not evaluate('ALERTS{alertname!="SlowFsync"}'))
+        eventually(lambda: not evaluate(f'ALERTS{{alertname!="SlowFsync",instance!="{lonely.http}"}}'))
         eventually(lambda: first.cli("doctor", code=None) == "no findings\n")
         untested = {it["alert"] for it in yaml.safe_load(Path("alerts.yml").read_text())["groups"][0]["rules"]}
 
@@ -54,6 +57,13 @@ class Alerts(Case):
             if node:
                 self.assertIn(finding, node.cli("doctor", code=1))
             untested.remove(alert)
+
+        certificates.store("public", certificates.make("shop", hosts=["shop.test"]))
+        lonely.env["DATABASE_URL"] = f"host={Path.cwd()} user=bank"
+        start([lonely])
+        expect("ParticipantDown", lonely, "cannot connect to the database")
+        expect("PublicCertificateExpiring", lonely, "the public certificate of node 1")
+        eventually(lambda: not evaluate('ALERTS{alertname=~"NodeDown|NotReady|NoLeader"}'))
 
         first.cli("regions", "pause")
         first.call("count", "tags/keys/" + "k" * 1000)

@@ -1,8 +1,11 @@
 """The public listener, the auction house behind nginx, and a node inside an axum program."""
 
+import http.client
+import http.server
 import os
 import socket
 import subprocess
+import threading
 from pathlib import Path
 
 import certificates
@@ -68,6 +71,66 @@ class Auction(BrowserCase):
         self.check_the_public_port()
         self.check_that_only_the_program_moves_money()
         self.check_the_page()
+        self.check_many_tabs()
+        self.check_head()
+
+    def test_nginx_avoids_unready_nodes_and_repeats_no_command(self) -> None:
+        ready, seen = {4752, 4753}, []
+
+        class FakeNode(http.server.BaseHTTPRequestHandler):
+            def do_GET(self) -> None:
+                port = self.server.server_port
+                body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+                is_check = self.path.rstrip("?") == "/readyz"
+                if not is_check:
+                    seen.append((port, self.path, body))
+                if self.path != "/crash":
+                    self.send_response_only(503 if is_check and port not in ready else 200)
+                    self.end_headers()
+
+            do_POST = do_PUT = do_DELETE = do_GET
+
+        servers = [self.enterContext(http.server.HTTPServer(("127.0.0.1", port), FakeNode)) for port in (4751, 4752, 4753)]
+        for server in servers:
+            threading.Thread(target=server.serve_forever, daemon=True).start()
+            self.addCleanup(server.shutdown)
+        self.start_nginx()
+        eventually(lambda: request(PROXY, "/"))
+
+        def nodes_that_serve() -> set[int]:
+            seen.clear()
+            for method in ["GET", "POST", "PUT"] * 4:
+                self.assertEqual(request(PROXY, "/a%2Fb?group=c", 7, method=method)[0], 200)
+            self.assertEqual([sent[1:] for sent in seen], [("/a%2Fb?group=c", b"7")] * 12)
+            return {sent[0] for sent in seen}
+
+        self.assertEqual(nodes_that_serve(), {4752, 4753})
+        for method in "POST", "PUT", "DELETE", "GET":
+            seen.clear()
+            self.assertEqual(request(PROXY, "/crash", method=method)[0], 502)
+            self.assertEqual(len(seen) > 1, method == "GET")
+        # During an election, one node is dead and none is ready.
+        ready.clear()
+        servers[2].shutdown()
+        servers[2].server_close()
+        nodes_that_serve()
+        ready.add(4751)
+        self.assertEqual(nodes_that_serve(), {4751})
+
+    def check_many_tabs(self) -> None:
+        tabs = [self.open("http://ada.test:8080/#lot=lamp") for _ in range(7)]
+        submit(tabs[-1], "Bid", Cents="5")
+        for tab in tabs:
+            expect(tab.locator("#lot-state")).to_contain_text("5 cents by ada")
+
+    def check_head(self) -> None:
+        # A body, or a stream that goes on, would spoil the next answer on this connection.
+        connection = http.client.HTTPConnection("127.0.0.1:4751", timeout=30)
+        self.addCleanup(connection.close)
+        for path, status in ("/", 200), ("/lots/lamp/watch", 200), ("/me", 401), ("/lots/lamp/bids", 405):
+            connection.request("HEAD", path)
+            answer = connection.getresponse()
+            self.assertEqual((answer.status, answer.read()), (status, b""), path)
 
     def check_the_public_port(self) -> None:
         for path in "/v1/status", "/%761/status", "/livez/../v1/status", "/console", "/console/main.js", "/metrics", "/openapi.json":
@@ -144,10 +207,22 @@ class Listener(Case):
         self.issue_public_certificate("second")
         eventually(lambda: request(public, "/livez", tls=credentials(ca="second/tls.crt"))[0] == 200)
 
-    def issue_public_certificate(self, authority_name: str) -> None:
+    def test_a_failed_renewal_is_reported_and_keeps_the_valid_certificate(self) -> None:
+        public = f"127.0.0.1:{next(PORTS)}"
+        self.issue_public_certificate("first")
+        (node,) = start(self.cluster(1, program="counter", public_http=public, public_tls_dir=Path("public").resolve()))
+        self.assertIn("consensus_reload_failed 0", node.get("/metrics"))
+        Path("public/tls.key").write_text("")
+        eventually(lambda: "consensus_reload_failed 1" in node.get("/metrics"))
+        self.assertIn("tls.key", node.cli("doctor", code=1))
+        self.issue_public_certificate("second", seconds=-60)
+        eventually(lambda: "it has expired" in node.cli("doctor", code=1))
+        self.assertEqual(request(public, "/livez", tls=credentials(ca="first/tls.crt"))[0], 200)
+
+    def issue_public_certificate(self, authority_name: str, seconds: int = 86400) -> None:
         authority = certificates.make(authority_name)
         certificates.store(authority_name, authority)
-        certificates.store("public", certificates.make("shop", authority, hosts=["shop.test"]))
+        certificates.store("public", certificates.make("shop", authority, hosts=["shop.test"], seconds=seconds))
 
     def test_the_public_cannot_use_up_the_connections_of_operators(self) -> None:
         port = next(PORTS)

@@ -54,8 +54,7 @@ pub(crate) struct TransactionServices {
     platform: Arc<dyn Platform>,
     groups: Weak<Groups>,
     services: Mutex<SortedMap<String, Arc<dyn Participant>>>,
-    /// How many branches of each service are in doubt; `None` if the service cannot tell.
-    in_doubt: Mutex<SortedMap<String, Option<usize>>>,
+    health: Mutex<SortedMap<String, ServiceHealth>>,
     pub(crate) running: RunningTransactions,
 
     coordinator: OnceLock<Addr<Coordinator>>,
@@ -65,6 +64,15 @@ pub(crate) struct TransactionServices {
     /// The id for new transactions under Paxos Commit; `None` while no set of acceptors is open.
     paxos_commit_home: Mutex<Option<GroupId>>,
     are_acceptors_lost: AtomicBool,
+}
+
+/// What the node has learned by asking a service for its branches.
+#[derive(Clone, Default)]
+pub(crate) struct ServiceHealth {
+    /// How many branches had been in doubt for more than a second, at the service's last answer.
+    pub(crate) in_doubt: usize,
+    /// Why the service has not answered since then.
+    pub(crate) error: Option<String>,
 }
 
 impl HostedGroupInfo {
@@ -88,7 +96,7 @@ impl TransactionServices {
             platform,
             groups: Arc::downgrade(groups),
             services: Mutex::default(),
-            in_doubt: Mutex::default(),
+            health: Mutex::default(),
             running: RunningTransactions::default(),
             coordinator: OnceLock::new(),
             peers: OnceLock::new(),
@@ -125,14 +133,27 @@ impl TransactionServices {
         lock(&self.services).clone()
     }
 
-    pub(crate) fn set_in_doubt(&self, service: &str, branches: Option<usize>) {
-        lock(&self.in_doubt).insert(service.to_owned(), branches);
+    pub(crate) fn note_answer(&self, service: &str, in_doubt: usize) {
+        let health = ServiceHealth { in_doubt, error: None };
+        let before = lock(&self.health).insert(service.to_owned(), health);
+        if before.is_some_and(|before| before.error.is_some()) {
+            tracing::info!(participant = %service, "the service answers again");
+        }
     }
 
-    /// Returns how many branches of each service of this node are in doubt for more than a second;
-    /// `None` if the service cannot tell.
-    pub(crate) fn in_doubt(&self) -> SortedMap<String, Option<usize>> {
-        lock(&self.in_doubt).clone()
+    pub(crate) fn note_failure(&self, service: &str, error: &str) {
+        let mut all = lock(&self.health);
+        let before = all.entry(service.to_owned()).or_default().error.replace(error.to_owned());
+        if before.as_deref() != Some(error) {
+            tracing::warn!(
+                participant = %service, %error,
+                "the service cannot be used, so its transactions fail; this node keeps trying"
+            );
+        }
+    }
+
+    pub(crate) fn health(&self) -> SortedMap<String, ServiceHealth> {
+        lock(&self.health).clone()
     }
 
     /// Returns the name of a hosted group.

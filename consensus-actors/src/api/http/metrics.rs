@@ -155,12 +155,13 @@ fn read_node(node: &Shared, connections: &AllConnections, gauges: &Gauges<'_>) {
     ] {
         gauges.with("kind", kind).set("connections", "Open incoming connections.", count as f64);
     }
-    for (name, branches) in node.transactions.in_doubt() {
-        let count = branches.map_or(f64::NAN, |count| count as f64);
-        gauges.with("participant", name).set(
+    for (name, health) in node.transactions.health() {
+        let gauges = gauges.with("participant", name);
+        gauges.set("participant_up", "Whether a service answers.", health.error.is_none());
+        gauges.set(
             "participant_in_doubt",
             "Branches of a service in doubt.",
-            count,
+            health.in_doubt as f64,
         );
     }
     if let Some(tls) = &node.security.tls {
@@ -169,6 +170,12 @@ fn read_node(node: &Shared, connections: &AllConnections, gauges: &Gauges<'_>) {
             "Days until the certificate expires.",
             tls.days_left(),
         );
+    }
+    if let Some(tls) = &node.security.public_tls {
+        let help = "Days until the certificate of the public listener expires.";
+        gauges.set("public_certificate_expiry_days", help, tls.days_left());
+    }
+    if node.security.tls.is_some() || node.security.public_tls.is_some() {
         let has_failed = lock(&node.security.reload_error).is_some();
         gauges.set("reload_failed", "Whether changed TLS files cannot be used.", has_failed);
     }

@@ -2,6 +2,8 @@
 //!
 //! Times are seconds since 1970.
 
+use std::ops::RangeInclusive;
+
 use consensus_core::sorted;
 use rustls::pki_types::CertificateDer;
 use x509_parser::{
@@ -29,6 +31,16 @@ pub(super) fn of_chain(
         first,
         |until, &(start, end)| if start <= now.max(until + 1) { until.max(end) } else { until },
     )
+}
+
+/// Returns the lifetime of a chain whose clients have their own authorities. Only the holder and
+/// its issuer count, because the rest may be meant for old clients, and may have expired.
+pub(super) fn of_public_chain(chain: &[CertificateDer<'_>]) -> RangeInclusive<i64> {
+    let chain = parse(chain);
+    let holder = chain.first().expect("the chain was parsed before");
+    let issuers = chain.iter().filter(|issuer| has_issued(issuer, holder));
+    let issuer_end = issuers.map(end).max().unwrap_or(i64::MAX);
+    holder.validity().not_before.timestamp()..=end(holder).min(issuer_end)
 }
 
 /// Returns when the next certificate expires that is still valid at `now`.

@@ -48,6 +48,9 @@ pub(crate) const RELOAD_EVERY: Duration = Duration::from_secs(1);
 /// How many days before a certificate expires a node warns.
 pub(crate) const WARN_DAYS: f64 = 30.0;
 
+/// The same for the public listener, whose certificates are often renewed only 30 days before.
+pub(crate) const PUBLIC_WARN_DAYS: f64 = 7.0;
+
 /// The credentials of a node or a client. Clones share them.
 #[derive(Clone, Debug)]
 pub(crate) struct Tls {

@@ -2,6 +2,7 @@
 //! browsers must trust it. Clients are never asked for a certificate.
 
 use std::{
+    ops::RangeInclusive,
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
 };
@@ -13,8 +14,10 @@ use rustls::{
     version::TLS13,
 };
 
-use super::credentials::{
-    CERTIFICATE_FILE, KEY_FILE, fingerprint, provider, read_certificates, read_key,
+use super::{
+    certificate::unix_time,
+    credentials::{CERTIFICATE_FILE, KEY_FILE, fingerprint, provider, read_certificates, read_key},
+    expiry,
 };
 use crate::base::{
     error::{Error, Result},
@@ -32,9 +35,12 @@ pub(crate) struct PublicTls {
 struct Loaded {
     key: Arc<CertifiedKey>,
     fingerprint: u64,
+    /// In seconds since 1970.
+    lifetime: RangeInclusive<i64>,
 }
 
 impl PublicTls {
+    /// Accepts an expired certificate, since the node's groups must run in any case.
     pub(crate) fn open(directory: PathBuf) -> Result<Self> {
         let current = Arc::new(Mutex::new(load(&directory)?));
         Ok(Self { directory, current })
@@ -46,9 +52,23 @@ impl PublicTls {
             return Ok(());
         }
         let loaded = load(&self.directory)?;
+        let now = unix_time();
+        if !loaded.lifetime.contains(&now) {
+            let reason = if now > *loaded.lifetime.end() {
+                "it has expired, or its issuer has; put a renewed certificate here"
+            } else {
+                "it is not valid yet, and will be used once it is; check this machine's clock"
+            };
+            return Err(Error::of_file(&self.directory.join(CERTIFICATE_FILE), reason));
+        }
         *lock(&self.current) = loaded;
         tracing::info!(directory = %self.directory.display(), "public certificate reloaded");
         Ok(())
+    }
+
+    /// Returns the days until the certificate in use expires.
+    pub(crate) fn days_left(&self) -> f64 {
+        (lock(&self.current).lifetime.end() - unix_time()) as f64 / 86_400.0
     }
 
     pub(crate) fn server_config(&self) -> ServerConfig {
@@ -75,5 +95,6 @@ fn load(directory: &Path) -> Result<Loaded> {
         return Err(Error::of_file(directory, advice));
     }
     let chain = read_certificates(&certificate_path)?;
-    Ok(Loaded { key: Arc::new(read_key(&key_path, chain)?), fingerprint })
+    let lifetime = expiry::of_public_chain(&chain);
+    Ok(Loaded { key: Arc::new(read_key(&key_path, chain)?), fingerprint, lifetime })
 }

@@ -11,7 +11,7 @@ use consensus_core::{
 };
 use tokio::{
     sync::oneshot,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use crate::{
@@ -36,6 +36,9 @@ use crate::{
 /// How long a branch is left to its coordinator, and the pause between two checks for branches
 /// whose coordinator has failed.
 const PAUSE: Duration = Duration::from_secs(1);
+
+/// A service that takes longer to list its branches counts as down until it answers.
+const SILENT_AFTER: Duration = Duration::from_secs(15);
 
 /// The most transactions in one question to a peer. The others follow when these have ended.
 const ASKED_MAX: usize = 1_024;
@@ -80,21 +83,22 @@ async fn recover(node: Weak<Shared>, name: String, service: Arc<dyn Participant>
         sleep(PAUSE).await;
         let Some(node) = node.upgrade() else { return };
         let services = &node.transactions;
-        let in_doubt = match service.in_doubt().await {
-            Ok(in_doubt) => in_doubt,
-            Err(error) => {
-                tracing::debug!(participant = %name, %error, "cannot list branches in doubt");
-                services.set_in_doubt(&name, None);
-                continue;
-            }
-        };
+        let Some(in_doubt) = list_branches(&node, &name, &*service).await else { continue };
         // A new branch is left to its coordinator for one pause.
         let mut old = in_doubt.clone();
         old.retain(|branch| before.contains(branch));
-        services.set_in_doubt(&name, Some(old.len()));
+        services.note_answer(&name, old.len());
         let abandoned = find_abandoned(&node, &old).await.unwrap_or_default();
         let mut failure = None;
+        let mut listed_at = Instant::now();
         for branch in old {
+            // With a service that hangs, this loop would take minutes, and hide that it is down.
+            if listed_at.elapsed() > SILENT_AFTER {
+                if list_branches(&node, &name, &*service).await.is_none() {
+                    break;
+                }
+                listed_at = Instant::now();
+            }
             let resolved = resolve(&node, &*service, branch, abandoned.contains(&branch.id)).await;
             failure = resolved.err().map(|error| (branch.id, error)).or(failure);
         }
@@ -109,6 +113,24 @@ async fn recover(node: Weak<Shared>, name: String, service: Arc<dyn Participant>
         }
         before = in_doubt;
     }
+}
+
+/// Returns the prepared branches of a service, or notes for operators why it does not tell.
+async fn list_branches(
+    node: &Shared,
+    name: &str,
+    service: &dyn Participant,
+) -> Option<Vec<BranchInfo>> {
+    let services = &node.transactions;
+    let mut listing = service.in_doubt();
+    let answer = match timeout(SILENT_AFTER, &mut listing).await {
+        Ok(answer) => answer,
+        Err(_) => {
+            services.note_failure(name, &format!("no answer within {SILENT_AFTER:?}"));
+            listing.await
+        }
+    };
+    answer.inspect_err(|error| services.note_failure(name, error.message())).ok()
 }
 
 /// Returns the transactions that will not expire soon, and that no reachable node runs. Returns

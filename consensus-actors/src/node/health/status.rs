@@ -9,8 +9,8 @@ use consensus_core::{
 use crate::{
     answers::{
         Clients, Comparison, DirectoryStatus, EPaxosStatus, Evidence, GroupState, NodeStatus,
-        ParticipantStatus, PbftStatus, SnapshotFile, StorageReport, TlsStatus, TransactionCounts,
-        numbers,
+        ParticipantStatus, PbftStatus, PublicTlsStatus, SnapshotFile, StorageReport, TlsStatus,
+        TransactionCounts, numbers,
     },
     base::sync::lock,
     config::{Choice, sharding::family_of},
@@ -27,6 +27,8 @@ pub(crate) fn describe_node(node: &Shared) -> NodeStatus {
     let mut suspected = node.identity.failure_detector.suspicion();
     suspected.retain(|peer, _| node.identity.failure_detector.is_silent(*peer));
     let standing = node.identity.peer_table.standing();
+    let reload_error =
+        lock(&node.security.reload_error).as_ref().map(|error| error.message().to_owned());
     NodeStatus {
         node: node.id.number(),
         cluster: node.cluster.to_string(),
@@ -42,18 +44,25 @@ pub(crate) fn describe_node(node: &Shared) -> NodeStatus {
         tls: node.security.tls.as_ref().map(|tls| TlsStatus {
             mode: tls.mode.name().into(),
             days_left: tls.days_left(),
-            reload_error: lock(&node.security.reload_error)
-                .as_ref()
-                .map(|error| error.message().into()),
+            reload_error: reload_error.clone(),
         }),
+        public_tls: node
+            .security
+            .public_tls
+            .as_ref()
+            .map(|tls| PublicTlsStatus { days_left: tls.days_left(), reload_error }),
         groups,
         families: describe_regions(node, None).families,
         storage: describe_storage(node),
         participants: node
             .transactions
-            .in_doubt()
+            .health()
             .into_iter()
-            .map(|(name, in_doubt)| ParticipantStatus { name, in_doubt })
+            .map(|(name, health)| ParticipantStatus {
+                name,
+                in_doubt: health.error.is_none().then_some(health.in_doubt),
+                error: health.error,
+            })
             .collect(),
         directory: describe_directory(node),
         diagnosis: None,
