@@ -178,6 +178,8 @@ async fn cancelled_waits_are_no_successes() {
         }
     };
     pair.with_watchdog("0", requests).await;
+    let health = ledger.get().in_doubt().await.unwrap_err();
+    assert!(health.message().contains("standby"), "{health}");
 
     let promoted = pair.fail_over("KILL").await;
     assert_eq!(promoted.execute("SELECT FROM pg_prepared_xacts", &[]).await.unwrap(), 2);
@@ -203,6 +205,32 @@ async fn frozen_primary_is_left() {
     eventually("a transfer after the failover", &transfer).await;
     let alice = bank.at("alice").balance().await.unwrap();
     await_row(&promoted, &format!("SELECT FROM account WHERE cents = -{alice}")).await;
+}
+
+// Goal: open connections stop writing to a server that is made read-only before a switchover.
+#[tokio::test]
+async fn read_only_server_is_left() {
+    let Some(pair) = Pair::start().await else { return };
+    let cluster = MemoryCluster::start(1).unwrap();
+    let servers = pair.connection_string() + " target_session_attrs=read-write";
+    let mut client = connect(&servers).await;
+    let ledger = cluster.nodes()[0].postgres("ledger", servers).await.unwrap();
+    prepare(&ledger, branch(1), "SELECT").await.unwrap();
+    pair.admin.batch_execute("ALTER SYSTEM SET default_transaction_read_only = on").await.unwrap();
+    pair.admin.batch_execute("SELECT pg_reload_conf()").await.unwrap();
+    await_row(&client, "SELECT WHERE current_setting('transaction_read_only')::bool").await;
+    eventually("a report", async || ledger.get().in_doubt().await.is_err()).await;
+
+    let error = prepare(&ledger, branch(2), "SELECT").await.unwrap_err();
+    assert!(error.message().contains("read-only"), "{error}");
+    let barrier = Barrier::default();
+    let step = barrier.act(&mut client, request(Op::Action), async |db| insert_trace(db).await);
+    assert!(step.await.unwrap_err().to_string().contains("read-only"));
+
+    let promoted = connect(pair.standby.config()).await;
+    promoted.batch_execute("SELECT pg_promote()").await.unwrap();
+    eventually("a branch", async || prepare(&ledger, branch(2), "SELECT").await.is_ok()).await;
+    assert_eq!(promoted.execute("SELECT FROM pg_prepared_xacts", &[]).await.unwrap(), 2);
 }
 
 // Goal: a lazy node starts while its database is down, and uses the database once it is up.

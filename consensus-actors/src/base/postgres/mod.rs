@@ -19,6 +19,17 @@ pub(crate) const DURABLE_COMMIT: &str = "\
         CASE WHEN current_setting('synchronous_commit') <> 'remote_apply' \
         THEN set_config('synchronous_commit', 'on', true) END";
 
+/// Fails if the whole server was made read-only, as operators do before they switch to another one.
+/// Our transactions override that setting, because it may also be just the default of a role.
+pub(crate) const REFUSE_READ_ONLY_SERVER: &str = "\
+    DO $$ BEGIN \
+        PERFORM FROM pg_settings WHERE name = 'default_transaction_read_only' \
+            AND setting = 'on' AND source = 'configuration file'; \
+        IF FOUND THEN RAISE read_only_sql_transaction USING MESSAGE = \
+            'the server is read-only; turn default_transaction_read_only off, or use another host'; \
+        END IF; \
+    END $$";
+
 /// How long a transaction waits for locks, and how long it may be idle.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
@@ -33,19 +44,23 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Sets the limits for this transaction.
+    /// Sets the limits for this transaction, and checks that the server is meant to take writes.
     pub(crate) async fn set(
         self,
         transaction: &Transaction<'_>,
     ) -> Result<(), tokio_postgres::Error> {
         // Zero would mean no limit.
         let millis = |time: Duration| time.as_millis().clamp(1, i32::MAX as u128).to_string();
-        let statement = "SELECT set_config('lock_timeout', $1, true), \
+        let statement = "SELECT current_setting('default_transaction_read_only')::bool, \
+                         set_config('lock_timeout', $1, true), \
                          set_config('idle_in_transaction_session_timeout', $2, true)";
         let lock_timeout = millis(self.lock_timeout);
         let idle = millis(self.idle);
         let values = [(&lock_timeout as _, Type::TEXT), (&idle as _, Type::TEXT)];
-        transaction.query_typed_one(statement, &values).await?;
+        let is_read_only = transaction.query_typed_one(statement, &values).await?.try_get(0)?;
+        if is_read_only {
+            transaction.batch_execute(REFUSE_READ_ONLY_SERVER).await?;
+        }
         Ok(())
     }
 }

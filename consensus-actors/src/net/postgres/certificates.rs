@@ -163,15 +163,20 @@ impl<'a> Chain<'a> {
 
     /// Checks that the path ends at a trusted certificate. That need not be a root. But if the file
     /// has its issuer too, that issuer is invalid, since the path would otherwise go on.
-    fn check_path(&self) -> Result<(), CertificateError> {
+    fn check_path(&self) -> Result<(), Error> {
         let path = self.path();
         let top = path[path.len() - 1];
         let has_invalid_issuer =
             !names_issuer(top, top) && self.trusted.iter().any(|issuer| names_issuer(top, issuer));
         if !self.trusted.contains(top) || has_invalid_issuer {
-            return Err(CertificateError::UnknownIssuer);
+            return Err(Error::General(format!(
+                "the server's certificate is not trusted (UnknownIssuer): the authority {:?} is not \
+                 in `sslrootcert`, is invalid or has expired, or signs in a way that \
+                 docs/postgres.md#tls does not list",
+                top.issuer().to_string()
+            )));
         }
-        path.into_iter().try_for_each(check_extensions)
+        Ok(path.into_iter().try_for_each(check_extensions)?)
     }
 
     fn has_constrained_names(&self) -> bool {

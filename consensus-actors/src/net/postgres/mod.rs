@@ -15,7 +15,7 @@ use std::{
     error::Error as _,
     io,
     path::PathBuf,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, Once},
     time::Duration,
 };
 
@@ -60,6 +60,7 @@ pub(crate) struct Dialer {
     /// The server that has fitted last. It is tried first, so that a failed one costs time only once.
     last_server: Mutex<Option<Server>>,
     opening: Arc<Semaphore>,
+    plain_text_warning: Once,
 }
 
 enum Encryption {
@@ -103,6 +104,7 @@ impl Dialer {
             encryption,
             password_file: password_file.unwrap_or_else(|| in_home(".pgpass")),
             last_server: Mutex::default(),
+            plain_text_warning: Once::new(),
             opening: Arc::new(Semaphore::new(OPENING_MAX)),
         }))
     }
@@ -203,6 +205,12 @@ impl Dialer {
             Ok(connection) => connection,
             Err(error) if may_be_plain && may_be_due_to_tls(&error) => {
                 let plain = connector.connect(config.ssl_mode(SslMode::Disable)).await;
+                if plain.is_ok() {
+                    self.plain_text_warning.call_once(|| {
+                        let error = full_message(&error);
+                        tracing::warn!(%server, %error, "TLS has failed, so the database gets plain text");
+                    });
+                }
                 plain.map_err(|second_error| {
                     let mut reasons = vec![full_message(&error), full_message(&second_error)];
                     reasons.dedup();

@@ -124,7 +124,7 @@ impl fmt::Display for Server {
 /// The values of `target_session_attrs`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wanted {
-    /// Prefers a primary, because sagas and transactions must write.
+    /// Prefers a server that takes writes, as sagas and transactions need.
     Any,
     ReadWrite,
     ReadOnly,
@@ -167,9 +167,9 @@ impl Wanted {
         let is_standby: bool = row.try_get(0)?;
         let is_read_only: bool = row.try_get(1)?;
         Ok(match self {
-            Self::Any | Self::Primary => is_standby.then_some("it is a standby"),
+            Self::Primary => is_standby.then_some("it is a standby"),
             Self::Standby | Self::PreferStandby => (!is_standby).then_some("it is no standby"),
-            Self::ReadWrite => is_read_only.then_some("it is read-only"),
+            Self::Any | Self::ReadWrite => is_read_only.then_some("it is read-only"),
             Self::ReadOnly => (!is_read_only).then_some("it is not read-only"),
         })
     }

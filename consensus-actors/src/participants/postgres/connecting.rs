@@ -183,6 +183,7 @@ impl Connecting {
                 isolation_level: self.isolation_level,
                 branches,
                 endings,
+                has_failed_ending: Default::default(),
                 prepared: Default::default(),
                 unreadable: Default::default(),
             }),

@@ -65,6 +65,9 @@ pub enum Error {
     /// No host has accepted a connection, or only a standby has.
     #[error("cannot connect to the database: {0}")]
     Unreachable(String),
+    /// The server answers, but its commits wait for a synchronous standby.
+    #[error("the synchronous standby of the database confirms no commits; start it, or replace it")]
+    Unreplicated,
 }
 
 impl Error {
@@ -115,7 +118,7 @@ impl From<Error> for NodeError {
             Error::Disabled => Code::Config,
             Error::TooMany => Code::Busy,
             Error::RolledBack { .. } => Code::UnknownTransaction,
-            Error::Late(_) => Code::Deadline,
+            Error::Late(_) | Error::Unreplicated => Code::Deadline,
             Error::Stopping => Code::Stopping,
             Error::Ended
             | Error::Panicked

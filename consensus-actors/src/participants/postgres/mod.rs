@@ -70,7 +70,10 @@ mod pool;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -86,7 +89,7 @@ pub use crate::saga::postgres::Abort;
 use crate::{
     base::{
         error::{Code, Error as NodeError, Result as NodeResult},
-        postgres::Limits,
+        postgres::{Limits, REFUSE_READ_ONLY_SERVER},
         sync::lock,
     },
     group::calls::encoding::decode,
@@ -119,6 +122,8 @@ struct Shared {
     /// The connections that end branches. They are separate, because statements may wait for locks
     /// that only the end of another branch releases.
     endings: Pool,
+    /// Whether the end of a branch has failed, and the standbys have not been checked since then.
+    has_failed_ending: AtomicBool,
     /// The names of the branches that this process has prepared and not ended.
     prepared: Mutex<BTreeMap<TransactionId, String>>,
     /// The names that cannot be read, and were reported.
@@ -142,7 +147,7 @@ impl Participant {
     /// # Errors
     /// [`Error::RolledBack`] if the branch was rolled back. After other errors, repeat it.
     pub async fn commit_prepared(&self, id: TransactionId) -> Result<(), Error> {
-        self.within_time_limit(self.end(id, Decision::Commit)).await
+        self.end_in_time(id, Decision::Commit).await
     }
 
     /// Rolls back the prepared branch of a transaction. Does nothing if there is none. The node
@@ -151,7 +156,13 @@ impl Participant {
     /// # Errors
     /// If the branch may still be there. Then repeat it.
     pub async fn rollback_prepared(&self, id: TransactionId) -> Result<(), Error> {
-        self.within_time_limit(self.end(id, Decision::Abort)).await
+        self.end_in_time(id, Decision::Abort).await
+    }
+
+    async fn end_in_time(&self, id: TransactionId, decision: Decision) -> Result<(), Error> {
+        let ended = self.within_time_limit(self.end(id, decision)).await;
+        self.shared.has_failed_ending.fetch_or(ended.is_err(), Relaxed);
+        ended
     }
 
     async fn end(&self, id: TransactionId, decision: Decision) -> Result<(), Error> {
@@ -198,9 +209,11 @@ impl Participant {
         let shared = &*self.shared;
         let connection = shared.endings.connection().await?;
         let outcomes = connection.outcomes();
-        if connection.query_typed_one("SELECT pg_is_in_recovery()", &[]).await?.try_get(0)? {
-            let reason = "only a standby answers; promote it, or name the primary in `host`";
-            return Err(Error::Unreachable(reason.to_owned()));
+        check_is_writable(&connection).await?;
+        if shared.has_failed_ending.load(Relaxed) {
+            let confirmed = timeout(TIME_LIMIT / 2, outcomes.await_standbys(&connection)).await;
+            confirmed.map_err(|_| Error::Unreplicated)??;
+            shared.has_failed_ending.store(false, Relaxed);
         }
         let names = list(&connection, &outcomes.names.prefix()).await?;
         let mut in_doubt = Vec::new();
@@ -247,6 +260,21 @@ impl Participant {
             Err(Error::Late(TIME_LIMIT))
         })
     }
+}
+
+async fn check_is_writable(client: &Client) -> Result<(), Error> {
+    let question = "SELECT pg_is_in_recovery(), current_setting('transaction_read_only')::bool";
+    let row = client.query_typed_one(question, &[]).await?;
+    let is_standby = row.try_get(0)?;
+    let is_read_only = row.try_get(1)?;
+    if is_standby {
+        let reason = "only a standby answers; promote it, or name the primary in `host`";
+        return Err(Error::Unreachable(reason.to_owned()));
+    }
+    if is_read_only {
+        client.batch_execute(REFUSE_READ_ONLY_SERVER).await?;
+    }
+    Ok(())
 }
 
 /// Commits a prepared branch or rolls it back. Returns `false` if there is none.
