@@ -5,12 +5,13 @@ use std::{
     fmt,
     future::poll_fn,
     ops::{Deref, DerefMut},
+    pin::pin,
     ptr,
     sync::Mutex,
     time::Duration,
 };
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     sync::oneshot,
@@ -28,7 +29,7 @@ use crate::base::sync::lock;
 /// is probably still running, and would keep its locks.
 const CLOSE_TIME_LIMIT: Duration = Duration::from_millis(100);
 
-/// How long the request to cancel a statement may take.
+/// How long the server may take to cancel a statement. Then the socket is closed anyway.
 const CANCEL_TIME_LIMIT: Duration = Duration::from_secs(10);
 
 /// The addresses of the clients of all open [`Connection`]s. A barrier gets only a `&Client`, and
@@ -108,12 +109,14 @@ where
             let token = client.cancel_token();
             let tls = self.clone();
             tokio::spawn(async move {
+                let mut serving = pin!(serve(socket));
                 tokio::select! {
                     biased;
-                    () = serve(socket) => return,
+                    () = &mut serving => return,
                     () = unused => {}
                 }
-                timeout(CANCEL_TIME_LIMIT, token.cancel_query(tls)).await.ok();
+                // A pooler passes the request on only while the socket is open.
+                timeout(CANCEL_TIME_LIMIT, join(token.cancel_query(tls), serving)).await.ok();
             });
             let client = Box::new(client);
             lock(&OWN_CLIENTS).insert(address_of(&client));

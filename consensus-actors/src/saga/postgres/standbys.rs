@@ -1,6 +1,6 @@
 //! Finds out whether a commit has reached the server's synchronous standbys.
 //!
-//! If somebody cancels a commit that waits for them, it succeeds with only a warning. A client of
+//! If a commit is cancelled while it waits for them, it succeeds with only a warning. A client of
 //! `tokio_postgres` never sees warnings, so the barrier asks the server afterwards.
 
 use std::time::Duration;
