@@ -203,6 +203,8 @@ pub(crate) enum KnownBug {
     ResumedProcessAccepted,
     /// The nodes of an eventual group vote for a node that hosts the group with a log.
     EventualNodeVotesForLog,
+    /// A disk counts as healthy although a test write to it has failed.
+    FailedProbeCounts,
     /// A bug in `consensus-core`.
     #[cfg(test)]
     OfCore(NodeMutant),

@@ -14,6 +14,8 @@ pub use consensus_core::{
 pub use serde;
 use serde::{Serialize, Serializer, de::DeserializeOwned, ser::Impossible};
 
+#[cfg(feature = "postgres")]
+pub use crate::base::postgres::StandbyMutant;
 use crate::replicated::client;
 pub use crate::{
     api::cli::{main, tools},

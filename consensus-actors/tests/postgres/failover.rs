@@ -7,6 +7,7 @@ use std::{
 };
 
 use consensus_actors::{
+    __private::StandbyMutant,
     Code, MemoryCluster,
     prelude::*,
     saga::{
@@ -312,4 +313,45 @@ async fn barrier_checks_the_commits_of_a_plain_client() {
     }
     let promoted = pair.fail_over("KILL").await;
     assert_eq!(promoted.execute("SELECT FROM trace", &[]).await.unwrap(), 1);
+}
+
+// Goal: each check of a barrier is needed: without it, a step counts that the standby lacks.
+#[tokio::test]
+async fn mutants_of_the_barrier_lose_a_step() {
+    let Some(pair) = Pair::start().await else { return };
+    let barrier = Barrier::default();
+    let mut own = connect(pair.primary.config()).await;
+    let (mut plain, socket) = tokio_postgres::connect(pair.primary.config(), NoTls).await.unwrap();
+    tokio::spawn(socket);
+    let act = async |client: &mut Client| {
+        let step = barrier.act(client, request(Op::Action), async |db| insert_trace(db).await);
+        pair.with_watchdog("0", step).await
+    };
+    freeze(&pair.sender);
+    act(&mut own).await.unwrap_err();
+    act(&mut plain).await.unwrap_err();
+
+    StandbyMutant::PositionUnchecked.put_back();
+    assert_eq!(act(&mut plain).await.unwrap(), done());
+    StandbyMutant::WarningIgnored.put_back();
+    own = connect(pair.primary.config()).await;
+    assert_eq!(act(&mut own).await.unwrap(), done());
+    let promoted = pair.fail_over("KILL").await;
+    assert_eq!(promoted.execute("SELECT FROM trace", &[]).await.unwrap(), 0);
+}
+
+// Goal: without its own wait for the standby, a repeated rollback succeeds although it is lost.
+#[tokio::test]
+async fn mutant_of_the_participant_loses_an_ending() {
+    let Some(pair) = Pair::start().await else { return };
+    let cluster = MemoryCluster::start(1).unwrap();
+    let ledger = cluster.nodes()[0].postgres("ledger", pair.connection_string()).await.unwrap();
+    prepare(&ledger, branch(1), "SELECT").await.unwrap();
+    let roll_back = || pair.with_watchdog("0", ledger.get().rollback_prepared(TransactionId(1)));
+    freeze(&pair.sender);
+    StandbyMutant::RepeatUnconfirmed.put_back();
+    roll_back().await.unwrap_err();
+    eventually("a false success", async || roll_back().await.is_ok()).await;
+    let promoted = pair.fail_over("KILL").await;
+    assert_eq!(promoted.execute("SELECT FROM pg_prepared_xacts", &[]).await.unwrap(), 1);
 }

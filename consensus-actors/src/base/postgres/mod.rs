@@ -1,8 +1,12 @@
 //! What sagas and transactions share when a PostgreSQL database takes part in them.
 
+mod mutant;
+
 use std::{error::Error as StdError, fmt::Write, time::Duration};
 
-use tokio_postgres::{Transaction, types::Type};
+use tokio_postgres::{Client, Transaction, types::Type};
+
+pub use self::mutant::StandbyMutant;
 
 /// The advisory lock for creating tables. It makes programs that create them at the same time wait
 /// for each other, because `IF NOT EXISTS` alone does not. The number is arbitrary, but must not
@@ -29,6 +33,20 @@ pub(crate) const REFUSE_READ_ONLY_SERVER: &str = "\
             'the server is read-only; turn default_transaction_read_only off, or use another host'; \
         END IF; \
     END $$";
+
+/// Whether a session can write.
+pub(crate) struct SessionMode {
+    pub(crate) is_standby: bool,
+    pub(crate) is_read_only: bool,
+}
+
+impl SessionMode {
+    pub(crate) async fn of(client: &Client) -> Result<Self, tokio_postgres::Error> {
+        let question = "SELECT pg_is_in_recovery(), current_setting('transaction_read_only')::bool";
+        let row = client.query_typed_one(question, &[]).await?;
+        Ok(Self { is_standby: row.try_get(0)?, is_read_only: row.try_get(1)? })
+    }
+}
 
 /// How long a transaction waits for locks, and how long it may be idle.
 #[derive(Clone, Copy, Debug)]

@@ -73,7 +73,8 @@ impl ServerCertVerifier for Verifier {
             now,
         };
         check_time(&chain.own, now)?;
-        chain.check_path()?;
+        let path = chain.path();
+        chain.check_path(&path)?;
         let is_pinned = chain.trusted.contains(&chain.own);
         let is_ordinary = chain.own.version() != X509Version::V1 && !chain.own.is_ca();
         if is_ordinary && !is_pinned {
@@ -82,12 +83,12 @@ impl ServerCertVerifier for Verifier {
             let parsed = ParsedCertificate::try_from(own)?;
             let all = algorithms().all;
             verify_server_cert_signed_by_trust_anchor(&parsed, &roots, issuers, now, all)?;
-        } else if !is_pinned && chain.has_constrained_names() {
+        } else if !is_pinned && chain.has_constrained_names(&path) {
             // Only rustls can apply such constraints.
             return Err(CertificateError::UnhandledCriticalExtension.into());
         }
         if !self.revocations.is_empty() {
-            chain.check_revocations(&self.revocations)?;
+            chain.check_revocations(&path, &self.revocations)?;
         }
         if self.check == Check::IssuerAndName {
             chain.check_name(host)?;
@@ -163,8 +164,7 @@ impl<'a> Chain<'a> {
 
     /// Checks that the path ends at a trusted certificate. That need not be a root. But if the file
     /// has its issuer too, that issuer is invalid, since the path would otherwise go on.
-    fn check_path(&self) -> Result<(), Error> {
-        let path = self.path();
+    fn check_path(&self, path: &[&X509Certificate<'a>]) -> Result<(), Error> {
         let top = path[path.len() - 1];
         let has_invalid_issuer =
             !names_issuer(top, top) && self.trusted.iter().any(|issuer| names_issuer(top, issuer));
@@ -176,18 +176,21 @@ impl<'a> Chain<'a> {
                 top.issuer().to_string()
             )));
         }
-        Ok(path.into_iter().try_for_each(check_extensions)?)
+        Ok(path.iter().copied().try_for_each(check_extensions)?)
     }
 
-    fn has_constrained_names(&self) -> bool {
+    fn has_constrained_names(&self, path: &[&X509Certificate<'a>]) -> bool {
         let has_names = !matches!(self.own.subject_alternative_name(), Ok(None));
-        has_names && self.path().into_iter().any(has_name_constraints)
+        has_names && path.iter().copied().any(has_name_constraints)
     }
 
     /// Each issuer needs a current list.
-    fn check_revocations(&self, lists: &[CertificateRevocationListDer<'_>]) -> Result<(), Error> {
+    fn check_revocations(
+        &self,
+        path: &[&X509Certificate<'a>],
+        lists: &[CertificateRevocationListDer<'_>],
+    ) -> Result<(), Error> {
         let now = self.now.as_secs().cast_signed();
-        let path = self.path();
         for (holder, issuer) in path.iter().zip(&path[1..]) {
             // During a rotation, two authorities may have the same name.
             let parsed = lists.iter().flat_map(|list| parse_x509_crl(list)).map(|(_, list)| list);

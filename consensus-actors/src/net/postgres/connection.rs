@@ -23,7 +23,7 @@ use tokio_postgres::{
     tls::{MakeTlsConnect, TlsConnect},
 };
 
-use crate::base::sync::lock;
+use crate::base::{postgres::StandbyMutant, sync::lock};
 
 /// How long a dropped connection may take to end its session properly. If it takes longer, a statement
 /// is probably still running, and would keep its locks.
@@ -131,7 +131,7 @@ async fn serve(
 ) {
     while let Some(Ok(message)) = poll_fn(|cx| socket.poll_message(cx)).await {
         let AsyncMessage::Notice(notice) = message else { continue };
-        if is_about_unconfirmed_commit(&notice) {
+        if is_about_unconfirmed_commit(&notice) && !StandbyMutant::WarningIgnored.is_back() {
             tracing::warn!(
                 "the database has stopped waiting for its synchronous standby, so a commit does \
                  not count as durable yet; check the standby"

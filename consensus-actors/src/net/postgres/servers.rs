@@ -9,6 +9,7 @@ use tokio_postgres::{
 };
 
 use super::{options::DEFAULT_PORT, password_file::PasswordFile};
+use crate::base::postgres::SessionMode;
 
 /// One server of a connection string.
 #[derive(Clone, PartialEq, Eq)]
@@ -59,8 +60,11 @@ impl Server {
         let (Host::Tcp(name), None) = (&self.host, self.address) else {
             return Ok(vec![self.clone()]);
         };
-        let addresses = lookup_host((name.as_str(), self.port)).await?;
-        Ok(addresses.map(|found| Self { address: Some(found.ip()), ..self.clone() }).collect())
+        let mut servers = Vec::new();
+        for found in lookup_host((name.as_str(), self.port)).await? {
+            servers.push(Self { address: Some(found.ip()), ..self.clone() });
+        }
+        Ok(servers)
     }
 
     /// Returns `shared` with this server as its only one. A `Config` cannot forget hosts, so all
@@ -162,10 +166,7 @@ impl Wanted {
         self,
         client: &Client,
     ) -> Result<Option<&'static str>, tokio_postgres::Error> {
-        let question = "SELECT pg_is_in_recovery(), current_setting('transaction_read_only')::bool";
-        let row = client.query_typed_one(question, &[]).await?;
-        let is_standby: bool = row.try_get(0)?;
-        let is_read_only: bool = row.try_get(1)?;
+        let SessionMode { is_standby, is_read_only } = SessionMode::of(client).await?;
         Ok(match self {
             Self::Primary => is_standby.then_some("it is a standby"),
             Self::Standby | Self::PreferStandby => (!is_standby).then_some("it is no standby"),

@@ -21,7 +21,10 @@ use super::{
     certificates::{Verifier, has_version_1},
     in_home,
 };
-use crate::{base::sync::lock, net::tls::provider};
+use crate::{
+    base::sync::lock,
+    net::tls::{credentials::pem_text, provider},
+};
 
 /// The options for TLS in a connection string.
 #[derive(Default)]
@@ -159,7 +162,7 @@ fn read_certified_key(certificate_file: &Path, key_file: &Path) -> Result<Certif
     let unfit_key = |error: &dyn Display| unfit("sslkey", key_file, error);
     let chain: Vec<CertificateDer<'_>> = read_pem("sslcert", certificate_file)?;
     let bytes = fs::read(key_file).map_err(|error| unfit_key(&error))?;
-    let text = without_marks(&bytes);
+    let text = pem_text(&bytes);
     if text.contains("ENCRYPTED") {
         return Err(unfit_key(&"`sslpassword` is not supported; decrypt it with `openssl pkey`"));
     }
@@ -177,18 +180,13 @@ fn read_certified_key(certificate_file: &Path, key_file: &Path) -> Result<Certif
 /// Reads at least one block of a PEM file.
 fn read_pem<T: PemObject>(option: &str, path: &Path) -> Result<Vec<T>, String> {
     let bytes = fs::read(path).map_err(|error| unfit(option, path, error))?;
-    let text = without_marks(&bytes);
+    let text = pem_text(&bytes);
     let blocks: Result<Vec<T>, _> = T::pem_slice_iter(text.as_bytes()).collect();
     let blocks = blocks.map_err(|error| unfit(option, path, error))?;
     if blocks.is_empty() {
         return Err(unfit(option, path, "it has no PEM block of the right kind"));
     }
     Ok(blocks)
-}
-
-/// Removes byte order marks. A file that was joined from several may have one for each part.
-fn without_marks(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).replace('\u{feff}', "")
 }
 
 fn unfit(option: &str, path: &Path, reason: impl Display) -> String {

@@ -51,11 +51,16 @@ pub(super) fn fingerprint(directory: &Path) -> u64 {
     })
 }
 
-/// Reads a PEM file. The text between its blocks may have any encoding.
 fn read_pem(path: &Path) -> Result<String> {
     let bytes =
         fs::read(path).map_err(|error| Error::of_file(path, format_args!("{error}; {ADVICE}")))?;
-    Ok(String::from_utf8_lossy(&bytes).replace('\u{feff}', "").trim().to_owned())
+    Ok(pem_text(&bytes))
+}
+
+/// Returns the content of a PEM file. The text between its blocks may have any encoding, and a file
+/// that was joined from several may have a byte order mark for each part.
+pub(crate) fn pem_text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).replace('\u{feff}', "").trim().to_owned()
 }
 
 pub(crate) fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {

@@ -6,7 +6,7 @@
 
 pub(crate) mod authority;
 mod certificate;
-mod credentials;
+pub(crate) mod credentials;
 mod expiry;
 mod public;
 mod verifier;

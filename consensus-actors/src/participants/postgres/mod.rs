@@ -89,7 +89,7 @@ pub use crate::saga::postgres::Abort;
 use crate::{
     base::{
         error::{Code, Error as NodeError, Result as NodeResult},
-        postgres::{Limits, REFUSE_READ_ONLY_SERVER},
+        postgres::{Limits, REFUSE_READ_ONLY_SERVER, SessionMode, StandbyMutant},
         sync::lock,
     },
     group::calls::encoding::decode,
@@ -194,7 +194,9 @@ impl Participant {
         let is_lost =
             !is_ended && decision == Decision::Commit && !outcomes.is_committed(client, id).await?;
         // This also keeps a former primary from reporting the branches of its successor as lost.
-        outcomes.await_standbys(client).await?;
+        if !StandbyMutant::RepeatUnconfirmed.is_back() {
+            outcomes.await_standbys(client).await?;
+        }
         if is_lost {
             let confirmation = outcomes.confirmation(id);
             let error = Error::RolledBack { id, confirmation };
@@ -263,10 +265,7 @@ impl Participant {
 }
 
 async fn check_is_writable(client: &Client) -> Result<(), Error> {
-    let question = "SELECT pg_is_in_recovery(), current_setting('transaction_read_only')::bool";
-    let row = client.query_typed_one(question, &[]).await?;
-    let is_standby = row.try_get(0)?;
-    let is_read_only = row.try_get(1)?;
+    let SessionMode { is_standby, is_read_only } = SessionMode::of(client).await?;
     if is_standby {
         let reason = "only a standby answers; promote it, or name the primary in `host`";
         return Err(Error::Unreachable(reason.to_owned()));

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 use tokio_postgres::{Client, types::Type};
 
 use super::Error;
+use crate::base::postgres::StandbyMutant;
 
 /// How long the standbys may take to get all that the server had written when the commit ended.
 const TIME_LIMIT: Duration = Duration::from_secs(2);
@@ -46,7 +47,7 @@ pub(super) async fn await_standbys(client: &Client) -> Result<Standbys, Error> {
         let row = row.map_err(Error::Commit)?;
         target = row.get(0);
         let [needed, caught_up, hidden]: [i64; 3] = [1, 2, 3].map(|column| row.get(column));
-        if caught_up >= needed {
+        if caught_up >= needed || StandbyMutant::PositionUnchecked.is_back() {
             return Ok(Standbys::CaughtUp);
         }
         if hidden >= needed {

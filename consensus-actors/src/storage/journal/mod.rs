@@ -472,7 +472,7 @@ impl Handler<Probe> for JournalActor {
             Err(error) => error.kind() == std::io::ErrorKind::ReadOnlyFilesystem,
         };
         // A broken disk counts as stalled until the journal itself has written to it.
-        if !is_broken {
+        if !is_broken || KnownBug::FailedProbeCounts.is_back() {
             *lock(&self.shared.waiting_since) = None;
             done.send(()).ok();
         }

@@ -242,3 +242,27 @@ fn journal_uses_many_files() {
     }
     assert!(most <= 4, "{most} segments at a time, so that many came and went");
 }
+
+// Goal: a disk counts as stalled if a test write fails, unless it only lacks space.
+// Method: the file of the probe is a link to a device that has no room, or that cannot be synced.
+#[cfg(target_os = "linux")]
+#[test]
+fn failed_probe_counts_as_a_stall() {
+    let health_with = |device: &str| {
+        let directory = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink(device, directory.path().join("probe")).unwrap();
+        let disk: NodeDisk = Box::new(MemoryDisk::new());
+        let (journal, _) = Journal::open(disk, JournalId(1), Config::default()).unwrap();
+        actix::System::new().block_on(async {
+            tokio::time::pause();
+            let actor = JournalActor::new(journal, Box::new(|error| panic!("{error}")));
+            let records = actor.launch_here();
+            records.probe_disk(&DiskPath::local(directory.path())).await;
+            records.disk_health()
+        })
+    };
+    assert_eq!(health_with("/dev/full"), DiskHealth::Writable);
+    assert_eq!(health_with("/dev/null"), DiskHealth::Stalled);
+    KnownBug::put_back(Some(KnownBug::FailedProbeCounts));
+    assert_eq!(health_with("/dev/null"), DiskHealth::Writable);
+}

@@ -194,6 +194,8 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         | KnownBug::ResumedProcessAccepted => false,
         // `scenarios/mixed_protocols.rs` shows this one.
         KnownBug::EventualNodeVotesForLog => false,
+        // The tests of the journal show this one.
+        KnownBug::FailedProbeCounts => false,
         // `scenarios/forced_decisions.rs` shows these.
         KnownBug::ForcedDecisionUnchecked
         | KnownBug::UnhostedHomeSeemsLost
