@@ -7,7 +7,10 @@ pub use crate::protocols::epaxos::stored_log::recover_open_instances;
 #[cfg(feature = "mutants")]
 pub use crate::protocols::eventual::host::set_eventual_bug;
 pub use crate::{
-    base::invariant::{Checked, Violation, assert_holds, require},
+    base::{
+        gate::{Demand, Ending, Gate, Permit, Turn},
+        invariant::{Checked, Violation, assert_holds, require},
+    },
     protocols::{
         eventual::{
             field_types::{FieldTypes, check_field_types},
@@ -36,7 +39,7 @@ pub use crate::{
             repair::{REPAIRS_FROM, RepairStep},
         },
         spans::invariants::check_hand_over,
-        transaction::invariants::check_coordinator,
+        transaction::{invariants::check_coordinator, key::yielding},
     },
 };
 

@@ -19,6 +19,7 @@ mod load;
 mod map;
 mod memory;
 mod mode;
+mod overload;
 mod pbft;
 mod remote;
 mod replica;

@@ -8,7 +8,7 @@ use crate::{
     decide, durable, effects, eventual, floor, growth,
     load::VALUE_BYTES,
     map::Level,
-    memory, pbft, remote, replica,
+    memory, overload, pbft, remote, replica,
     report::Report,
     sagas, threads,
     transfers::{self, Accounts},
@@ -59,6 +59,8 @@ pub(crate) enum Mode {
     Transfers,
     /// The same, where half of the transfers use one of ten accounts
     TransfersSkewed,
+    /// Transfers with idempotency keys at 1, 3 and 10 times the rate that the clients reach
+    Overload,
     /// The transfers of `transfers` in the database at `DATABASE_URL`, without this framework
     #[cfg(feature = "postgres")]
     TransfersPostgres,
@@ -89,6 +91,7 @@ impl Mode {
             Self::Durable | Self::DurableRemote => &[1, 64, 256, 1024],
             Self::Pbft | Self::Eventual | Self::ReadLinearizable | Self::ReadLease => &[1, 256],
             Self::EventualCut | Self::Sessions | Self::Payload1K | Self::Payload64K => &[64],
+            Self::Overload => &[128],
             Self::Groups100 => &[10],
             Self::Threads => &[1024],
             Self::Replica => &[1, 64],
@@ -181,6 +184,7 @@ impl Mode {
             }
             #[cfg(feature = "postgres")]
             Self::TransfersPostgres => transfers::postgres::measure(setup, report)?,
+            Self::Overload => overload::measure(setup, report)?,
             Self::Decide => decide::measure(setup, report)?,
             Self::FloorDurable => report.add_all(floor::disk::rows(setup)?),
             Self::FloorMpsc => report.add_all(floor::channel::rows(setup).into()),

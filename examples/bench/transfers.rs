@@ -56,11 +56,10 @@ pub(crate) async fn host(node: &Node) -> Result<Family<Account>> {
     node.family::<Account>(NAME).await
 }
 
-/// Measures transfers on three processes with their disks. The clients run in the first process,
-/// which leads all groups.
-pub(crate) fn measure(setup: &Setup<'_>, mode: &str, accounts: Accounts) -> Result<Row> {
+/// Starts three processes with their disks. The first one is this process, and leads all groups.
+pub(crate) fn start_bank(setup: &Setup<'_>) -> Result<LeaderCluster<Family<Account>>> {
     let nodes = setup.replication.nodes();
-    let cluster = LeaderCluster::start(setup, nodes, HostedGroups::Bank, async |node| {
+    LeaderCluster::start(setup, nodes, HostedGroups::Bank, async |node| {
         let bank = host(&node).await?;
         if setup.replication.needs_transfer() {
             for group in bank.groups() {
@@ -68,7 +67,12 @@ pub(crate) fn measure(setup: &Setup<'_>, mode: &str, accounts: Accounts) -> Resu
             }
         }
         Ok(bank)
-    })?;
+    })
+}
+
+/// Measures transfers. The clients run in the leader's process.
+pub(crate) fn measure(setup: &Setup<'_>, mode: &str, accounts: Accounts) -> Result<Row> {
+    let cluster = start_bank(setup)?;
     let load = Load::begin(setup.span.warm_up, setup.span.measured);
     let tally = run_clients(setup.clients, |number| {
         let bank = cluster.hosted.clone();

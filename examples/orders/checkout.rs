@@ -5,7 +5,9 @@ use consensus_actors::{
     saga::{SagaCx, StepOutcome, Undo},
 };
 
-use super::{client::Services, layout::Service, orders::OrdersClient, payment::Bill, stock::Goods};
+use super::{
+    layout::Service, orders::OrdersClient, payment::Bill, services::Services, stock::Goods,
+};
 
 /// The goods that a customer orders.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Deterministic)]
@@ -34,7 +36,8 @@ pub(crate) struct Checkout {
 
 // Services that crash are restarted automatically. So steps and compensations are retried for half
 // an hour before an operator is needed. A checkout that misses its deadline is undone and the
-// customer gets the money back, unless the parcel may have been sent.
+// customer gets the money back, unless the parcel may have been sent. `concurrency` bounds the
+// connections to a service that hangs, and the load on it when it is back.
 #[saga(version = 1, deadline = "60s", lock = "saga.lock")]
 impl Checkout {
     /// The book of orders is replicated by the nodes that run the sagas, so it is called directly.
@@ -49,7 +52,7 @@ impl Checkout {
         cx.get::<OrdersClient>().cancel(cx.request(), self.order.clone()).await.into()
     }
 
-    #[step(undo = put_back, after(place), retry(max = 2000, backoff = "50ms..2s"))]
+    #[step(undo = put_back, after(place), concurrency = 128, retry(max = 2000, backoff = "50ms..2s"))]
     async fn reserve(&self, cx: &SagaCx) -> StepOutcome<u32> {
         let endpoint = (Service::Stock, "take");
         cx.get::<Services>().request(cx, endpoint, &self.order, &self.purchase.goods()).await
@@ -60,7 +63,7 @@ impl Checkout {
         cx.get::<Services>().request::<()>(cx, endpoint, &self.order, &()).await.into()
     }
 
-    #[step(undo = refund, after(place), retry(max = 2000, backoff = "50ms..2s"))]
+    #[step(undo = refund, after(place), concurrency = 128, retry(max = 2000, backoff = "50ms..2s"))]
     async fn charge(&self, cx: &SagaCx) -> StepOutcome<u64> {
         let endpoint = (Service::Payment, "charge");
         let bill = Bill { cents: self.purchase.cents };
@@ -73,7 +76,7 @@ impl Checkout {
     }
 
     /// Nothing is undone once the parcel may have been sent.
-    #[step(pivot, retry(max = 2000, backoff = "50ms..2s"))]
+    #[step(pivot, concurrency = 128, retry(max = 2000, backoff = "50ms..2s"))]
     async fn ship(&self, cx: &SagaCx) -> StepOutcome<String> {
         let endpoint = (Service::Shipping, "ship");
         cx.get::<Services>().request(cx, endpoint, &self.order, &self.purchase.goods()).await

@@ -205,7 +205,7 @@ impl Run<'_> {
                 break;
             }
             let url = format!("http://{}/orders/{id}", self.layout.http(node));
-            let answer = post(agent, &url, &[], &body);
+            let answer = post(agent, &url, &body);
             match &answer {
                 Ok((200, body)) => {
                     if let Some(outcome) = read_outcome(body) {

@@ -24,6 +24,7 @@ mod orders;
 mod payment;
 mod report;
 mod serve;
+mod services;
 mod shipping;
 mod stock;
 

@@ -17,9 +17,9 @@ use serde_json::{Value, json};
 use super::{
     book::{self, Book, ORDERS_MAX, PAGE},
     checkout::{Checkout, Purchase},
-    client::Services,
     layout::Layout,
     serve::{Refusal, Routes},
+    services::Services,
 };
 
 /// The name of the group that stores the sagas' logs.
@@ -147,7 +147,7 @@ impl Orders {
 pub(crate) async fn host(node: &Node, layout: Layout) -> consensus_actors::Result<Routes> {
     let orders = node.host::<Orders>("orders").await?;
     // The steps of a checkout get these two clients with `cx.get`.
-    let sagas = node.sagas(CHECKOUT).with(orders.clone()).with(Services::new(layout));
+    let sagas = node.sagas(CHECKOUT).with(orders.clone()).with(Services::new(layout)?);
     let sagas = Data::new(sagas.register::<Checkout>().await?);
     let orders = Data::new(orders);
     Ok(Routes::new(move |app| {

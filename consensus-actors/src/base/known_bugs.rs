@@ -205,6 +205,16 @@ pub(crate) enum KnownBug {
     EventualNodeVotesForLog,
     /// A disk counts as healthy although a test write to it has failed.
     FailedProbeCounts,
+    /// Every call starts at once, however many run.
+    AllCallsStart,
+    /// The entries of running transactions wait at the gate among new commands.
+    EndsWaitBehindNewWork,
+    /// Transactions that hang keep others from starting.
+    TransactionsShareOneLane,
+    /// The repeat of a transaction overtakes an attempt that makes progress.
+    RepeatAlwaysOvertakes,
+    /// A call that has waited at a gate may start after its idempotency key has expired.
+    WaitOutlivesKey,
     /// A bug in `consensus-core`.
     #[cfg(test)]
     OfCore(NodeMutant),

@@ -14,7 +14,7 @@ use consensus_core::{
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
-    calls::{call::Call, key_sink::KeySink},
+    calls::{call::Call, key_sink::KeySink, source::Source},
     hosted::{Group, HostedType},
     registry::Groups,
 };
@@ -85,7 +85,8 @@ impl Sender {
         if group.protocol.is_byzantine() {
             return Err(Error::new(Code::WrongProtocol, "a group under pbft takes no messages"));
         }
-        Call::<u64>::new(group.sink(), Ok(Ask::Command(command))).await.map(Delivered::UpTo)
+        let call = Call::<u64>::new(group.sink(), Ok(Ask::Command(command)));
+        Source::Framework.scope(call).await.map(Delivered::UpTo)
     }
 
     async fn call_sink(&self, message: &Item) -> Result<Delivered> {

@@ -52,6 +52,8 @@ pub(crate) struct GroupStatus {
     key_lifetime_ms: AtomicU64,
     /// Whether the replica has calls in progress, for which it needs ticks.
     has_calls: AtomicBool,
+    /// Whether this node knows where to send commands. It may, even without a replica.
+    has_route: AtomicBool,
     /// The time from which it needs a tick for its timers or messages.
     wake_at: Mutex<Option<Time>>,
     pub(crate) feed: Feed,
@@ -168,6 +170,7 @@ impl GroupStatus {
             release,
             key_lifetime_ms: AtomicU64::new(KEY_LIFETIME.as_millis() as u64),
             has_calls,
+            has_route: AtomicBool::new(false),
             caught_up,
             changes,
             applies,
@@ -351,6 +354,14 @@ impl GroupStatus {
 
     pub(crate) fn set_calls(&self, any: bool) {
         self.has_calls.store(any, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_route(&self, is_known: bool) {
+        self.has_route.store(is_known, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_route(&self) -> bool {
+        self.has_route.load(Ordering::Relaxed)
     }
 
     pub(crate) fn set_caught_up(&self, caught_up: bool) {

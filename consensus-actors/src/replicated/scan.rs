@@ -11,12 +11,18 @@ use std::{
 use bytes::Bytes;
 use consensus_core::{
     effects::EffectQuery,
+    internal::Demand,
     scan::{KeyPage, KeyRange, PAGE_KEYS_MAX, count_within, successor},
     spans::{Layout, Span},
 };
 use serde::de::DeserializeOwned;
+use twox_hash::XxHash3_64;
 
-use super::{KeyedState, client::Client, family::Family};
+use super::{
+    KeyedState,
+    client::{Client, remote::config::DEFAULT_DEADLINE},
+    family::Family,
+};
 use crate::{
     base::{
         error::{Code, Error, Result},
@@ -27,11 +33,15 @@ use crate::{
         encoding::{decode, operation},
         pending_call::CallSink,
         router::Part,
+        source::Source,
     },
 };
 
 /// A page ends early if its keys and answers are this long.
 pub(super) const PAGE_BYTES: usize = 4 << 20;
+
+/// A gate counts each scan as a call of this size.
+const SCAN_WEIGHT_BYTES: usize = 384;
 
 /// How many groups a scan asks at a time. Each answers with up to 1 MiB, or with one reply.
 pub(super) const GROUPS_AT_ONCE: usize = 16;
@@ -140,6 +150,32 @@ pub(super) fn usual_share(limit: usize, groups: usize) -> usize {
     limit.min(2 * limit / groups + 8)
 }
 
+/// Waits until the gate of a family admits a scan or a lookup, and then runs it.
+pub(super) async fn run_admitted<T>(
+    first_group: Arc<dyn CallSink>,
+    range_hash: u32,
+    deadline: Option<Duration>,
+    reading: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    let hosted = first_group.group().map(|group| (&group.scan_gate, group.deadline));
+    let remote = || Some((first_group.remote()?.scan_gate.as_ref()?, DEFAULT_DEADLINE));
+    // An eventual family reads only this node's memory.
+    let Some((gate, default_deadline)) = hosted.or_else(remote) else { return reading.await };
+    let timeout = deadline.unwrap_or(default_deadline);
+    let demand = Demand {
+        lane: Source::current() as u32,
+        key: range_hash,
+        calls_service: false,
+        bytes: SCAN_WEIGHT_BYTES,
+        timeout,
+    };
+    let place = gate
+        .enter(demand)
+        .await
+        .ok_or_else(|| Error::overloaded("scans and lookups of this family"))?;
+    place.leave(reading.await)
+}
+
 /// A scan of any family.
 pub(crate) struct ScanPlan {
     groups: Vec<Arc<dyn CallSink>>,
@@ -187,7 +223,8 @@ impl ScanPlan {
     #[inline(never)]
     pub(crate) fn run(self) -> Pin<Box<dyn Future<Output = Result<EncodedPage>> + Send>> {
         let Self { groups, mut range, deadline } = self;
-        Box::pin(async move {
+        let range_hash = XxHash3_64::oneshot(range.start.as_bytes()) as u32;
+        Box::pin(run_admitted(Arc::clone(&groups[0]), range_hash, deadline, async move {
             check_limit(range.limit)?;
             let mut items = Vec::new();
             let mut bytes = 0;
@@ -210,7 +247,7 @@ impl ScanPlan {
                 }
                 range.start = next;
             }
-        })
+        }))
     }
 }
 

@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     base::simulation::{Hooks, as_program, hooks},
+    group::calls::source::Source,
     surroundings::Thread,
 };
 
@@ -66,7 +67,8 @@ pub(super) fn launch(
         let key = report.call.key;
         // The step has a task of its own, so that its panic does not end this task.
         let work = with_reason(registered.definition.run(input, cx, output));
-        let mut work = crate::base::runtime::spawn_users(as_program("saga", work));
+        let mut work =
+            crate::base::runtime::spawn_users(as_program("saga", Source::Step.scope(work)));
         tokio::select! {
             biased;
             ended = timeout(limit, &mut work) => match ended {

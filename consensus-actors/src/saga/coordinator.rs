@@ -32,7 +32,7 @@ use crate::{
         error::{Code, Error, Result},
         runtime, simulation,
     },
-    group::hosted::Group,
+    group::{calls::source::Source, hosted::Group},
     replicated::client::Client,
     surroundings::Thread,
 };
@@ -177,7 +177,8 @@ impl Coordinator {
                 let coordinator = ctx.address();
                 let id = self.context.id;
                 runtime::spawn(async move {
-                    coordinator.do_send(Claimed(claim(&client, id).await));
+                    let claimed = Source::Framework.scope(claim(&client, id)).await;
+                    coordinator.do_send(Claimed(claimed));
                 });
             }
             (Role::Executing(executor, _), false) => {
@@ -222,10 +223,11 @@ impl Coordinator {
         let call = self.context.client.answer(&query).after(here).deadline(DEADLINE).token();
         let coordinator = ctx.address();
         runtime::spawn(async move {
-            let heard = call.await.and_then(|(answer, token)| match answer {
-                Answer::News(news) => Ok((news, token.index())),
-                other => Err(unexpected_answer(&other)),
-            });
+            let heard =
+                Source::Framework.scope(call).await.and_then(|(answer, token)| match answer {
+                    Answer::News(news) => Ok((news, token.index())),
+                    other => Err(unexpected_answer(&other)),
+                });
             coordinator.do_send(NewsReceived(epoch, heard));
         });
     }
@@ -271,7 +273,7 @@ impl Coordinator {
         let call = self.context.client.apply(&Command::Write { epoch, facts }).deadline(DEADLINE);
         let coordinator = ctx.address();
         runtime::spawn(async move {
-            let written = call.await.and_then(|reply| match reply {
+            let written = Source::Framework.scope(call).await.and_then(|reply| match reply {
                 Reply::Written(written) => Ok(written),
                 other => Err(unexpected_answer(&other)),
             });

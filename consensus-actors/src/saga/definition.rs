@@ -1,6 +1,9 @@
 //! The trait by which users define a saga, and the definitions that are registered on a node.
 
-use std::{collections::BTreeSet, future::Future, marker::PhantomData, pin::Pin, sync::Arc};
+use std::{
+    collections::BTreeSet, future::Future, marker::PhantomData, num::NonZeroU32, pin::Pin,
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use consensus_core::{
@@ -106,6 +109,12 @@ pub trait SagaDefinition: Serialize + DeserializeOwned + Clone + Send + Sync + '
         LockKeys::nothing()
     }
 
+    /// Returns how many calls of a step may run at once, among all sagas of this type. As many
+    /// calls of its compensation may run beside them. By default there is no limit.
+    fn step_concurrency(_step: StepId) -> Option<NonZeroU32> {
+        None
+    }
+
     /// Carries a step out.
     fn act<'a>(&'a self, step: StepId, cx: &'a SagaCx) -> BoxFuture<'a, StepOutcome<Bytes>>;
 
@@ -183,6 +192,8 @@ impl<S: SagaDefinition> Definition for Typed<S> {
 #[derive(Clone)]
 pub(super) struct Registered {
     pub(super) definition: Arc<dyn Definition>,
+    pub(super) digest: u128,
+    pub(super) concurrency: fn(StepId) -> Option<NonZeroU32>,
     /// For each step, all steps that it waits for, directly or indirectly.
     before: Arc<SortedMap<StepId, BTreeSet<StepId>>>,
 }
@@ -197,8 +208,9 @@ impl Registered {
             all.extend(through.iter().filter_map(|step| before.get(step)).flatten());
             before.insert(id, all);
         }
+        let digest = graph.digest();
         let definition = Arc::new(Typed::<S> { graph, input: PhantomData });
-        Self { definition, before: Arc::new(before) }
+        Self { definition, digest, concurrency: S::step_concurrency, before: Arc::new(before) }
     }
 
     pub(super) fn graph(&self) -> &Arc<Graph> {
@@ -229,7 +241,7 @@ impl Definitions {
             );
             return Err(Error::new(Code::Config, message));
         }
-        self.0.insert(graph.digest(), registered);
+        self.0.insert(registered.digest, registered);
         Ok(())
     }
 

@@ -76,6 +76,7 @@ use super::{
     early_write::written_upto,
     listed::text,
     notes::{ending_of, restored_note, stuck_note},
+    step_limits::StepLimits,
     store::{Claimed, Ending, Fact, News, Note, OperatorCommand, ReadPosition},
     unknown::Reasons,
 };
@@ -138,6 +139,7 @@ pub(super) struct ExecutorState {
     /// The facts of the write in flight.
     writing: Vec<Fact>,
     attempts: Vec<Attempt>,
+    limits: StepLimits,
     position: ReadPosition,
 }
 
@@ -164,6 +166,7 @@ impl ExecutorState {
             queued: VecDeque::new(),
             writing: Vec::new(),
             attempts: Vec::new(),
+            limits: StepLimits::default(),
             position: ReadPosition { begun, wish: 0 },
         };
         // All sagas are loaded before any end is handled. A nested saga that has ended is kept for
@@ -339,6 +342,14 @@ impl ExecutorState {
     pub(super) fn handle_reply(&mut self, call: &Call, outcome: AttemptOutcome, now: Time) {
         let key = call.key;
         let attempt = call.attempt;
+        // The sagas that wait go before the next attempt of this one.
+        if let Some(limited) = self.limits.finish(call) {
+            while let Some(next) = self.limits.next_in_turn(limited) {
+                let Some(held) = self.held.get_mut(&next) else { continue };
+                held.saga.release(key.step, key.op);
+                self.step(next, now, Event::Tick);
+            }
+        }
         self.step(key.saga, now, Event::Replied { key, attempt, outcome });
     }
 
@@ -437,6 +448,9 @@ impl ExecutorState {
         for effect in out {
             match effect {
                 Effect::Append(entry) => self.queued.push_back(Fact::Entry(id, entry)),
+                Effect::Call(call) if !self.limits.try_start(&held.registered, &call) => {
+                    held.saga.postpone(call.key.step);
+                }
                 Effect::Call(call) => {
                     let oldest = self.open.first().copied().unwrap_or_default();
                     let age = Age { place: held.place, oldest };

@@ -30,6 +30,7 @@ use crate::{
     group::calls::{
         call::{Call, await_answer},
         encoding::{decode, encode},
+        source::Source,
     },
     node::extensions::sagas::HostedSagas,
     replicated::client::Client,
@@ -267,7 +268,8 @@ impl Sagas {
             return Err(Error::new(Code::InvalidArgument, message));
         }
         let command = OperatorCommand { saga, order, reason: reason.to_owned() };
-        let number = match self.client.apply(&Command::Want(command)).await? {
+        let wanting = Source::Framework.scope(self.client.apply(&Command::Want(command)));
+        let number = match wanting.await? {
             Reply::Wanted(Ok(number)) => number,
             Reply::Wanted(Err(refusal)) => return Err(refusal_error(refusal, saga)),
             other => return Err(unexpected_answer(&other)),

@@ -117,6 +117,7 @@ mod outcome;
 #[cfg(feature = "postgres")]
 pub mod postgres;
 mod salts;
+mod step_limits;
 mod store;
 mod testing;
 #[cfg(test)]

@@ -12,8 +12,8 @@ use std::{
 
 use consensus_core::{Outcome, Ticket, Time, client::Failure};
 use metrics::{
-    Counter, Histogram, counter, describe_counter, describe_histogram, histogram,
-    with_local_recorder,
+    Counter, Gauge, Histogram, counter, describe_counter, describe_gauge, describe_histogram,
+    gauge, histogram, with_local_recorder,
 };
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle, PrometheusRecorder};
 
@@ -118,6 +118,22 @@ impl Metrics {
         }))
     }
 
+    /// Returns the metrics of a gate. Those for transactions and scans belong to no group.
+    pub(crate) fn of_gate(&self, kind: &'static str, group: Option<&str>) -> GateMetrics {
+        let Some(recorder) = &self.recorder else { return GateMetrics::default() };
+        let mut labels = vec![("kind", kind.to_owned())];
+        labels.extend(group.map(|name| ("group", name.to_owned())));
+        with_local_recorder(&**recorder, || {
+            describe_gauge!("consensus_calls_waiting", "Calls that wait to be admitted.");
+            describe_counter!("consensus_calls_shed_total", "Calls refused because of overload.");
+            GateMetrics {
+                waiting: gauge!("consensus_calls_waiting", &labels),
+                reported: 0,
+                shed: counter!("consensus_calls_shed_total", &labels),
+            }
+        })
+    }
+
     pub(crate) fn of_group(&self, group: &str) -> Option<GroupMetrics> {
         let labels = [("group", group.to_owned())];
         let by_result = |name: &'static str, result: &'static str| counter!(name, "group" => group.to_owned(), "result" => result);
@@ -142,6 +158,7 @@ impl Metrics {
                 snapshots_loaded: by_result("consensus_snapshots_total", "loaded"),
                 commit: histogram!("consensus_commit_duration_seconds", &labels),
                 apply: histogram!("consensus_apply_duration_seconds", &labels),
+                gate: self.of_gate("call", Some(group)),
                 timed: None,
                 leads: false,
                 // Only the framework's own groups have such names.
@@ -155,7 +172,29 @@ impl Metrics {
     }
 }
 
+pub(crate) struct GateMetrics {
+    /// The regions of a family share this gauge, so each adds its own part.
+    waiting: Gauge,
+    reported: usize,
+    shed: Counter,
+}
+
+impl Default for GateMetrics {
+    fn default() -> Self {
+        Self { waiting: Gauge::noop(), reported: 0, shed: Counter::noop() }
+    }
+}
+
+impl GateMetrics {
+    pub(crate) fn update(&mut self, waiting: usize, newly_refused: usize) {
+        self.waiting.increment(waiting as f64 - self.reported as f64);
+        self.reported = waiting;
+        self.shed.increment(newly_refused as u64);
+    }
+}
+
 pub(crate) struct GroupMetrics {
+    pub(crate) gate: GateMetrics,
     applied: Counter,
     totals: Arc<Totals>,
     leads: bool,

@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::{
     branch::{HomeGroup, Plan},
     coordinator::Coordination,
+    joining::Progress,
     replies::Replies,
     requests::{describe, of_begin},
     services::send,
@@ -47,6 +48,8 @@ pub(super) enum End {
     /// The claim was slow, or its answer calls for another home. The next attempt is planned for
     /// this answer, and sends nothing beside its claim.
     ClaimFirst(KeyHome),
+    /// The claim has yielded to this attempt of another call.
+    Yielded(TransactionId),
 }
 
 /// How many times a transaction is tried before the groups that it only reads are locked, too,
@@ -113,7 +116,11 @@ pub(super) struct Attempt {
     pub(super) roles: Vec<Role>,
     pub(super) id: TransactionId,
     pub(super) expires: WallTime,
+    /// When the first attempt of the call began.
+    pub(super) first_began: Instant,
     deadline: Instant,
+    /// Set if the transaction has an idempotency key.
+    progress: Option<Arc<Progress>>,
     /// The answer to an earlier claim, for which `home` was chosen.
     known_key_home: Option<KeyHome>,
     pub(super) coordinator: transaction::Coordinator,
@@ -137,7 +144,9 @@ impl Attempt {
         plan: Arc<Plan>,
         id: TransactionId,
         setbacks: Setbacks,
+        first_began: Instant,
         deadline: Instant,
+        progress: Option<Arc<Progress>>,
     ) -> Box<Self> {
         let is_ordered = setbacks.attempts > 0;
         let is_optimistic = setbacks.attempts < OPTIMISTIC_ATTEMPTS;
@@ -165,7 +174,9 @@ impl Attempt {
             id,
             expires: plan.time(&home.info) + setbacks.time_ahead + left,
             home,
+            first_began,
             deadline,
+            progress,
             known_key_home: setbacks.key_home,
             coordinator,
             effects,
@@ -247,6 +258,7 @@ impl Attempt {
             Ok(Answer::Repeated { replies, others }) => {
                 Err(End::Answered(self.replies.repeated(replies, &others)))
             }
+            Ok(Answer::Locked { by }) => Err(End::Yielded(by)),
             Ok(answer) => {
                 KeyHome::of(&answer).ok_or_else(|| End::Answered(Err(describe(&answer, &[]))))
             }
@@ -305,6 +317,9 @@ impl Attempt {
     }
 
     fn on_received(&mut self, (event, participant, answered): Received) {
+        if let Some(progress) = &self.progress {
+            progress.note_answer();
+        }
         self.note(participant, answered);
         self.coordinator.on_event(event, &mut self.effects);
         assert_if_simulated(&event, || check_coordinator(&self.coordinator));

@@ -25,9 +25,9 @@ use crate::{
     group::calls::{
         call::{Call, InTransaction, Reads},
         encoding::{check_size, decode, idempotency_key, operation},
-        from_sink::is_in_sink,
         node_request::{NodeRequest, RemoteCall},
         pending_call::CallSink,
+        source::Source,
     },
     replicated::{KeyedState, client::Client, family::Family},
 };
@@ -363,7 +363,7 @@ pub(crate) async fn run(
     let coordinator = services.coordinator().ok_or_else(stopping)?;
     let timeout = timeout.unwrap_or(plan.home.info.deadline).min(TIMEOUT_MAX);
     let (answer, answered) = oneshot::channel();
-    send(coordinator, Run { plan, timeout, is_from_sink: is_in_sink(), answer })?;
+    send(coordinator, Run { plan, timeout, source: Source::current(), answer })?;
     let stopped = |_| Error::stopping(consensus_core::Outcome::Unknown);
     answered.await.map_err(stopped)?
 }
@@ -443,7 +443,7 @@ async fn run_without_group(
     let coordinator = services.coordinator().ok_or_else(stopping)?;
     let (answer, answered) = oneshot::channel();
     let timeout = timeout.unwrap_or(DEFAULT_TIMEOUT).min(TIMEOUT_MAX);
-    let run = RunWithoutGroup { protocol, calls, timeout, answer };
+    let run = RunWithoutGroup { protocol, calls, timeout, source: Source::current(), answer };
     send(coordinator, run)?;
     let stopped = |_| Error::stopping(consensus_core::Outcome::Unknown);
     answered.await.map_err(stopped)?

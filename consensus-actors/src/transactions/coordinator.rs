@@ -16,9 +16,11 @@ use tokio::{
 };
 
 use super::{
+    admission::Admission,
     atomic_commit::{self, CommitProtocol},
     attempt::{Attempt, End, Setbacks},
     branch::{Plan, PlannedCall},
+    joining::KeyedCall,
     services::TransactionServices,
 };
 use crate::{
@@ -28,8 +30,9 @@ use crate::{
         runtime,
     },
     config::sharding::root_id,
-    group::{calls::from_sink::as_sink, write_pause::WritePause},
+    group::{calls::source::Source, write_pause::WritePause},
     surroundings::Limits,
+    telemetry::recorder::Metrics,
 };
 
 /// How long the coordinator collects finished transactions before it tells their homes.
@@ -47,6 +50,7 @@ pub(crate) struct Coordinator(Rc<Coordination>);
 pub(super) struct Coordination {
     services: Arc<TransactionServices>,
     write_pause: Arc<WritePause>,
+    admission: Admission,
     busy_keys: RefCell<BusyKeys>,
     doubtful_key_homes: RefCell<SortedSet<GroupId>>,
     /// Transactions whose homes can forget the decision.
@@ -57,8 +61,7 @@ pub(super) struct Coordination {
 pub(crate) struct Run {
     pub(crate) plan: Arc<Plan>,
     pub(crate) timeout: Duration,
-    /// Whether the handler of a sink commits the transaction.
-    pub(crate) is_from_sink: bool,
+    pub(crate) source: Source,
     /// Gets the replies, in the order of the calls.
     pub(crate) answer: oneshot::Sender<Result<Vec<Bytes>>>,
 }
@@ -68,6 +71,7 @@ pub(crate) struct RunWithoutGroup {
     pub(crate) protocol: CommitProtocol,
     pub(crate) calls: Vec<PlannedCall>,
     pub(crate) timeout: Duration,
+    pub(crate) source: Source,
     /// Gets the replies, in the order of the calls.
     pub(crate) answer: oneshot::Sender<Result<Vec<Bytes>>>,
 }
@@ -86,10 +90,12 @@ impl Coordinator {
         services: &Arc<TransactionServices>,
         write_pause: Arc<WritePause>,
         limits: &Limits,
+        metrics: &Metrics,
     ) {
         let coordination = Coordination {
             services: Arc::clone(services),
             write_pause,
+            admission: Admission::new(metrics.of_gate("transaction", None)),
             busy_keys: RefCell::new(BusyKeys::new(limits.busy_factor)),
             doubtful_key_homes: RefCell::default(),
             finished: RefCell::default(),
@@ -105,17 +111,17 @@ impl Actor for Coordinator {
 impl Handler<Run> for Coordinator {
     type Result = ();
 
-    fn handle(&mut self, Run { plan, timeout, is_from_sink, answer }: Run, _: &mut Self::Context) {
+    fn handle(&mut self, Run { plan, timeout, source, answer }: Run, _: &mut Self::Context) {
         // actix also handles the waiting messages of an actor that it drops.
         if !runtime::is_running() {
             return;
         }
         let coordination = Rc::clone(&self.0);
         let transaction = async move {
-            answer.send(coordination.repeat(&plan, timeout).await).ok();
+            answer.send(coordination.run(&plan, timeout).await).ok();
         };
-        if is_from_sink && !KnownBug::TransactionOfSinkRefused.is_back() {
-            runtime::spawn(as_sink(transaction));
+        if source != Source::Caller && !KnownBug::TransactionOfSinkRefused.is_back() {
+            runtime::spawn(source.scope(transaction));
         } else {
             runtime::spawn(transaction);
         }
@@ -129,18 +135,49 @@ impl Handler<RunWithoutGroup> for Coordinator {
         if !runtime::is_running() {
             return;
         }
-        let RunWithoutGroup { protocol, calls, timeout, answer } = run;
-        let services = Arc::clone(&self.0.services);
-        runtime::spawn(async move {
-            answer.send(atomic_commit::commit(services, protocol, calls, timeout).await).ok();
-        });
+        let RunWithoutGroup { protocol, calls, timeout, source, answer } = run;
+        let coordination = Rc::clone(&self.0);
+        runtime::spawn(source.scope(async move {
+            answer.send(coordination.run_without_group(protocol, calls, timeout).await).ok();
+        }));
     }
 }
 
 impl Coordination {
+    /// Runs a transaction once it is admitted.
+    async fn run(self: &Rc<Self>, plan: &Arc<Plan>, timeout: Duration) -> Result<Vec<Bytes>> {
+        let timeout = plan.limit_to_key_lifetime(timeout);
+        let deadline = Instant::now() + timeout;
+        let routed = plan.routed().ok();
+        let (place, _key_use) =
+            self.admission.admit(routed.as_ref().unwrap_or(plan), timeout).await?;
+        // The box keeps a transaction small while it waits.
+        place.leave(Box::pin(self.repeat(plan, routed, deadline)).await)
+    }
+
+    async fn run_without_group(
+        &self,
+        protocol: CommitProtocol,
+        calls: Vec<PlannedCall>,
+        timeout: Duration,
+    ) -> Result<Vec<Bytes>> {
+        let began = Instant::now();
+        let place = self.admission.admit_services(&calls, timeout).await?;
+        let time_left = timeout.saturating_sub(began.elapsed());
+        let services = Arc::clone(&self.services);
+        place.leave(atomic_commit::commit(services, protocol, calls, time_left).await)
+    }
+
     /// Runs a transaction, and repeats it if another one was in the way, until the time is over.
-    async fn repeat(self: &Rc<Self>, plan: &Arc<Plan>, timeout: Duration) -> Result<Vec<Bytes>> {
-        let deadline = Instant::now() + plan.limit_to_key_lifetime(timeout);
+    async fn repeat(
+        self: &Rc<Self>,
+        plan: &Arc<Plan>,
+        mut first_routes: Option<Arc<Plan>>,
+        deadline: Instant,
+    ) -> Result<Vec<Bytes>> {
+        let first_began = Instant::now();
+        let begin_call = |_| self.services.keyed_attempts.begin_call(deadline - first_began);
+        let mut keyed_call = plan.key_home.as_ref().map(begin_call);
         let pause = &self.write_pause;
         let mut setbacks = Setbacks::default();
         let mut moves = 0;
@@ -149,12 +186,16 @@ impl Coordination {
                 return Err(Error::new(Code::Busy, "a backup has paused transactions; call again"));
             }
             let began = Instant::now();
-            let end = match plan.routed() {
+            let end = match first_routes.take().map_or_else(|| plan.routed(), Ok) {
                 Err(error) if error.code() == Code::Moved => End::Moved(None, error),
                 routed => {
-                    let id = self.services.draw_id()?;
+                    let drawn = self.services.draw_id()?;
+                    let id = keyed_call.as_mut().map_or(drawn, |call| call.add_attempt(drawn));
+                    let progress = keyed_call.as_ref().map(KeyedCall::progress);
                     let _listing = plan.has_services().then(|| self.services.running.list(id));
-                    Attempt::new(self, routed?, id, setbacks, deadline).run().await
+                    Attempt::new(self, routed?, id, setbacks, first_began, deadline, progress)
+                        .run()
+                        .await
                 }
             };
             match end {
@@ -169,6 +210,10 @@ impl Coordination {
                 }
                 End::Moved(_, error) => return Err(error),
                 End::ClaimFirst(key_home) => setbacks.claim_first(key_home),
+                End::Yielded(earlier) => {
+                    let call = keyed_call.as_mut().expect("only the claim of a key yields");
+                    call.join(&self.services, earlier, deadline).await?;
+                }
                 End::Conflict if Instant::now() < deadline => setbacks.on_conflict(),
                 End::Expired if Instant::now() < deadline => setbacks.on_expiry(began.elapsed()),
                 End::Expired => {

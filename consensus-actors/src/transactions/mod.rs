@@ -1,11 +1,13 @@
 //! Runs transactions: their coordinator, their participants, and their recovery.
 
+mod admission;
 pub(crate) mod atomic_commit;
 mod attempt;
 mod branch;
 mod builder;
 mod coordinator;
 pub(crate) mod forced_decision;
+mod joining;
 pub(crate) mod panic_guard;
 pub(crate) mod participant;
 mod peer_requests;

@@ -18,6 +18,7 @@ use consensus_core::{
     sorted::{self, SortedMap},
     transaction::{self, TransactionCommand, TransactionId},
 };
+use futures_util::{StreamExt, stream::FuturesUnordered};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
@@ -45,6 +46,9 @@ const TIME_LIMIT: Duration = Duration::from_secs(10);
 
 /// How long a peer may take to return the number of groups of a family.
 const COUNT_TIME_LIMIT: Duration = Duration::from_millis(500);
+
+/// How long a peer may take to say that an attempt makes progress.
+const PROGRESS_TIME_LIMIT: Duration = Duration::from_secs(1);
 
 /// How often a node that has just started looks for its first connection, and the pause between.
 const CONNECTION_TRIES: u32 = 20;
@@ -85,6 +89,9 @@ pub(super) enum Request {
     },
     /// Return the number of groups of a family.
     CountGroups { family: String },
+    /// Answer `Done` if the node runs this attempt, and it makes progress. The node must have
+    /// [`Feature::RunningTransactions`].
+    MakesProgress(TransactionId),
 }
 
 /// The answer to a [`Request`].
@@ -209,13 +216,15 @@ impl PeerRequests {
     fn candidates(&self, participant: &str) -> Vec<NodeId> {
         let last = lock(&self.locations).get(participant).copied();
         let mut peers: Vec<NodeId> = self.features.peers().collect();
-        peers.retain(|peer| {
-            *peer != self.node
-                && self.features.has(*peer, Feature::Participants) == Some(true)
-                && !self.failure_detector.is_silent(*peer)
-        });
+        peers.retain(|peer| self.can_ask(*peer, Feature::Participants));
         sorted::sort_by_key(&mut peers, |peer| Some(*peer) != last);
         peers
+    }
+
+    fn can_ask(&self, peer: NodeId, feature: Feature) -> bool {
+        peer != self.node
+            && self.features.has(peer, feature) == Some(true)
+            && !self.failure_detector.is_silent(peer)
     }
 
     /// Sends a request to the peers that may have `participant`, one after the other, until one of
@@ -354,6 +363,10 @@ async fn carry_out(services: &TransactionServices, request: Request) -> Answer {
             }
             service.abort(id).await.map(|()| Answer::Done)
         }
+        Request::MakesProgress(id) if services.keyed_attempts.makes_progress(id) => {
+            Ok(Answer::Done)
+        }
+        Request::MakesProgress(_) => Ok(Answer::NotHere),
         Request::CountGroups { family } => {
             let groups = services.groups_of_family(&family);
             Ok(groups.map_or(Answer::NotHere, |groups| Answer::Groups(groups as u64)))
@@ -404,6 +417,16 @@ impl PeerRequests {
             tries -= 1;
         }
         self.count_groups(family).await
+    }
+
+    /// Returns whether some peer says that it runs an attempt which makes progress.
+    pub(super) async fn makes_progress(&self, id: TransactionId) -> bool {
+        let request = Request::MakesProgress(id);
+        let peers =
+            self.features.peers().filter(|peer| self.can_ask(*peer, Feature::RunningTransactions));
+        let answers = FuturesUnordered::from_iter(peers.map(|peer| self.ask(peer, &request)));
+        let is_confirmed = answers.any(async |answer| matches!(answer, Some(Answer::Done)));
+        timeout(PROGRESS_TIME_LIMIT, is_confirmed).await.unwrap_or(false)
     }
 
     /// Passes an entry of a transaction to a group that only other nodes host.

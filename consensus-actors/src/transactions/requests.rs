@@ -11,7 +11,7 @@ use consensus_core::{
         TransactionQuery, Vote,
     },
 };
-use futures_util::{FutureExt, TryFutureExt};
+use futures_util::FutureExt;
 use tokio::time::sleep;
 
 use super::{
@@ -19,7 +19,7 @@ use super::{
     branch::{Branch, HomeGroup, Plan, Target},
     participant::{self, BranchInfo},
     replies,
-    services::{ask, send},
+    services::{ask, ask_with_age, send},
 };
 use crate::{
     base::error::{Code, Error, Result},
@@ -103,8 +103,8 @@ impl Attempt {
                     waits,
                     calls: branch.calls.clone(),
                 };
-                let answer =
-                    send(sink, &command, Some(left)).map_ok(|answer| (answer, Index::ZERO));
+                let request = Ask::Command(command.to_request());
+                let answer = ask_with_age(sink, request, Some(left), self.first_began.elapsed());
                 let plan = Arc::clone(&self.plan);
                 self.request(answer.map(move |answer| vote(&plan, at, answer)));
             }

@@ -26,6 +26,7 @@ use tokio::sync::oneshot;
 use super::{
     atomic_commit::{BranchHost, CommitProtocol},
     coordinator::Coordinator,
+    joining::KeyedAttempts,
     participant::Participant,
     peer_requests::PeerRequests,
     running::RunningTransactions,
@@ -56,6 +57,7 @@ pub(crate) struct TransactionServices {
     services: Mutex<SortedMap<String, Arc<dyn Participant>>>,
     health: Mutex<SortedMap<String, ServiceHealth>>,
     pub(crate) running: RunningTransactions,
+    pub(super) keyed_attempts: KeyedAttempts,
 
     coordinator: OnceLock<Addr<Coordinator>>,
     peers: OnceLock<Arc<PeerRequests>>,
@@ -98,6 +100,7 @@ impl TransactionServices {
             services: Mutex::default(),
             health: Mutex::default(),
             running: RunningTransactions::default(),
+            keyed_attempts: KeyedAttempts::default(),
             coordinator: OnceLock::new(),
             peers: OnceLock::new(),
             branch_hosts: Mutex::default(),
@@ -306,8 +309,23 @@ pub(crate) fn ask(
     ask: Ask,
     deadline: Option<Duration>,
 ) -> impl Future<Output = Result<(Answer, consensus_core::Index)>> {
+    ask_with_age(sink, ask, deadline, Duration::ZERO)
+}
+
+/// Does the same for a transaction that has run for `age`. It gets a lock before younger ones.
+pub(super) fn ask_with_age(
+    sink: Arc<dyn CallSink>,
+    ask: Ask,
+    deadline: Option<Duration>,
+    age: Duration,
+) -> impl Future<Output = Result<(Answer, consensus_core::Index)>> {
     let (answer, answered) = oneshot::channel();
-    sink.accept(PendingCall { deadline, ..PendingCall::new(ask, answer, Parent::current()) });
+    let age_ms = age.as_millis() as u32;
+    sink.accept(PendingCall {
+        deadline,
+        age_ms,
+        ..PendingCall::new(ask, answer, Parent::current())
+    });
     async {
         let answer = await_answer(answered).await?;
         let index = answer.token.map(|token| token.index()).unwrap_or_default();

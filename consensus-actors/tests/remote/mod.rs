@@ -362,16 +362,16 @@ async fn optional_arguments_need_not_be_known() {
     node.stop();
 }
 
-// Goal: calls beyond the window are refused and not queued. The others are answered.
+// Goal: calls beyond the bound of the queue are refused. The others are answered.
 #[actix::test]
 async fn calls_are_bounded() {
     let (node, address, _data) = single().await;
     let hits = CounterClient::connect([address], "hits").await.expect("the node is there");
-    // A node that keeps up with the calls would never let the window fill, so its thread is held.
+    // A node that keeps up with the calls would never let the queue fill, so its thread is held.
     let (release, released) = mpsc::channel::<()>();
     node.arbiter().spawn_fn(move || released.recv().unwrap_or_default());
     let mut calls = Vec::new();
-    for _ in 0..20_000 {
+    for _ in 0..70_000 {
         calls.push(actix::spawn(hits.add(1).deadline("60s").into_future()));
     }
     while !calls.last().is_some_and(|last| last.is_finished()) {
@@ -389,8 +389,7 @@ async fn calls_are_bounded() {
             }
         }
     }
-    // The window has room for 2,048 calls. Opening the session takes one of them.
-    assert!(busy > 0 && added >= 2_047, "{added} added, {busy} refused");
+    assert!(busy > 0 && (65_000..66_000).contains(&added), "{added} added, {busy} refused");
     assert_eq!(hits.get().await.expect("read"), added);
     node.stop();
 }

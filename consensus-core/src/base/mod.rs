@@ -4,6 +4,7 @@ pub(crate) mod bug_switch;
 pub mod clocks;
 pub mod codec;
 pub(crate) mod deferred_drop;
+pub(crate) mod gate;
 pub(crate) mod hash;
 pub(crate) mod interface;
 pub(crate) mod invariant;

@@ -153,4 +153,13 @@ crate::base::bug_switch::mutants! {
     /// The request of a PBFT replica does not age while the log is ahead of the clocks.
     RequestOutlivesKey = "node-request-outlives-key", "vouched_time_finds_bugs",
         "a withheld request expires before its idempotency key";
+    /// A leader treats a key as locked although it has proposed the end of that lock.
+    FinishUnnoted = "node-finish-unnoted", "transfer_would_conflict_with_its_predecessor",
+        "a transaction does not conflict with one that has ended";
+    /// Waiting queries are tried again only after a whole batch of entries.
+    ReadMissesGap = "node-read-misses-gap", "query_would_starve",
+        "a query of a busy key gets its turn";
+    /// A request that needs several keys waits until all are free by chance.
+    NoReservations = "node-no-reservations", "payout_would_starve",
+        "a large transaction gets its turn among small ones";
 }

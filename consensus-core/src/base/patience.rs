@@ -1,4 +1,4 @@
-//! How much longer than usual a replica waits for an answer, while it or its peer catches up.
+//! How much longer than usual a replica waits for an answer, if a link is slow or busy.
 //!
 //! A replica cannot tell a lost answer from one that is still on a slow link. If it asks again at a
 //! fixed pace, the repeated answers delay all later ones, until the link carries nothing else. An

@@ -58,7 +58,7 @@ pub(super) struct Call<W> {
     pub(super) sent: u32,
     /// The node that received the first attempt.
     pub(super) first_target: Option<NodeId>,
-    /// Whether only the leader may get the call, since another replica has no state to read.
+    /// Whether only the leader may get the call, since another replica could not answer it.
     pub(super) leader_only: bool,
     /// The time at which the state was current that was last refused as too old.
     pub(super) proven_at: Option<Time>,

@@ -55,6 +55,7 @@ use crate::{
     contract::{
         error::{Outcome, SubmitError},
         membership::voters::NodeId,
+        read::ReadLevel,
     },
     state::replica::{Rejection, SESSION_WINDOW, SessionId},
 };
@@ -110,6 +111,11 @@ pub struct Client<W = ()> {
     batch: OpenBatch<W>,
     /// The number of callers in `calls` beyond one for each call.
     earlier_callers: usize,
+    calls_max: usize,
+    /// The newest command and the newest query that have got replies, and when those came. Each of
+    /// the two kinds is usually answered in order.
+    last_command: Option<(CallId, Time)>,
+    last_query: Option<(CallId, Time)>,
     numbering: AttemptNumbers,
     /// Calls that can be sent at once. Some may have ended since.
     ready: Vec<CallId>,
@@ -134,6 +140,9 @@ impl<W> Client<W> {
             calls: CallTable::new(),
             batch: OpenBatch::default(),
             earlier_callers: 0,
+            calls_max: SESSION_WINDOW as usize / 2,
+            last_command: None,
+            last_query: None,
             numbering: AttemptNumbers(1),
             ready: Vec::new(),
             bugs: Bugs::default(),
@@ -146,6 +155,11 @@ impl<W> Client<W> {
     pub fn with_mutant(mut self, mutant: Mutant) -> Self {
         self.bugs = Bugs::only(mutant);
         self
+    }
+
+    /// Takes any number of calls. Those beyond the session's window wait for room in it.
+    pub(crate) fn without_limit(self) -> Self {
+        Self { calls_max: usize::MAX, ..self }
     }
 
     /// Numbers attempts from `first` on instead of 1.
@@ -209,6 +223,12 @@ impl<W> Client<W> {
             .flat_map(|call| call.earlier_callers.iter().chain(&call.caller))
     }
 
+    pub(crate) fn backdate(&mut self, id: CallId, age: Duration) {
+        if let Some(call) = self.calls.get_mut(id) {
+            call.created_at = call.created_at - age;
+        }
+    }
+
     /// Notes that the handler of a sink makes a call.
     pub(crate) fn set_from_sink(&mut self, id: CallId) {
         if let Some(call) = self.calls.get_mut(id) {
@@ -247,7 +267,7 @@ impl<W> Client<W> {
 
     #[inline]
     fn check_room(&self) -> Result<(), CallError> {
-        let limit = SESSION_WINDOW as usize / 2;
+        let limit = self.calls_max;
         let in_flight = self.calls.len() + self.earlier_callers + self.batch.callers.len();
         if in_flight >= limit { Err(CallError::Busy { limit }) } else { Ok(()) }
     }
@@ -317,8 +337,14 @@ impl<W> Client<W> {
         out: &mut Vec<ClientEffect<W>>,
     ) {
         let Some(id) = self.numbering.call(attempt) else { return };
-        if !self.calls.get_mut(id).is_some_and(|call| call.open.answer(attempt)) {
+        let Some(call) = self.calls.get_mut(id) else { return };
+        if !call.open.answer(attempt) {
             return;
+        }
+        if result.is_ok() {
+            let last_reply =
+                if call.is_query() { &mut self.last_query } else { &mut self.last_command };
+            *last_reply = Some((id, now)).max(*last_reply);
         }
         match result {
             Ok(answered) => self.on_reply(id, answered, out),
@@ -419,6 +445,9 @@ impl<W> Client<W> {
         call.is_locked = rejection == Rejection::Locked;
         if call.deadline.is_none() || is_passing || is_doubtful {
             call.due = Some(now + self.retry_times.pause);
+            if call.is_locked {
+                self.on_locked(id);
+            }
             return;
         }
         if rejection != Rejection::UnknownSession {
@@ -453,6 +482,28 @@ impl<W> Client<W> {
         }
     }
 
+    /// Prepares the next attempt of a call that has waited for a lock in vain.
+    fn on_locked(&mut self, id: CallId) {
+        let Some(call) = self.calls.get_mut(id) else { return };
+        // Only the leader can reserve keys for a query. Weaker levels must not depend on it.
+        let needs_leader = matches!(
+            call.ask,
+            Some(Ask::Query { level: ReadLevel::Linearizable | ReadLevel::Lease, .. })
+        );
+        call.leader_only |= needs_leader && self.routing.leader.is_some();
+        // The number of a command would soon keep all later ones out of the session's window, even
+        // the entry that ends the lock. A command that is in no log can take a new number.
+        if let (Session::Open(session), Some((call_session, number))) =
+            (self.session, call.identity)
+            && session == call_session
+            && call.open.is_empty()
+            && self.unanswered.next().0 - number.0 >= SESSION_WINDOW / 4
+        {
+            self.unanswered.remove(number);
+            call.take_out_of_envelope();
+        }
+    }
+
     /// Finishes calls whose deadline has passed, and marks calls that must be sent again.
     pub fn tick(&mut self, now: Time, out: &mut Vec<ClientEffect<W>>) {
         self.close_batch();
@@ -461,9 +512,21 @@ impl<W> Client<W> {
         for id in self.calls.keys_where(|call| is_over(call) || is_due(call)) {
             match self.calls.get(id).is_some_and(is_over) {
                 true => self.expire(now, id, out),
+                false if self.is_queued(now, id) => {}
                 false => self.make_ready(id),
             }
         }
+    }
+
+    /// Returns whether an unanswered call is behind others whose replies are still coming. Then the
+    /// leader is only slow, and a copy of the call would make it slower.
+    fn is_queued(&self, now: Time, id: CallId) -> bool {
+        let Some(call) = self.calls.get(id) else { return false };
+        let last_reply = if call.is_query() { self.last_query } else { self.last_command };
+        let Some((last, replied_at)) = last_reply else { return false };
+        last < id
+            && now < replied_at + self.retry_times.retry_after
+            && call.open.unanswered() == call.sent
     }
 
     fn expire(&mut self, now: Time, id: CallId, out: &mut Vec<ClientEffect<W>>) {

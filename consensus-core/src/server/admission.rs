@@ -60,6 +60,15 @@ impl Admission {
         excess > TRANSACTION_BYTES_MAX || (excess > 0 && !may_be_larger())
     }
 
+    /// Returns whether a request is taken however many others wait.
+    pub(super) fn is_urgent(request: &Request) -> bool {
+        match request {
+            Request::Propose(entry) => GroupCommand::frees_something(entry),
+            Request::Query { .. } => false,
+            Request::Admin(_) => true,
+        }
+    }
+
     /// Checks that the group knows the kind of an entry, and has room for its idempotency key.
     pub(super) fn check(
         &self,

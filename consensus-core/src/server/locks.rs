@@ -1,16 +1,26 @@
 //! Requests that wait for the locks of transactions, and transactions whose coordinator has failed.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    time::Duration,
+};
 
 use bytes::Bytes;
 
 use super::{Config, Effect, Effects, Event, Now, Server, TransactionStatus};
 use crate::{
-    base::{codec::Encode, time::Time},
+    base::{
+        codec::Encode,
+        node_mutant::Mutant as NodeMutant,
+        time::{Time, WallTime},
+    },
     contract::process::{Submission, Ticket},
     state::{
         replica::{AnyReplica, Commands, Rejection},
-        transaction::{Action, Admission, Answer, LockQueue, Recovery},
+        transaction::{
+            Action, Admission, Answer, LockQueue, Parts, Recovery, TransactionId,
+            reservations::{RESERVATIONS_MAX, Reservation},
+        },
     },
 };
 
@@ -20,8 +30,10 @@ const REVIEW_PERIOD: Duration = Duration::from_millis(100);
 pub(super) struct Locks {
     /// The entries that wait at the leader.
     pub(super) queue: LockQueue,
-    /// The queries that wait, each with the time since which it does.
-    reads: VecDeque<(Ticket, Time)>,
+    /// The queries that wait, oldest first.
+    reads: VecDeque<HeldRead>,
+    /// The transactions for which they wait.
+    awaited: BTreeSet<TransactionId>,
     /// How long a request waits. Then its client sends it again, or gives up.
     wait_max: Duration,
     recovery: Recovery,
@@ -29,6 +41,31 @@ pub(super) struct Locks {
     next_review: Time,
     /// The status that the host knows of.
     reported: TransactionStatus,
+}
+
+/// A query that waits.
+struct HeldRead {
+    ticket: Ticket,
+    since: Time,
+    /// The time in the log when it first had to wait.
+    created_at: WallTime,
+    parts: Option<Parts>,
+    /// A holder of these parts. Without one, the query waits for something else, such as a
+    /// hand-over.
+    behind: Option<TransactionId>,
+}
+
+impl HeldRead {
+    fn reservation(&self, may_reserve: impl Fn(&Parts) -> bool) -> Option<Reservation> {
+        let parts = self.parts.as_ref().filter(|parts| may_reserve(parts))?.clone();
+        Some(Reservation {
+            ticket: self.ticket,
+            created_at: self.created_at,
+            parts,
+            behind: self.behind?,
+            kept_until: None,
+        })
+    }
 }
 
 impl Locks {
@@ -40,6 +77,7 @@ impl Locks {
         Self {
             queue: LockQueue::with_brief_wait(config.heartbeat / 4),
             reads: VecDeque::new(),
+            awaited: BTreeSet::new(),
             wait_max: config.timeouts.retry_after / 2,
             recovery,
             next_review: Time::ZERO,
@@ -90,22 +128,35 @@ impl Locks {
         self.queue.take_behind(replica, ticket)
     }
 
-    pub(super) fn hold_read(&mut self, ticket: Ticket, since: Time) {
-        self.reads.push_back((ticket, since));
+    fn hold_read(&mut self, replica: &AnyReplica, mut read: HeldRead) {
+        read.behind = read.parts.as_ref().and_then(|parts| replica.lock_holder(parts));
+        self.awaited.extend(read.behind);
+        self.reads.push_back(read);
     }
 
-    pub(super) fn take_reads(&mut self) -> VecDeque<(Ticket, Time)> {
-        std::mem::take(&mut self.reads)
+    pub(super) fn take_reads(&mut self) -> impl Iterator<Item = Ticket> {
+        self.reads.drain(..).map(|read| read.ticket)
+    }
+
+    /// Renews the reservations. A request gets none while it waits for a transaction that hangs,
+    /// because it would block keys that have nothing to do with that transaction.
+    fn reserve(&mut self, now: Time, replica: &AnyReplica) {
+        let hanging =
+            Vec::from_iter(self.recovery.overdue(now).filter_map(|id| replica.locks_of(id)));
+        let may_reserve = |parts: &Parts| {
+            parts.are_several() && !hanging.iter().any(|locked| locked.overlaps(parts))
+        };
+        let of_queries = self.reads.iter().filter_map(|read| read.reservation(may_reserve));
+        self.queue.reserve(now, of_queries.take(RESERVATIONS_MAX).collect(), may_reserve);
     }
 
     /// Removes the requests that have waited too long.
     pub(super) fn take_expired(&mut self, now: Time) -> Vec<Ticket> {
         let mut expired = self.queue.take_expired(now, self.wait_max);
-        while let Some((ticket, _)) =
-            self.reads.pop_front_if(|(_, since)| now >= *since + self.wait_max)
-        {
-            expired.push(ticket);
+        while let Some(read) = self.reads.pop_front_if(|read| now >= read.since + self.wait_max) {
+            expired.push(read.ticket);
         }
+        self.queue.keep_reservations(&expired, now + self.wait_max);
         expired
     }
 
@@ -168,17 +219,64 @@ impl<C, R> Server<C, R> {
         }
     }
 
-    /// Proposes the entries whose locks have become free, and tries all waiting queries again.
+    /// Answers a query from the state, or lets it wait for a lock.
+    #[inline]
+    pub(super) fn read(&mut self, now: Now<'_>, ticket: Ticket, out: &mut Effects<C, R>) {
+        let mut first_made = None;
+        if self.locks.queue.has_reservations()
+            && let Some(parts) = self.parts_read_by(ticket)
+        {
+            first_made = self.locks.queue.resume_reservation(ticket, &parts);
+        }
+        if self.try_read(now, ticket, out).is_ok() {
+            return;
+        }
+        let parts = self.parts_read_by(ticket);
+        let created_at = first_made.unwrap_or_else(|| self.replica.now());
+        let read = HeldRead { ticket, since: now.time, created_at, parts, behind: None };
+        self.locks.hold_read(&self.replica, read);
+    }
+
+    fn parts_read_by(&self, ticket: Ticket) -> Option<Parts> {
+        self.replica.parts_read_by(self.query(ticket)?)
+    }
+
+    /// Answers the queries whose lock the last entry has ended. On a busy key, the very next entry
+    /// takes the lock again.
+    #[inline]
+    pub(super) fn read_between_locks(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
+        if !self.locks.reads.is_empty()
+            && self.locks.awaited.iter().any(|id| self.replica.locks_of(*id).is_none())
+            && !self.has_diverged()
+            && !self.replica.node_bugs.has(NodeMutant::ReadMissesGap)
+        {
+            self.retry_reads(now, out);
+        }
+    }
+
+    fn retry_reads(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
+        self.locks.awaited.clear();
+        for read in std::mem::take(&mut self.locks.reads) {
+            let is_locked = read.behind.is_some_and(|id| self.replica.locks_of(id).is_some());
+            if is_locked || self.try_read(now, read.ticket, out).is_err() {
+                self.locks.hold_read(&self.replica, read);
+            }
+        }
+    }
+
+    /// Answers the queries and proposes the entries whose locks have become free.
     #[inline]
     pub(super) fn resume_unlocked(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
         if self.locks.is_empty() || self.has_diverged() {
             return;
         }
+        self.retry_reads(now, out);
+        self.propose_unlocked(now, out);
+    }
+
+    fn propose_unlocked(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
         for entry in self.locks.take_ready(&self.replica) {
             self.propose(now, entry, out);
-        }
-        for (ticket, since) in self.locks.take_reads() {
-            self.read(now, ticket, since, out);
         }
     }
 
@@ -201,6 +299,13 @@ impl<C, R> Server<C, R> {
         if self.leads() && !self.has_diverged() {
             for action in self.locks.due_actions(now.time, &self.replica) {
                 out.push(Effect::Recover(Box::new(action)));
+            }
+            let may_reserve =
+                self.has_state() && !self.replica.node_bugs.has(NodeMutant::NoReservations);
+            if (self.locks.waiting() > 0 || self.locks.queue.has_reservations()) && may_reserve {
+                self.locks.reserve(now.time, &self.replica);
+                // A reservation may have ended with its request.
+                self.propose_unlocked(now, out);
             }
         }
     }

@@ -147,7 +147,8 @@ impl<C, R> Server<C, R> {
     /// Creates a server that knows no leader yet.
     pub fn new(config: Config, mut replica: Box<AnyReplica>, out: &mut Effects<C, R>) -> Self {
         config.prepare(&mut replica);
-        let client = Client::new(config.timeouts).reading_from(config.node);
+        // The host bounds the calls. Only it knows which of them must not be refused.
+        let client = Client::new(config.timeouts).without_limit().reading_from(config.node);
         #[cfg(feature = "mutants")]
         let client = match config.client_bug {
             Some(bug) => client.with_mutant(bug),
@@ -283,6 +284,17 @@ impl<C, R> Server<C, R> {
         self.client.is_quiet()
     }
 
+    /// Returns whether a command or a query may have to wait for the lock of a transaction.
+    #[inline]
+    pub fn may_be_locked(&self, operation: &[u8]) -> bool {
+        self.replica.has_locks() && self.replica.may_be_locked(operation)
+    }
+
+    /// Lets a call that has just started count as older by `age` when it waits for a lock.
+    pub fn backdate(&mut self, call: CallId, age: Duration) {
+        self.client.backdate(call, age);
+    }
+
     /// Returns about how many commands this node has proposed and not applied yet.
     pub fn proposed(&self) -> usize {
         self.decoded.count()
@@ -356,7 +368,7 @@ impl<C, R> Server<C, R> {
             && !self.replica.may_be_locked(command)
     }
 
-    /// Starts a call of the server itself. With too many calls in flight, it is repeated later.
+    /// Starts a call of the server itself.
     fn call_group(&mut self, now: Time, command: &GroupCommand) {
         let ask = Ask::Command(command.encoded().into());
         self.client.call(ask, None, self.stamps.latest(), now + self.config.deadline).ok();
@@ -374,7 +386,7 @@ impl<C, R> Server<C, R> {
             Request::Propose(_) | Request::Admin(_) => None,
         };
         let ticket = self.tickets.issue(Requester::Remote(from, attempt), query);
-        if self.tickets.is_overfull() {
+        if self.tickets.is_overfull() && !Admission::is_urgent(&request) {
             return self.refuse(now, [ticket], &SubmitError::Busy { limit: REQUESTS_MAX }, out);
         }
         self.accept(now, ticket, request, out);
@@ -656,6 +668,7 @@ impl<C, R> Server<C, R> {
             }
             let Some(entry) = entries.next() else { break };
             let applied = self.on_applied(now, entry, reply, out);
+            self.read_between_locks(now, out);
             // All replicas compute the digest after the same entry, so the step ends there.
             is_digest_due = self.digests.is_due(time_before, self.replica.now());
             if versions_before.program < self.replica.versions().program {

@@ -79,7 +79,7 @@ impl<C, R> Server<C, R> {
         self.report_stopped(out);
 
         let mut waiting = self.locks.step_down();
-        waiting.extend(self.locks.take_reads().into_iter().map(|(ticket, _)| ticket));
+        waiting.extend(self.locks.take_reads());
         self.refuse(now, waiting, &SubmitError::NotLeader { leader: self.other_leader() }, out);
         self.serve_reads(now, out);
         true

@@ -21,7 +21,10 @@ use crate::{
         process::Ticket,
         read::{Read, ReadLevel},
     },
-    state::replica::{Mutant, Rejection},
+    state::{
+        replica::{Mutant, Rejection},
+        transaction::Blocked,
+    },
 };
 
 #[derive(Default)]
@@ -115,7 +118,7 @@ impl<C, R> Server<C, R> {
             self.refer_to_leader(now, out);
         } else if !self.has_diverged() && !matches!(self.state, State::Unreadable(_)) {
             while let Some(ticket) = self.reads.pop_ready(self.replica.applied()) {
-                self.read(now, ticket, now.time, out);
+                self.read(now, ticket, out);
             }
         }
         if self.is_stopped() {
@@ -128,16 +131,15 @@ impl<C, R> Server<C, R> {
         }
     }
 
-    /// Answers a query from the state, or lets it wait for a lock. It has waited since `since`.
-    pub(super) fn read(
+    /// Answers a query from the state, unless it must wait for a lock.
+    pub(super) fn try_read(
         &mut self,
         now: Now<'_>,
         ticket: Ticket,
-        since: Time,
         out: &mut Effects<C, R>,
-    ) {
+    ) -> Result<(), Blocked> {
         if self.waits_for_barrier(ticket) {
-            return;
+            return Ok(());
         }
         let reply = match self.query(ticket) {
             // The caller has given up.
@@ -148,9 +150,10 @@ impl<C, R> Server<C, R> {
         self.count_query_as_load(ticket);
         // All replicas must give a remote client the same answer, so that client asks again.
         if reply == Err(Rejection::Locked) && !is_signed(ticket) {
-            return self.locks.hold_read(ticket, since);
+            return Err(Blocked);
         }
         self.reply(now, ticket, reply, out);
+        Ok(())
     }
 
     /// Returns the query of a waiting request, if that is a read.

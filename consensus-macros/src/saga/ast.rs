@@ -25,6 +25,8 @@ pub(crate) struct Step<'a> {
     pub(crate) after: Vec<usize>,
     /// How long an attempt may take.
     pub(crate) timeout_ms: u64,
+    /// How many calls of the step may run at once.
+    pub(crate) concurrency: Option<u32>,
     /// The number of attempts and the pauses between them.
     pub(crate) retry: Retry,
     /// The arguments of the method, in order.

@@ -63,6 +63,8 @@ pub(crate) struct Mark {
     pub(crate) after: Vec<Ident>,
     /// How long an attempt may take.
     pub(crate) timeout_ms: u64,
+    /// How many calls of the step may run at once.
+    pub(crate) concurrency: Option<u32>,
     /// The number of attempts and the pauses between them.
     pub(crate) retry: Retry,
 }
@@ -81,8 +83,17 @@ pub(crate) enum GivenClass {
 }
 
 impl Mark {
-    const KNOWN: [&str; 8] =
-        ["undo", "no_effect", "pivot", "retriable", "after", "timeout", "retry", "name"];
+    const KNOWN: [&str; 9] = [
+        "undo",
+        "no_effect",
+        "pivot",
+        "retriable",
+        "after",
+        "timeout",
+        "retry",
+        "concurrency",
+        "name",
+    ];
 
     /// Parses the `#[step]` attribute of a method, if it has one.
     pub(crate) fn of(function: &ImplItemFn, errors: &mut Errors) -> Option<Self> {
@@ -94,7 +105,8 @@ impl Mark {
         let classes = Vec::new();
         let after = Vec::new();
         let retry = Retry::default();
-        let mut mark = Self { classes, name: None, after, timeout_ms: TIMEOUT_MS, retry };
+        let mut mark =
+            Self { classes, name: None, after, timeout_ms: TIMEOUT_MS, concurrency: None, retry };
         match &attribute.meta {
             Meta::Path(_) => {}
             Meta::List(list) => mark.read(list.tokens.clone(), errors),
@@ -122,6 +134,10 @@ impl Mark {
                 }
                 "timeout" => {
                     self.timeout_ms = milliseconds(&entry, errors).unwrap_or(TIMEOUT_MS);
+                    continue;
+                }
+                "concurrency" => {
+                    self.concurrency = number(&entry, errors);
                     continue;
                 }
                 "retry" => {

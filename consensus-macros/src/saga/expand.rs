@@ -63,6 +63,7 @@ fn definition(
     holds: Option<TokenStream>,
 ) -> TokenStream {
     let ty = saga.ty;
+    let concurrency = concurrency(saga, private);
     quote_spanned! {located(saga.ident.span())=>
         #[automatically_derived]
         #[allow(
@@ -77,6 +78,8 @@ fn definition(
             }
 
             #holds
+
+            #concurrency
 
             fn act<'a>(
                 &'a self,
@@ -109,6 +112,25 @@ fn holds(saga: &Saga<'_>, method: &Ident, private: &TokenStream) -> TokenStream 
             <#ty>::#method(self)
         }
     }
+}
+
+/// Returns the method that returns the limits of the steps, if any has one.
+fn concurrency(saga: &Saga<'_>, private: &TokenStream) -> Option<TokenStream> {
+    let mut arms = Vec::new();
+    for (number, step) in (0_u16..).zip(&saga.steps) {
+        if let Some(limit) = step.concurrency {
+            arms.push(quote!(#number => ::core::num::NonZeroU32::new(#limit),));
+        }
+    }
+    (!arms.is_empty()).then(|| {
+        quote! {
+            fn step_concurrency(
+                __step: #private::saga::StepId,
+            ) -> ::core::option::Option<::core::num::NonZeroU32> {
+                match __step.0 { #(#arms)* _ => ::core::option::Option::None }
+            }
+        }
+    })
 }
 
 /// Returns the type of a step's output.

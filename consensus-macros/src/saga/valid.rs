@@ -124,7 +124,16 @@ fn step<'a>(
     };
     let retry = super::ast::Retry { ..mark.retry };
     let name = marked.get(at)?.name();
-    Some(Step { function, name, class, after, timeout_ms: mark.timeout_ms, retry, inputs })
+    Some(Step {
+        function,
+        name,
+        class,
+        after,
+        timeout_ms: mark.timeout_ms,
+        concurrency: mark.concurrency,
+        retry,
+        inputs,
+    })
 }
 
 /// Returns the method that undoes a step.

@@ -269,6 +269,7 @@ fn print_one(saga: SagaDetails) {
         ("failed", text(row.failed.clone())),
         ("step", text(row.step.clone())),
         ("cause", text(row.cause.clone())),
+        ("last error", text(row.last_error.clone())),
         ("hint", text(row.hint.clone())),
         ("input", text(saga.input.clone())),
         ("output", text(row.output.clone())),

@@ -14,8 +14,8 @@ pub enum Code {
     /// CX103: The client's session, which deduplicates its automatic retries, expired during the
     /// call. The command may have been applied, so read the state before you retry.
     SessionExpired,
-    /// CX110: A limit was reached, such as the number of calls in flight or of stored idempotency
-    /// keys. The message names the limit. Wait, then retry.
+    /// CX110: The node is overloaded, or a limit was reached, such as the number of stored
+    /// idempotency keys. The message says which. Wait, then retry.
     Busy,
     /// CX111: The leader's disk is full. Free space on that disk, then retry.
     StorageFull,

@@ -289,6 +289,15 @@ impl Error {
         Self::new(Code::Busy, message)
     }
 
+    /// Returns the error for a call that a gate has refused. `what` names such calls.
+    pub(crate) fn overloaded(what: impl fmt::Display) -> Self {
+        let message = format!(
+            "more {what} arrive than can be served in time; call again after a pause, and see \
+             docs/overload.md if it lasts"
+        );
+        Self::new(Code::Busy, message)
+    }
+
     /// Returns the error for a request that has no commit token because it is neither a command nor
     /// a query.
     pub(crate) fn without_token() -> Self {

@@ -29,9 +29,9 @@ use crate::{
     group::{
         calls::{
             encoding::{command_request, decode, idempotency_key},
-            from_sink::is_in_sink,
             pending_call::{CallSink, PendingCall},
             session::Past,
+            source::Source,
         },
         eventual::request::EventualOptions,
     },
@@ -297,7 +297,8 @@ impl<R, K> Call<R, K> {
             after,
             eventual,
             may_batch,
-            is_from_sink: is_in_sink(),
+            source: Source::current(),
+            age_ms: 0,
             deadline,
             answer: super::pending_call::Responder::new(answer),
             parent: Parent::current(),

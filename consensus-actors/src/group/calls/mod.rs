@@ -1,8 +1,8 @@
 //! A call on its way to a group.
 
 pub(crate) mod call;
+pub(crate) mod call_gate;
 pub(crate) mod encoding;
-pub(crate) mod from_sink;
 pub(crate) mod key_sink;
 pub(crate) mod node_request;
 pub(crate) mod pending_call;
@@ -10,3 +10,5 @@ pub(crate) mod router;
 pub(crate) mod session;
 #[cfg(feature = "simulation")]
 pub(crate) mod simulated;
+pub(crate) mod source;
+pub(crate) mod task_gate;

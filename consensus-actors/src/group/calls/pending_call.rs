@@ -2,13 +2,14 @@
 
 use std::{sync::Arc, time::Duration};
 
-use consensus_core::{CommitToken, GroupId, Outcome, client::Ask};
+use consensus_core::{CommitToken, GroupId, Outcome, client::Ask, internal::Permit};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::{
-    from_sink::is_in_sink,
     router::{Retry, Router},
     session::SessionCall,
+    source::Source,
+    task_gate::TaskGate,
 };
 use crate::{
     base::error::{Error, Result},
@@ -16,8 +17,11 @@ use crate::{
     telemetry::trace::Parent,
 };
 
-/// The maximum number of calls that wait to be handled. Calls in progress are not included.
+/// The maximum number of calls that wait for an eventual group to handle them.
 pub(crate) const WAITING_MAX: usize = 8_192;
+
+/// The same limit for a group with a log. Its gate takes the calls over, and has room for as many.
+pub(crate) const BURST_MAX: usize = 65_536;
 
 /// A call from outside the actor system.
 pub(crate) struct PendingCall {
@@ -27,8 +31,9 @@ pub(crate) struct PendingCall {
     pub(crate) eventual: EventualOptions,
     /// Whether the command may share an entry of the log with others.
     pub(crate) may_batch: bool,
-    /// Whether the handler of a sink makes the call.
-    pub(crate) is_from_sink: bool,
+    pub(crate) source: Source,
+    /// For how long the call's transaction has run. The oldest one gets a lock first.
+    pub(crate) age_ms: u32,
     pub(crate) parent: Parent,
     pub(crate) deadline: Option<Duration>,
     pub(crate) answer: Responder,
@@ -37,13 +42,15 @@ pub(crate) struct PendingCall {
 /// The way to a caller. A routed call whose key has moved is sent again instead.
 pub(crate) struct Responder {
     pub(crate) channel: oneshot::Sender<Result<Answer>>,
+    /// The call's place in the gate of its group, while it runs.
+    pub(super) permit: Option<Permit>,
     pub(super) retry: Option<Box<Retry>>,
     pub(super) session: Option<Box<SessionCall>>,
 }
 
 impl Responder {
     pub(super) fn new(channel: oneshot::Sender<Result<Answer>>) -> Self {
-        Self { channel, retry: None, session: None }
+        Self { channel, permit: None, retry: None, session: None }
     }
 
     #[inline]
@@ -70,7 +77,8 @@ impl PendingCall {
             after: None,
             eventual: EventualOptions::default(),
             may_batch: false,
-            is_from_sink: is_in_sink(),
+            source: Source::current(),
+            age_ms: 0,
             parent,
             deadline: None,
             answer: Responder::new(answer),
@@ -135,6 +143,7 @@ pub(crate) struct RemoteGroup {
     /// Whether the client trusts no single node.
     pub(crate) has_key: bool,
     pub(crate) is_eventual: bool,
+    pub(crate) scan_gate: Option<Arc<TaskGate>>,
 }
 
 /// Sends calls to the task of a remote client, from any thread.
@@ -152,7 +161,7 @@ impl CallSender {
     /// Creates the sender and the receiver.
     pub(crate) fn new(group: RemoteGroup) -> (Arc<Self>, CallReceiver) {
         let (calls, receiver) = mpsc::unbounded_channel();
-        let permits = Arc::new(Semaphore::new(WAITING_MAX));
+        let permits = Arc::new(Semaphore::new(BURST_MAX));
         (Arc::new(Self { calls, permits, group }), receiver)
     }
 }
@@ -164,7 +173,7 @@ impl CallSink for CallSender {
 
     fn accept(self: Arc<Self>, call: PendingCall) {
         let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
-            return call.refuse(Error::too_many_waiting(WAITING_MAX));
+            return call.refuse(Error::too_many_waiting(BURST_MAX));
         };
         if let Err(mpsc::error::SendError((call, _))) = self.calls.send((call, permit)) {
             call.refuse(Error::stopping(Outcome::NotApplied));
@@ -184,6 +193,8 @@ pub(crate) struct HostedGroupInfo {
     pub(crate) status: Arc<GroupStatus>,
     /// The deadline of calls that have none of their own.
     pub(crate) deadline: Duration,
+    /// Admits the scans and lookups of a family, if this is its first group.
+    pub(crate) scan_gate: Arc<TaskGate>,
     /// The node's services for transactions, whose type only `transactions` knows.
     pub(crate) services: Arc<dyn std::any::Any + Send + Sync>,
 }

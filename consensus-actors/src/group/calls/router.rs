@@ -26,6 +26,7 @@ use super::{
     encoding::operation,
     node_request::NodeRequest,
     pending_call::{CallSink, HostedGroupInfo, PendingCall, RemoteGroup, Responder},
+    source::Source,
 };
 use crate::{
     base::{
@@ -97,7 +98,7 @@ pub(crate) struct Retry {
     ask: Ask,
     is_delete: bool,
     may_batch: bool,
-    is_from_sink: bool,
+    source: Source,
     has_commit_token: bool,
     until: Instant,
     repeats: u32,
@@ -352,7 +353,7 @@ impl CallSink for Router {
             ask: call.ask.clone(),
             is_delete: call.eventual.is_delete,
             may_batch: call.may_batch,
-            is_from_sink: call.is_from_sink,
+            source: call.source,
             has_commit_token: call.after.is_some(),
             until,
             repeats: 0,
@@ -470,7 +471,8 @@ impl Retry {
             after: None,
             eventual: EventualOptions { is_delete: self.is_delete, ..Default::default() },
             may_batch: self.may_batch,
-            is_from_sink: self.is_from_sink,
+            source: self.source,
+            age_ms: 0,
             parent: Parent::default(),
             deadline: Some(time_left),
             answer,

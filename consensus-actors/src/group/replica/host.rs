@@ -8,7 +8,7 @@ use consensus_core::{
     client::{Answered, Attempted, CallError, CallId, Failure},
     codec::Encode,
     divergence::Verdict,
-    internal::{self, VOUCHED_TIME_FROM, set_call_from_sink, set_outbox_shrunk},
+    internal::{self, Ending, VOUCHED_TIME_FROM, set_outbox_shrunk},
     releases::Release,
     replica::{AnyReplica, BatchReplies, Rejection, Reply, Versions},
     server::{self, Effect, Event, Input, Now, ProtocolInput, ProtocolOutput, Refusal},
@@ -37,6 +37,7 @@ use crate::{
     group::{
         calls::{
             call::{Answer, lacks_leader},
+            call_gate::{CallGate, ending_of},
             pending_call::PendingCall,
         },
         region::RegionReplica,
@@ -70,9 +71,10 @@ pub(crate) struct ReplicaHost {
     /// The actor's own address, once it has started. It does not keep the actor alive.
     me: Option<ReplicaHandle>,
     /// The buffer for the server's effects.
-    effects: server::Effects<Caller, Origin>,
+    pub(super) effects: server::Effects<Caller, Origin>,
     /// Calls that have arrived and are not started yet.
-    new_calls: Vec<PendingCall>,
+    pub(super) new_calls: Vec<PendingCall>,
+    pub(super) gate: CallGate,
     /// The items for each peer. They are sent together, at the end of a handler.
     items: SortedMap<NodeId, Vec<Item>>,
     /// Whether the actor goes on with the server's work by itself.
@@ -81,7 +83,7 @@ pub(crate) struct ReplicaHost {
     applied: usize,
     /// Whether a warning about slow work was logged.
     has_warned: bool,
-    spans: Spans,
+    pub(super) spans: Spans,
     watches: Watches,
     pub(super) notices: ChangeNotices,
     /// The time that the status has for the next timer or message.
@@ -96,13 +98,14 @@ pub(crate) struct ReplicaHost {
 /// Inputs.
 impl ReplicaHost {
     pub(crate) fn boxed(
-        context: ReplicaContext,
+        mut context: ReplicaContext,
         mut config: server::Config,
         replica: Box<AnyReplica>,
     ) -> BoxedHost {
         config.divergence = read_divergence(&context);
         context.group_status.set_applied(replica.applied());
         let mut effects = Vec::new();
+        let gate_metrics = context.metrics.as_mut().map(|metrics| mem::take(&mut metrics.gate));
         BoxedHost(std::sync::Mutex::new(Box::new(Self {
             server: Server::new(config, replica, &mut effects),
             spans: Spans::new(context.node, &context.name),
@@ -114,6 +117,7 @@ impl ReplicaHost {
             epoch: 0,
             giving: None,
             new_calls: Vec::new(),
+            gate: CallGate::new(gate_metrics.unwrap_or_default()),
             items: SortedMap::new(),
             is_working: false,
             applied: 0,
@@ -223,6 +227,10 @@ impl ReplicaHost {
         if let Some(thread) = self.context.thread_to_end.take() {
             thread.stop();
         }
+        // At the end of time, no waiting call can start.
+        for call in self.gate.release(Time::MAX).refused {
+            call.refuse(Error::stopping(Outcome::NotApplied));
+        }
         for caller in self.server.drain_callers() {
             caller.send(Err(Error::stopping(Outcome::Unknown)));
         }
@@ -297,7 +305,7 @@ impl ReplicaHost {
 
     /// Passes an input to the server. Its effects wait for [`Self::carry_out`].
     #[inline(always)]
-    fn step(&mut self, time: Time, input: ServerInput) {
+    pub(super) fn step(&mut self, time: Time, input: ServerInput) {
         self.server.step(Now { time, node: &self.context }, input, &mut self.effects);
     }
 
@@ -305,54 +313,6 @@ impl ReplicaHost {
         let now = self.context.clock.now();
         self.step(now, input);
         self.carry_out(now);
-    }
-
-    /// Keeps a call for [`Mail::StartCalls`]. Returns whether it is the first.
-    pub(super) fn add_call(&mut self, call: PendingCall) -> bool {
-        self.new_calls.push(call);
-        self.new_calls.len() == 1
-    }
-
-    fn start_calls(&mut self, now: Time) {
-        let mut calls = mem::take(&mut self.new_calls);
-        for call in calls.drain(..) {
-            let PendingCall {
-                mut ask,
-                after,
-                eventual,
-                may_batch,
-                is_from_sink,
-                deadline,
-                answer: caller,
-                parent,
-            } = call;
-            let ReplicaContext { group, name, peer_table, .. } = &self.context;
-            // Other refused nodes find no leader, but this one is its own.
-            if let Some(reason) = peer_table.alone_by_mistake() {
-                caller.send(Err(Error::new(Code::NoPart, format!("call another node: {reason}"))));
-                continue;
-            }
-            if let Err(error) = eventual.apply_to_log(&mut ask, after, *group, name) {
-                caller.send(Err(error));
-                continue;
-            }
-            // A full outbox admits or refuses a batch as a whole, so such a call gets its own entry.
-            let passes_full_outbox = is_from_sink && self.may_outbox_refuse(&ask);
-            let may_batch = may_batch && !parent.is_traced() && !passes_full_outbox;
-            let parent = parent.named_after(&ask);
-            self.step(now, Input::Call { ask, caller, deadline, may_batch });
-            if passes_full_outbox
-                && let Some(Effect::Note(Event::Started(call))) = self.effects.last()
-            {
-                set_call_from_sink(&mut self.server, *call);
-            }
-            if parent.is_traced()
-                && let Some(Effect::Note(Event::Started(call))) = self.effects.last()
-            {
-                self.spans.on_call(*call, parent);
-            }
-        }
-        self.new_calls = calls;
     }
 
     /// Follows a change of the keys under PBFT.
@@ -416,6 +376,9 @@ impl ReplicaHost {
         self.step(now, Input::Flush);
         if !self.effects.is_empty() {
             self.carry_out(now);
+        }
+        if self.gate.holds_calls() {
+            self.release_calls(now);
         }
         if self.context.family.is_some() {
             self.publish_region();
@@ -577,12 +540,13 @@ impl ReplicaHost {
 
 /// Effects.
 impl ReplicaHost {
-    fn carry_out(&mut self, now: Time) {
+    pub(super) fn carry_out(&mut self, now: Time) {
         let mut effects = mem::take(&mut self.effects);
         for effect in effects.drain(..) {
             match effect {
-                Effect::Finish { call, caller, result } => self.finish(call, caller, result),
-                Effect::Refuse(caller, refusal) => {
+                Effect::Finish { call, caller, result } => self.finish(now, call, caller, result),
+                Effect::Refuse(mut caller, refusal) => {
+                    self.gate.finish(now, &mut caller, Ending::Failed);
                     caller.send(Err(refusal_error(&self.context.name, refusal)))
                 }
                 Effect::Protocol(input) => self.send_to_protocol(now, input),
@@ -620,7 +584,14 @@ impl ReplicaHost {
     }
 
     #[inline]
-    fn finish(&mut self, call: CallId, caller: Caller, result: Result<Answered, CallError>) {
+    fn finish(
+        &mut self,
+        now: Time,
+        call: CallId,
+        mut caller: Caller,
+        result: Result<Answered, CallError>,
+    ) {
+        self.gate.finish(now, &mut caller, ending_of(&result));
         self.spans.on_finish(call, result.as_ref().err());
         let answer = match result {
             Ok(_) => Answer::from_result(result, self.context.group, &self.context.name),
@@ -631,7 +602,10 @@ impl ReplicaHost {
 
     /// Adds what this node knows about the cause.
     #[cold]
-    fn explain_failure(&self, result: Result<Answered, CallError>) -> Result<Answer, Error> {
+    pub(super) fn explain_failure(
+        &self,
+        result: Result<Answered, CallError>,
+    ) -> Result<Answer, Error> {
         let ReplicaContext { group, name, peer_table, .. } = &self.context;
         // This node may know no leader although there is one.
         let cause = || {
@@ -828,6 +802,7 @@ impl ReplicaHost {
                 tracing::warn!(%group, ?reason, "a client's request is ignored")
             }
             Event::Rerouted => {
+                status.set_route(self.server.leader().is_some());
                 if let Some(metrics) = metrics {
                     metrics.on_rerouted(self.server.leader() == Some(*node));
                 }

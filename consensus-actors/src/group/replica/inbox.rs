@@ -12,7 +12,7 @@ use consensus_core::replica::BATCH_COMMANDS_MAX;
 use super::{Mail, ReplicaHandle};
 use crate::{
     base::{error::Error, sync::lock},
-    group::calls::pending_call::{CallSink, HostedGroupInfo, PendingCall, WAITING_MAX},
+    group::calls::pending_call::{BURST_MAX, CallSink, HostedGroupInfo, PendingCall},
 };
 
 /// The calls that wait for the replica in this process.
@@ -94,9 +94,9 @@ impl Inbox {
 impl CallSink for Inbox {
     fn accept(self: Arc<Self>, call: PendingCall) {
         let mut waiting = lock(&self.waiting);
-        if waiting.calls.len() >= WAITING_MAX {
+        if waiting.calls.len() >= BURST_MAX && call.is_new_work() {
             drop(waiting);
-            return call.refuse(Error::too_many_waiting(WAITING_MAX));
+            return call.refuse(Error::too_many_waiting(BURST_MAX));
         }
         waiting.calls.push(call);
         let is_few = waiting.calls.len() < BATCH_COMMANDS_MAX;

@@ -9,6 +9,7 @@ mod context;
 mod deliveries;
 mod host;
 mod inbox;
+mod new_calls;
 mod on_disk;
 mod slice;
 mod snapshots;

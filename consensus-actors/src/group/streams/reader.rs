@@ -31,7 +31,9 @@ use crate::{
         known_bugs::KnownBug,
         runtime::try_join_all,
     },
-    group::calls::{call::Call, node_request::NodeRequest, pending_call::CallSink, router::Part},
+    group::calls::{
+        call::Call, node_request::NodeRequest, pending_call::CallSink, router::Part, source::Source,
+    },
 };
 
 /// How long a stream waits for a leader.
@@ -448,8 +450,9 @@ impl Reader {
             }),
             Topic::Answers(query) => Box::pin(async move {
                 let ask = Ask::Query { query, level: ReadLevel::Linearizable };
-                let answer =
-                    Call::<()>::new(group, Ok(ask)).deadline(DEADLINE).encoded_answer().await?;
+                let call = Call::<()>::new(group, Ok(ask)).deadline(DEADLINE);
+                // A refusal because of other queries would end the stream.
+                let answer = Source::Framework.scope(async { call.encoded_answer().await }).await?;
                 let index = answer.token.ok_or_else(Error::without_token)?.index();
                 Ok(EventPage {
                     items: vec![answer_item(index, &answer.reply)],

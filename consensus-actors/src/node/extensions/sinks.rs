@@ -19,15 +19,14 @@ use crate::{
         simulation::as_program,
     },
     group::{
-        calls::{encoding::encode, from_sink::as_sink},
+        calls::{encoding::encode, source::Source},
         delivery::{SinkCall, SinkHandle},
     },
     node::Node,
     replicated::{Command, Replicated},
 };
 
-/// The highest concurrency of a sink. Its replies and calls must leave room for other callers among
-/// the 8,192 calls that a node can have in flight to a group.
+/// The highest concurrency of a sink. Its replies pass all gates, so this is their only bound.
 const CONCURRENCY_MAX: usize = 1_024;
 
 /// A message to a sink.
@@ -134,7 +133,7 @@ fn erase<M: DeserializeOwned, R: 'static>(
 /// Starts a task for each call of a sink, until the node stops.
 async fn serve(handler: Handler, mut calls: mpsc::UnboundedReceiver<SinkCall>, limit: Duration) {
     while let Some(SinkCall { id, message, result }) = calls.recv().await {
-        let handling = timeout(limit, as_program("sink", as_sink(handler(id, message))));
+        let handling = timeout(limit, as_program("sink", Source::Sink.scope(handler(id, message))));
         spawn_users(async move {
             result.send(handling.await.unwrap_or_else(|_| Err(too_slow(limit)))).ok();
         });

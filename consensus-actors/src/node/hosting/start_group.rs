@@ -26,7 +26,7 @@ use crate::{
         },
     },
     group::{
-        calls::pending_call::HostedGroupInfo,
+        calls::{pending_call::HostedGroupInfo, task_gate::TaskGate},
         hosted::{HostedType, Log},
         region::{RegionReplica, ShardedFamily},
         registry::Running,
@@ -361,6 +361,8 @@ impl NodeActor {
             None => self.threads.own_thread_if(settings.get(&OWN_THREAD))?,
         };
         let services = Arc::clone(&self.transactions);
+        let label = new.family.as_ref().map_or(&*name, |family| &family.name);
+        let scan_gate = TaskGate::on_this_runtime(self.metrics.of_gate("scan", None));
         let context = ReplicaContext {
             node: self.settings.id,
             group,
@@ -392,9 +394,7 @@ impl NodeActor {
             data: self.data.clone(),
             surroundings: self.surroundings.clone(),
             write_pause: Arc::clone(&self.write_pause),
-            metrics: self
-                .metrics
-                .of_group(new.family.as_ref().map_or(&name, |family| &family.name)),
+            metrics: self.metrics.of_group(label),
             family: new.family,
             storage: group,
             byzantine: signer.map(|signer| self.byzantine_context(signer, &status)),
@@ -409,6 +409,7 @@ impl NodeActor {
             arbiter: state_thread.map_or_else(Arbiter::try_current, |thread| thread.arbiter()),
             status: Arc::clone(&status),
             deadline,
+            scan_gate,
             services: Arc::clone(&self.transactions) as _,
         };
         Ok((Log { inbox: Arc::new(Inbox::new(replica).of_group(info)), protocol, status }, thread))

@@ -23,8 +23,13 @@ use crate::{
         runtime::join_all,
     },
     group::calls::{call::Call, pending_call::CallSink, router::Part},
-    replicated::scan::{EncodedPage, GROUPS_AT_ONCE, PAGE_BYTES, Page, check_limit, usual_share},
+    replicated::scan::{
+        EncodedPage, GROUPS_AT_ONCE, PAGE_BYTES, Page, check_limit, run_admitted, usual_share,
+    },
 };
+
+/// Stands for the range of a lookup at the gate, since each lookup asks all regions.
+const ALL_REGIONS: u32 = 0;
 
 /// A lookup in any family.
 pub(crate) struct LookupPlan {
@@ -74,7 +79,7 @@ impl LookupPlan {
     /// Reads one page of keys with their encoded answers. Only the last page can be empty.
     #[inline(never)]
     pub(crate) fn page(mut self) -> Pending<EncodedPage> {
-        Box::pin(async move {
+        Box::pin(run_admitted(Arc::clone(&self.roots[0]), ALL_REGIONS, self.deadline, async move {
             check_limit(self.limit)?;
             self.request.limit = Some(self.limit);
             self.skip_earlier_pages()?;
@@ -91,16 +96,16 @@ impl LookupPlan {
             let entries = page.entries.into_iter();
             let items = entries.map(|(entry, answer)| (key_of_entry(&entry).to_owned(), answer));
             Ok(Page { items: items.collect(), next })
-        })
+        }))
     }
 
     /// Counts the keys on all remaining pages.
     #[inline(never)]
     pub(crate) fn count(mut self) -> Pending<u64> {
-        Box::pin(async move {
+        Box::pin(run_admitted(Arc::clone(&self.roots[0]), ALL_REGIONS, self.deadline, async move {
             self.skip_earlier_pages()?;
             Ok(self.ask_all_regions().await?.count)
-        })
+        }))
     }
 
     /// Returns what a cursor has before its entry. In another index, or in the other direction, the

@@ -31,6 +31,7 @@ use crate::{
         error::{Code, Error, Result},
         sync::lock,
     },
+    group::calls::source::Source,
     node::Node,
     replicated::client::Client,
 };
@@ -220,7 +221,8 @@ impl Once {
         runner: Runner,
         answer: Option<Answer>,
     ) -> Result<bool> {
-        match self.client.apply(&Command::Finish { of, runner, answer }).await? {
+        let finishing = self.client.apply(&Command::Finish { of, runner, answer });
+        match Source::Framework.scope(finishing).await? {
             Reply::Finished(counts) => Ok(counts),
             reply => Err(unexpected_answer(&reply)),
         }

@@ -175,7 +175,7 @@ fn read_waits_until_its_index_is_restored() {
 // because there are too many. When the queued calls have been handled, there is room again.
 #[test]
 fn mailbox_of_a_replica_is_bounded() {
-    const PLACES: usize = 8_192;
+    const PLACES: usize = 65_536;
     paused(async {
         let node = NodeId::new(1).expect("positive");
         let client = Client::from(start_replica(node, &Arc::default()));
@@ -189,7 +189,7 @@ fn mailbox_of_a_replica_is_bounded() {
         assert!(waiting.iter().all(|(_, answer)| answer.is_pending()));
         let Poll::Ready(Err(error)) = ask().1 else { panic!("there is no place left") };
         assert_eq!((error.code(), error.outcome()), (Code::Busy, Outcome::NotApplied));
-        assert!(error.message().starts_with("8192 calls already wait"), "{error}");
+        assert!(error.message().starts_with("65536 calls already wait"), "{error}");
 
         sleep(Duration::from_millis(1)).await;
         drop(waiting);

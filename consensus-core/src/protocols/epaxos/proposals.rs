@@ -20,6 +20,7 @@ use crate::{
         log::Index,
         process::{Effect, Submission, Ticket},
     },
+    state::replica::GroupCommand,
     state::replica::commuting_key,
 };
 
@@ -60,7 +61,7 @@ impl Proposals {
 impl State {
     pub(super) fn on_submit(&mut self, submissions: Vec<Submission>, out: &mut Out) {
         for Submission { ticket, command } in submissions {
-            match self.reason_to_refuse() {
+            match self.reason_to_refuse(&command) {
                 Some(error) => out.push(Effect::Answer { ticket, error }),
                 None => self.proposals.enqueue(ticket, command),
             }
@@ -68,7 +69,7 @@ impl State {
     }
 
     /// Returns why this node cannot take another command, or `None` if it can.
-    fn reason_to_refuse(&self) -> Option<SubmitError> {
+    fn reason_to_refuse(&self, command: &[u8]) -> Option<SubmitError> {
         let log = &self.config.log;
         let is_at_limit = self.proposals.count >= log.proposals_max
             || self.proposals.bytes >= log.proposals_bytes_max;
@@ -77,7 +78,7 @@ impl State {
             Some(SubmitError::NotLeader { leader: self.peers.route })
         } else if self.is_full {
             Some(SubmitError::StorageFull)
-        } else if self.is_behind || is_at_limit {
+        } else if (self.is_behind || is_at_limit) && !GroupCommand::frees_something(command) {
             Some(SubmitError::Busy { limit: log.proposals_max })
         } else {
             None

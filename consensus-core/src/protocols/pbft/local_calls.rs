@@ -21,6 +21,7 @@ use crate::{
         process::{Effect, Effects, Submission, Ticket},
         read::{Read, ReadLevel},
     },
+    state::replica::GroupCommand,
 };
 
 #[derive(Clone, Debug, Default)]
@@ -69,7 +70,9 @@ impl State {
         if !self.is_voter() {
             return Some(SubmitError::NotLeader { leader: None });
         }
-        if waiting >= limits.proposals_max || self.calls.bytes >= limits.proposals_bytes_max {
+        let is_busy =
+            waiting >= limits.proposals_max || self.calls.bytes >= limits.proposals_bytes_max;
+        if is_busy && !GroupCommand::frees_something(command) {
             return Some(SubmitError::Busy { limit: waiting });
         }
         self.is_storage_full.then_some(SubmitError::StorageFull)

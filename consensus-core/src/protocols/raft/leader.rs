@@ -17,7 +17,7 @@ use super::{
     progress::Progress,
     proposals::Proposals,
     quiescence::Quiescence,
-    replicating::replicate,
+    replicating::{ask_about_overdue, replicate},
     state::State,
     transfer::TransferCandidates,
 };
@@ -34,6 +34,7 @@ use crate::{
         leadership::ReadRounds,
         raft::{Control, log::TermAt},
     },
+    state::replica::GroupCommand,
 };
 
 /// The role of the replica that was elected in its term.
@@ -170,7 +171,7 @@ impl Leader {
         if now >= self.interval_due {
             self.interval_due = now + state.config.heartbeat();
             for progress in self.progress.values_mut() {
-                progress.on_interval();
+                progress.on_interval(state.committed());
             }
         }
         self.manage_transfers(state, now, out);
@@ -210,7 +211,8 @@ impl Leader {
         let limit = state.config.proposals_max();
         let mut index = state.log.last_index();
         let accept = |Submission { ticket, command }| {
-            if state.behind || !self.proposals.has_room(&state.config) {
+            let is_busy = state.behind || !self.proposals.has_room(&state.config);
+            if is_busy && !GroupCommand::frees_something(&command) {
                 out.push(Effect::Answer { ticket, error: SubmitError::Busy { limit } });
                 return None;
             }
@@ -349,6 +351,7 @@ impl Leader {
             tracing::error!(%from, round, "a follower answers a heartbeat that was never sent");
             return;
         }
+        ask_about_overdue(state, from, progress, out);
         progress.on_heartbeat(round);
         if state.has_bug(Mutant::HeartbeatReplyAdvancesMatch) {
             progress.on_matched(progress.next().previous());

@@ -82,6 +82,7 @@ mod config;
 mod configurations;
 mod fitness;
 mod follower;
+mod lag_limit;
 mod leader;
 mod leader_reads;
 mod lease;

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::{repeat_delay::RepeatDelay, snapshot_transfer::SnapshotProgress};
+use super::{lag_limit::LagLimit, repeat_delay::RepeatDelay, snapshot_transfer::SnapshotProgress};
 use crate::{
     contract::log::Index,
     storage::snapshot::{Manifest, Saved, SnapshotId},
@@ -29,6 +29,7 @@ pub struct Progress {
     /// [`LOST_AFTER`].
     age: u8,
     repeat_delay: RepeatDelay,
+    lag_limit: LagLimit,
     /// The latest read round that the follower answered.
     round: u64,
 }
@@ -64,6 +65,10 @@ pub(super) struct Window {
 /// by then.
 const LOST_AFTER: u8 = 2;
 
+/// If more bytes than this seem lost, the leader asks before it sends them again. They may only be
+/// queued on a busy link, where copies would make all later Appends late too.
+const BLIND_REPEAT_BYTES_MAX: usize = 1 << 10;
+
 impl Progress {
     /// Starts to probe a follower whose log is unknown, with the entry after `last`.
     pub(super) fn new(last: Index) -> Self {
@@ -73,6 +78,7 @@ impl Progress {
             mode: ReplicationMode::Probe { sent: false },
             age: 0,
             repeat_delay: RepeatDelay::default(),
+            lag_limit: LagLimit::default(),
             round: 0,
         }
     }
@@ -103,10 +109,17 @@ impl Progress {
         match &self.mode {
             ReplicationMode::Probe { sent } => !sent,
             ReplicationMode::Replicate { in_flight, bytes } => {
-                self.next <= last && in_flight.len() < window.appends && *bytes < window.bytes
+                self.next <= last
+                    && in_flight.len() < window.appends
+                    && *bytes < window.bytes.min(self.lag_limit.bytes_max())
             }
             ReplicationMode::Snapshot(_) => false,
         }
+    }
+
+    /// Returns how large an Append may be for this follower's link.
+    pub(super) fn append_bytes_max(&self) -> usize {
+        self.lag_limit.append_bytes_max()
     }
 
     /// Notes that an Append up to `last` was sent, with `size` bytes of commands.
@@ -119,6 +132,7 @@ impl Progress {
             ReplicationMode::Replicate { in_flight, bytes } => {
                 in_flight.push_back((last, size));
                 *bytes += size;
+                self.lag_limit.on_sent(last);
                 self.next = last.next();
             }
             ReplicationMode::Snapshot(_) => {}
@@ -137,6 +151,7 @@ impl Progress {
     /// Notes that the follower's log agrees up to `index`.
     pub(super) fn on_matched(&mut self, index: Index) {
         self.repeat_delay.on_answer(index > self.matched);
+        self.lag_limit.on_matched(index);
         if index > self.matched {
             self.matched = index;
         }
@@ -177,7 +192,12 @@ impl Progress {
     }
 
     /// Notes that a heartbeat interval has passed.
-    pub(super) fn on_interval(&mut self) {
+    pub(super) fn on_interval(&mut self, committed: Index) {
+        if let ReplicationMode::Replicate { bytes, .. } = self.mode {
+            self.lag_limit.on_interval(bytes, committed);
+        } else {
+            self.lag_limit = LagLimit::default();
+        }
         if !self.repeat_delay.on_interval() {
             return;
         }
@@ -187,6 +207,17 @@ impl Progress {
         if self.has_unanswered_append() {
             self.age = LOST_AFTER.min(self.age + 1);
         }
+    }
+
+    /// Returns the last index that was sent, if the leader should now ask whether it has arrived.
+    pub(super) fn doubted_index(&self) -> Option<Index> {
+        let ReplicationMode::Replicate { bytes, .. } = self.mode else { return None };
+        (self.age >= LOST_AFTER && bytes > BLIND_REPEAT_BYTES_MAX).then(|| self.next.previous())
+    }
+
+    /// Notes that the leader has asked that.
+    pub(super) fn on_doubt_sent(&mut self) {
+        self.age = 0;
     }
 
     /// Notes an answered heartbeat. The follower is alive, so requests that it has left unanswered

@@ -154,7 +154,8 @@ pub(super) fn replicate(
             }
             break;
         };
-        let batch = state.log.batch(progress.next(), state.config.append_bytes_max());
+        let bytes_max = state.config.append_bytes_max().min(progress.append_bytes_max());
+        let batch = state.log.batch(progress.next(), bytes_max);
         let batch = batch.get(..last.0.saturating_sub(prev_index.0) as usize).unwrap_or(batch);
         let entries: Vec<Entry> =
             if strips { batch.iter().map(Entry::stripped).collect() } else { batch.to_vec() };
@@ -180,4 +181,24 @@ pub(super) fn replicate(
         let message = Message::InstallSnapshot { term: state.term(), snapshot, part, bytes };
         out.push(Effect::Send { to: state.config.peer(peer), message, after: None });
     }
+}
+
+/// Sends an empty Append behind those that are overdue. If one was lost, the follower refuses it.
+pub(super) fn ask_about_overdue(
+    state: &State,
+    peer: NodeId,
+    progress: &mut Progress,
+    out: &mut Effects<Raft>,
+) {
+    let Some(prev_index) = progress.doubted_index() else { return };
+    let TermAt::Known(prev_term) = state.log.term_at(prev_index) else { return };
+    progress.on_doubt_sent();
+    let message = Message::Append {
+        term: state.term(),
+        prev_index,
+        prev_term,
+        entries: Vec::new(),
+        commit: state.committed(),
+    };
+    out.push(Effect::Send { to: state.config.peer(peer), message, after: None });
 }

@@ -11,6 +11,8 @@ pub(super) struct PendingRequest {
     /// The record that must be durable before the request is sent.
     pub(super) after: Seq,
     pub(super) phase: Phase,
+    /// Whether the request rests until its executor has room for it.
+    pub(super) is_postponed: bool,
 }
 
 /// The state of a request.

@@ -113,6 +113,30 @@ impl GroupCommand {
         command.is_some_and(|command| command.starts_with(&[MARK, RepairStep::TAG]))
     }
 
+    /// Returns whether an entry frees locks, or room in a table. A busy leader takes it beyond its
+    /// limits, because a refusal would prolong the overload. Each such entry follows from an
+    /// earlier one, so their number is bounded too.
+    #[cold]
+    pub(crate) fn frees_something(entry: &[u8]) -> bool {
+        matches!(
+            Self::in_entry(entry),
+            Some(
+                Self::DemandDecision { .. }
+                    | Self::Transaction(
+                        TransactionCommand::Finish { .. }
+                            | TransactionCommand::Forget { .. }
+                            | TransactionCommand::Resolve { .. }
+                            | TransactionCommand::Override { .. }
+                    )
+                    | Self::Effect(
+                        EffectCommand::Acknowledge(_)
+                            | EffectCommand::AcknowledgeIn(..)
+                            | EffectCommand::Complete { .. }
+                    )
+            )
+        )
+    }
+
     /// Does what [`Self::in_entry`] does without a copy. The result keeps the entry in memory.
     pub(crate) fn in_shared_entry(entry: &Bytes) -> Option<Self> {
         Self::decode_all(EnvelopeRef::command(entry)?).ok()

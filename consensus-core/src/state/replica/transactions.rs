@@ -19,10 +19,12 @@ use crate::{
     state::{
         effects::EffectQuery,
         keyed::split_key,
-        state_machine::operation_name,
+        state_machine::{Key, operation_name},
         transaction::{
-            Answer, Blocked, Call, DEMANDS_FROM, KeyHome, KeyState, Mutant, Parts, Position, Site,
-            TransactionCommand, TransactionId, TransactionKey, TransactionQuery, Unfinished,
+            Answer, Blocked, Call, DEMANDS_FROM, KeyHome, KeyState, LockTable, Mutant, Parts,
+            Position, Site, TransactionCommand, TransactionId, TransactionKey, TransactionQuery,
+            Unfinished,
+            key::{JOINS_FROM, yields_to},
         },
     },
 };
@@ -47,6 +49,32 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns a transaction that has locked one of these parts of the state.
     pub fn lock_holder(&self, parts: &Parts) -> Option<TransactionId> {
         self.transactions.holder(parts)
+    }
+
+    pub(crate) fn lock_table(&self) -> &LockTable {
+        &self.transactions.locks
+    }
+
+    /// Returns the parts that must be free before a query is answered; `None` if it waits for
+    /// something else.
+    pub(crate) fn parts_read_by(&self, query: &Bytes) -> Option<Parts> {
+        let queries = match EffectQuery::in_request(query) {
+            Some(EffectQuery::WithCursor(query)) => vec![query],
+            Some(EffectQuery::Scan(range)) => {
+                return Some(Parts::of_key(Some(Key::new(range.first()))));
+            }
+            Some(EffectQuery::Within(_, inner)) => {
+                let is_scan = matches!(EffectQuery::in_request(&inner), Some(EffectQuery::Scan(_)));
+                return if is_scan { self.parts_read_by(&inner) } else { None };
+            }
+            Some(_) => return None,
+            None if GroupCommand::is_encoded_in(query) => {
+                TransactionQuery::decode_all(query.slice(1..)).ok()?.queries().to_vec()
+            }
+            None => vec![query.clone()],
+        };
+        let calls = Vec::from_iter(queries.into_iter().map(Call::Query));
+        Some(Parts::of_calls(self.state_type, &calls))
     }
 
     /// Returns what a transaction has locked, if it is prepared.
@@ -171,6 +199,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.expire_keys();
         let is_scoped = self.versions.framework >= SCOPED_KEYS_FROM;
         let mut state = self.key_state(key)?;
+        if let Some(Ok(KeyState::Claimed(by))) = state
+            && by != id
+            && yields_to(id, by)
+            && self.versions.framework >= JOINS_FROM
+        {
+            return self.encode(&Answer::Locked { by });
+        }
         if state.is_some() && is_scoped && self.is_undecided_here(key) {
             self.keys.forget(&unquoted(&key.key));
             state = None;

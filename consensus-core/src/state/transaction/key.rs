@@ -4,6 +4,10 @@
 //! Before [`SCOPED_KEYS_FROM`](crate::replica::SCOPED_KEYS_FROM), the calls chose it: that group is
 //! the *former home*. Each attempt first *claims* its key at the key's own group, whose answer says
 //! where the decision is stored. So all attempts with a key agree on that, also during an update.
+//!
+//! A claim keeps all earlier attempts from committing, so impatient callers could overtake each
+//! other for ever. A call therefore begins with a claim that *yields*: if another attempt has the
+//! key, the group only names it. The caller overtakes that attempt only if it makes no progress.
 
 use bytes::Bytes;
 
@@ -19,6 +23,33 @@ use crate::{
 
 /// The first byte of a key in a claim.
 const CLAIM: u8 = 0xff;
+
+/// The first version of the framework in which a claim can yield.
+pub(crate) const JOINS_FROM: u32 = 8;
+
+/// The bits of an id that say that its claim yields, and their value then. With this mark in the
+/// id, the entry has the same form as in earlier releases.
+const YIELD_BITS: u128 = 0xffff_ffff << 48;
+const YIELD_MARK: u128 = 0x6a6f_696e << 48;
+
+/// The bits in which such an id names the one attempt to which it does not yield. If they
+/// agree by chance, an attempt is overtaken needlessly, which is safe.
+const EXCEPTION_BITS: u128 = 0xffff << 32;
+
+/// Turns a random id into that of an attempt whose claim yields to all others but `stalled`.
+pub fn yielding(random: TransactionId, stalled: Option<TransactionId>) -> TransactionId {
+    let exception = stalled.map_or(random.0, fingerprint) & EXCEPTION_BITS;
+    TransactionId(random.0 & !(YIELD_BITS | EXCEPTION_BITS) | YIELD_MARK | exception)
+}
+
+pub(crate) fn yields_to(TransactionId(id): TransactionId, earlier: TransactionId) -> bool {
+    id & YIELD_BITS == YIELD_MARK && id & EXCEPTION_BITS != fingerprint(earlier)
+}
+
+/// Returns the lowest bits of an id, which are always random, at the place of the exception.
+fn fingerprint(TransactionId(id): TransactionId) -> u128 {
+    (id << 32) & EXCEPTION_BITS
+}
 
 impl TransactionKey {
     /// Returns a caller's key as the key's own group stores it.

@@ -14,9 +14,11 @@ use super::{
     command::TransactionCommand,
     id::TransactionId,
     locks::{LockTable, Parts},
+    reservations::{RESERVATIONS_MAX, Reservation},
 };
 use crate::{
     base::{
+        node_mutant::Mutant as NodeMutant,
         sorted::SortedMap,
         time::{Time, WallTime},
     },
@@ -103,10 +105,11 @@ pub struct LockQueue {
     pub(super) waiting: VecDeque<Waiter>,
     pub(super) proposed: BTreeMap<Ticket, (TransactionId, Parts)>,
     pub(super) locks: LockTable,
-    /// The entries on their way that end a transaction for which requests wait.
+    /// The entries on their way that end a transaction.
     finishing: SortedMap<Ticket, TransactionId>,
     /// The requests to prepare that were still waiting when their transaction ended.
     cancelled: Vec<Ticket>,
+    reservations: Vec<Reservation>,
     brief_wait: Duration,
 }
 
@@ -119,7 +122,10 @@ impl LockQueue {
 
     /// Returns whether nothing waits, and no entry that locks something is on its way.
     pub fn is_empty(&self) -> bool {
-        self.waiting.is_empty() && self.proposed.is_empty() && self.cancelled.is_empty()
+        self.waiting.is_empty()
+            && self.reservations.is_empty()
+            && self.proposed.is_empty()
+            && self.cancelled.is_empty()
     }
 
     /// Returns the number of requests that wait for locks.
@@ -153,7 +159,7 @@ impl LockQueue {
             None => match GroupCommand::in_shared_entry(&submission.command) {
                 Some(GroupCommand::Transaction(TransactionCommand::Finish { id, .. })) => {
                     self.cancel_prepares(id);
-                    if self.waiting.iter().any(|waiter| waiter.behind == id) {
+                    if !replica.node_bugs.has(NodeMutant::FinishUnnoted) {
                         self.finishing.insert(submission.ticket, id);
                     }
                     None
@@ -168,7 +174,13 @@ impl LockQueue {
             },
         };
         let Some(lock) = lock else { return Admission::Propose(submission) };
-        match self.other_holder(replica, &lock) {
+        // A request that waits briefly goes first. It takes no lock, so it delays no other.
+        let created_at = match EnvelopeRef::read(&submission.command) {
+            Ok(envelope) if lock.wait != Wait::Briefly => envelope.at,
+            _ => WallTime::default(),
+        };
+        self.resume_reservation(submission.ticket, &lock.parts);
+        match self.obstacle(replica, &lock, created_at) {
             None => Admission::Propose(self.propose(submission, lock)),
             Some(_) if lock.wait == Wait::Briefly && self.brief_wait.is_zero() => {
                 Admission::Propose(submission)
@@ -178,11 +190,6 @@ impl LockQueue {
             }
             Some(_) if self.waiting.len() >= WAITING_MAX => Admission::Refused(submission.ticket),
             Some(behind) => {
-                // A request that waits briefly goes first. It takes no lock, so it delays no other.
-                let created_at = match EnvelopeRef::read(&submission.command) {
-                    Ok(envelope) if lock.wait == Wait::UntilFree => envelope.at,
-                    _ => WallTime::default(),
-                };
                 let place =
                     self.waiting.partition_point(|waiting| waiting.created_at <= created_at);
                 self.waiting
@@ -210,21 +217,85 @@ impl LockQueue {
         std::mem::take(&mut self.cancelled)
     }
 
-    /// Returns another transaction that has locked what an entry uses. The entry's own transaction
-    /// may have locked it already, if the request is repeated.
-    fn other_holder<S: AnyState + ?Sized>(
+    /// Returns another transaction for which an entry must wait. The entry's own transaction may
+    /// have the lock already, if the request is repeated.
+    fn obstacle<S: AnyState + ?Sized>(
         &self,
         replica: &Replica<S>,
         Lock { parts, holder, .. }: &Lock,
+        created_at: WallTime,
     ) -> Option<TransactionId> {
-        let holders = [replica.lock_holder(parts), self.locks.holder(parts)];
-        holders
-            .into_iter()
-            .flatten()
-            .find(|other| Some(*other) != *holder && self.finishing.values().all(|id| id != other))
+        let tables = [replica.lock_table(), &self.locks];
+        let is_in_the_way = |other: &TransactionId| {
+            Some(*other) != *holder && self.finishing.values().all(|id| id != other)
+        };
+        if let Some(other) = tables.iter().find_map(|table| table.find_holder(parts, is_in_the_way))
+        {
+            return Some(other);
+        }
+        // An entry that takes no lock delays no reservation.
+        let own = (*holder)?;
+        let reservation =
+            self.reservations.iter().find(|older| older.holds_back(created_at, parts))?;
+        let is_repeat =
+            tables.iter().any(|table| table.find_holder(parts, |id| *id == own).is_some());
+        (!is_repeat).then_some(reservation.behind)
+    }
+
+    /// Replaces the reservations with those of some queries, and of the oldest entries that may
+    /// have one.
+    pub(crate) fn reserve(
+        &mut self,
+        now: Time,
+        of_queries: Vec<Reservation>,
+        may_reserve: impl Fn(&Parts) -> bool,
+    ) {
+        self.reservations.retain(|old| old.kept_until > Some(now) && may_reserve(&old.parts));
+        self.reservations.extend(of_queries);
+        let patient = self.waiting.iter().filter(|waiter| waiter.lock.wait == Wait::UntilFree);
+        for waiter in
+            patient.filter(|waiter| may_reserve(&waiter.lock.parts)).take(RESERVATIONS_MAX)
+        {
+            self.reservations.push(Reservation {
+                ticket: waiter.submission.ticket,
+                created_at: waiter.created_at,
+                parts: waiter.lock.parts.clone(),
+                behind: waiter.behind,
+                kept_until: None,
+            });
+        }
+    }
+
+    /// Keeps the reservations of requests that their clients will send again.
+    pub(crate) fn keep_reservations(&mut self, tickets: &[Ticket], until: Time) {
+        for reservation in &mut self.reservations {
+            if tickets.contains(&reservation.ticket) {
+                reservation.kept_until = Some(until);
+            }
+        }
+    }
+
+    #[inline]
+    pub(crate) fn has_reservations(&self) -> bool {
+        !self.reservations.is_empty()
+    }
+
+    /// Gives a kept reservation to the repeat of its request. Returns when that was first made.
+    pub(crate) fn resume_reservation(&mut self, ticket: Ticket, parts: &Parts) -> Option<WallTime> {
+        let mut kept = self.reservations.iter_mut().filter(|old| old.kept_until.is_some());
+        let reservation = kept.find(|old| old.parts == *parts)?;
+        reservation.ticket = ticket;
+        reservation.kept_until = None;
+        Some(reservation.created_at)
+    }
+
+    #[inline]
+    fn end_reservation(&mut self, ticket: Ticket) {
+        self.reservations.retain(|old| old.ticket != ticket || old.kept_until.is_some());
     }
 
     fn propose(&mut self, submission: Submission, lock: Lock) -> Submission {
+        self.end_reservation(submission.ticket);
         let Lock { parts, holder, .. } = lock;
         if let Some(id) = holder {
             self.locks.lock(id, &parts);
@@ -236,6 +307,7 @@ impl LockQueue {
     /// Notes that an entry was applied or refused. From then on the replica knows its lock.
     #[inline]
     pub fn on_finished(&mut self, ticket: Ticket) {
+        self.end_reservation(ticket);
         self.finishing.remove(&ticket);
         if let Some((id, parts)) = self.proposed.remove(&ticket) {
             self.locks.unlock(id, &parts);
@@ -254,7 +326,9 @@ impl LockQueue {
         ticket: Ticket,
     ) -> Vec<Submission> {
         let finished = self.finishing.get(&ticket).copied();
-        if finished.is_some() { self.take_free(replica, finished) } else { Vec::new() }
+        let is_awaited =
+            finished.is_some_and(|id| self.waiting.iter().any(|waiter| waiter.behind == id));
+        if is_awaited { self.take_free(replica, finished) } else { Vec::new() }
     }
 
     /// Checks the requests that wait for one transaction, or all requests.
@@ -269,7 +343,7 @@ impl LockQueue {
             let is_skipped = only.is_some_and(|id| id != waiter.behind);
             match is_skipped
                 .then_some(waiter.behind)
-                .or_else(|| self.other_holder(replica, &waiter.lock))
+                .or_else(|| self.obstacle(replica, &waiter.lock, waiter.created_at))
             {
                 None => ready.push(self.propose(waiter.submission, waiter.lock)),
                 Some(behind) => self.waiting.push_back(Waiter { behind, ..waiter }),
@@ -308,6 +382,7 @@ impl LockQueue {
     pub fn clear(&mut self) -> Vec<Ticket> {
         self.proposed.clear();
         self.finishing.clear();
+        self.reservations.clear();
         self.locks = LockTable::default();
         std::mem::take(&mut self.waiting)
             .into_iter()

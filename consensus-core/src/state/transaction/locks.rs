@@ -29,6 +29,21 @@ impl Parts {
         Self::Keys(keys)
     }
 
+    /// Returns whether several transactions can each lock some of these parts.
+    pub(crate) fn are_several(&self) -> bool {
+        match self {
+            Self::All => true,
+            Self::Keys(keys) => keys.len() > 1,
+        }
+    }
+
+    pub(crate) fn overlaps(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Keys(own), Self::Keys(others)) => !own.is_disjoint(others),
+            (Self::All, _) | (_, Self::All) => true,
+        }
+    }
+
     /// Returns the parts that these calls use. A call that cannot be read, or that panics while it
     /// is read, uses the whole state.
     pub(crate) fn of_calls(state: &StateType, calls: &[Call]) -> Self {
@@ -59,11 +74,22 @@ impl LockTable {
 
     /// Returns a transaction that has locked one of these parts.
     pub fn holder(&self, parts: &Parts) -> Option<TransactionId> {
+        self.find_holder(parts, |_| true)
+    }
+
+    /// Returns such a transaction for which `is_wanted` is true.
+    pub(super) fn find_holder(
+        &self,
+        parts: &Parts,
+        is_wanted: impl Fn(&TransactionId) -> bool,
+    ) -> Option<TransactionId> {
         let by_key = || match parts {
-            Parts::All => self.keys.values().next().copied(),
-            Parts::Keys(keys) => keys.iter().find_map(|key| self.keys.get(key).copied()),
+            Parts::All => self.keys.values().copied().find(&is_wanted),
+            Parts::Keys(keys) => {
+                keys.iter().filter_map(|key| self.keys.get(key).copied()).find(&is_wanted)
+            }
         };
-        self.whole.or_else(by_key)
+        self.whole.filter(&is_wanted).or_else(by_key)
     }
 
     pub(super) fn first_from<'a>(&'a self, first: &'a str) -> Option<&'a str> {

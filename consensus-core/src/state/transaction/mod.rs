@@ -45,11 +45,12 @@ mod coordinator;
 mod cutoffs;
 mod id;
 pub(crate) mod invariants;
-mod key;
+pub(crate) mod key;
 mod lock_queue;
 mod locks;
 mod mutant;
 mod recovery;
+pub(crate) mod reservations;
 mod table;
 
 pub use answer::Answer;

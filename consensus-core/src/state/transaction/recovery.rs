@@ -115,6 +115,13 @@ impl Recovery {
         actions
     }
 
+    /// Returns the transactions that have stayed unfinished although this leader has acted.
+    pub(crate) fn overdue(&self, now: Time) -> impl Iterator<Item = TransactionId> {
+        let all = self.schedules.iter();
+        all.filter(move |(_, schedule)| now.since(schedule.seen) > 2 * TIME_LIMIT)
+            .map(|(id, _)| *id)
+    }
+
     /// Forgets all transactions, because another node leads.
     pub fn clear(&mut self) {
         self.schedules.clear();

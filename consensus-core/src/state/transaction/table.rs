@@ -49,7 +49,7 @@ struct Committed {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TransactionTable {
     pub(super) branches: BTreeMap<TransactionId, Branch>,
-    pub(super) locks: LockTable,
+    pub(crate) locks: LockTable,
     committed: BTreeMap<TransactionId, Committed>,
     pub(super) overrides: BTreeMap<TransactionId, Override>,
     cutoffs: Cutoffs,

@@ -3,8 +3,9 @@
 use std::{iter, sync::Arc, time::Duration};
 
 use consensus_core::{
-    GroupId, Time, WallTime,
-    client::{Ask, Client, RetryTimes},
+    GroupId, Outcome, Time, WallTime,
+    client::{Ask, CallError, Client, RetryTimes},
+    internal::Ending,
     sorted::SortedMap,
 };
 
@@ -14,8 +15,13 @@ use crate::{
         clock::NodeClock,
         error::{Code, Error},
         known_bugs::KnownBug,
+        runtime,
     },
-    group::calls::pending_call::{CallReceiver, CallSender, PendingCall, RemoteGroup},
+    group::calls::{
+        call_gate::{CallGate, Released},
+        pending_call::{CallReceiver, CallSender, PendingCall, RemoteGroup},
+        task_gate::TaskGate,
+    },
     net::transport::{Dialer, client_handshake::Greeting},
 };
 
@@ -27,7 +33,7 @@ pub(super) const TIME_LIMIT: RetryTimes =
     RetryTimes { retry_after: Duration::from_secs(1), pause: Duration::from_millis(100) };
 
 /// The deadline of calls for which none is set.
-pub(super) const DEFAULT_DEADLINE: Duration = Duration::from_secs(5);
+pub(crate) const DEFAULT_DEADLINE: Duration = Duration::from_secs(5);
 
 /// The parts that the task is created from.
 #[derive(Clone)]
@@ -70,7 +76,10 @@ impl ClientConfig {
     }
 
     pub(super) fn channel(&self, has_key: bool) -> (Arc<CallSender>, CallReceiver) {
-        CallSender::new(RemoteGroup { has_key, ..self.remote_group() })
+        // The clients of regions may be created outside of a runtime. They need no gate for scans.
+        let scan_gate =
+            runtime::is_running().then(|| TaskGate::on_this_runtime(Default::default()));
+        CallSender::new(RemoteGroup { has_key, scan_gate, ..self.remote_group() })
     }
 
     pub(super) fn eventual_channel(&self) -> (Arc<CallSender>, CallReceiver) {
@@ -89,6 +98,7 @@ impl ClientConfig {
     pub(super) fn start_calls(
         &self,
         client: &mut Client<Caller>,
+        gate: &mut CallGate,
         first: PendingCall,
         others: &mut CallReceiver,
         sends_batches: bool,
@@ -97,24 +107,60 @@ impl ClientConfig {
         // Calls that come meanwhile get a later reading of the clocks.
         let waiting = others.len();
         let others = iter::from_fn(|| others.try_recv().ok()).take(waiting);
-        let clocks = (self.clock.now(), self.clock.wall());
+        let now = self.clock.now();
+        let wall = self.clock.wall();
         for mut call in iter::once(first).chain(others.map(|(call, _permit)| call)).filter_map(pass)
         {
+            if let Err(error) =
+                call.eventual.apply_to_log(&mut call.ask, call.after, self.group, &self.name)
+            {
+                call.refuse(error);
+                continue;
+            }
             call.may_batch &= sends_batches;
-            self.start_call(client, call, clocks);
+            let timeout = call.deadline.unwrap_or(DEFAULT_DEADLINE);
+            match gate.try_admit(now, &mut call, timeout, false) {
+                Ok(()) => self.start_call(client, gate, call, now, wall),
+                Err(demand) => gate.hold(now, call, demand),
+            }
         }
+    }
+
+    /// Starts and refuses the calls whose wait at the gate is over. Returns whether any has
+    /// started.
+    pub(super) fn release_calls(&self, client: &mut Client<Caller>, gate: &mut CallGate) -> bool {
+        if !gate.holds_calls() {
+            return false;
+        }
+        let now = self.clock.now();
+        let wall = self.clock.wall();
+        let Released { admitted, refused, expired } = gate.release(now);
+        let no_leader = CallError::Deadline { leader: None, outcome: Outcome::NotApplied };
+        let overloaded = || Error::overloaded(format_args!("calls to {:?}", self.name));
+        for call in refused {
+            call.refuse(overloaded());
+        }
+        for call in expired {
+            call.refuse(match client.leader() {
+                Some(_) => overloaded(),
+                None => Error::of_call(&no_leader, &self.name),
+            });
+        }
+        let has_started = !admitted.is_empty();
+        for call in admitted {
+            self.start_call(client, gate, call, now, wall);
+        }
+        has_started
     }
 
     fn start_call(
         &self,
         client: &mut Client<Caller>,
-        PendingCall { mut ask, after, eventual, may_batch, deadline, answer, .. }: PendingCall,
-        (now, wall): (Time, WallTime),
+        gate: &mut CallGate,
+        PendingCall { ask, may_batch, deadline, answer, .. }: PendingCall,
+        now: Time,
+        wall: WallTime,
     ) {
-        if let Err(error) = eventual.apply_to_log(&mut ask, after, self.group, &self.name) {
-            answer.send(Err(error));
-            return;
-        }
         let deadline = now + deadline.unwrap_or(DEFAULT_DEADLINE);
         let started = match ask {
             Ask::Command(command) if may_batch => {
@@ -122,7 +168,8 @@ impl ClientConfig {
             }
             ask => client.call(ask, answer, wall, deadline).map(drop),
         };
-        if let Err((error, answer)) = started {
+        if let Err((error, mut answer)) = started {
+            gate.finish(now, &mut answer, Ending::Failed);
             answer.send(Err(Error::of_call(&error, &self.name)));
         }
     }

@@ -27,14 +27,14 @@ use crate::{
     base::error::Result,
     group::calls::{
         call::{Answer, lacks_leader},
+        call_gate::{CallGate, ending_of},
         pending_call::CallReceiver,
     },
     net::transport::{
         Item, Kind,
         client_handshake::Host,
         external_client::{BATCH_BYTES, REQUESTS_MAX},
-        framed_connection,
-        framed_connection::FramedConnection,
+        framed_connection::{self, FramedConnection},
         put_item,
     },
 };
@@ -56,6 +56,7 @@ type GroupSearch = (oneshot::Sender<Result>, Instant);
 pub(crate) struct ConnectionTask {
     config: ClientConfig,
     client: Client<Caller>,
+    gate: CallGate,
     discovery: LeaderDiscovery,
     node_calls: NodeCalls,
     connection: Connection,
@@ -85,6 +86,7 @@ impl ConnectionTask {
         config.greeting = config.greeting.knowing_versions();
         Self {
             client: Client::new(TIME_LIMIT),
+            gate: CallGate::default(),
             node_calls: NodeCalls::default(),
             discovery: LeaderDiscovery::new(config.seeds.clone(), config.seed),
             config,
@@ -124,16 +126,19 @@ impl ConnectionTask {
                 event = self.connection.next() => self.on_event(event),
                 call = calls.recv(), if open => match call {
                     Some((call, _permit)) => {
-                        let Self { config, client, sends_batches, node_calls, .. } = &mut self;
+                        let Self { config, client, gate, sends_batches, node_calls, .. } = &mut self;
                         let lifetime = config.key_lifetime;
                         let pass =
                             &mut |call| node_calls.start(limit_to_key_lifetime(call, lifetime));
-                        config.start_calls(client, call, &mut calls, *sends_batches, pass);
+                        config.start_calls(client, gate, call, &mut calls, *sends_batches, pass);
                     }
                     None => open = false,
                 },
             }
             self.flush();
+            while self.config.release_calls(&mut self.client, &mut self.gate) {
+                self.flush();
+            }
             if self.fail_search_if_over() {
                 return;
             }
@@ -300,18 +305,20 @@ impl ConnectionTask {
             self.waiting.clear();
             self.client.reach(query_target);
         }
+        let now = self.now();
         // A request becomes an attempt only when it can be written. A waiting attempt could already
         // be in a log as far as its caller is told, so the outcome would be unknown. Calls that
         // arrive meanwhile go into the same frame.
         if self.waiting.is_empty() && self.connection.writable().is_some() {
-            self.client.flush(self.now(), self.config.clock.wall(), &mut self.effects);
+            self.client.flush(now, self.config.clock.wall(), &mut self.effects);
         }
         for effect in mem::take(&mut self.effects) {
             match effect {
                 ClientEffect::Request { attempt, request, .. } => {
                     self.waiting.push_back(Attempted { attempt, request });
                 }
-                ClientEffect::Finish { caller, result, .. } => {
+                ClientEffect::Finish { mut caller, result, .. } => {
+                    self.gate.finish(now, &mut caller, ending_of(&result));
                     let ClientConfig { group, name, .. } = &self.config;
                     let answer = if lacks_leader(&result) && self.is_refused() {
                         Err(self.config.not_found(&self.errors))

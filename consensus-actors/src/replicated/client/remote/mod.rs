@@ -32,7 +32,7 @@
 //! The greeting names the group, and what the client expects of it: the name of the state machine
 //! and a fingerprint of each operation. The group must have all of them.
 
-mod config;
+pub(crate) mod config;
 mod connection;
 mod connection_task;
 mod eventual_task;

@@ -25,7 +25,11 @@ use super::{
 };
 use crate::{
     base::error::Result,
-    group::calls::{call::Answer, pending_call::CallReceiver},
+    group::calls::{
+        call::Answer,
+        call_gate::{CallGate, ending_of},
+        pending_call::CallReceiver,
+    },
     net::{
         keys::{Keys, signed_calls::attempt_of_epoch},
         transport::client_handshake::{Host, NamedKeys},
@@ -36,6 +40,7 @@ pub(super) struct SigningTask {
     config: Arc<ClientConfig>,
     keys: Keys,
     client: Client<Caller>,
+    gate: CallGate,
     hosts: SortedMap<String, Host>,
     /// The lifetime of idempotency keys, once enough nodes have reported one.
     key_lifetime: Option<Duration>,
@@ -69,6 +74,7 @@ impl SigningTask {
             config,
             keys,
             client: Client::new(TIME_LIMIT),
+            gate: CallGate::default(),
             hosts: SortedMap::new(),
             key_lifetime: None,
             errors: SortedMap::new(),
@@ -135,9 +141,9 @@ impl SigningTask {
                 call = calls.recv(), if open => {
                     open = call.is_some();
                     if let Some((call, _permit)) = call {
-                        let Self { config, client, key_lifetime, .. } = &mut self;
+                        let Self { config, client, gate, key_lifetime, .. } = &mut self;
                         let pass = &mut |call| Some(limit_to_key_lifetime(call, *key_lifetime));
-                        config.start_calls(client, call, &mut calls, false, pass);
+                        config.start_calls(client, gate, call, &mut calls, false, pass);
                     }
                 }
                 Some(event) = self.events.recv() => {
@@ -153,6 +159,9 @@ impl SigningTask {
                 }
             }
             self.flush(&mut signing);
+            while self.config.release_calls(&mut self.client, &mut self.gate) {
+                self.flush(&mut signing);
+            }
         }
     }
 
@@ -226,7 +235,8 @@ impl SigningTask {
                 ClientEffect::Request { attempt, request, .. } => {
                     signing.push(Attempted { attempt, request })
                 }
-                ClientEffect::Finish { caller, result, .. } => {
+                ClientEffect::Finish { mut caller, result, .. } => {
+                    self.gate.finish(now, &mut caller, ending_of(&result));
                     caller.send(Answer::from_result(result, *group, name))
                 }
             }

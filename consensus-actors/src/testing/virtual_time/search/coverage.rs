@@ -92,6 +92,7 @@ const ENOUGH: &[(&str, u64)] = &[
     ("recover from a minority", 30),
     ("recover with accepted loss", 5),
     ("recover with enough disks", 30),
+    ("overload", 15),
     ("refusal", 1_000),
     ("request sent twice", 20),
     ("restart with other families", 300),

@@ -201,7 +201,12 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         | KnownBug::UnhostedHomeSeemsLost
         | KnownBug::PeerPassesOnNoDemand => false,
         // `scenarios/key_lifetime.rs` shows this one.
-        KnownBug::CallOutlivesKey => false,
+        KnownBug::CallOutlivesKey | KnownBug::WaitOutlivesKey => false,
+        // `scenarios/overload.rs` shows these.
+        KnownBug::AllCallsStart
+        | KnownBug::EndsWaitBehindNewWork
+        | KnownBug::TransactionsShareOneLane
+        | KnownBug::RepeatAlwaysOvertakes => false,
         // `scenarios/pbft.rs` shows these.
         KnownBug::RestartApprovesUnchecked | KnownBug::LogTimeUnreported => false,
         // `scenarios/sinks.rs` shows these.

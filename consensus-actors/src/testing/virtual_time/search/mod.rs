@@ -18,6 +18,7 @@
 //! A few seeds choose a lean cluster instead, whose faults last much longer (`long_run.rs`).
 //! In a few others, an update makes the replicas diverge, and they are repaired (`divergence.rs`).
 //! In a few others, the owners of the nodes make mistakes with their keys (`key_mistakes.rs`).
+//! In a few others, callers overload the cluster, and its services hang (`overload/`).
 //!
 //! `docs/internals/simulating-nodes.md` says how to run seeds, and how to read a failure.
 
@@ -39,6 +40,7 @@ mod new_cluster;
 mod observer;
 mod on_disk;
 mod operator;
+mod overload;
 mod owners;
 mod payments;
 mod plan;
@@ -80,6 +82,9 @@ const SECOND_STORM: Duration = Duration::from_secs(6);
 async fn run(mut service: Rc<Service>, mut random: Random) {
     if service.plan.has_meters {
         return divergence::play(&service, &mut random).await;
+    }
+    if service.plan.bottlenecks.is_some() {
+        return overload::play(&service, &mut random).await;
     }
     if service.plan.is_lean {
         return long_run::play(&service, &mut random).await;

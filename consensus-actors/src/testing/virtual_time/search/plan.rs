@@ -11,6 +11,7 @@ use super::{
     key_mistakes::{self, KeyMistake},
     mistakes::Mistake,
     operator::Action,
+    overload::{self, Bottlenecks},
     storm::FAULTS,
 };
 use crate::{
@@ -114,6 +115,8 @@ pub(super) struct Plan {
     pub(super) has_trips: bool,
     /// Whether a lean cluster hosts the program whose replicas diverge.
     pub(super) has_meters: bool,
+    /// If set, a lean cluster has the real timing, and hosts the program for overload.
+    pub(super) bottlenecks: Option<Bottlenecks>,
     pub(super) has_leases: bool,
     /// The settings `phase1` and `phase2`. Only a lean cluster has them.
     pub(super) quorums: Option<(u64, u64)>,
@@ -161,6 +164,9 @@ impl Plan {
                 ..Limits::REAL
             };
         }
+        if self.bottlenecks.is_some() {
+            return Limits::REAL;
+        }
         if self.is_lean {
             return Limits { tick_max: LEAN_TICK, ..Limits::REAL };
         }
@@ -185,7 +191,11 @@ impl Plan {
     }
 
     pub(super) fn election_timeout(&self) -> Duration {
-        if self.is_lean { LEAN_ELECTION_TIMEOUT } else { Duration::from_secs(1) }
+        if self.is_lean && self.bottlenecks.is_none() {
+            LEAN_ELECTION_TIMEOUT
+        } else {
+            Duration::from_secs(1)
+        }
     }
 
     /// Returns whether clocks may be wrong.
@@ -234,6 +244,7 @@ impl Plan {
             has_name_list: false,
             has_trips: false,
             has_meters: false,
+            bottlenecks: None,
             has_leases: false,
             quorums: None,
             first_clock_error_ms: 0,
@@ -274,6 +285,9 @@ impl Plan {
         }
         if turn % 32 == 22 && protocol != Protocol::Pbft {
             return Self::of_divergence(protocol, random);
+        }
+        if turn % 32 == 26 && !protocol.is_leaderless() && !protocol.is_byzantine() {
+            return overload::choose_plan(protocol, random);
         }
         let is_long = Protocol::ALL.contains(&protocol) && turn % 16 == 15;
         let mut plan = if is_long {

@@ -23,6 +23,7 @@ use consensus_core::{
 
 use super::{
     desks::Desks,
+    overload::market::{self, Market, Suppliers},
     payments::{self, CHARGE, INVOICE, Provider, Report},
     plan::Plan,
     trips::{Agency, EmptySaga, Trip},
@@ -312,6 +313,7 @@ pub(super) struct Outside {
     pub(super) errands: BTreeSet<u64>,
     pub(super) desks: Desks,
     pub(super) provider: Provider,
+    pub(super) suppliers: Suppliers,
     /// The fencing tokens with which the singleton has run.
     tokens: BTreeSet<u64>,
     /// The highest token in the clusters before the present one.
@@ -360,6 +362,7 @@ pub(super) struct Handles {
     pub(super) names: Option<Client<NameList>>,
     pub(super) pages: Option<Family<Page>>,
     pub(super) sagas: Option<Sagas>,
+    pub(super) market: Option<Market>,
 }
 
 /// Hosts everything, as the `main` of a program would.
@@ -371,13 +374,25 @@ pub(super) async fn host(
     agency: Agency,
 ) -> Result<Handles> {
     let mut handles = if plan.is_lean {
-        Handles { node, families: Vec::new(), ledger: None, names: None, pages: None, sagas: None }
+        Handles {
+            node,
+            families: Vec::new(),
+            ledger: None,
+            names: None,
+            pages: None,
+            sagas: None,
+            market: None,
+        }
     } else {
         host_bank(node, release, Arc::clone(&outside)).await?
     };
     let node = &handles.node;
     if plan.has_meters {
         super::meters::host(node, &plan, release).await?;
+    }
+    if plan.bottlenecks.is_some() {
+        let suppliers = lock(&outside).suppliers.clone();
+        handles.market = Some(market::host(node, suppliers).await?);
     }
     if plan.has_name_list {
         handles.names = Some(node.host::<NameList>(NAMES).await?);
@@ -437,7 +452,15 @@ async fn host_bank(node: Node, release: Release, outside: SharedOutside) -> Resu
             tokio::time::sleep(Duration::from_secs(3)).await;
         }
     })?;
-    Ok(Handles { node, families, ledger: Some(ledger), names: None, pages, sagas: None })
+    Ok(Handles {
+        node,
+        families,
+        ledger: Some(ledger),
+        names: None,
+        pages,
+        sagas: None,
+        market: None,
+    })
 }
 
 /// Returns the type of accounts as a release has it. The earlier release lacks a command, and PBFT

@@ -323,6 +323,12 @@ impl Service {
             .protocol(plan.protocol)
             .lease(plan.has_leases)
             .election_timeout(plan.election_timeout());
+        if let Some(bottlenecks) = plan.bottlenecks {
+            return builder
+                .set(&table::GROUPS, plan.groups)
+                .set_unchecked(&table::PROPOSALS_MAX, bottlenecks.proposals_max)
+                .set_unchecked(&table::JOURNAL_SEGMENT, Size(4 << 20));
+        }
         if plan.is_lean {
             return builder
                 .heartbeat(LEAN_HEARTBEAT)

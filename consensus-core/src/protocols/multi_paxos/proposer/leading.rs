@@ -23,6 +23,7 @@ use crate::{
         leadership::{HeartbeatRounds, ReadRounds},
         multi_paxos::{Ballot, Message, Role, Value, mutant::Mutant},
     },
+    state::replica::GroupCommand,
 };
 
 /// The state of a proposer that leads.
@@ -192,7 +193,9 @@ impl Leading {
             } else if let Some(to) = state.transfers_to() {
                 Some(SubmitError::Transferring { to })
             } else {
-                (state.behind || !has_room).then_some(SubmitError::Busy { limit })
+                let is_busy = state.behind || !has_room;
+                (is_busy && !GroupCommand::frees_something(&command))
+                    .then_some(SubmitError::Busy { limit })
             };
             if let Some(error) = refusal {
                 out.push(Effect::Answer { ticket, error });
@@ -231,7 +234,7 @@ impl Leading {
             tracing::error!(%from, %last, "an acceptor reports slots that were never proposed");
             return;
         }
-        progress.on_accepted(first, last);
+        progress.on_accepted(first, last, self.interval);
         progress.note_message(now);
         self.answered.insert(from);
         self.batches.accept(from, first, last);

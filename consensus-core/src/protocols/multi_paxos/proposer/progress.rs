@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use super::batches::{Batch, Batches};
 use crate::{
-    base::time::Time,
+    base::{patience::Patience, time::Time},
     contract::{
         log::Index,
         process::{Address, Effect, Effects},
@@ -15,6 +15,11 @@ use crate::{
 /// After how many heartbeat intervals an unanswered Accept is treated as lost.
 const LOST_AFTER: u64 = 2;
 
+/// The leader waits one more interval for each so many bytes that are unanswered, or as long as
+/// late answers suggest, but for at most `EXTRA_INTERVALS_MAX` more.
+const BYTES_PER_INTERVAL: usize = 1 << 10;
+const EXTRA_INTERVALS_MAX: u64 = 8;
+
 /// A leader's view of one acceptor.
 #[derive(Clone, Debug)]
 pub(super) struct Progress {
@@ -24,6 +29,11 @@ pub(super) struct Progress {
     /// The unanswered Accepts, in the order in which they were sent.
     unanswered: VecDeque<UnansweredAccept>,
     unanswered_bytes: usize,
+    /// The last heartbeat interval in which it answered the oldest of those. While such answers
+    /// come, the other Accepts are queued rather than lost, and copies of them would lengthen the
+    /// queue.
+    advanced_in: u64,
+    patience: Patience,
     /// The last slot that it is known to have accepted.
     accepted: Index,
     /// The latest round of heartbeats that it has answered.
@@ -48,6 +58,8 @@ impl Progress {
             next,
             unanswered: VecDeque::new(),
             unanswered_bytes: 0,
+            advanced_in: 0,
+            patience: Patience::default(),
             accepted: Index::ZERO,
             round: 0,
             last_message: None,
@@ -80,12 +92,19 @@ impl Progress {
     }
 
     /// Notes that it has accepted the slots from `first` to `last`.
-    pub(super) fn on_accepted(&mut self, first: Index, last: Index) {
+    pub(super) fn on_accepted(&mut self, first: Index, last: Index, interval: u64) {
         self.accepted = self.accepted.max(last);
         // Usually this is the oldest one, so the search ends at once.
         let at = self.unanswered.iter().position(|sent| sent.first >= first && sent.last <= last);
-        if let Some(unanswered) = at.and_then(|at| self.unanswered.remove(at)) {
-            self.unanswered_bytes -= unanswered.bytes;
+        let Some(answered) = at.and_then(|at| self.unanswered.remove(at)) else {
+            return self.patience.on_late_answer();
+        };
+        self.unanswered_bytes -= answered.bytes;
+        if at == Some(0) {
+            self.advanced_in = interval;
+        }
+        if answered.interval == interval && self.unanswered.is_empty() {
+            self.patience = Patience::default();
         }
     }
 
@@ -116,7 +135,17 @@ impl Progress {
         config: &Config,
         out: &mut Effects<Role>,
     ) {
-        let late = |unanswered: &mut UnansweredAccept| unanswered.interval + LOST_AFTER <= interval;
+        let for_size = (self.unanswered_bytes / BYTES_PER_INTERVAL) as u64;
+        let extra = for_size.max(self.patience.extra_heartbeats().into());
+        let lost_after = LOST_AFTER + extra.min(EXTRA_INTERVALS_MAX);
+        let advanced_in = self.advanced_in;
+        let late = |unanswered: &mut UnansweredAccept| {
+            if unanswered.last <= batches.chosen() {
+                // It is not sent again, and only has to leave the window.
+                return unanswered.interval + LOST_AFTER <= interval;
+            }
+            unanswered.interval.max(advanced_in) + lost_after <= interval
+        };
         while let Some(unanswered) = self.unanswered.pop_front_if(late) {
             self.unanswered_bytes -= unanswered.bytes;
             if let Some(batch) = batches.unchosen(unanswered.first, config.needed_to_choose()) {

@@ -154,7 +154,7 @@ impl Saga {
     pub fn due(&self) -> Option<Time> {
         let pending_requests =
             self.pending_requests.values().filter_map(|pending| match pending.phase {
-                Phase::Resting(_) if pending.after > self.durable => None,
+                Phase::Resting(_) if pending.is_postponed || pending.after > self.durable => None,
                 Phase::Resting(due) | Phase::Asked { until: due, .. } => Some(due),
             });
         pending_requests.chain(self.deadline()).min()
@@ -203,6 +203,30 @@ impl Saga {
         self.write(now, Record::Ordered { order, reason: reason.to_owned() }, out);
         self.advance(now, out);
         Ok(())
+    }
+
+    /// Takes back the request for a step that has just been made, because the executor has no room
+    /// for it. Until it is released, it uses neither an attempt nor its timeout.
+    #[doc(hidden)]
+    pub fn postpone(&mut self, step: StepId) {
+        if let Some(pending) = self.pending_requests.get_mut(&step)
+            && let Phase::Asked { since, .. } = pending.phase
+        {
+            pending.phase = Phase::Resting(since);
+            pending.is_postponed = true;
+            let requested = self.requested.entry((step, pending.key.op)).or_default();
+            *requested = requested.saturating_sub(1);
+        }
+    }
+
+    /// Lets the next event make a postponed request again, if the saga still needs it.
+    #[doc(hidden)]
+    pub fn release(&mut self, step: StepId, op: Op) {
+        if let Some(pending) = self.pending_requests.get_mut(&step)
+            && pending.key.op == op
+        {
+            pending.is_postponed = false;
+        }
     }
 
     fn on_replied(
@@ -403,7 +427,7 @@ impl Saga {
         let key = EffectKey { saga: self.id, step, op, round };
         let after = self.last;
         let phase = Phase::Resting(at);
-        let pending = PendingRequest { key, attempt, after, phase };
+        let pending = PendingRequest { key, attempt, after, phase, is_postponed: false };
         self.pending_requests.insert(step, pending);
     }
 
@@ -412,7 +436,7 @@ impl Saga {
         let skips_wait = self.bugs.has(Mutant::CallBeforeRecord);
         for (step, pending) in &mut self.pending_requests {
             let Phase::Resting(due) = pending.phase else { continue };
-            if now < due || (pending.after > self.durable && !skips_wait) {
+            if now < due || pending.is_postponed || (pending.after > self.durable && !skips_wait) {
                 continue;
             }
             let timeout = self.graph.step(*step).map(|step| step.timeout).unwrap_or_default();

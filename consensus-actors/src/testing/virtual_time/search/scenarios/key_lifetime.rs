@@ -96,3 +96,30 @@ fn remote_command_would_outlive_its_key() {
     KnownBug::put_back(Some(KnownBug::CallOutlivesKey));
     remote_command_ends_with_its_key();
 }
+
+// Goal: a command does not wait at its group's gate for longer than its key is kept.
+#[test]
+fn waiting_command_ends_with_its_key() {
+    run(Plan::lean(3), async |service, _| {
+        shorten_lifetime(&service).await;
+        let leader = service.await_leader(NAMES).await;
+        let follower = service.running(service.others(leader)[0]);
+        cut_off(&service, follower.id);
+        // These fill the window until the node is back.
+        for name in 100..300 {
+            follower.names().apply(&command(name, 0)).deadline("60s").send().unwrap();
+        }
+        let (delayed, ()) = tokio::join!(add_name_once(&follower, 7), async {
+            add_name_once(&service.running(leader), 7).await.expect("a majority serves");
+            heal_after_expiry(&service).await;
+        });
+        assert!(delayed.is_err(), "it has taken effect twice");
+    });
+}
+
+#[test]
+#[should_panic(expected = "it has taken effect twice")]
+fn waiting_command_would_outlive_its_key() {
+    KnownBug::put_back(Some(KnownBug::WaitOutlivesKey));
+    waiting_command_ends_with_its_key();
+}

@@ -15,6 +15,7 @@ mod lean;
 mod leases;
 mod members;
 mod mixed_protocols;
+mod overload;
 mod pbft;
 mod remote;
 mod repairs;

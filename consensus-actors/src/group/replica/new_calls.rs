@@ -1,0 +1,119 @@
+//! Passes the calls of this node through the group's gate to its server.
+
+use std::{mem, time::Duration};
+
+use consensus_core::{
+    Outcome, Time,
+    client::{Ask, CallError},
+    internal::set_call_from_sink,
+    server::{Effect, Event, Input},
+};
+
+use super::{ReplicaContext, ReplicaHost};
+use crate::{
+    base::{
+        error::{Code, Error, Result},
+        known_bugs::KnownBug,
+    },
+    group::calls::{
+        call::Answer, call_gate::Released, encoding::operation, pending_call::PendingCall,
+        source::Source,
+    },
+};
+
+impl ReplicaHost {
+    /// Keeps a call for [`Self::start_calls`]. Returns whether it is the first.
+    pub(super) fn add_call(&mut self, call: PendingCall) -> bool {
+        self.new_calls.push(call);
+        self.new_calls.len() == 1
+    }
+
+    pub(super) fn start_calls(&mut self, now: Time) {
+        let mut calls = mem::take(&mut self.new_calls);
+        for mut call in calls.drain(..) {
+            let ReplicaContext { group, name, peer_table, .. } = &self.context;
+            // Other refused nodes find no leader, but this one is its own.
+            if let Some(reason) = peer_table.alone_by_mistake() {
+                call.refuse(Error::new(Code::NoPart, format!("call another node: {reason}")));
+                continue;
+            }
+            if let Err(error) = call.eventual.apply_to_log(&mut call.ask, call.after, *group, name)
+            {
+                call.refuse(error);
+                continue;
+            }
+            let mut timeout = call.deadline.unwrap_or_else(|| self.server.config().deadline);
+            if matches!(call.ask, Ask::Keyed { .. }) && !KnownBug::WaitOutlivesKey.is_back() {
+                // Another call may use the key meanwhile, and this one must still find it.
+                timeout = timeout.min(self.server.rules().key_lifetime());
+            }
+            let may_be_locked = self.server.may_be_locked(operation(&call.ask));
+            match self.gate.try_admit(now, &mut call, timeout, may_be_locked) {
+                Ok(()) => self.start_call(now, call),
+                Err(demand) => self.gate.hold(now, call, demand),
+            }
+        }
+        self.new_calls = calls;
+    }
+
+    #[inline(always)]
+    fn start_call(&mut self, now: Time, call: PendingCall) {
+        let PendingCall {
+            ask, may_batch, source, age_ms, deadline, answer: caller, parent, ..
+        } = call;
+        // A full outbox admits or refuses a batch as a whole, so such a call gets its own entry.
+        let passes_full_outbox = source == Source::Sink && self.may_outbox_refuse(&ask);
+        let may_batch = may_batch && !parent.is_traced() && !passes_full_outbox;
+        let parent = parent.named_after(&ask);
+        self.step(now, Input::Call { ask, caller, deadline, may_batch });
+        if may_batch {
+            return;
+        }
+        let Some(Effect::Note(Event::Started(call))) = self.effects.last() else { return };
+        if passes_full_outbox {
+            set_call_from_sink(&mut self.server, *call);
+        }
+        if age_ms > 0 {
+            self.server.backdate(*call, Duration::from_millis(age_ms.into()));
+        }
+        if parent.is_traced() {
+            self.spans.on_call(*call, parent);
+        }
+    }
+
+    /// Starts and refuses the calls whose wait at the gate is over.
+    #[cold]
+    pub(super) fn release_calls(&mut self, now: Time) {
+        loop {
+            let Released { admitted, refused, expired } = self.gate.release(now);
+            for call in refused.into_iter().chain(expired) {
+                let answer = self.explain_refusal(&call.ask);
+                call.answer.send(answer);
+            }
+            if admitted.is_empty() {
+                return;
+            }
+            for call in admitted {
+                self.start_call(now, call);
+            }
+            // Some calls end at once, and so make room again.
+            self.step(now, Input::Flush);
+            self.carry_out(now);
+        }
+    }
+
+    /// Calls also pile up at the gate if the group has no leader, or if their key stays locked.
+    fn explain_refusal(&self, ask: &Ask) -> Result<Answer> {
+        let name = &self.context.name;
+        if self.server.leader().is_none() {
+            self.explain_failure(Err(CallError::Deadline {
+                leader: None,
+                outcome: Outcome::NotApplied,
+            }))
+        } else if self.server.may_be_locked(operation(ask)) {
+            Err(Error::overloaded(format_args!("calls to this locked state of {name:?}")))
+        } else {
+            Err(Error::overloaded(format_args!("calls to {name:?}")))
+        }
+    }
+}

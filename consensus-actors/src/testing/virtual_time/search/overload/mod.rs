@@ -1,0 +1,66 @@
+//! The run of a cluster on a busy or slow day. It checks the guarantees of `docs/overload.md`.
+//!
+//! Virtual time has no processor that could be the limit, so links, disks and locks are. The
+//! cluster has the real timing and the real limits, and runs the program in `market.rs`.
+
+pub(super) mod callers;
+pub(super) mod fairness;
+pub(super) mod hangs;
+pub(super) mod market;
+pub(super) mod rates;
+
+use std::{rc::Rc, time::Duration};
+
+use self::callers::Load;
+use super::{plan::Plan, service::Service};
+use crate::{
+    config::protocols::Protocol,
+    testing::virtual_time::{faults::Cluster, random::Random},
+};
+
+/// What limits the cluster.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Bottlenecks {
+    /// In bytes a second.
+    pub(super) link_rate: u64,
+    pub(super) sync_delay: Duration,
+    pub(super) proposals_max: u64,
+}
+
+impl Bottlenecks {
+    pub(super) const USUAL: Self =
+        Self { link_rate: 100_000, sync_delay: Duration::from_millis(20), proposals_max: 16_384 };
+
+    pub(super) fn plan(self) -> Plan {
+        Plan { bottlenecks: Some(self), has_name_list: false, groups: 2, ..Plan::lean(3) }
+    }
+}
+
+pub(super) fn choose_plan(protocol: Protocol, random: &mut Random) -> Plan {
+    let bottlenecks = Bottlenecks {
+        link_rate: random.between(60_000, 300_000),
+        sync_delay: Duration::from_millis(random.between(5, 40)),
+        ..Bottlenecks::USUAL
+    };
+    // Only Raft keeps one group from flooding a link that the leader of another group needs.
+    let groups = if protocol == Protocol::Raft { random.between(2, 4) } else { 1 };
+    Plan { protocol, groups, ..bottlenecks.plan() }
+}
+
+pub(super) fn slow_down(service: &Service) {
+    let bottlenecks = service.plan.bottlenecks.expect("the plan is one of overload");
+    for node in service.nodes() {
+        service.machines.network.set_rate(node, Some(bottlenecks.link_rate));
+        service.machines.disk(node).set_sync_delay(bottlenecks.sync_delay);
+    }
+}
+
+pub(super) async fn play(service: &Rc<Service>, random: &mut Random) {
+    slow_down(service);
+    rates::check(service, random.pick(&Load::ALL)).await;
+    fairness::check_reads(service).await;
+    fairness::check_payout(service).await;
+    fairness::check_repeats(service).await;
+    hangs::check(service).await;
+    service.machines.count("overload");
+}

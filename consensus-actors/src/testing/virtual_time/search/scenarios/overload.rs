@@ -1,0 +1,204 @@
+//! Each check of the search under overload by itself, and the bug that it must find.
+
+use std::{rc::Rc, time::Duration};
+
+use consensus_core::mutants::NodeMutant;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::run;
+use crate::{
+    base::known_bugs::KnownBug,
+    config::protocols::Protocol,
+    node::membership::request::MembershipRequest,
+    testing::virtual_time::{
+        random::Random,
+        search::{
+            operator::Operator,
+            overload::{
+                Bottlenecks,
+                callers::{Callers, Load, shop},
+                fairness, hangs, rates, slow_down,
+            },
+            plan::Plan,
+            service::{Service, node_id},
+        },
+    },
+};
+
+fn on_slow_cluster(scenario: impl AsyncFnOnce(&Rc<Service>) + 'static) {
+    with_plan(Bottlenecks::USUAL.plan(), scenario);
+}
+
+fn with_plan(plan: Plan, scenario: impl AsyncFnOnce(&Rc<Service>) + 'static) {
+    run(plan, async |service, _| {
+        slow_down(&service);
+        scenario(&service).await;
+    });
+}
+
+fn check_rates(load: Load) {
+    on_slow_cluster(async move |service| rates::check(service, load).await);
+}
+
+// Goal: each kind of call keeps its rate at ten times the load.
+#[test]
+fn commands_keep_their_rate() {
+    check_rates(Load::Commands);
+}
+
+#[test]
+fn transfers_keep_their_rate() {
+    check_rates(Load::Transfers);
+}
+
+#[test]
+fn busy_key_keeps_its_rate() {
+    check_rates(Load::Payments(1));
+}
+
+#[test]
+fn scans_keep_their_rate() {
+    check_rates(Load::Scans);
+}
+
+#[test]
+fn soak_remote_commands_keep_their_rate() {
+    check_rates(Load::RemoteCommands);
+}
+
+#[test]
+fn soak_queries_keep_their_rate() {
+    check_rates(Load::Queries);
+}
+
+#[test]
+fn soak_saga_starts_keep_their_rate() {
+    check_rates(Load::SagaStarts);
+}
+
+#[test]
+#[should_panic(expected = "useful work falls")]
+fn soak_rate_would_fall_without_gates() {
+    KnownBug::put_back(Some(KnownBug::AllCallsStart));
+    commands_keep_their_rate();
+}
+
+fn check_endings(plan: Plan, seconds: u64) {
+    with_plan(plan, async move |service| {
+        let callers = Callers::new(service, Load::Commands).await;
+        let flooding = callers.offer(1_500 * seconds, Duration::from_secs(seconds));
+        let slowest = rates::time_endings_during(&service.markets()[0], flooding).await;
+        assert!(slowest < Duration::from_millis(2_500), "an ending takes {slowest:?}");
+    });
+}
+
+// Goal: a leader at its limit of proposals still takes the end of a transaction.
+#[test]
+fn full_leader_takes_endings() {
+    for protocol in [Protocol::Raft, Protocol::MultiPaxos] {
+        let bottlenecks = Bottlenecks { proposals_max: 4, ..Bottlenecks::USUAL };
+        check_endings(Plan { protocol, ..bottlenecks.plan() }, 3);
+    }
+}
+
+#[test]
+#[should_panic(expected = "an ending takes")]
+fn ending_would_wait_behind_new_work() {
+    KnownBug::put_back(Some(KnownBug::EndsWaitBehindNewWork));
+    check_endings(Bottlenecks::USUAL.plan(), 8);
+}
+
+// Goal: an operator can remove a node during an overload.
+#[test]
+fn soak_members_change_under_overload() {
+    with_plan(Plan { nodes: 4, ..Bottlenecks::USUAL.plan() }, async |service| {
+        let callers = Callers::new(service, Load::Commands).await;
+        let removing = async {
+            sleep(Duration::from_secs(6)).await;
+            let mut operator = Operator::new(service, Random::new(0));
+            let removal = operator.change_members(MembershipRequest::Remove { node: node_id(4) });
+            timeout(Duration::from_secs(14), removal).await.expect("the change waits for calm");
+        };
+        tokio::join!(callers.offer(20_000, Duration::from_secs(20)), removing);
+    });
+}
+
+// Goal: queries and scans get their turns on a key that is locked again as soon as it is free.
+#[test]
+fn busy_key_is_read() {
+    on_slow_cluster(async |service| fairness::check_reads(service).await);
+}
+
+#[test]
+#[should_panic(expected = "starves")]
+fn query_would_starve() {
+    KnownBug::put_back(Some(KnownBug::OfCore(NodeMutant::ReadMissesGap)));
+    busy_key_is_read();
+}
+
+// Goal: transactions that change or read twelve busy keys commit, and small ones go on meanwhile.
+#[test]
+fn payout_gets_its_turn() {
+    on_slow_cluster(async |service| fairness::check_payout(service).await);
+}
+
+#[test]
+#[should_panic(expected = "starves")]
+fn payout_would_starve() {
+    KnownBug::put_back(Some(KnownBug::OfCore(NodeMutant::NoReservations)));
+    payout_gets_its_turn();
+}
+
+// Goal: a repeat waits for an attempt that makes progress, and overtakes one that hangs.
+#[test]
+fn repeat_joins_its_attempt() {
+    on_slow_cluster(async |service| fairness::check_repeats(service).await);
+}
+
+#[test]
+#[should_panic(expected = "a repeat overtakes an attempt that makes progress")]
+fn repeat_would_overtake() {
+    KnownBug::put_back(Some(KnownBug::RepeatAlwaysOvertakes));
+    repeat_joins_its_attempt();
+}
+
+// Goal: transfers in a row are as quick if they pay one account as if they pay different ones.
+#[test]
+fn transfer_follows_its_predecessor() {
+    run(Plan { groups: 4, ..Bottlenecks::USUAL.plan() }, async |service, _| {
+        let market = service.markets().swap_remove(0);
+        let time_of = async |name: &str, shops: u64| {
+            let began = Instant::now();
+            for number in 0..60 {
+                market
+                    .transfer(&format!("{name}{number}"), &shop(number % shops), 0)
+                    .await
+                    .unwrap();
+            }
+            began.elapsed()
+        };
+        let different = time_of("first", 60).await;
+        let same = time_of("second", 1).await;
+        assert!(same < different * 5 / 4, "one payee takes {same:?} instead of {different:?}");
+    });
+}
+
+#[test]
+#[should_panic(expected = "one payee takes")]
+fn transfer_would_conflict_with_its_predecessor() {
+    KnownBug::put_back(Some(KnownBug::OfCore(NodeMutant::FinishUnnoted)));
+    transfer_follows_its_predecessor();
+}
+
+// Goal: what hangs delays only the work that needs it.
+#[test]
+fn hangs_stay_apart() {
+    on_slow_cluster(async |service| hangs::check(service).await);
+}
+
+#[test]
+#[should_panic(expected = "while a database hangs")]
+fn database_would_stop_all_transactions() {
+    KnownBug::put_back(Some(KnownBug::TransactionsShareOneLane));
+    hangs_stay_apart();
+}

@@ -1,0 +1,242 @@
+//! Gates in front of a model of a server, which works on one call at a time.
+
+use super::*;
+
+/// A load, and the server that gets it. Times are milliseconds, and rates are calls a second.
+#[derive(Clone, Copy, Debug)]
+struct Model {
+    capacity: u64,
+    is_service: bool,
+    /// What each call takes apart from the server's work.
+    delay: u64,
+    /// Each call takes up to so much longer.
+    jitter: u64,
+    /// Before this time, calls have no delay.
+    delayed_from: u64,
+    /// For so long, all calls have the same jitter, as those in one sync of a disk have.
+    jitter_period: Option<u64>,
+    timeout: u64,
+    lanes: u64,
+    /// Of ten calls, so many never get an answer.
+    hanging: u64,
+    /// So many calls at the beginning never get an answer either.
+    hanging_first: u64,
+}
+
+const MODEL: Model = Model {
+    capacity: 500,
+    is_service: false,
+    delay: 5,
+    jitter: 0,
+    jitter_period: None,
+    delayed_from: 0,
+    timeout: 5_000,
+    lanes: 1,
+    hanging: 0,
+    hanging_first: 0,
+};
+
+const SERVICE: Model = Model { capacity: 100_000, is_service: true, ..MODEL };
+
+/// The fate of the calls that were made in one second.
+#[derive(Clone, Copy, Debug, Default)]
+struct Second {
+    served: u64,
+    refused_at_once: u64,
+    failed_later: u64,
+    slowest: u64,
+}
+
+fn at(millis: u64) -> Time {
+    Time::after_start(Duration::from_millis(millis))
+}
+
+impl Model {
+    fn hangs(self, number: u64) -> bool {
+        number % 10 < self.hanging || number <= self.hanging_first
+    }
+
+    fn delay_of(self, number: u64, now: u64) -> u64 {
+        let seed = self.jitter_period.map_or(number, |period| now / period);
+        let scrambled = seed.pow(3).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
+        if now < self.delayed_from { 1 } else { self.delay + scrambled % (self.jitter + 1) }
+    }
+
+    /// Makes calls at one rate after the other, each for a second.
+    fn run(self, rates: &[u64]) -> Vec<Second> {
+        let mut seconds = vec![Second::default(); rates.len()];
+        let mut gate = Gate::default();
+        let mut ends = BTreeMap::<u64, Vec<(u64, Permit, Ending)>>::new();
+        let mut busy_until_micros = 0;
+        let mut number = 0;
+        let timeout = Duration::from_millis(self.timeout);
+        for now in 0..rates.len() as u64 * 1_000 + self.timeout + 100 {
+            for (made, permit, ending) in ends.remove(&now).unwrap_or_default() {
+                gate.finish(at(now), permit, ending);
+                let second = &mut seconds[made as usize / 1_000];
+                if ending == Ending::Served {
+                    second.served += 1;
+                    second.slowest = second.slowest.max(now - made);
+                } else {
+                    second.failed_later += 1;
+                }
+            }
+            let mut turns = gate.poll(at(now));
+            let rate = rates.get(now as usize / 1_000).copied().unwrap_or(0);
+            for _ in rate * now / 1_000..rate * (now + 1) / 1_000 {
+                number += 1;
+                let key = if self.hangs(number) { 0 } else { number as u32 };
+                let demand = Demand {
+                    lane: (number % self.lanes) as u32,
+                    key,
+                    calls_service: self.is_service,
+                    bytes: 0,
+                    timeout,
+                };
+                if let Some(permit) = gate.try_start(at(now), demand) {
+                    turns.push(Turn::Start((number, now), permit, timeout));
+                } else if gate.enqueue(at(now), demand, (number, now)).is_err() {
+                    seconds[now as usize / 1_000].refused_at_once += 1;
+                }
+            }
+            for turn in turns {
+                match turn {
+                    Turn::Refuse((_, made)) => seconds[made as usize / 1_000].failed_later += 1,
+                    Turn::Start((number, made), permit, _) => {
+                        busy_until_micros =
+                            busy_until_micros.max(now * 1_000) + 1_000_000 / self.capacity;
+                        let answered = busy_until_micros / 1_000 + self.delay_of(number, now);
+                        let deadline = made + self.timeout;
+                        let is_served = answered <= deadline && !self.hangs(number);
+                        let (end, ending) = match is_served {
+                            true => (answered, Ending::Served),
+                            false => (deadline, Ending::TimedOut),
+                        };
+                        ends.entry(end).or_default().push((made, permit, ending));
+                    }
+                }
+            }
+        }
+        assert!(gate.lanes.values().all(|lane| lane.is_idle()) && gate.waiting_bytes == 0);
+        seconds
+    }
+}
+
+fn served(seconds: &[Second]) -> u64 {
+    seconds.iter().map(|second| second.served).sum()
+}
+
+// Goal: an overloaded server keeps its rate, the excess is refused at once, and five seconds after
+// the overload all calls are quick again.
+#[test]
+fn overload_keeps_the_rate() {
+    for (capacity, lanes) in [(30, 1), (30, 3), (500, 1), (500, 12), (2_000, 3)] {
+        for (delay, timeout) in [(5, 1_000), (5, 5_000), (200, 5_000)] {
+            for factor in [2, 10] {
+                let model = Model { capacity, delay, timeout, lanes, ..MODEL };
+                let calm = vec![capacity / 2; 8];
+                let seconds = model.run(&[&calm[..], &[capacity * factor; 30], &calm].concat());
+                let story = format!("{model:?} at {factor} times the load: {seconds:?}");
+                assert!(served(&seconds[8..38]) >= 30 * capacity * 7 / 10, "{story}");
+                let late: u64 = seconds[28..38].iter().map(|second| second.failed_later).sum();
+                assert!(late <= capacity * factor, "{story}");
+                for second in &seconds[43..] {
+                    assert_eq!(second.served, capacity / 2, "{story}");
+                    assert!(second.slowest <= delay + 100, "{story}");
+                }
+            }
+        }
+    }
+}
+
+// Goal: a burst that takes most of its timeout is served whole.
+#[test]
+fn burst_is_not_refused() {
+    for (delay, timeout) in [(5, 5_000), (200, 5_000), (5, 60_000), (800, 60_000)] {
+        let calls = MODEL.capacity * timeout / 1_000 * 9 / 10;
+        let seconds = Model { delay, timeout, ..MODEL }.run(&[calls]);
+        assert_eq!(served(&seconds), calls, "{delay} {timeout}: {seconds:?}");
+    }
+}
+
+// Goal: calls that are slow at any load are not taken for an overload.
+#[test]
+fn slow_service_is_not_throttled() {
+    for (delay, rate) in [(300, 2_000), (900, 500), (1_500, 200), (3_000, 30)] {
+        let seconds = Model { delay, ..SERVICE }.run(&[rate; 30]);
+        assert_eq!(served(&seconds), 30 * rate, "{delay}: {seconds:?}");
+    }
+}
+
+// Goal: the same holds if calls become slow suddenly, and if their latencies vary much.
+#[test]
+fn erratic_service_is_not_throttled() {
+    for (jitter, jitter_period, rate) in
+        [(3_000, None, 10), (3_000, None, 300), (1_000, None, 1_000), (1_000, Some(700), 1_000)]
+    {
+        let model = Model { delay: 100, delayed_from: 5_000, ..SERVICE };
+        let seconds = Model { jitter, jitter_period, ..model }.run(&[rate; 30]);
+        assert_eq!(served(&seconds), 30 * rate, "{jitter} {jitter_period:?}: {seconds:?}");
+    }
+}
+
+// Goal: a disk that becomes slow is throttled only until that has proven useless.
+#[test]
+fn slow_disk_is_learned() {
+    for delay in [200, 300, 600] {
+        let model = Model { capacity: 100_000, delay, delayed_from: 5_000, ..MODEL };
+        let seconds = model.run(&[1_000; 30]);
+        assert_eq!(served(&seconds[15..]), 15_000, "{delay}: {seconds:?}");
+    }
+}
+
+// Goal: calls that hang do not keep the others in their lane from being served.
+#[test]
+fn hanging_calls_leave_room() {
+    for hanging in [1, 5, 9] {
+        let seconds = Model { capacity: 100_000, hanging, ..MODEL }.run(&[1_000; 20]);
+        assert_eq!(served(&seconds), 20 * 100 * (10 - hanging), "{seconds:?}");
+        assert!(seconds.iter().all(|second| second.slowest < 500), "{seconds:?}");
+    }
+}
+
+// Goal: the same holds if the calls that hang have filled the window before the others come.
+#[test]
+fn stalled_lane_tries_other_keys() {
+    let model = Model { capacity: 100_000, hanging_first: 1_000, ..MODEL };
+    let seconds = model.run(&[1_000, 100, 100, 100, 100, 100, 100, 100]);
+    assert_eq!(served(&seconds), 700, "{seconds:?}");
+    assert!(seconds.iter().all(|second| second.slowest < 1_000), "{seconds:?}");
+}
+
+// Goal: a lane whose calls have hung for long serves a burst afterwards.
+#[test]
+fn hang_is_forgotten() {
+    let model = Model { hanging_first: 400, ..MODEL };
+    let seconds = model.run(&[&[20; 20][..], &[0; 8], &[1_500]].concat());
+    assert_eq!(served(&seconds), 1_500, "{seconds:?}");
+}
+
+// Goal: a burst beyond the first window is served, although there is time for only one round.
+#[test]
+fn burst_of_slow_calls_is_not_refused() {
+    let seconds = Model { delay: 3_000, ..SERVICE }.run(&[500]);
+    assert_eq!(served(&seconds), 500, "{seconds:?}");
+}
+
+// Goal: the memory of waiting calls is bounded, and a full lane leaves some to the next one.
+#[test]
+fn waiting_calls_are_bounded() {
+    let mut gate = Gate::default();
+    let mut fill = |lane| {
+        let demand = Demand {
+            lane,
+            key: 0,
+            calls_service: false,
+            bytes: (1 << 20) - CALL_BYTES,
+            timeout: Duration::MAX,
+        };
+        (0..1_000).filter(|_| gate.enqueue(Time::ZERO, demand, ()).is_ok()).count()
+    };
+    assert_eq!([fill(0), fill(1), fill(2)], [256, 128, 64]);
+}

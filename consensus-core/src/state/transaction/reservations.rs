@@ -1,0 +1,33 @@
+//! Keeps free keys free for a request that needs several.
+//!
+//! Small transactions may keep some of these keys locked at all times. So a leader lets no younger
+//! transaction lock them until that request has had its turn. This adds no cycle of waits: a
+//! request that waits for a reservation waits only for holders of locks in the same group.
+
+use super::{id::TransactionId, locks::Parts};
+use crate::{
+    base::time::{Time, WallTime},
+    contract::process::Ticket,
+};
+
+/// Only the oldest so many entries, and as many queries, have reservations. That keeps the checks
+/// short, and each request is among the oldest in the end.
+pub(crate) const RESERVATIONS_MAX: usize = 8;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Reservation {
+    pub(crate) ticket: Ticket,
+    pub(crate) created_at: WallTime,
+    pub(crate) parts: Parts,
+    /// A transaction for which the request waits.
+    pub(crate) behind: TransactionId,
+    /// If the request was sent back to its client: how long the keys stay reserved for its repeat.
+    pub(crate) kept_until: Option<Time>,
+}
+
+impl Reservation {
+    /// Returns whether a request of this time must not lock these parts yet.
+    pub(super) fn holds_back(&self, created_at: WallTime, parts: &Parts) -> bool {
+        self.created_at < created_at && self.parts.overlaps(parts)
+    }
+}
