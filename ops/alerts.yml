@@ -66,6 +66,13 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} takes more than 100 ms to sync"
           runbook: docs/monitoring.md#doctor
+      - alert: Overloaded
+        expr: rate(consensus_calls_shed_total[1m]) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} refuses {{ $labels.kind }}s that it cannot serve in time"
+          runbook: docs/overload.md#metrics-and-alerts
       - alert: TransactionInDoubt
         expr: consensus_in_doubt_age_seconds > 10 or consensus_participant_in_doubt > 0
         for: 1m

@@ -137,6 +137,12 @@ class Alerts(Case):
 
         threading.Thread(target=transact, daemon=True).start()
         expect("TransactionInDoubt", second, "tx list")
+        # The patient commands wait for that transaction's lock, and leave no room for the hasty ones.
+        with ThreadPoolExecutor(200) as pool:
+            deadlines = [{"Consensus-Deadline": "4s"}] * 160 + [{"Consensus-Deadline": "1s"}] * 40
+            answers = pool.map(lambda it: first.request("/v1/groups/shop/commands/add", {"by": 1}, headers=it), deadlines)
+            self.assertIn(429, [answer[0] for answer in answers])
+        expect("Overloaded")
         self.assertIn("in doubt", second.cli("backup", "save", "backup", code=1))
         second.kill()
         # A new group takes part in transactions once all its members have reported their release.
