@@ -349,8 +349,8 @@ async fn mutant_of_the_participant_loses_an_ending() {
     prepare(&ledger, branch(1), "SELECT").await.unwrap();
     let roll_back = || pair.with_watchdog("0", ledger.get().rollback_prepared(TransactionId(1)));
     freeze(&pair.sender);
-    StandbyMutant::RepeatUnconfirmed.put_back();
     roll_back().await.unwrap_err();
+    StandbyMutant::RepeatUnconfirmed.put_back();
     eventually("a false success", async || roll_back().await.is_ok()).await;
     let promoted = pair.fail_over("KILL").await;
     assert_eq!(promoted.execute("SELECT FROM pg_prepared_xacts", &[]).await.unwrap(), 1);
