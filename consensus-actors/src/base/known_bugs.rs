@@ -215,6 +215,12 @@ pub(crate) enum KnownBug {
     RepeatAlwaysOvertakes,
     /// A call that has waited at a gate may start after its idempotency key has expired.
     WaitOutlivesKey,
+    /// On a slow link, the items of all groups wait behind the backlog of one.
+    GroupFloodsLink,
+    /// Gates are not told that the disks are slow.
+    SyncTimeUnreported,
+    /// A transaction starts although its caller has left during its wait.
+    AbandonedTransactionRuns,
     /// A bug in `consensus-core`.
     #[cfg(test)]
     OfCore(NodeMutant),

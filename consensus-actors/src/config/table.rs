@@ -296,6 +296,7 @@ settings! {
 
     /// Whether a leader steps down after an election timeout without answers from a majority. It
     /// also makes voters refuse other candidates while they receive messages from a leader.
+    /// While disks are slow, a Raft or Zab leader waits three more timeouts.
     CHECK_QUORUM: bool = Key::group("check_quorum").default("true")
         => MORE_ELECTIONS, Change::Yes;
 

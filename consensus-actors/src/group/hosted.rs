@@ -480,6 +480,10 @@ impl ClientEndpoint for Group {
         if self.log.status.interferes_by_key { 0 } else { self.log.status.versions().framework }
     }
 
+    fn sync_time_ms(&self) -> u16 {
+        self.identity.reports.sync_time_ms()
+    }
+
     fn cluster_info(&self) -> ClusterInfo {
         let (Status { leader, membership, .. }, _) = self.log.status.read();
         let addresses = self.identity.addresses();

@@ -150,30 +150,34 @@ pub(super) fn usual_share(limit: usize, groups: usize) -> usize {
     limit.min(2 * limit / groups + 8)
 }
 
-/// Waits until the gate of a family admits a scan or a lookup, and then runs it.
-pub(super) async fn run_admitted<T>(
+/// Waits until the gate of a family admits a scan or a lookup, and then runs it with the rest of
+/// its deadline.
+pub(super) async fn run_admitted<T, F: Future<Output = Result<T>>>(
     first_group: Arc<dyn CallSink>,
     range_hash: u32,
     deadline: Option<Duration>,
-    reading: impl Future<Output = Result<T>>,
+    read: impl FnOnce(Option<Duration>) -> F,
 ) -> Result<T> {
     let hosted = first_group.group().map(|group| (&group.scan_gate, group.deadline));
     let remote = || Some((first_group.remote()?.scan_gate.as_ref()?, DEFAULT_DEADLINE));
     // An eventual family reads only this node's memory.
-    let Some((gate, default_deadline)) = hosted.or_else(remote) else { return reading.await };
+    let Some((gate, default_deadline)) = hosted.or_else(remote) else {
+        return read(deadline).await;
+    };
     let timeout = deadline.unwrap_or(default_deadline);
     let demand = Demand {
         lane: Source::current() as u32,
         key: range_hash,
         calls_service: false,
+        disk_time_ms: gate.sync_time_ms(),
         bytes: SCAN_WEIGHT_BYTES,
         timeout,
     };
-    let place = gate
-        .enter(demand)
-        .await
-        .ok_or_else(|| Error::overloaded("scans and lookups of this family"))?;
-    place.leave(reading.await)
+    let overloaded = || Error::overloaded("scans and lookups of this family");
+    let entrance = gate.enter(demand).ok_or_else(overloaded)?;
+    let place = entrance.place().await.ok_or_else(overloaded)?;
+    let result = read(place.time_left.or(deadline)).await;
+    place.leave(result)
 }
 
 /// A scan of any family.
@@ -224,7 +228,8 @@ impl ScanPlan {
     pub(crate) fn run(self) -> Pin<Box<dyn Future<Output = Result<EncodedPage>> + Send>> {
         let Self { groups, mut range, deadline } = self;
         let range_hash = XxHash3_64::oneshot(range.start.as_bytes()) as u32;
-        Box::pin(run_admitted(Arc::clone(&groups[0]), range_hash, deadline, async move {
+        let first_group = Arc::clone(&groups[0]);
+        Box::pin(run_admitted(first_group, range_hash, deadline, move |deadline| async move {
             check_limit(range.limit)?;
             let mut items = Vec::new();
             let mut bytes = 0;

@@ -19,6 +19,11 @@ use super::network::{Connection, Dialing, Listener, Network};
 /// system call.
 const READ_BYTES: usize = 32 << 10;
 
+/// The kernel takes no more data while so much is unsent. Otherwise megabytes could wait there,
+/// where no heartbeat can pass them. Data in transit does not count.
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES_MAX: u32 = 8 << 10;
+
 /// A connection to a machine that is gone ends after a minute.
 const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(30))
@@ -72,6 +77,10 @@ impl Listener for TcpPort {
 
 fn into_connection(stream: TcpStream) -> Connection {
     keep_alive(&stream);
+    #[cfg(target_os = "linux")]
+    if let Err(error) = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX) {
+        tracing::debug!(%error, "cannot set TCP_NOTSENT_LOWAT");
+    }
     let (read, write) = stream.into_split();
     Connection::new(BufReader::with_capacity(READ_BYTES, read), write)
 }

@@ -2,31 +2,38 @@
 //!
 //! Most transactions share one lane, because they share the node's links and disks. A transaction
 //! gets another one if it needs something that can be slow by itself: a service, a group without a
-//! leader, or a key that many running transactions use.
+//! leader, or a key that many transactions use.
+//!
+//! This happens on the caller's thread, so that refusals take no time from admitted transactions.
 
-use std::{cell::RefCell, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use consensus_core::{internal::Demand, replica::with_key_of, transaction::Call};
 use twox_hash::XxHash3_64;
 
-use super::branch::{Branch, Plan, PlannedCall};
+use super::{
+    branch::{Branch, Plan, PlannedCall},
+    key_users::{KeyUse, KeyUsers, SLOTS},
+};
 use crate::{
     base::{
         error::{Error, Result},
         known_bugs::KnownBug,
     },
     group::calls::{
+        hangup::Hangup,
         source::Source,
-        task_gate::{Place, TaskGate},
+        task_gate::{Entrance, Place, TaskGate},
     },
+    net::transport::Reports,
     telemetry::recorder::GateMetrics,
 };
 
-/// The number of counters. Keys with the same hash share one.
-const SLOTS: usize = 4_096;
+/// A transaction waits for up to so many syncs in a row: those of its claim, votes and decision.
+const SYNCS: u32 = 3;
 
-/// A key gets its own lane when so many running transactions use it.
-const CONTENDERS_MIN: u32 = 16;
+/// After a shorter wait, a transaction runs even if its caller has left, as it does without a wait.
+const ABANDONED_AFTER: Duration = Duration::from_millis(250);
 
 /// Transactions on a busy key may have to take turns, so only a few fit into the first window.
 const BUSY_KEY_WEIGHT_BYTES: usize = 2 << 10;
@@ -36,56 +43,53 @@ const KEYS_MAX: usize = 16;
 
 pub(super) struct Admission {
     gate: Arc<TaskGate>,
-    /// How many running transactions use the keys of each slot.
-    users: RefCell<Vec<u32>>,
+    key_users: Arc<KeyUsers>,
 }
 
-/// Counts a transaction among the users of its keys until it is dropped.
-pub(super) struct KeyUse<'a> {
-    admission: &'a Admission,
-    slots: Vec<usize>,
+/// A transaction that runs or waits.
+pub(super) struct Admitted {
+    entrance: Entrance,
+    key_use: KeyUse,
+    timeout: Duration,
+    hangup: Option<Hangup>,
 }
 
 impl Admission {
-    pub(super) fn new(metrics: GateMetrics) -> Self {
-        let gate = TaskGate::on_this_runtime(metrics);
-        Self { gate, users: RefCell::new(vec![0; SLOTS]) }
+    pub(super) fn new(metrics: GateMetrics, reports: Reports) -> Self {
+        let gate = TaskGate::on_this_runtime(metrics, Some(reports));
+        Self { gate, key_users: KeyUsers::new() }
     }
 
-    /// Waits until a transaction may begin.
-    pub(super) async fn admit(
-        &self,
-        plan: &Plan,
-        timeout: Duration,
-    ) -> Result<(Place, KeyUse<'_>)> {
+    /// Lets a transaction run or wait, or refuses it.
+    pub(super) fn admit(&self, plan: &Plan, timeout: Duration) -> Result<Admitted> {
+        let users_of = |slot: usize| self.key_users.of(slot);
         let slots = slots_of(plan);
         let common_lane = lane_for(unreliable_participants(plan));
         let lane_of = |slot: usize| common_lane.wrapping_add(1 + slot as u32);
-        let is_busy = |slot: &usize| {
-            self.users.borrow()[*slot] >= CONTENDERS_MIN || self.gate.is_in_use(lane_of(*slot))
-        };
-        let lane = slots.iter().copied().find(is_busy).map_or(common_lane, lane_of);
+        let contenders_min = self.key_users.contenders_min(common_lane);
+        let is_busy =
+            |slot: &usize| users_of(*slot) >= contenders_min || self.gate.is_in_use(lane_of(*slot));
+        let busy_slots = slots.iter().copied().filter(is_busy);
+        let lane = busy_slots.max_by_key(|slot| users_of(*slot)).map_or(common_lane, lane_of);
         let mut bytes = plan.branches.iter().map(Branch::bytes).sum();
         if lane != common_lane {
             bytes += BUSY_KEY_WEIGHT_BYTES;
         }
-        let busiest = slots.iter().max_by_key(|slot| self.users.borrow()[**slot]);
+        let busiest = slots.iter().max_by_key(|slot| users_of(**slot));
         let key = busiest.map_or(0, |slot| *slot as u32);
-        let place = self
-            .enter(Demand { lane, key, calls_service: plan.has_services(), bytes, timeout })
-            .await?;
-        for slot in &slots {
-            self.users.borrow_mut()[*slot] += 1;
-        }
-        Ok((place, KeyUse { admission: self, slots }))
+        let disk_time_ms = self.disk_time_ms();
+        self.enter(
+            Demand { lane, key, calls_service: plan.has_services(), disk_time_ms, bytes, timeout },
+            self.key_users.add(common_lane, slots),
+        )
     }
 
     /// Does the same for a transaction without a group.
-    pub(super) async fn admit_services(
+    pub(super) fn admit_services(
         &self,
         calls: &[PlannedCall],
         timeout: Duration,
-    ) -> Result<Place> {
+    ) -> Result<Admitted> {
         let mut names = Vec::new();
         let mut bytes = 0;
         for call in calls {
@@ -94,30 +98,44 @@ impl Admission {
                 bytes += request.len();
             }
         }
-        self.enter(Demand {
-            lane: lane_for(names.into_iter()),
-            key: 0,
-            calls_service: true,
-            bytes,
-            timeout,
-        })
-        .await
+        let lane = lane_for(names.into_iter());
+        let disk_time_ms = self.disk_time_ms();
+        self.enter(
+            Demand { lane, key: 0, calls_service: true, disk_time_ms, bytes, timeout },
+            self.key_users.add(lane, Vec::new()),
+        )
     }
 
-    async fn enter(&self, mut demand: Demand) -> Result<Place> {
+    fn disk_time_ms(&self) -> u32 {
+        SYNCS * self.gate.sync_time_ms()
+    }
+
+    fn enter(&self, mut demand: Demand, key_use: KeyUse) -> Result<Admitted> {
         if KnownBug::TransactionsShareOneLane.is_back() {
             demand.lane = 0;
         }
-        self.gate.enter(demand).await.ok_or_else(|| Error::overloaded("transactions like this one"))
+        let entrance = self.gate.enter(demand).ok_or_else(overloaded)?;
+        Ok(Admitted { entrance, key_use, timeout: demand.timeout, hangup: Hangup::current() })
     }
 }
 
-impl Drop for KeyUse<'_> {
-    fn drop(&mut self) {
-        for slot in &self.slots {
-            self.admission.users.borrow_mut()[*slot] -= 1;
+impl Admitted {
+    /// Waits until the transaction may begin. Refuses it if its caller has left meanwhile.
+    pub(super) async fn turn(self, is_dropped: impl Fn() -> bool) -> Result<(Place, KeyUse)> {
+        let Self { entrance, key_use, timeout, hangup } = self;
+        let place = entrance.place().await.ok_or_else(overloaded)?;
+        let has_waited = place.time_left.is_some_and(|left| left + ABANDONED_AFTER <= timeout);
+        let has_left = || is_dropped() || hangup.as_ref().is_some_and(Hangup::has_happened);
+        if has_waited && has_left() && !KnownBug::AbandonedTransactionRuns.is_back() {
+            place.abandon();
+            return Err(overloaded());
         }
+        Ok((place, key_use))
     }
+}
+
+fn overloaded() -> Error {
+    Error::overloaded("transactions like this one")
 }
 
 /// Returns the names of the services, and that of one group without a leader.

@@ -2,16 +2,13 @@
 
 use std::{marker::PhantomData, sync::Arc, time::Duration};
 
-use actix::{Addr, Handler, Message};
 use bytes::Bytes;
 use consensus_core::{StateMachine, client::Ask};
 use serde::de::DeserializeOwned;
-use tokio::sync::oneshot;
 
 use super::{
     atomic_commit::CommitProtocol,
     branch::{Plan, PlannedCall},
-    coordinator::{Coordinator, Run, RunWithoutGroup},
     service::ServiceBranch,
     services::TransactionServices,
 };
@@ -27,7 +24,6 @@ use crate::{
         encoding::{check_size, decode, idempotency_key, operation},
         node_request::{NodeRequest, RemoteCall},
         pending_call::CallSink,
-        source::Source,
     },
     replicated::{KeyedState, client::Client, family::Family},
 };
@@ -359,13 +355,8 @@ pub(crate) async fn run(
     }
     let plan = Arc::new(Plan::new(calls, key, home)?);
     let services = plan.home.info.services();
-    let stopping = || Error::stopping(consensus_core::Outcome::NotApplied);
-    let coordinator = services.coordinator().ok_or_else(stopping)?;
     let timeout = timeout.unwrap_or(plan.home.info.deadline).min(TIMEOUT_MAX);
-    let (answer, answered) = oneshot::channel();
-    send(coordinator, Run { plan, timeout, source: Source::current(), answer })?;
-    let stopped = |_| Error::stopping(consensus_core::Outcome::Unknown);
-    answered.await.map_err(stopped)?
+    services.coordinator()?.run(plan, timeout).await
 }
 
 /// Returns the call by which a node runs the transaction of a remote client.
@@ -406,20 +397,6 @@ fn remote_call(
         .deadline(timeout + DEFAULT_TIMEOUT))
 }
 
-/// Sends a transaction to the coordinator, also if its mailbox is full: then many transactions have
-/// begun at once.
-fn send<M>(coordinator: &Addr<Coordinator>, run: M) -> Result
-where
-    M: Message<Result = ()> + Send + 'static,
-    Coordinator: Handler<M>,
-{
-    if !coordinator.connected() {
-        return Err(Error::stopping(consensus_core::Outcome::NotApplied));
-    }
-    coordinator.do_send(run);
-    Ok(())
-}
-
 /// Runs a transaction of services, whose decision is stored outside of groups.
 async fn run_without_group(
     home: Home,
@@ -433,20 +410,14 @@ async fn run_without_group(
                        the transaction with the client of a group";
         return Err(Error::new(Code::InvalidArgument, message));
     }
-    let stopping = || Error::stopping(consensus_core::Outcome::NotApplied);
     let services = match home {
         Home::Node(services) => services,
         Home::Group(sink) => {
             sink.group().map(|info| info.services()).ok_or_else(super::branch::foreign_call)?
         }
     };
-    let coordinator = services.coordinator().ok_or_else(stopping)?;
-    let (answer, answered) = oneshot::channel();
     let timeout = timeout.unwrap_or(DEFAULT_TIMEOUT).min(TIMEOUT_MAX);
-    let run = RunWithoutGroup { protocol, calls, timeout, source: Source::current(), answer };
-    send(coordinator, run)?;
-    let stopped = |_| Error::stopping(consensus_core::Outcome::Unknown);
-    answered.await.map_err(stopped)?
+    services.coordinator()?.run_without_group(protocol, calls, timeout).await
 }
 
 fn planned<R, K>(call: Call<R, K>) -> Result<PlannedCall> {

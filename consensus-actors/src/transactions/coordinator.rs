@@ -3,10 +3,10 @@
 
 use std::{cell::RefCell, rc::Rc, sync::Arc, time::Duration};
 
-use actix::{Actor, Context, Handler, Message};
+use actix::{Actor, Addr, Context, Handler, Message};
 use bytes::Bytes;
 use consensus_core::{
-    GroupId,
+    GroupId, Outcome,
     sorted::{SortedMap, SortedSet},
     transaction::{BUSY_HOMES_FROM, BusyKeys, FORGET_MAX, TransactionCommand, TransactionId},
 };
@@ -16,7 +16,7 @@ use tokio::{
 };
 
 use super::{
-    admission::Admission,
+    admission::{Admission, Admitted},
     atomic_commit::{self, CommitProtocol},
     attempt::{Attempt, End, Setbacks},
     branch::{Plan, PlannedCall},
@@ -31,6 +31,7 @@ use crate::{
     },
     config::sharding::root_id,
     group::{calls::source::Source, write_pause::WritePause},
+    net::transport::Reports,
     surroundings::Limits,
     telemetry::recorder::Metrics,
 };
@@ -50,30 +51,39 @@ pub(crate) struct Coordinator(Rc<Coordination>);
 pub(super) struct Coordination {
     services: Arc<TransactionServices>,
     write_pause: Arc<WritePause>,
-    admission: Admission,
     busy_keys: RefCell<BusyKeys>,
     doubtful_key_homes: RefCell<SortedSet<GroupId>>,
     /// Transactions whose homes can forget the decision.
     finished: RefCell<SortedMap<GroupId, Vec<TransactionId>>>,
 }
 
+/// Passes transactions to the coordinator from any thread. Their admission bounds its mailbox.
+pub(super) struct CoordinatorHandle {
+    address: Addr<Coordinator>,
+    admission: Admission,
+}
+
+/// The replies of a transaction, in the order of its calls.
+type Replies = Result<Vec<Bytes>>;
+
 /// Runs a transaction.
-pub(crate) struct Run {
-    pub(crate) plan: Arc<Plan>,
-    pub(crate) timeout: Duration,
-    pub(crate) source: Source,
-    /// Gets the replies, in the order of the calls.
-    pub(crate) answer: oneshot::Sender<Result<Vec<Bytes>>>,
+struct Run {
+    plan: Arc<Plan>,
+    first_routes: Option<Arc<Plan>>,
+    admitted: Admitted,
+    deadline: Instant,
+    source: Source,
+    answer: oneshot::Sender<Replies>,
 }
 
 /// Runs a transaction of services, whose decision is stored outside of groups.
-pub(crate) struct RunWithoutGroup {
-    pub(crate) protocol: CommitProtocol,
-    pub(crate) calls: Vec<PlannedCall>,
-    pub(crate) timeout: Duration,
-    pub(crate) source: Source,
-    /// Gets the replies, in the order of the calls.
-    pub(crate) answer: oneshot::Sender<Result<Vec<Bytes>>>,
+struct RunWithoutGroup {
+    protocol: CommitProtocol,
+    calls: Vec<PlannedCall>,
+    admitted: Admitted,
+    deadline: Instant,
+    source: Source,
+    answer: oneshot::Sender<Replies>,
 }
 
 impl Message for Run {
@@ -91,16 +101,57 @@ impl Coordinator {
         write_pause: Arc<WritePause>,
         limits: &Limits,
         metrics: &Metrics,
+        reports: &Reports,
     ) {
         let coordination = Coordination {
             services: Arc::clone(services),
             write_pause,
-            admission: Admission::new(metrics.of_gate("transaction", None)),
             busy_keys: RefCell::new(BusyKeys::new(limits.busy_factor)),
             doubtful_key_homes: RefCell::default(),
             finished: RefCell::default(),
         };
-        services.set_coordinator(runtime::start_actor(Self(Rc::new(coordination))));
+        services.set_coordinator(CoordinatorHandle {
+            address: runtime::start_actor(Self(Rc::new(coordination))),
+            admission: Admission::new(metrics.of_gate("transaction", None), reports.clone()),
+        });
+    }
+}
+
+impl CoordinatorHandle {
+    pub(super) fn is_running(&self) -> bool {
+        self.address.connected()
+    }
+
+    pub(super) async fn run(&self, plan: Arc<Plan>, timeout: Duration) -> Replies {
+        let timeout = plan.limit_to_key_lifetime(timeout);
+        let deadline = Instant::now() + timeout;
+        let first_routes = plan.routed().ok();
+        let admitted = self.admission.admit(first_routes.as_ref().unwrap_or(&plan), timeout)?;
+        let source = Source::current();
+        let (answer, answered) = oneshot::channel();
+        self.address.do_send(Run { plan, first_routes, admitted, deadline, source, answer });
+        answered.await.map_err(|_| Error::stopping(Outcome::Unknown))?
+    }
+
+    pub(super) async fn run_without_group(
+        &self,
+        protocol: CommitProtocol,
+        calls: Vec<PlannedCall>,
+        timeout: Duration,
+    ) -> Replies {
+        let deadline = Instant::now() + timeout;
+        let admitted = self.admission.admit_services(&calls, timeout)?;
+        let source = Source::current();
+        let (answer, answered) = oneshot::channel();
+        self.address.do_send(RunWithoutGroup {
+            protocol,
+            calls,
+            admitted,
+            deadline,
+            source,
+            answer,
+        });
+        answered.await.map_err(|_| Error::stopping(Outcome::Unknown))?
     }
 }
 
@@ -111,14 +162,16 @@ impl Actor for Coordinator {
 impl Handler<Run> for Coordinator {
     type Result = ();
 
-    fn handle(&mut self, Run { plan, timeout, source, answer }: Run, _: &mut Self::Context) {
+    fn handle(&mut self, run: Run, _: &mut Self::Context) {
         // actix also handles the waiting messages of an actor that it drops.
         if !runtime::is_running() {
             return;
         }
         let coordination = Rc::clone(&self.0);
+        let Run { plan, first_routes, admitted, deadline, source, answer } = run;
         let transaction = async move {
-            answer.send(coordination.run(&plan, timeout).await).ok();
+            let commit = || coordination.repeat(&plan, first_routes, deadline);
+            run_in_turn(admitted, commit, answer).await;
         };
         if source != Source::Caller && !KnownBug::TransactionOfSinkRefused.is_back() {
             runtime::spawn(source.scope(transaction));
@@ -135,39 +188,31 @@ impl Handler<RunWithoutGroup> for Coordinator {
         if !runtime::is_running() {
             return;
         }
-        let RunWithoutGroup { protocol, calls, timeout, source, answer } = run;
-        let coordination = Rc::clone(&self.0);
+        let RunWithoutGroup { protocol, calls, admitted, deadline, source, answer } = run;
+        let services = Arc::clone(&self.0.services);
         runtime::spawn(source.scope(async move {
-            answer.send(coordination.run_without_group(protocol, calls, timeout).await).ok();
+            let commit =
+                || atomic_commit::commit(services, protocol, calls, deadline - Instant::now());
+            run_in_turn(admitted, commit, answer).await;
         }));
     }
 }
 
-impl Coordination {
-    /// Runs a transaction once it is admitted.
-    async fn run(self: &Rc<Self>, plan: &Arc<Plan>, timeout: Duration) -> Result<Vec<Bytes>> {
-        let timeout = plan.limit_to_key_lifetime(timeout);
-        let deadline = Instant::now() + timeout;
-        let routed = plan.routed().ok();
-        let (place, _key_use) =
-            self.admission.admit(routed.as_ref().unwrap_or(plan), timeout).await?;
+/// Runs a transaction when its wait at the gate is over.
+async fn run_in_turn<F: Future<Output = Replies>>(
+    admitted: Admitted,
+    commit: impl FnOnce() -> F,
+    answer: oneshot::Sender<Replies>,
+) {
+    let replies = match admitted.turn(|| answer.is_closed()).await {
         // The box keeps a transaction small while it waits.
-        place.leave(Box::pin(self.repeat(plan, routed, deadline)).await)
-    }
+        Ok((place, _key_use)) => place.leave(Box::pin(commit()).await),
+        Err(refusal) => Err(refusal),
+    };
+    answer.send(replies).ok();
+}
 
-    async fn run_without_group(
-        &self,
-        protocol: CommitProtocol,
-        calls: Vec<PlannedCall>,
-        timeout: Duration,
-    ) -> Result<Vec<Bytes>> {
-        let began = Instant::now();
-        let place = self.admission.admit_services(&calls, timeout).await?;
-        let time_left = timeout.saturating_sub(began.elapsed());
-        let services = Arc::clone(&self.services);
-        place.leave(atomic_commit::commit(services, protocol, calls, time_left).await)
-    }
-
+impl Coordination {
     /// Runs a transaction, and repeats it if another one was in the way, until the time is over.
     async fn repeat(
         self: &Rc<Self>,

@@ -8,6 +8,7 @@ mod builder;
 mod coordinator;
 pub(crate) mod forced_decision;
 mod joining;
+mod key_users;
 pub(crate) mod panic_guard;
 pub(crate) mod participant;
 mod peer_requests;

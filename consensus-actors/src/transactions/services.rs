@@ -25,7 +25,7 @@ use tokio::sync::oneshot;
 
 use super::{
     atomic_commit::{BranchHost, CommitProtocol},
-    coordinator::Coordinator,
+    coordinator::CoordinatorHandle,
     joining::KeyedAttempts,
     participant::Participant,
     peer_requests::PeerRequests,
@@ -59,7 +59,7 @@ pub(crate) struct TransactionServices {
     pub(crate) running: RunningTransactions,
     pub(super) keyed_attempts: KeyedAttempts,
 
-    coordinator: OnceLock<Addr<Coordinator>>,
+    coordinator: OnceLock<CoordinatorHandle>,
     peers: OnceLock<Arc<PeerRequests>>,
     /// The actors for transactions without a home group, by the id that stands for the group.
     branch_hosts: Mutex<SortedMap<GroupId, Addr<BranchHost>>>,
@@ -187,13 +187,14 @@ impl TransactionServices {
         self.groups.upgrade()?.family_size(name)
     }
 
-    pub(crate) fn set_coordinator(&self, coordinator: Addr<Coordinator>) {
+    pub(super) fn set_coordinator(&self, coordinator: CoordinatorHandle) {
         self.coordinator.set(coordinator).ok();
     }
 
     /// Returns the coordinator of the node's transactions.
-    pub(crate) fn coordinator(&self) -> Option<&Addr<Coordinator>> {
-        self.coordinator.get()
+    pub(super) fn coordinator(&self) -> Result<&CoordinatorHandle> {
+        let running = self.coordinator.get().filter(|coordinator| coordinator.is_running());
+        running.ok_or_else(|| Error::stopping(Outcome::NotApplied))
     }
 
     /// Adds the actor for a protocol that stores decisions outside of groups.

@@ -258,7 +258,10 @@ impl<C, R> Server<C, R> {
         self.locks.awaited.clear();
         for read in std::mem::take(&mut self.locks.reads) {
             let is_locked = read.behind.is_some_and(|id| self.replica.locks_of(id).is_some());
-            if is_locked || self.try_read(now, read.ticket, out).is_err() {
+            if is_locked {
+                self.locks.awaited.extend(read.behind);
+                self.locks.reads.push_back(read);
+            } else if self.try_read(now, read.ticket, out).is_err() {
                 self.locks.hold_read(&self.replica, read);
             }
         }

@@ -129,6 +129,22 @@ fn retry_wait_doubles() {
     }
 }
 
+// Goal: a call is not sent again while earlier calls are still being answered.
+#[test]
+fn queued_call_is_not_repeated() {
+    let mut driver = Driver::in_session();
+    driver.call(command());
+    let (_, earlier, _) = driver.one_sent();
+    driver.call(command());
+    let (_, _, later) = driver.one_sent();
+    driver.pass(RETRY_AFTER / 2);
+    driver.reply(earlier, b"");
+    driver.pass(RETRY_AFTER / 2);
+    assert!(driver.sent.is_empty());
+    driver.pass(RETRY_AFTER / 2);
+    assert_eq!(driver.one_sent().2, later);
+}
+
 // Goal: earlier refusals, such as of a full disk, do not delay the retry of a lost request.
 #[test]
 fn refusals_do_not_lengthen_the_wait() {

@@ -6,6 +6,10 @@ use std::{
     io,
     pin::Pin,
     rc::Rc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -17,6 +21,7 @@ use tokio::{
 };
 
 use super::bare_refusals;
+use crate::group::calls::hangup::Hangup;
 
 /// How long a client may send nothing while its request is incomplete.
 pub(super) const READ_TIME_LIMIT: Duration = Duration::from_secs(10);
@@ -74,6 +79,7 @@ impl<T: AsyncRead + AsyncWrite> Stream for T {}
 pub(super) struct TimedStream {
     stream: Pin<Box<dyn Stream>>,
     pub(super) deadline: Rc<ReadDeadline>,
+    has_ended: Arc<AtomicBool>,
     /// What requests know about the connection, until the server takes it.
     pub(super) data: Cell<actix_web::dev::Extensions>,
     /// Never later than the deadline. It is only moved when it fires.
@@ -99,12 +105,18 @@ impl TimedStream {
         Self {
             stream,
             deadline,
+            has_ended: Arc::default(),
             data: Cell::default(),
             read_timer,
             write_timer: None,
             request_bytes: 0,
             explanation: None,
         }
+    }
+
+    pub(super) fn hangup(&self) -> Hangup {
+        let has_ended = Arc::clone(&self.has_ended);
+        Hangup::new(move || has_ended.load(Ordering::Relaxed))
     }
 
     fn write_or_explain(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
@@ -150,10 +162,14 @@ impl AsyncRead for TimedStream {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Self { stream, deadline, read_timer, write_timer, request_bytes, .. } = self.get_mut();
+        let Self { stream, deadline, has_ended, read_timer, write_timer, request_bytes, .. } =
+            self.get_mut();
         let before = buffer.filled().len();
         if let Poll::Ready(read) = stream.as_mut().poll_read(cx, buffer) {
             let bytes = buffer.filled().len() - before;
+            if bytes == 0 && buffer.remaining() > 0 {
+                has_ended.store(true, Ordering::Relaxed);
+            }
             *request_bytes += bytes;
             deadline.on_read(bytes);
             return Poll::Ready(read);

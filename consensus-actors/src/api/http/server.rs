@@ -84,6 +84,7 @@ fn serve_on(listener: TcpListener, acceptor: Acceptor, data: AppData) -> io::Res
             .on_connect_ext(|stream: &TimedStream, extensions| {
                 *extensions = stream.data.take();
                 extensions.insert(Rc::clone(&stream.deadline));
+                extensions.insert(stream.hangup());
             })
             .finish(fn_factory(move || Router::new(data.clone(), has_tls)));
         let acceptor = Arc::clone(&acceptor);

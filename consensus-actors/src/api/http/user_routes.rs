@@ -42,7 +42,7 @@ use super::{
 };
 use crate::{
     base::error::{Code, Error, Result},
-    group::replica::Inbox,
+    group::{calls::hangup::Hangup, replica::Inbox},
     net::access::Role,
     node::{Node, Shared, extensions::routes::RouteSource},
     telemetry::trace::in_span,
@@ -521,7 +521,11 @@ impl Service<actix_http::Request> for Router {
         if is_reserved(request.path())
             || is_reserved(&percent_decode_str(request.path()).decode_utf8_lossy())
         {
-            return self.framework.call(request);
+            // Only the framework's routes notice a hangup. The program's may have steps to finish.
+            return match request.conn_data::<Hangup>().cloned() {
+                Some(hangup) => Box::pin(hangup.scope(self.framework.call(request))),
+                None => self.framework.call(request),
+            };
         }
         // Only its own server can tell actix-web that a listener has TLS. Without this header, a
         // middleware that redirects to HTTPS would do so forever.

@@ -28,6 +28,8 @@ pub(crate) struct CallGate {
     /// The calls that the owner of the gate has yet to answer with an error.
     refused: Vec<PendingCall>,
     metrics: GateMetrics,
+    /// How long a sync takes in the cluster. The owner keeps this up to date.
+    pub(crate) sync_time_ms: u32,
 }
 
 /// The calls whose wait is over.
@@ -87,7 +89,7 @@ fn wraps_new_work(ask: &Ask) -> bool {
 
 impl CallGate {
     pub(crate) fn new(metrics: GateMetrics) -> Self {
-        Self { gate: Gate::default(), refused: Vec::new(), metrics }
+        Self { gate: Gate::default(), refused: Vec::new(), metrics, sync_time_ms: 0 }
     }
 
     /// Lets a call start if it need not wait. Otherwise it must go to [`Self::hold`].
@@ -101,8 +103,14 @@ impl CallGate {
     ) -> Result<(), Demand> {
         if call.is_new_work() && !KnownBug::AllCallsStart.is_back() {
             let bytes = operation(&call.ask).len();
-            let mut demand =
-                Demand { lane: call.common_lane(), key: 0, calls_service: false, bytes, timeout };
+            let mut demand = Demand {
+                lane: call.common_lane(),
+                key: 0,
+                calls_service: false,
+                disk_time_ms: self.sync_time_ms,
+                bytes,
+                timeout,
+            };
             if may_be_locked || self.gate.waiting() > 0 {
                 demand.lane = self.choose_lane(call, may_be_locked);
             }

@@ -3,6 +3,7 @@
 pub(crate) mod call;
 pub(crate) mod call_gate;
 pub(crate) mod encoding;
+pub(crate) mod hangup;
 pub(crate) mod key_sink;
 pub(crate) mod node_request;
 pub(crate) mod pending_call;

@@ -29,6 +29,7 @@ impl ReplicaHost {
     }
 
     pub(super) fn start_calls(&mut self, now: Time) {
+        self.gate.sync_time_ms = self.context.reports.sync_time_ms().into();
         let mut calls = mem::take(&mut self.new_calls);
         for mut call in calls.drain(..) {
             let ReplicaContext { group, name, peer_table, .. } = &self.context;

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use consensus_core::{
     GroupId,
     client::{Attempted, ClusterInfo, Response},
-    codec::Decode,
+    codec::{Decode, Encode},
 };
 use tokio::{
     sync::{
@@ -134,12 +134,38 @@ pub(crate) trait ClientEndpoint: Send + Sync {
     /// Returns the version of the framework that the group uses.
     fn framework_version(&self) -> u32;
 
+    /// Returns how long a call should expect a sync to take, or zero if the disks are quick.
+    fn sync_time_ms(&self) -> u16;
+
     /// Returns the leader, and the addresses of the members.
     fn cluster_info(&self) -> ClusterInfo;
 
     /// Returns a receiver that is notified when the leader or the members change. The client is
     /// then informed of them again.
     fn follow(&self) -> broadcast::Receiver<()>;
+}
+
+/// What a client learns from a [`Kind::Release`]. Those of earlier releases read only the version.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Conditions {
+    framework_version: u32,
+    sync_time_ms: u32,
+}
+
+impl Conditions {
+    fn of(endpoint: &dyn ClientEndpoint) -> Self {
+        Self {
+            framework_version: endpoint.framework_version(),
+            sync_time_ms: endpoint.sync_time_ms().into(),
+        }
+    }
+}
+
+impl Encode for Conditions {
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.extend(self.framework_version.to_le_bytes());
+        out.extend(self.sync_time_ms.to_le_bytes());
+    }
 }
 
 /// The external client that a request came from, as the receiver of its answer.
@@ -213,8 +239,8 @@ pub(super) struct ClientConnection {
     group: GroupId,
     /// Whether the client can read answers that the first release lacks.
     knows_key_answers: bool,
-    /// The group's version of the framework that the client knows. `None` if it wants none.
-    reported_version: Option<u32>,
+    /// What the client was last told. `None` if it wants no such items.
+    known_conditions: Option<Conditions>,
     membership_changes: broadcast::Receiver<()>,
     answer_queue: Arc<AnswerQueue>,
     answers: mpsc::UnboundedReceiver<Response>,
@@ -251,14 +277,15 @@ impl ClientConnection {
     ) -> Self {
         let (sender, answers) = mpsc::unbounded_channel();
         let answer_queue = AnswerQueue { answers: sender, waiting: AtomicUsize::new(0), of_all };
-        let reported_version = (greeting.knows_versions() && !endpoint.is_eventual()).then_some(0);
+        let known_conditions =
+            (greeting.knows_versions() && !endpoint.is_eventual()).then(Conditions::default);
         Self {
             connection: FramedConnection::new(stream, REQUESTS_BYTES_MAX),
             membership_changes: endpoint.follow(),
             endpoint,
             group: GroupId::named(&greeting.group),
             knows_key_answers: greeting.knows_key_answers(),
-            reported_version,
+            known_conditions,
             answer_queue: Arc::new(answer_queue),
             answers,
             free_weight: Arc::new(Semaphore::new(REQUESTS_WEIGHT_MAX)),
@@ -363,7 +390,7 @@ impl ClientConnection {
         if self.connection.is_writing() {
             return;
         }
-        let Self { connection, endpoint, group, answer_queue, answers, reported_version, .. } =
+        let Self { connection, endpoint, group, answer_queue, answers, known_conditions, .. } =
             self;
         let knows_key_answers = self.knows_key_answers;
         let sends_cluster_info = std::mem::take(&mut self.sends_cluster_info);
@@ -373,12 +400,11 @@ impl ClientConnection {
             return;
         }
         connection.write_frame(|body| {
-            if let Some(reported) = reported_version
-                && let version = endpoint.framework_version()
-                && std::mem::replace(reported, version) != version
+            if let Some(known) = known_conditions
+                && let present = Conditions::of(&**endpoint)
+                && std::mem::replace(known, present) != present
             {
-                let bytes = Bytes::copy_from_slice(&version.to_le_bytes());
-                Item { group: *group, kind: Kind::Release, bytes }.encode(body);
+                put_item(body, *group, Kind::Release, &present);
             }
             let empty = body.len();
             if let Some(info) = cluster_info {

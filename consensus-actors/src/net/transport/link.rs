@@ -1,4 +1,4 @@
-//! The link to one peer: connects, reconnects, and writes all waiting items as one frame.
+//! The link to one peer: connects, reconnects, and writes the waiting items in frames.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -8,7 +8,7 @@ use actix::{
 use consensus_core::NodeId;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use super::{
@@ -333,15 +333,17 @@ impl Link {
 
         let generation = self.generation;
         let write = async move {
+            let began = Instant::now();
             write_frame(&mut *stream, &frame).await?;
-            io::Result::Ok((stream, frame))
+            io::Result::Ok((stream, frame, began.elapsed()))
         };
         ctx.spawn(write.into_actor(self).map(move |written, link, ctx| {
             if link.generation != generation {
                 return;
             }
             match written {
-                Ok((stream, frame)) => {
+                Ok((stream, frame, took)) => {
+                    link.queue.note_written(frame.len(), took);
                     link.connection = Connection::Idle(stream, frame);
                     link.write_waiting(ctx);
                 }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! frame   length u32 | checksum u64 of the body | body
-//! body    item, item, ..            one frame carries all that waited when it was written
+//! body    item, item, ..            one frame carries all that waited, unless the link is slow
 //! item    group u64 | kind u8 | length u32 | bytes
 //! ```
 //!
@@ -30,6 +30,7 @@ mod disk_check;
 mod disks;
 pub(crate) mod external_client;
 mod failure_detector;
+mod fair_queue;
 mod features;
 pub(crate) mod fragments;
 mod frame;
@@ -98,7 +99,8 @@ pub(crate) enum Kind {
     /// The leader and the addresses of the members, for an external client.
     ClusterInfo,
     /// The versions of a group that a node's program knows, for peers with [`Feature::Releases`].
-    /// For an external client that asks for it, the version of the framework that the group uses.
+    /// For an external client that asks for it, the version of the framework that the group uses,
+    /// and the time of a sync.
     Release,
     /// A node's report about itself, for peers with [`Feature::Reports`].
     Report,

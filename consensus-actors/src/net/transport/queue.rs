@@ -7,6 +7,9 @@
 //! the link handles this go into one frame. So the heartbeats of one tick take one frame for each
 //! peer.
 //!
+//! A link that carries less than arrives gets short frames instead, and the groups take turns in
+//! them (`fair_queue.rs`).
+//!
 //! The contact between two nodes is also tracked once for all groups
 //! (`transport/failure_detector.rs`). A peer is present while there is a connection to it and
 //! frames come from it, at least empty ones. When this changes, each group is informed: a leader
@@ -15,11 +18,16 @@
 use std::{
     collections::{BTreeSet, VecDeque},
     sync::Mutex,
+    time::Duration,
 };
 
 use twox_hash::XxHash3_64;
 
-use super::{Item, Kind, fragments::split_item};
+use super::{
+    Item, Kind,
+    fair_queue::{FairQueue, Flow, WaitingItem},
+    fragments::split_item,
+};
 use crate::{
     base::{known_bugs::KnownBug, sync::lock},
     config::constants::FRAME_BYTES_MAX,
@@ -36,7 +44,13 @@ const REPORT_BYTES: usize = 64;
 /// The greatest number of bytes of items in a frame.
 pub(super) const ITEMS_BYTES_MAX: usize = FRAME_BYTES_MAX - REPORT_BYTES;
 
-/// The items for a peer, in order.
+/// Writing a frame should take no longer than this, because no later item can pass it.
+const FRAME_TIME: Duration = Duration::from_millis(25);
+
+/// The least room in the frames of a slow link.
+const SHORT_FRAME_BYTES_MIN: usize = 2 << 10;
+
+/// The items for a peer. Those of one [`Flow`] keep their order.
 pub(crate) struct Queue {
     waiting: Mutex<Waiting>,
     /// The greatest number of bytes of items in a frame.
@@ -47,8 +61,12 @@ pub(crate) struct Queue {
 
 #[derive(Default)]
 struct Waiting {
-    /// The items, each with its hash if that is in `hashes`.
-    items: VecDeque<(Item, Option<u64>)>,
+    /// The items that have come since the last frame.
+    items: VecDeque<WaitingItem>,
+    /// The items for which earlier frames had no room.
+    left_over: FairQueue,
+    /// How many bytes the next frame should have at most. A longer item gets a frame of its own.
+    frame_target: usize,
     /// The hashes of the messages that were added behind a backlog, and still wait.
     hashes: BTreeSet<u64>,
     bytes: usize,
@@ -61,26 +79,27 @@ struct Waiting {
 }
 
 impl Waiting {
-    /// Adds an item. Behind more than `backlog` bytes, a message is dropped if an equal one waits.
+    /// Adds an item. Behind a backlog, a message is dropped if an equal one waits.
     ///
     /// Protocols repeat what is not answered in time. On a slow link, the repeats would delay all
     /// answers further, until the link carries nothing else.
-    fn add(&mut self, item: Item, backlog: usize) {
+    fn add(&mut self, item: Item, flow: Flow, backlog: usize) {
         let size = item.size();
         if self.bytes + size > WAITING_BYTES_MAX {
             return tracing::debug!(size, "an item is dropped: no room");
         }
         let is_message = matches!(item.kind, Kind::Message | Kind::ReplicaMessage);
-        let is_checked = is_message && self.bytes > backlog && !KnownBug::RepeatsQueued.is_back();
+        let has_backlog = self.bytes > backlog.min(self.frame_target);
+        let is_checked = is_message && has_backlog && !KnownBug::RepeatsQueued.is_back();
         let hash = is_checked.then(|| XxHash3_64::oneshot_with_seed(item.group.0, &item.bytes));
         if hash.is_none_or(|hash| self.hashes.insert(hash)) {
             self.bytes += size;
-            self.items.push_back((item, hash));
+            self.items.push_back(WaitingItem { item, flow, hash });
         }
     }
 
     /// Writes an item that was taken from the queue into a frame.
-    fn send(&mut self, item: &Item, hash: Option<u64>, frame: &mut Vec<u8>) {
+    fn send(&mut self, WaitingItem { item, hash, .. }: WaitingItem, frame: &mut Vec<u8>) {
         item.encode(frame);
         self.bytes -= item.size();
         if let Some(hash) = hash {
@@ -105,15 +124,16 @@ impl Queue {
             return false;
         }
         for item in items {
+            let flow = Flow::of(&item);
             if item.size() <= self.room {
-                waiting.add(item, self.backlog);
+                waiting.add(item, flow, self.backlog);
                 continue;
             }
             let may_split = waiting.takes_long_items && !KnownBug::LongItemsDropped.is_back();
             match may_split.then(|| split_item(&item, self.room)).flatten() {
                 Some(fragments) => {
                     for fragment in fragments {
-                        waiting.add(fragment, self.backlog);
+                        waiting.add(fragment, flow, self.backlog);
                     }
                 }
                 None => tracing::error!(
@@ -130,25 +150,47 @@ impl Queue {
     pub(super) fn fill(&self, frame: &mut Vec<u8>) {
         let mut waiting = lock(&self.waiting);
         waiting.is_link_notified = false;
+        let do_all_fit = waiting.bytes <= waiting.frame_target && waiting.left_over.is_empty();
+        while let Some(next) = waiting.items.pop_front() {
+            if do_all_fit {
+                waiting.send(next, frame);
+            } else {
+                waiting.left_over.push(next);
+            }
+        }
+        let frame_end = frame.len() + waiting.frame_target;
+        // The first item may exceed the target, or a long one would never be sent.
         let mut room = self.room;
-        while let Some((item, hash)) = waiting.items.pop_front_if(|(item, _)| item.size() <= room) {
-            room -= item.size();
-            waiting.send(&item, hash, frame);
+        while let Some(next) = waiting.left_over.pop(room) {
+            waiting.send(next, frame);
+            room = frame_end.saturating_sub(frame.len());
         }
     }
 
-    /// Moves as many items of one kind to `frame` as fit. The others stay in the queue.
+    /// Adapts the length of frames to the time that the last one has waited for the connection.
+    pub(super) fn note_written(&self, bytes: usize, took: Duration) {
+        let mut waiting = lock(&self.waiting);
+        let fitting = if took > FRAME_TIME && !KnownBug::GroupFloodsLink.is_back() {
+            (bytes as u128 * FRAME_TIME.as_micros() / took.as_micros()) as usize
+        } else {
+            waiting.frame_target + bytes / 2
+        };
+        waiting.frame_target = fitting.max(SHORT_FRAME_BYTES_MIN).min(self.room);
+    }
+
+    /// Moves as many items of one kind to `frame` as fit. The others stay in the queue, and so
+    /// does all that [`Self::fill`] has left over.
     pub(super) fn fill_with(&self, kind: Kind, frame: &mut Vec<u8>) {
         let mut waiting = lock(&self.waiting);
         waiting.is_link_notified = false;
         let mut room = self.room;
-        for (item, hash) in std::mem::take(&mut waiting.items) {
-            let size = item.size();
-            if item.kind == kind && size <= room {
+        for next in std::mem::take(&mut waiting.items) {
+            let size = next.item.size();
+            if next.item.kind == kind && size <= room {
                 room -= size;
-                waiting.send(&item, hash, frame);
+                waiting.send(next, frame);
             } else {
-                waiting.items.push_back((item, hash));
+                waiting.items.push_back(next);
             }
         }
     }
@@ -158,19 +200,23 @@ impl Queue {
     pub(super) fn has_waiting(&self, kind: Option<Kind>) -> bool {
         let mut waiting = lock(&self.waiting);
         waiting.is_link_notified = false;
-        waiting.items.iter().any(|(item, _)| kind.is_none_or(|kind| item.kind == kind))
+        match kind {
+            Some(kind) => waiting.items.iter().any(|next| next.item.kind == kind),
+            None => waiting.bytes > 0,
+        }
     }
 
     /// Tells whether the queue is empty.
     #[cfg(test)]
     fn is_empty(&self) -> bool {
-        lock(&self.waiting).items.is_empty()
+        lock(&self.waiting).bytes == 0
     }
 
     /// Accepts items from now on, since there is a connection.
     pub(super) fn open(&self, takes_long_items: bool) {
         let mut waiting = lock(&self.waiting);
         waiting.is_open = true;
+        waiting.frame_target = self.room;
         waiting.takes_long_items = takes_long_items;
     }
 
@@ -236,6 +282,38 @@ mod tests {
             queue.fill(&mut frame);
             assert_eq!(frame.len(), 3 * 13 + (1 << 20) + 2 * 25);
         }
+    }
+
+    // Goal: on a slow link, other groups and calls pass the backlog of a group, and frames become
+    // long again when the link is fast.
+    #[test]
+    fn flows_take_turns_on_a_slow_link() {
+        let queue = Queue::new(&Limits::REAL);
+        queue.open(false);
+        queue.note_written(100_000, Duration::from_secs(1));
+        queue.push((10_000..11_000).map(|length| item(1, length)).collect());
+        queue.push(vec![item(2, 25), Item { kind: Kind::Response, ..item(1, 30) }]);
+        let mut lengths = Vec::new();
+        while !queue.is_empty() {
+            let mut frame = Vec::new();
+            queue.fill(&mut frame);
+            queue.note_written(frame.len(), Duration::ZERO);
+            lengths.push(frame.len());
+        }
+        assert_eq!(lengths[..3], [2 * 13 + 25 + 30, 13 + 10_000, 13 + 10_001]);
+        assert!(lengths.len() < 25, "{lengths:?}");
+    }
+
+    // Goal: the fragments of two items do not mix, and no item passes a fragment of its own flow.
+    #[test]
+    fn fragments_keep_their_order() {
+        let fragment = |group, length| Item { kind: Kind::Fragment, ..item(group, length) };
+        let mut queue = FairQueue::default();
+        for item in [fragment(1, 100), fragment(1, 101), fragment(2, 50), item(2, 1), item(3, 2)] {
+            queue.push(WaitingItem { flow: Flow::of(&item), item, hash: None });
+        }
+        let lengths = std::iter::from_fn(|| Some(queue.pop(usize::MAX)?.item.bytes.len()));
+        assert_eq!(Vec::from_iter(lengths), [2, 100, 101, 50, 1]);
     }
 
     // Goal: the queue of a peer is limited, and items that do not fit are dropped. Without a

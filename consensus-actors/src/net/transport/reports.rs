@@ -3,9 +3,12 @@
 //!
 //! Each frame to a peer that knows reports has one.
 
-use std::sync::{
-    Arc, Mutex, OnceLock,
-    atomic::{AtomicU64, Ordering},
+use std::{
+    sync::{
+        Arc, Mutex, OnceLock,
+        atomic::{AtomicU16, AtomicU64, Ordering},
+    },
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -23,6 +26,9 @@ use crate::{
     storage::journal::{DiskHealth, Records},
 };
 
+/// The disk of a peer that has not reported for this long helps no quorum.
+const OUTDATED_AFTER: Duration = Duration::from_secs(2);
+
 /// A node's report about itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Report {
@@ -32,6 +38,7 @@ pub(crate) struct Report {
     pub(crate) journal: u64,
     disk: DiskHealth,
     hearing: Hearing,
+    sync_time_ms: u16,
 }
 
 /// Which peers a node in a cluster with keys hears. Other nodes report the default.
@@ -75,7 +82,8 @@ impl Encode for Report {
         put_u64(out, self.clocks.wall.0);
         put_u64(out, self.clocks.steady.0);
         put_u64(out, self.journal);
-        if self.disk != DiskHealth::Writable || self.hearing != Hearing::default() {
+        let is_disk_slow = self.sync_time_ms > 0;
+        if is_disk_slow || self.disk != DiskHealth::Writable || self.hearing != Hearing::default() {
             let disk = match self.disk {
                 DiskHealth::Writable => 0,
                 DiskHealth::Full => 1,
@@ -84,8 +92,11 @@ impl Encode for Report {
             };
             out.extend([disk, u8::from(self.hearing.lacks_quorum)]);
         }
-        if self.hearing.silent != 0 {
+        if is_disk_slow || self.hearing.silent != 0 {
             out.extend(self.hearing.silent.to_le_bytes());
+        }
+        if is_disk_slow {
+            out.extend(self.sync_time_ms.to_le_bytes());
         }
     }
 }
@@ -107,8 +118,12 @@ impl Decode for Report {
             [_, _, low, high, ..] => u16::from_le_bytes([low, high]),
             _ => 0,
         };
+        let sync_time_ms = match input[..] {
+            [_, _, _, _, low, high, ..] => u16::from_le_bytes([low, high]),
+            _ => 0,
+        };
         let hearing = Hearing { lacks_quorum, silent };
-        Ok(Self { clocks: ClockReading { wall, steady }, journal, disk, hearing })
+        Ok(Self { clocks: ClockReading { wall, steady }, journal, disk, hearing, sync_time_ms })
     }
 }
 
@@ -122,6 +137,7 @@ struct Inner {
     disks: Disks,
     records: OnceLock<Records>,
     peers: Mutex<SortedMap<NodeId, (Report, Time)>>,
+    sync_time_of_peers_ms: AtomicU16,
 }
 
 impl Reports {
@@ -134,6 +150,7 @@ impl Reports {
             disks,
             records: OnceLock::new(),
             peers: Mutex::default(),
+            sync_time_of_peers_ms: AtomicU16::new(0),
         }))
     }
 
@@ -160,6 +177,17 @@ impl Reports {
         self.peers().into_iter().map(health).collect()
     }
 
+    /// Returns how long a call should expect a sync to take, or zero if the disks are quick.
+    #[inline]
+    pub(crate) fn sync_time_ms(&self) -> u16 {
+        self.own_sync_time_ms().max(self.0.sync_time_of_peers_ms.load(Ordering::Relaxed))
+    }
+
+    #[inline]
+    fn own_sync_time_ms(&self) -> u16 {
+        self.0.records.get().map_or(0, Records::sync_time_ms)
+    }
+
     /// Returns the current report of this node.
     pub(crate) fn own(&self) -> Report {
         // Items that are already in a frame depend only on batches that are durable by now.
@@ -170,6 +198,7 @@ impl Reports {
             journal,
             disk,
             hearing: Hearing::default(),
+            sync_time_ms: self.own_sync_time_ms(),
         }
     }
 
@@ -187,7 +216,17 @@ impl Reports {
     pub(super) fn record(&self, peer: NodeId, mut report: Bytes) -> Result<(), DecodeError> {
         let report = Report::decode(&mut report)?;
         self.0.disks.record_report(peer, report.journal);
-        lock(&self.0.peers).insert(peer, (report, self.0.clock.now()));
+        let now = self.0.clock.now();
+        let mut peers = lock(&self.0.peers);
+        peers.insert(peer, (report, now));
+        let sync_time_of_peers = &self.0.sync_time_of_peers_ms;
+        if report.sync_time_ms > 0 || sync_time_of_peers.load(Ordering::Relaxed) > 0 {
+            let recent = peers.values().filter(|(_, at)| now.since(*at) < OUTDATED_AFTER);
+            let mut times = Vec::from_iter(recent.map(|(report, _)| report.sync_time_ms));
+            times.sort_unstable();
+            // A quorum can do without the slowest peer, unless it is the only one.
+            sync_time_of_peers.store(times[times.len().saturating_sub(2)], Ordering::Relaxed);
+        }
         Ok(())
     }
 

@@ -362,7 +362,10 @@ impl NodeActor {
         };
         let services = Arc::clone(&self.transactions);
         let label = new.family.as_ref().map_or(&*name, |family| &family.name);
-        let scan_gate = TaskGate::on_this_runtime(self.metrics.of_gate("scan", None));
+        let scan_gate = TaskGate::on_this_runtime(
+            self.metrics.of_gate("scan", None),
+            Some(self.reports.clone()),
+        );
         let context = ReplicaContext {
             node: self.settings.id,
             group,

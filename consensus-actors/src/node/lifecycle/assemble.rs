@@ -101,7 +101,9 @@ pub(crate) fn assemble(
     let write_pause = Arc::default();
     let metrics = Metrics::new(http.is_some());
     records.record_syncs_in(metrics.fsync());
-    Coordinator::launch(&transactions, Arc::clone(&write_pause), &surroundings.limits, &metrics);
+    let limits = &surroundings.limits;
+    let reports = &identity.reports;
+    Coordinator::launch(&transactions, Arc::clone(&write_pause), limits, &metrics, reports);
     let mut actor = NodeActor {
         settings: settings.clone(),
         founders,

@@ -153,6 +153,10 @@ impl ClientEndpoint for AuthorizedEndpoint {
         self.group.framework_version()
     }
 
+    fn sync_time_ms(&self) -> u16 {
+        self.group.sync_time_ms()
+    }
+
     fn cluster_info(&self) -> ClusterInfo {
         self.group.cluster_info()
     }

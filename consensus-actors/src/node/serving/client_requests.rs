@@ -16,6 +16,7 @@ use crate::{
     },
     group::{
         calls::{
+            hangup::Hangup,
             node_request::{NodeAnswer, NodeRequest, RemoteCall, compact},
             router::Part,
         },
@@ -44,13 +45,15 @@ pub(in crate::node) fn start(
 ) {
     let group = node.catalog.group(name);
     let request = NodeRequest::read(query).ok_or_else(unknown);
+    let connection = client.without_weight();
+    let hangup = Hangup::new(move || !connection.is_connected());
     runtime::spawn(async move {
         let running = node.request_gate.enter().ok_or_else(|| Error::stopping(Outcome::NotApplied));
         let result = async {
             let _running = running?;
             answer(&node, &caller?, &*group?, request?).await
         };
-        let answer = result.await.map_or_else(NodeAnswer::Error, NodeAnswer::Reply);
+        let answer = hangup.scope(result).await.map_or_else(NodeAnswer::Error, NodeAnswer::Reply);
         client.answer(Response { attempt, result: Ok(compact(&answer).into()) });
     });
 }

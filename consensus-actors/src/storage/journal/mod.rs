@@ -37,12 +37,13 @@ mod records;
 mod released;
 mod sequential;
 mod spare;
+mod sync_time;
 mod writer;
 
 use std::{
     sync::{
         Arc, Mutex, OnceLock,
-        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -177,6 +178,9 @@ pub(crate) struct SharedJournal {
     /// How many complete segments the regions may keep.
     segments_allowed: AtomicUsize,
     sync_durations: OnceLock<metrics::Histogram>,
+    sync_time: Mutex<sync_time::SyncTime>,
+    /// A copy of that estimate, which each call can read without a lock.
+    sync_time_ms: AtomicU16,
     /// Since when records have been waiting without any batch becoming durable.
     waiting_since: Mutex<Option<Instant>>,
 }
@@ -264,7 +268,6 @@ impl JournalActor {
         self.shared.note_waiting_records();
         match self.writer.commit() {
             Ok(()) => {
-                *lock(&self.shared.waiting_since) = None;
                 let is_busy = std::mem::take(&mut self.waiting_messages) >= BUSY_MESSAGES_MIN;
                 self.busy_batches =
                     if is_busy { BUSY_BATCHES } else { self.busy_batches.saturating_sub(1) };

@@ -87,6 +87,15 @@ impl Records {
         }
     }
 
+    /// Returns how long a sync takes at present, or zero if the disk is quick.
+    #[inline]
+    pub(crate) fn sync_time_ms(&self) -> u16 {
+        let Self::Durable { shared, .. } = self else { return 0 };
+        let milliseconds = shared.sync_time_ms.load(Ordering::Relaxed);
+        let is_slow = milliseconds > 0 && !lock(&shared.sync_time).is_outdated();
+        if is_slow && !KnownBug::SyncTimeUnreported.is_back() { milliseconds } else { 0 }
+    }
+
     pub(crate) fn disk_health(&self) -> DiskHealth {
         let Self::Durable { shared, .. } = self else { return DiskHealth::Writable };
         if self.is_disk_full() {

@@ -9,6 +9,7 @@ use consensus_core::{
 use tokio::time::Instant;
 
 use super::{NodeDisk, OnFatalError, Parking, ParkingPlace, SharedJournal};
+use crate::base::sync::lock;
 
 /// The journal, as its actor uses it.
 pub(super) struct Writer {
@@ -69,12 +70,22 @@ impl Writer {
     pub(super) fn commit(&mut self) -> Result<(), JournalError> {
         let began = Instant::now();
         let has_records = self.journal.staged() > 0;
+        let bytes = self.journal.staged_bytes();
         let committed = self.journal.commit();
+        let ended = Instant::now();
         if has_records && let Some(durations) = self.shared.sync_durations.get() {
-            durations.record(began.elapsed());
+            durations.record(ended - began);
         }
         self.shared.durable.store(self.journal.durable_batches(), Ordering::Release);
-        self.report_error(committed)
+        self.report_error(committed)?;
+        let waiting_since = lock(&self.shared.waiting_since).take();
+        if has_records {
+            // A thread that is kept from running delays the records as a slow disk does.
+            let mut sync_time = lock(&self.shared.sync_time);
+            sync_time.note(waiting_since.unwrap_or(began), ended, bytes);
+            self.shared.sync_time_ms.store(sync_time.milliseconds(), Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     /// Releases the records of a group before `before`.

@@ -14,6 +14,9 @@ use super::{network::NodeRun, random::Random};
 /// How many bytes may be in transit. Beyond that, a writer has to wait, as with a full socket.
 const BYTES_MAX: usize = 64 << 10;
 
+/// The same while a slow link is still sending, as with `TCP_NOTSENT_LOWAT` on a real socket.
+const UNSENT_BYTES_MAX: usize = 8 << 10;
+
 /// Bytes before a frame's body, of which the first four are its length.
 pub(super) const HEADER_BYTES: usize = 12;
 
@@ -102,10 +105,11 @@ impl Pipe {
         random: &mut Random,
         waker: &Waker,
     ) -> Poll<io::Result<usize>> {
+        let bytes_max = if self.busy_until > Instant::now() { UNSENT_BYTES_MAX } else { BYTES_MAX };
         match self.state {
             State::Ended | State::Reset => Poll::Ready(Err(io::ErrorKind::BrokenPipe.into())),
             State::Silent => Poll::Ready(Ok(bytes.len())),
-            State::Open if self.bytes > BYTES_MAX => {
+            State::Open if self.bytes > bytes_max => {
                 self.writer = Some(waker.clone());
                 Poll::Pending
             }

@@ -6,16 +6,13 @@
 
 use super::{round::Round, window::CALLS_MIN};
 
-/// By what factor the load must fall to show that it does not cause the latency.
-const LOAD_FACTOR: u64 = 2;
-
 /// While calls are refused, the estimate loses this part of itself in each round.
 const AGING_DIVISOR: u64 = 16;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct BaseLatency {
     estimate: u64,
-    /// While the latency is above the target: the round with which later ones are compared.
+    /// The slow round with which later ones are compared, as long as calls are slow or wait.
     peak: Option<Peak>,
 }
 
@@ -40,17 +37,21 @@ impl BaseLatency {
         self.explains(round.mean_latency()) && 2 * round.lowest_latency >= self.estimate
     }
 
-    pub(super) fn learn(&mut self, round: &Round, target: u64, is_shedding: bool) {
+    pub(super) fn learn(&mut self, round: &Round, target: u64, is_shedding: bool, has_queue: bool) {
         let latency = round.mean_latency();
         if round.has_many_timeouts() {
             // A timeout cuts a latency short, and so does not measure it.
             self.estimate = self.estimate.min(latency / 2);
             self.peak = None;
         } else if latency > target {
-            self.compare_with_peak(round);
+            self.compare_with_peak(round, target);
         } else {
-            self.peak = None;
             self.estimate -= self.estimate.saturating_sub(latency) / 4;
+            if has_queue && self.peak.is_some() {
+                self.compare_with_peak(round, target);
+            } else {
+                self.peak = None;
+            }
         }
         if is_shedding && !self.explains(latency) {
             // The estimate may include the queue of another lane, so it must be proven again.
@@ -58,17 +59,29 @@ impl BaseLatency {
         }
     }
 
-    fn compare_with_peak(&mut self, round: &Round) {
+    fn compare_with_peak(&mut self, round: &Round, target: u64) {
         let present = Peak { load: round.highest_load, latency: round.mean_latency() };
         let Some(peak) = self.peak else { return self.peak = Some(present) };
-        let is_least = present.load.max(peak.load) <= CALLS_MIN * round.mean_cost();
-        let has_fallen = is_least || LOAD_FACTOR * present.load <= peak.load;
-        let lower_latency = present.latency.min(peak.latency);
-        let is_as_slow = present.latency.abs_diff(peak.latency) <= lower_latency / 4;
-        if is_least || (has_fallen && is_as_slow) {
+        let least_load = CALLS_MIN * round.mean_cost();
+        let has_halved = 2 * present.load <= peak.load;
+        let is_slower = 4 * present.latency > 5 * peak.latency;
+        let is_much_quicker = 2 * present.latency < peak.latency;
+        let is_as_slow = 5 * present.latency >= 4 * peak.latency && present.latency > target;
+        // Calls that share syncs take up to twice as long as a single one, even without a queue.
+        let has_hardly_helped = 5 * present.load <= peak.load && !is_much_quicker;
+
+        let is_proven = if present.load.max(peak.load) <= least_load {
+            true
+        } else {
+            !is_slower && ((has_halved && is_as_slow) || has_hardly_helped)
+        };
+        if is_proven {
+            let lower_latency = present.latency.min(peak.latency);
             self.estimate = lower_latency.min(4 * round.lowest_latency).max(self.estimate);
         }
-        if has_fallen || present.load >= peak.load {
+        let may_fall_further = least_load < present.load && present.load < peak.load;
+        let is_outdated = is_much_quicker || (is_slower && has_halved);
+        if is_proven || is_outdated || !may_fall_further {
             self.peak = Some(present);
         }
     }

@@ -4,26 +4,25 @@ use std::{collections::VecDeque, time::Duration};
 
 use super::{
     CALL_BYTES, Demand, Ending, Permit, Turn,
+    stall::{LONG_STALL, Stall},
     window::{Share, Window, cost_of},
 };
 use crate::base::time::Time;
 
-/// A lane sheds load until it has refused no call for this long, or is idle.
+/// A lane sheds load until it has refused no call for this long.
 const SHEDDING_LASTS: Duration = Duration::from_secs(1);
+
+/// It also sheds load once so many more callers have left than were served.
+const ABANDONED_OF_OVERLOAD: u32 = 8;
 
 /// The least time between two searches of the whole queue for calls that have run out of time.
 const REVIEW_PERIOD: Duration = Duration::from_millis(50);
 
-/// A full lane has stalled if no call was served for this long, and for twice the usual latency.
-const STALL_MIN: Duration = Duration::from_millis(250);
-
 /// Quicker calls do not start in parts, because the host's ticks are too far apart for that.
 const PACED_FROM: Duration = Duration::from_millis(100);
 
-const PROBED_KEYS_MAX: usize = 16;
-
-/// A stall of this length is no queue, because the first call in a queue would have ended.
-const LONG_STALL: Duration = Duration::from_secs(1);
+/// Parts start a quarter of the latency apart, and at most so far.
+const PART_PAUSE_MAX: Duration = Duration::from_micros(62_500);
 
 #[derive(Debug)]
 pub(super) struct Lane<T> {
@@ -37,11 +36,9 @@ pub(super) struct Lane<T> {
     shedding: Option<Shedding>,
     /// While the lane is idle: from when on its last overload is forgotten.
     reopens_at: Option<Time>,
-    /// When a call was last served, or the lane was last idle.
-    advanced_at: Time,
-    next_probe: Time,
-    /// The keys of the latest calls that have started beyond the window, and may hang too.
-    probed_keys: VecDeque<u32>,
+    stall: Stall,
+    /// How many more callers have lately left than were served.
+    abandoned: u32,
 }
 
 #[derive(Debug)]
@@ -70,9 +67,8 @@ impl<T> Lane<T> {
             cost_of_part: 0,
             shedding: None,
             reopens_at: Some(Time::ZERO),
-            advanced_at: Time::ZERO,
-            next_probe: Time::ZERO,
-            probed_keys: VecDeque::new(),
+            stall: Stall::default(),
+            abandoned: 0,
         })
     }
 
@@ -93,13 +89,14 @@ impl<T> Lane<T> {
     #[inline]
     pub(super) fn try_start(&mut self, now: Time, demand: Demand) -> Option<Permit> {
         if self.reopens_at.take().is_some_and(|at| now >= at) {
-            if now >= self.advanced_at + SHEDDING_LASTS {
+            if self.stall.has_lasted(now, SHEDDING_LASTS) {
                 self.window.forget_rounds();
             }
-            self.advanced_at = now;
+            self.stall.end(now);
             self.shedding = None;
             self.window.reopen();
         }
+        self.window.note_disk_time(demand.disk_time_ms);
         let may_start = self.waiting.is_empty() && self.window.has_room();
         may_start.then(|| Permit { lane: demand.lane, share: self.window.start(now, demand) })
     }
@@ -111,8 +108,8 @@ impl<T> Lane<T> {
         call: T,
         has_memory: bool,
     ) -> Result<(), T> {
-        let is_next_probe = !self.probed_keys.contains(&demand.key)
-            && self.waiting.back().is_some_and(|last| self.probed_keys.contains(&last.demand.key));
+        let is_next_probe = !self.stall.has_probed(demand.key)
+            && self.waiting.back().is_some_and(|last| self.stall.has_probed(last.demand.key));
         if let Some(shedding) = &mut self.shedding
             && now < shedding.until
             && demand.timeout / 2 <= shedding.timeout
@@ -135,16 +132,29 @@ impl<T> Lane<T> {
     #[inline]
     pub(super) fn finish(&mut self, now: Time, share: Share, ending: Ending) {
         self.window.finish(now, share, ending);
-        if ending == Ending::Served {
-            self.advanced_at = now;
-            self.next_probe = now;
-            self.probed_keys.clear();
+        match ending {
+            Ending::Served => {
+                self.stall.end(now);
+                self.abandoned = self.abandoned.saturating_sub(1);
+            }
+            Ending::Abandoned => self.note_abandoned(now, share),
+            Ending::TimedOut | Ending::Failed => {}
         }
         self.adapt_window(now);
         if self.is_idle() {
             // After a timeout, the work of the call may still be under way.
             let is_drained = ending != Ending::TimedOut && !self.is_shedding(now);
             self.reopens_at = Some(if is_drained { now } else { now + SHEDDING_LASTS });
+        }
+    }
+
+    /// Callers that leave are less patient than their timeouts say, so they need a short queue.
+    #[cold]
+    fn note_abandoned(&mut self, now: Time, share: Share) {
+        self.cost_of_part = self.cost_of_part.saturating_sub(share.cost.into());
+        self.abandoned = (self.abandoned + 1).min(ABANDONED_OF_OVERLOAD);
+        if self.abandoned == ABANDONED_OF_OVERLOAD {
+            self.shed(now, Duration::from_millis(share.timeout_ms.into()));
         }
     }
 
@@ -178,36 +188,34 @@ impl<T> Lane<T> {
     fn start_waiting(&mut self, now: Time, turns: &mut Vec<Turn<T>>) {
         let latency = self.window.usual_latency();
         if now >= self.next_part {
-            self.next_part = now + latency.min(STALL_MIN) / 4;
+            self.next_part = now + PART_PAUSE_MAX.min(latency / 4);
             self.cost_of_part = 0;
         }
         while self.window.has_room()
             && (latency < PACED_FROM || self.cost_of_part <= self.window.size() / 2)
             && let Some(waiter) = self.waiting.pop_front()
         {
-            if !self.is_late(now, &waiter) {
+            if self.is_late(now, &waiter) {
+                turns.push(self.refuse(now, waiter));
+            } else {
                 self.cost_of_part += cost_of(waiter.demand);
+                turns.push(self.start(now, waiter));
             }
-            turns.push(self.end_wait(now, waiter));
         }
     }
 
     /// Starts one more call if all running ones may hang. If it is quick, the window grows.
     fn probe_if_stalled(&mut self, now: Time) -> Option<Turn<T>> {
-        let stall = now.since(self.advanced_at);
-        if stall < STALL_MIN.max(2 * self.window.usual_latency()) || now < self.next_probe {
+        if !self.stall.is_probe_due(now, self.window.usual_latency()) {
             return None;
         }
-        if stall >= LONG_STALL {
-            self.window.widen_for_slow_service();
+        if self.stall.has_lasted(now, LONG_STALL) {
+            self.window.widen_for_slow_calls();
         }
-        let is_untried = |waiter: &Waiter<T>| !self.probed_keys.contains(&waiter.demand.key);
+        let is_untried = |waiter: &Waiter<T>| !self.stall.has_probed(waiter.demand.key);
         let waiter = self.waiting.remove(self.waiting.iter().position(is_untried)?)?;
-        self.next_probe =
-            now + if self.probed_keys.is_empty() { STALL_MIN } else { stall.min(LONG_STALL) };
-        self.probed_keys.push_front(waiter.demand.key);
-        self.probed_keys.truncate(PROBED_KEYS_MAX);
-        Some(self.end_wait(now, waiter))
+        self.stall.note_probe(now, waiter.demand.key);
+        Some(self.start(now, waiter))
     }
 
     fn refuse_late(&mut self, now: Time, turns: &mut Vec<Turn<T>>) {
@@ -217,7 +225,7 @@ impl<T> Lane<T> {
         let front = Vec::from_iter(self.waiting.drain(..=last));
         for waiter in front.into_iter().rev() {
             if self.is_late(now, &waiter) {
-                turns.push(self.end_wait(now, waiter));
+                turns.push(self.refuse(now, waiter));
             } else {
                 self.waiting.push_front(waiter);
             }
@@ -239,17 +247,21 @@ impl<T> Lane<T> {
         self.shedding.is_some_and(|shedding| now < shedding.until)
     }
 
-    fn end_wait(&mut self, now: Time, waiter: Waiter<T>) -> Turn<T> {
-        let is_late = self.is_late(now, &waiter);
-        let Waiter { call, demand, deadline } = waiter;
-        self.waiting_cost -= cost_of(demand);
-        self.waiting_bytes -= CALL_BYTES + demand.bytes;
-        if is_late {
-            self.shed(now, demand.timeout);
-            return Turn::Refuse(call);
-        }
+    fn start(&mut self, now: Time, Waiter { call, demand, deadline }: Waiter<T>) -> Turn<T> {
+        self.end_wait(demand);
         let permit = Permit { lane: demand.lane, share: self.window.start(now, demand) };
         Turn::Start(call, permit, deadline.since(now))
+    }
+
+    fn refuse(&mut self, now: Time, Waiter { call, demand, .. }: Waiter<T>) -> Turn<T> {
+        self.end_wait(demand);
+        self.shed(now, demand.timeout);
+        Turn::Refuse(call)
+    }
+
+    fn end_wait(&mut self, demand: Demand) {
+        self.waiting_cost -= cost_of(demand);
+        self.waiting_bytes -= CALL_BYTES + demand.bytes;
     }
 
     fn shed(&mut self, now: Time, timeout: Duration) {

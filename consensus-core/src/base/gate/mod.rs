@@ -15,6 +15,7 @@
 mod base_latency;
 mod lane;
 mod round;
+mod stall;
 #[cfg(test)]
 mod tests;
 mod window;
@@ -42,6 +43,8 @@ pub struct Demand {
     pub key: u32,
     /// Whether the calls of the lane need something outside of the cluster, which may be slow.
     pub calls_service: bool,
+    /// How long the syncs that the call needs take at present, without any queue.
+    pub disk_time_ms: u32,
     /// The size of the request.
     pub bytes: usize,
     /// How long the caller waits.
@@ -64,6 +67,8 @@ pub enum Ending {
     TimedOut,
     /// It has failed for another reason, so its latency says nothing.
     Failed,
+    /// Its caller has left during the wait, so it was not carried out.
+    Abandoned,
 }
 
 /// What happens to a call that has waited.

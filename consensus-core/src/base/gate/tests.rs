@@ -15,6 +15,11 @@ struct Model {
     delayed_from: u64,
     /// For so long, all calls have the same jitter, as those in one sync of a disk have.
     jitter_period: Option<u64>,
+    /// If positive, a call has its delay so many times, as that of a sync. All calls that come
+    /// during one sync share the next.
+    syncs: u64,
+    /// Whether the gate is told how long they take.
+    reports_disk: bool,
     timeout: u64,
     lanes: u64,
     /// Of ten calls, so many never get an answer.
@@ -30,6 +35,8 @@ const MODEL: Model = Model {
     jitter: 0,
     jitter_period: None,
     delayed_from: 0,
+    syncs: 0,
+    reports_disk: false,
     timeout: 5_000,
     lanes: 1,
     hanging: 0,
@@ -51,9 +58,38 @@ fn at(millis: u64) -> Time {
     Time::after_start(Duration::from_millis(millis))
 }
 
+#[derive(Default)]
+struct Server {
+    busy_until_micros: u64,
+    last_sync: std::ops::Range<u64>,
+}
+
+impl Server {
+    /// Returns when a call is answered.
+    fn serve(&mut self, model: Model, number: u64, now: u64) -> u64 {
+        let begins_micros = self.busy_until_micros.max(now * 1_000);
+        self.busy_until_micros = begins_micros + 1_000_000 / model.capacity;
+        let done = self.busy_until_micros / 1_000;
+        if model.syncs == 0 {
+            return done + model.delay_of(number, now);
+        }
+        if done >= self.last_sync.start {
+            let begins = done.max(self.last_sync.end);
+            self.last_sync = begins..begins + model.delay_of(begins, begins);
+        }
+        self.last_sync.end
+    }
+}
+
 impl Model {
     fn hangs(self, number: u64) -> bool {
         number % 10 < self.hanging || number <= self.hanging_first
+    }
+
+    fn disk_time_ms(self, now: u64) -> u32 {
+        let sync_time = self.delay + self.jitter * 3 / 4;
+        let is_known = self.reports_disk && now > self.delayed_from + sync_time;
+        if is_known { (self.syncs * sync_time) as u32 } else { 0 }
     }
 
     fn delay_of(self, number: u64, now: u64) -> u64 {
@@ -64,61 +100,93 @@ impl Model {
 
     /// Makes calls at one rate after the other, each for a second.
     fn run(self, rates: &[u64]) -> Vec<Second> {
-        let mut seconds = vec![Second::default(); rates.len()];
-        let mut gate = Gate::default();
-        let mut ends = BTreeMap::<u64, Vec<(u64, Permit, Ending)>>::new();
-        let mut busy_until_micros = 0;
+        let mut run = Run {
+            model: self,
+            gate: Gate::default(),
+            server: Server::default(),
+            running: BTreeMap::new(),
+            seconds: vec![Second::default(); rates.len()],
+        };
         let mut number = 0;
-        let timeout = Duration::from_millis(self.timeout);
         for now in 0..rates.len() as u64 * 1_000 + self.timeout + 100 {
-            for (made, permit, ending) in ends.remove(&now).unwrap_or_default() {
-                gate.finish(at(now), permit, ending);
-                let second = &mut seconds[made as usize / 1_000];
-                if ending == Ending::Served {
-                    second.served += 1;
-                    second.slowest = second.slowest.max(now - made);
-                } else {
-                    second.failed_later += 1;
-                }
-            }
-            let mut turns = gate.poll(at(now));
+            run.advance(now);
             let rate = rates.get(now as usize / 1_000).copied().unwrap_or(0);
             for _ in rate * now / 1_000..rate * (now + 1) / 1_000 {
                 number += 1;
-                let key = if self.hangs(number) { 0 } else { number as u32 };
-                let demand = Demand {
-                    lane: (number % self.lanes) as u32,
-                    key,
-                    calls_service: self.is_service,
-                    bytes: 0,
-                    timeout,
-                };
-                if let Some(permit) = gate.try_start(at(now), demand) {
-                    turns.push(Turn::Start((number, now), permit, timeout));
-                } else if gate.enqueue(at(now), demand, (number, now)).is_err() {
-                    seconds[now as usize / 1_000].refused_at_once += 1;
-                }
-            }
-            for turn in turns {
-                match turn {
-                    Turn::Refuse((_, made)) => seconds[made as usize / 1_000].failed_later += 1,
-                    Turn::Start((number, made), permit, _) => {
-                        busy_until_micros =
-                            busy_until_micros.max(now * 1_000) + 1_000_000 / self.capacity;
-                        let answered = busy_until_micros / 1_000 + self.delay_of(number, now);
-                        let deadline = made + self.timeout;
-                        let is_served = answered <= deadline && !self.hangs(number);
-                        let (end, ending) = match is_served {
-                            true => (answered, Ending::Served),
-                            false => (deadline, Ending::TimedOut),
-                        };
-                        ends.entry(end).or_default().push((made, permit, ending));
-                    }
-                }
+                run.make(Call { number, made: now, trips: 0 });
             }
         }
-        assert!(gate.lanes.values().all(|lane| lane.is_idle()) && gate.waiting_bytes == 0);
-        seconds
+        assert!(run.gate.lanes.values().all(|lane| lane.is_idle()) && run.gate.waiting_bytes == 0);
+        run.seconds
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Call {
+    number: u64,
+    made: u64,
+    /// How often it was sent to the server.
+    trips: u64,
+}
+
+struct Run {
+    model: Model,
+    gate: Gate<Call>,
+    server: Server,
+    /// The calls at the server, by the time of their answer or their deadline.
+    running: BTreeMap<u64, Vec<(Call, Permit)>>,
+    seconds: Vec<Second>,
+}
+
+impl Run {
+    fn second_of(&mut self, call: Call) -> &mut Second {
+        &mut self.seconds[call.made as usize / 1_000]
+    }
+
+    fn make(&mut self, call: Call) {
+        let demand = Demand {
+            lane: (call.number % self.model.lanes) as u32,
+            key: if self.model.hangs(call.number) { 0 } else { call.number as u32 },
+            calls_service: self.model.is_service,
+            disk_time_ms: self.model.disk_time_ms(call.made),
+            bytes: 0,
+            timeout: Duration::from_millis(self.model.timeout),
+        };
+        if let Some(permit) = self.gate.try_start(at(call.made), demand) {
+            self.send(call.made, call, permit);
+        } else if self.gate.enqueue(at(call.made), demand, call).is_err() {
+            self.second_of(call).refused_at_once += 1;
+        }
+    }
+
+    fn send(&mut self, now: u64, mut call: Call, permit: Permit) {
+        call.trips += 1;
+        let answered = self.server.serve(self.model, call.number, now);
+        let too_late = call.made + self.model.timeout + 1;
+        let end = if self.model.hangs(call.number) { too_late } else { answered.min(too_late) };
+        self.running.entry(end).or_default().push((call, permit));
+    }
+
+    fn advance(&mut self, now: u64) {
+        for (call, permit) in self.running.remove(&now).unwrap_or_default() {
+            if now > call.made + self.model.timeout {
+                self.gate.finish(at(now), permit, Ending::TimedOut);
+                self.second_of(call).failed_later += 1;
+            } else if call.trips < self.model.syncs {
+                self.send(now, call, permit);
+            } else {
+                self.gate.finish(at(now), permit, Ending::Served);
+                let second = self.second_of(call);
+                second.served += 1;
+                second.slowest = second.slowest.max(now - call.made);
+            }
+        }
+        for turn in self.gate.poll(at(now)) {
+            match turn {
+                Turn::Start(call, permit, _) => self.send(now, call, permit),
+                Turn::Refuse(call) => self.second_of(call).failed_later += 1,
+            }
+        }
     }
 }
 
@@ -190,6 +258,26 @@ fn slow_disk_is_learned() {
     }
 }
 
+// Goal: a window does not stay small because calls that share syncs are slower than a single one.
+#[test]
+fn shared_syncs_are_learned() {
+    for (syncs, delay) in [(1, 130), (1, 200), (1, 400), (3, 45), (3, 70), (3, 150)] {
+        let model = Model { capacity: 100_000, syncs, delay, delayed_from: 5_000, ..MODEL };
+        let seconds = model.run(&[500; 40]);
+        assert_eq!(served(&seconds[25..]), 15 * 500, "{model:?}: {seconds:?}");
+    }
+}
+
+// Goal: disks that are known to be slow or erratic cost no call.
+#[test]
+fn reported_disk_is_not_throttled() {
+    for (syncs, delay, jitter) in [(1, 400, 0), (1, 10, 400), (1, 100, 1_400), (3, 10, 400)] {
+        let disk = Model { capacity: 100_000, reports_disk: true, delayed_from: 5_000, ..MODEL };
+        let seconds = Model { syncs, delay, jitter, ..disk }.run(&[200; 40]);
+        assert_eq!(served(&seconds), 40 * 200, "{syncs} {delay} {jitter}: {seconds:?}");
+    }
+}
+
 // Goal: calls that hang do not keep the others in their lane from being served.
 #[test]
 fn hanging_calls_leave_room() {
@@ -233,6 +321,7 @@ fn waiting_calls_are_bounded() {
             lane,
             key: 0,
             calls_service: false,
+            disk_time_ms: 0,
             bytes: (1 << 20) - CALL_BYTES,
             timeout: Duration::MAX,
         };

@@ -5,7 +5,7 @@
 //! 2006). It is computed after each *round*, in which about one window of calls ends.
 //!
 //! A distant peer or a slow disk makes calls slow at any load, and fewer calls would not help. So
-//! the target lies above that *base latency*.
+//! the target lies above that *base latency*. The host measures the disks, and the rest is learned.
 //!
 //! Loads are sums of costs, and times are microseconds.
 
@@ -45,6 +45,9 @@ const CARE_LASTS: Duration = Duration::from_secs(3);
 /// A round has at least this cost, unless that takes longer than a call and than `QUEUE_DELAY`.
 const ROUND_COST_MIN: u64 = 32;
 
+/// So many calls at the base latency show that there is room for more.
+const CALLS_OF_PROOF: u64 = 8;
+
 /// So many timeouts in a round show an overload, even if no call waits.
 const TIMEOUTS_OF_OVERLOAD: u64 = 4;
 
@@ -76,6 +79,8 @@ pub(super) struct Window {
     round_began: Time,
     careful_until: Time,
     base_latency: BaseLatency,
+    /// How long the syncs of a call take at present.
+    disk_time: u64,
     target: u64,
     last_latency: u64,
     last_load: u64,
@@ -104,6 +109,7 @@ impl Window {
             round_began: Time::ZERO,
             careful_until: Time::ZERO,
             base_latency: BaseLatency::default(),
+            disk_time: 0,
             target: QUEUE_DELAY,
             last_latency: 0,
             last_load: 0,
@@ -150,10 +156,15 @@ impl Window {
     }
 
     /// Takes the first step of growth early, because a second round might come too late.
-    pub(super) fn widen_for_slow_service(&mut self) {
-        if self.is_tolerant {
+    pub(super) fn widen_for_slow_calls(&mut self) {
+        if self.is_tolerant || self.disk_time > QUEUE_DELAY {
             self.size = self.size.max(GROWTH_MAX * OPEN_SIZE);
         }
+    }
+
+    #[inline]
+    pub(super) fn note_disk_time(&mut self, milliseconds: u32) {
+        self.disk_time = u64::from(milliseconds) * 1_000;
     }
 
     /// Forgets an overload.
@@ -180,7 +191,7 @@ impl Window {
             Ending::Served => true,
             // If a later call was quick, this one has hung for a reason of its own.
             Ending::TimedOut => self.quick_call_started <= Some(share.started),
-            Ending::Failed => false,
+            Ending::Failed | Ending::Abandoned => false,
         };
         if ending == Ending::Served && latency <= self.target {
             self.quick_call_started = Some(share.started);
@@ -218,12 +229,15 @@ impl Window {
         } else if !has_queue && latency <= self.target {
             self.is_tolerant = self.calls_service;
         }
-        self.base_latency.learn(&round, self.target, is_shedding);
+        self.base_latency.learn(&round, self.target, is_shedding, has_queue);
         self.target = self.target_for(round.mean_timeout());
 
         let mut size = self.fitting_size(&round).min(GROWTH_MAX * round.highest_load);
         let is_careful = now < self.careful_until && !self.base_latency.is_proven_by(&round);
-        if is_careful && latency <= self.target {
+        if latency <= self.latency_of_disks().min(self.target) && !round.has_many_timeouts() {
+            // Any number of calls can share a sync.
+            size = self.size.max(GROWTH_MAX * round.highest_load);
+        } else if is_careful && latency <= self.target {
             // Quick calls may have passed others that are stuck in a queue. The rate shows that.
             let rate_allows = round.cost * self.target / now.micros_since(self.round_began).max(1);
             size = size.min(rate_allows * 3 / 2 + round.mean_cost());
@@ -251,14 +265,23 @@ impl Window {
             return timeout * 2 / 3;
         }
         let base = self.base_latency.get();
-        let wanted = base + QUEUE_DELAY.max(base / 2);
-        wanted.min(timeout / 3).max(base + base / 4)
+        let wanted = base + QUEUE_DELAY.max(base);
+        let by_base = wanted.min(timeout / 3).max(base + base / 4);
+        let by_disks = (self.latency_of_disks() * 3 / 2).min(timeout * 2 / 3);
+        by_base.max(by_disks)
+    }
+
+    /// A call waits for the sync that is under way, and then for its own.
+    fn latency_of_disks(&self) -> u64 {
+        2 * self.disk_time
     }
 
     fn fitting_size(&self, round: &Round) -> u64 {
         let latency = round.mean_latency();
         let load = round.mean_load();
         let fitting = load.saturating_mul(self.target) / latency;
+        // With few calls, the base latency may be the queue of another lane.
+        let may_double = round.calls >= CALLS_OF_PROOF || 3 * latency <= 2 * self.target;
         if round.timeouts == round.calls {
             // Their work may still be queued somewhere, and must drain.
             1
@@ -266,15 +289,16 @@ impl Window {
             fitting.min(load / 2).max(1)
         } else if latency > self.target && !round.is_in_order() && round.timeouts == 0 {
             // The calls have not passed one queue, so a smaller window may not help.
-            fitting.max(self.size.min(OPEN_SIZE))
+            fitting.min(load * 3 / 4).max(self.size.min(OPEN_SIZE / 4))
         } else if latency > self.target {
             // With smaller steps, it would take long to notice that fewer calls are no faster.
             fitting.clamp(load / 4, load * 3 / 4).max(CALLS_MIN * round.mean_cost())
-        } else if self.base_latency.explains(latency) {
+        } else if self.base_latency.explains(latency) && may_double {
             fitting.max(2 * round.highest_load)
         } else {
             // The added call lets lanes that share a link approach equal windows.
-            fitting.max(round.highest_load.min(self.size) + round.mean_cost())
+            let used = round.highest_load.min(self.size);
+            fitting.max(used + round.mean_cost().max(used / 8))
         }
     }
 }

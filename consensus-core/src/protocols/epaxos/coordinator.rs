@@ -11,6 +11,11 @@ use super::{
 };
 use crate::base::{sorted::SortedMap, time::Time};
 
+/// Requests may be queued on a busy link, where copies would delay all later ones. So a repeat
+/// waits one more heartbeat interval for each so many bytes in flight, up to `EXTRA_INTERVALS_MAX`.
+const BYTES_PER_INTERVAL: usize = 512;
+const EXTRA_INTERVALS_MAX: usize = 15;
+
 /// The ballots that this node runs, and what it knows of those of other nodes.
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Attempts {
@@ -211,13 +216,16 @@ impl State {
         }
     }
 
-    /// Repeats each request after half a timeout, to the peers that are up and have not replied,
+    /// Repeats each request that is overdue, to the peers that are up and have not replied,
     /// since messages may be lost. It then evaluates the replies again, so that a proposal which
     /// has a majority stops waiting for a fast quorum and takes the slow path.
     pub(super) fn repeat_requests(&mut self, out: &mut Out) {
+        let bytes_in_flight: usize = self.attempts.running.values().map(Attempt::bytes).sum();
+        let extra_intervals = (bytes_in_flight / BYTES_PER_INTERVAL).min(EXTRA_INTERVALS_MAX);
+        let wait = self.config.timeout() / 2 + self.config.log.heartbeat * extra_intervals as u32;
         let mut due = Vec::new();
         for (id, attempt) in &mut self.attempts.running {
-            if self.now >= attempt.sent + self.config.timeout() / 2 {
+            if self.now >= attempt.sent + wait {
                 attempt.sent = self.now;
                 due.push((*id, attempt.clone()));
             }
@@ -241,6 +249,16 @@ impl State {
 }
 
 impl Attempt {
+    /// Returns the size of the commands in the request.
+    fn bytes(&self) -> usize {
+        match &self.request {
+            Request::PreAccept(value) | Request::Accept(Some(value)) | Request::Validate(value) => {
+                value.batch.bytes()
+            }
+            Request::Accept(None) | Request::Recover => 0,
+        }
+    }
+
     /// Tells whether the reply of a node is missing. A validation asks only its own quorum.
     pub(super) fn awaits(&self, node: Rank) -> bool {
         let is_asked =

@@ -35,19 +35,23 @@ impl CheckQuorum {
     }
 
     /// Checks, if due, whether a majority under `membership` has answered since the last check.
-    /// Returns false if not. The leader counts itself if it is a voter.
+    /// Returns false if not, and `grace` has passed too. The leader counts itself if it is a voter.
     pub(super) fn has_majority(
         &mut self,
         now: Time,
         period: Duration,
+        grace: Duration,
         (leader, membership): (NodeId, &Membership),
     ) -> bool {
         if now < self.due {
             return true;
         }
-        self.due = now + period;
-        let answered = std::mem::take(&mut self.answered);
-        membership.reached_by_majority(|node| node == leader || answered.contains(&node))
+        let has_majority =
+            membership.reached_by_majority(|node| node == leader || self.answered.contains(&node));
+        if has_majority {
+            *self = Self::begin(now, period);
+        }
+        has_majority || now < self.due + grace
     }
 
     pub(super) fn fingerprint(&self, name: &impl Fn(NodeId) -> NodeId, out: &mut impl Hasher) {

@@ -288,7 +288,7 @@ impl Builder {
 
     /// Sets whether a leader steps down after an election timeout without answers of a majority,
     /// and whether voters refuse other candidates while their leader is alive (dissertation 6.2,
-    /// 4.2.3). Default true.
+    /// 4.2.3). Default true. While disks are slow, the leader waits three more timeouts.
     ///
     /// Without it, a leader that is cut off stays leader until the network recovers, although it
     /// can commit nothing. And a replica that does not receive the leader's messages disturbs the

@@ -5,7 +5,7 @@
 //! once its process is about to end. Its answers to heartbeats contain its priority, or state that
 //! it is unfit. An unfit replica does not campaign. A leader transfers leadership on its own when
 //! its disk stalls, or to a follower of higher priority that has answered for ten election
-//! timeouts.
+//! timeouts. If all followers are slow too, it bears with its disk for longer.
 //!
 //! Fitness does not affect safety. Priorities only change election timeouts, and a transfer
 //! (`raft/transfer.rs`) is an election that the leader tells a follower to start. One part of
@@ -22,6 +22,13 @@ use crate::{
     protocols::leadership::election_timeouts,
 };
 
+/// If all disks are slow, an election takes long and gains nothing. So a leader then gives up its
+/// office only after so many election timeouts.
+pub(super) const HUNG_TIMEOUTS: u32 = 4;
+
+/// After a write of a quarter of an election timeout, a disk counts as slow for so many timeouts.
+const SLOW_TIMEOUTS: u32 = 10;
+
 /// The reasons why a replica is unfit to lead.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Fitness {
@@ -29,6 +36,8 @@ pub(super) struct Fitness {
     resigned: bool,
     /// The record that the disk is writing, if any.
     pending: Option<PendingWrite>,
+    /// Until this time, the disk counts as slow.
+    slow_until: Time,
 }
 
 /// A record that is being written.
@@ -55,12 +64,29 @@ impl State {
             let passed = now.since(pending.checked_at).min(longest);
             PendingWrite { checked_at: now, duration: pending.duration + passed, ..pending }
         }));
+        let timeout = self.config.election_timeout();
+        if self.has_disk_stalled_for(timeout / 4) {
+            self.fitness.slow_until = now + timeout * SLOW_TIMEOUTS;
+        }
+    }
+
+    /// Returns how much longer a leader waits for answers to its heartbeats. Those wait for the
+    /// disks of the followers, which are probably slow if this disk is and their nodes are up.
+    pub(super) fn grace_for_slow_disks(&self, now: Time) -> Duration {
+        let are_disks_slow = now < self.fitness.slow_until
+            && self.membership().reached_by_majority(|node| self.is_present(node));
+        let timeouts = if are_disks_slow { HUNG_TIMEOUTS - 1 } else { 0 };
+        self.config.election_timeout() * timeouts
     }
 
     /// Tells whether the disk has been writing the same record for an election timeout. A full disk
     /// does not count: the replica then refuses commands, but still serves reads.
     pub fn disk_stalls(&self) -> bool {
-        let stalls = |pending: PendingWrite| pending.duration >= self.config.election_timeout();
+        self.has_disk_stalled_for(self.config.election_timeout())
+    }
+
+    pub(super) fn has_disk_stalled_for(&self, time: Duration) -> bool {
+        let stalls = |pending: PendingWrite| pending.duration >= time;
         !self.storage_full() && self.fitness.pending.is_some_and(stalls)
     }
 

@@ -16,6 +16,10 @@ const LAGS_AFTER: u32 = 3;
 /// After so many late answers, one more interval is tolerated, in case a disk has become slower.
 const LATE_ANSWERS_PER_INTERVAL: u32 = 32;
 
+/// A follower that has not answered after `SLOW_AFTER` intervals is slow for `SLOW_INTERVALS`.
+const SLOW_AFTER: u32 = 2;
+const SLOW_INTERVALS: u32 = 100;
+
 const BYTES_MIN: usize = 8 << 10;
 
 /// So many Appends share the limit, so that the link is busy while one is being stored.
@@ -29,6 +33,8 @@ pub(super) struct LagLimit {
     late_answers: u32,
     /// One Append at a time is timed.
     timed: Option<Timed>,
+    /// For how many more intervals the follower counts as slow.
+    slow_for: u32,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -64,15 +70,26 @@ impl LagLimit {
         }
     }
 
-    /// Sets a limit if the follower lags, and drops one that is not needed.
-    pub(super) fn on_interval(&mut self, bytes_in_flight: usize, committed: Index) {
-        if bytes_in_flight < self.bytes_max() / 4 {
-            *self = Self { timed: self.timed.filter(|_| bytes_in_flight > 0), ..Self::default() };
+    /// Returns whether the follower has lately been late, because of its link or its disk.
+    pub(super) fn is_slow(&self) -> bool {
+        self.slow_for > 0
+    }
+
+    /// Sets a limit if the follower lags, and drops one that is not needed. `is_awaited` says that
+    /// the group commits no faster than this follower. The gates of the callers then limit its
+    /// load.
+    pub(super) fn on_interval(&mut self, bytes_in_flight: usize, is_awaited: bool) {
+        self.slow_for = self.slow_for.saturating_sub(1);
+        if bytes_in_flight < self.bytes_max() / 4 || is_awaited {
+            let timed = self.timed.filter(|_| bytes_in_flight > 0);
+            *self = Self { timed, slow_for: self.slow_for, ..Self::default() };
         }
         let Some(timed) = &mut self.timed else { return };
         timed.intervals = timed.intervals.saturating_add(1);
-        // If the majority waits for this follower, the gates of the callers limit its load.
-        if timed.intervals >= LAGS_AFTER && timed.last <= committed && self.bytes_max.is_none() {
+        if timed.intervals >= SLOW_AFTER {
+            self.slow_for = SLOW_INTERVALS;
+        }
+        if timed.intervals >= LAGS_AFTER && !is_awaited && self.bytes_max.is_none() {
             self.bytes_max = Some(BYTES_MIN.max(bytes_in_flight / 2));
             self.timed = None;
         }
@@ -95,12 +112,23 @@ mod tests {
         for index in (1..=33).map(Index) {
             limit.on_sent(index);
             for _ in 0..intervals_for(bytes) {
-                limit.on_interval(bytes, index);
+                limit.on_interval(bytes, false);
             }
             limit.on_matched(index);
             bytes = limit.bytes_max();
         }
         bytes
+    }
+
+    // Goal: a limit does not hold back a follower that the majority needs.
+    #[test]
+    fn awaited_follower_has_no_limit() {
+        let mut limit = LagLimit::default();
+        limit.on_sent(Index(1));
+        (0..LAGS_AFTER).for_each(|_| limit.on_interval(40_000, false));
+        assert_eq!(limit.bytes_max(), 20_000);
+        limit.on_interval(20_000, true);
+        assert_eq!(limit.bytes_max(), usize::MAX);
     }
 
     // Goal: the queue of a slow link stays short, and a distant follower is not held back.

@@ -161,8 +161,10 @@ impl Leader {
         // follower.
         state.reset_election_timer(now);
         let period = state.config.election_timeout();
+        let grace = state.grace_for_slow_disks(now);
         let group = (state.id(), state.membership());
-        if state.config.check_quorum() && !self.check_quorum.has_majority(now, period, group) {
+        if state.config.check_quorum() && !self.check_quorum.has_majority(now, period, grace, group)
+        {
             // Another leader may have been elected, and requests to this one would wait for
             // nothing.
             state.follow(None, out);

@@ -191,12 +191,17 @@ impl Progress {
         self.age = 0;
     }
 
+    /// Tells whether the follower has lately been late, because of its link or its disk.
+    pub(super) fn is_slow(&self) -> bool {
+        self.lag_limit.is_slow()
+    }
+
     /// Notes that a heartbeat interval has passed.
     pub(super) fn on_interval(&mut self, committed: Index) {
         if let ReplicationMode::Replicate { bytes, .. } = self.mode {
-            self.lag_limit.on_interval(bytes, committed);
+            self.lag_limit.on_interval(bytes, self.matched >= committed);
         } else {
-            self.lag_limit = LagLimit::default();
+            self.lag_limit.on_interval(0, false);
         }
         if !self.repeat_delay.on_interval() {
             return;

@@ -21,6 +21,7 @@ use std::{
 
 use super::{
     Raft,
+    fitness::HUNG_TIMEOUTS,
     leader::Leader,
     message::{Message, Payload, Term},
     mutant::Mutant,
@@ -226,6 +227,16 @@ impl Leader {
         Quorum::of(membership).reached(|node| fit.contains(&node) || is_witness(node))
     }
 
+    /// Tells whether this replica's disk stalls, and another leader would do better.
+    fn should_leave_stalled_disk(&self, state: &State, now: Time) -> bool {
+        if !state.disk_stalls() {
+            return false;
+        }
+        let is_quick = |node| self.progress.get(&node).is_some_and(|progress| !progress.is_slow());
+        self.transfer_candidates(state, now).any(|successor| is_quick(successor.node))
+            || state.has_disk_stalled_for(state.config.election_timeout() * HUNG_TIMEOUTS)
+    }
+
     /// Gives up a transfer that takes too long. Starts one if another leader would be better: this
     /// replica's disk stalls or is full, or a follower has a higher priority.
     pub(super) fn manage_transfers(
@@ -239,7 +250,7 @@ impl Leader {
             return;
         }
         let is_full = self.should_leave_full_disk(state, now);
-        let to = if state.disk_stalls() || is_full {
+        let to = if self.should_leave_stalled_disk(state, now) || is_full {
             self.best_successor(state, now)
         } else {
             self.preferred_follower(state, now)

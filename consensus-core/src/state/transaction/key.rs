@@ -151,3 +151,18 @@ impl Decode for KeyState {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // Goal: of two repeats that have waited for one attempt, the second yields to the first.
+    #[test]
+    fn claim_overtakes_only_the_stalled_attempt() {
+        let stalled = yielding(TransactionId(1), None);
+        let [first, second] = [2, 3].map(|random| yielding(TransactionId(random), Some(stalled)));
+        assert!(!yields_to(first, stalled) && !yields_to(second, stalled));
+        assert!(yields_to(second, first));
+        assert!(!yields_to(TransactionId(4), first), "the claim of an earlier release overtakes");
+    }
+}

@@ -31,3 +31,32 @@ impl Reservation {
         self.created_at < created_at && self.parts.overlaps(parts)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::state::transaction::LockQueue;
+
+    // Goal: a request that is sent again keeps its age and its keys, unless it comes too late.
+    #[test]
+    fn reservation_awaits_its_repeat() {
+        let until = Time::after_start(Duration::from_secs(1));
+        for (repeated_at, expected) in [(Time::ZERO, Some(WallTime(7))), (until, None)] {
+            let reservation = Reservation {
+                ticket: Ticket(1),
+                created_at: WallTime(7),
+                parts: Parts::All,
+                behind: TransactionId(1),
+                kept_until: None,
+            };
+            let mut queue = LockQueue::default();
+            queue.reserve(Time::ZERO, vec![reservation], |_| true);
+            queue.keep_reservations(&[Ticket(1)], until);
+            queue.on_finished(Ticket(1));
+            queue.reserve(repeated_at, Vec::new(), |_| true);
+            assert_eq!(queue.resume_reservation(Ticket(2), &Parts::All), expected);
+        }
+    }
+}

@@ -78,7 +78,7 @@ impl ClientConfig {
     pub(super) fn channel(&self, has_key: bool) -> (Arc<CallSender>, CallReceiver) {
         // The clients of regions may be created outside of a runtime. They need no gate for scans.
         let scan_gate =
-            runtime::is_running().then(|| TaskGate::on_this_runtime(Default::default()));
+            runtime::is_running().then(|| TaskGate::on_this_runtime(Default::default(), None));
         CallSender::new(RemoteGroup { has_key, scan_gate, ..self.remote_group() })
     }
 

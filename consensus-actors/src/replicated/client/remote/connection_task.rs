@@ -261,6 +261,8 @@ impl ConnectionTask {
                 }
                 Kind::Release => {
                     self.sends_batches = take_u32(&mut item.bytes)? >= BATCHES_FROM;
+                    // A node of an earlier release sends only the version.
+                    self.gate.sync_time_ms = take_u32(&mut item.bytes).unwrap_or(0);
                 }
                 Kind::Message
                 | Kind::Request

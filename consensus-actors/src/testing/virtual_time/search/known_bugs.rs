@@ -206,6 +206,9 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::AllCallsStart
         | KnownBug::EndsWaitBehindNewWork
         | KnownBug::TransactionsShareOneLane
+        | KnownBug::GroupFloodsLink
+        | KnownBug::SyncTimeUnreported
+        | KnownBug::AbandonedTransactionRuns
         | KnownBug::RepeatAlwaysOvertakes => false,
         // `scenarios/pbft.rs` shows these.
         KnownBug::RestartApprovesUnchecked | KnownBug::LogTimeUnreported => false,

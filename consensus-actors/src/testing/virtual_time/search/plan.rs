@@ -286,7 +286,7 @@ impl Plan {
         if turn % 32 == 22 && protocol != Protocol::Pbft {
             return Self::of_divergence(protocol, random);
         }
-        if turn % 32 == 26 && !protocol.is_leaderless() && !protocol.is_byzantine() {
+        if turn % 32 == 26 && !protocol.is_byzantine() {
             return overload::choose_plan(protocol, random);
         }
         let is_long = Protocol::ALL.contains(&protocol) && turn % 16 == 15;

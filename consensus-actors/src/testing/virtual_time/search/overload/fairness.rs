@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::callers::{Callers, Load, shop};
 use crate::{
@@ -77,4 +77,34 @@ pub(in super::super) async fn check_repeats(service: &Service) {
     let (_, repeated, ()) = tokio::join!(markets[0].book("hanging"), repeating, thawing);
     repeated.expect("the database is back");
     assert_eq!(markets[0].stalls.at("hanging").sales().await, Ok(1));
+}
+
+/// Makes more commands to one key than may run, while a transaction locks it for a while.
+pub(in super::super) async fn check_order(service: &Service) {
+    let market = service.markets().swap_remove(0);
+    let sell = async |number: u32| {
+        sleep(number * Duration::from_millis(5)).await;
+        market.stalls.at(shop(0)).sell("m".repeat(1_000)).deadline("30s").await
+    };
+    let locking = async {
+        sleep(Duration::from_millis(20)).await;
+        market.transfer("payer", &shop(0), 0).await.expect("the cluster serves");
+    };
+    let (answers, ()) = tokio::join!(join_all((0..200).map(sell)), locking);
+    let sales = Vec::from_iter(answers.into_iter().map(|sales| sales.expect("the cluster serves")));
+    assert!(sales.is_sorted(), "a command overtakes an earlier one: {sales:?}");
+}
+
+/// Lets a job queue many patient transactions for one key, and end without their answers.
+pub(in super::super) async fn check_abandoned(service: &Service) {
+    let market = service.markets().swap_remove(0);
+    let pay = |number: u64| {
+        let keys = [format!("job{number}"), shop(0)];
+        let sales = keys.map(|key| market.stalls.at(key).sell(String::new()));
+        market.stalls.transaction().calls(sales).key(number.to_string()).timeout("1h").commit()
+    };
+    let job = timeout(Duration::from_secs(1), join_all((0..1_000).map(pay)));
+    job.await.expect_err("the job takes longer");
+    sleep(Duration::from_secs(2)).await;
+    market.transfer("next", &shop(0), 0).await.expect("callers that have left keep others out");
 }

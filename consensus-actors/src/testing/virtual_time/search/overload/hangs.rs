@@ -1,4 +1,5 @@
-//! Checks that a database, a sink, a saga's service and a subscriber that hang delay no other work.
+//! Checks that a database, a sink, a saga's service and a subscriber that hang delay no other work,
+//! and that slow disks cost no call.
 
 use std::time::Duration;
 
@@ -7,11 +8,12 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{
     callers::{Callers, Load},
     market::{Market, Pickup, Shipment},
+    rates::terms,
 };
 use crate::{
     base::{runtime::join_all, sync::lock},
     saga::Saga,
-    testing::virtual_time::search::service::Service,
+    testing::virtual_time::{faults::Cluster, random::Random, search::service::Service},
 };
 
 /// How long work may take that needs nothing which hangs.
@@ -57,4 +59,28 @@ async fn announce(market: &Market) {
         let event = timeout(PROMPT, subscriber.try_next()).await;
         assert!(matches!(event, Ok(Ok(Some(_)))), "a subscriber waits for another one");
     }
+}
+
+/// Makes calls at a steady rate, while the time for a sync jumps about on all disks.
+pub(in super::super) async fn check_slow_disks(service: &Service, load: Load, random: &mut Random) {
+    tracing::info!(target: "phase", "the disks become slow");
+    for node in service.nodes() {
+        service.machines.network.set_rate(node, None);
+    }
+    let began = Instant::now();
+    let callers = Callers::new(service, load).await;
+    let slowing = async {
+        for _ in 0..15 {
+            sleep(Duration::from_secs(2)).await;
+            let sync_delay = Duration::from_millis(random.between(100, 1_400));
+            for node in service.nodes() {
+                service.machines.disk(node).set_sync_delay(sync_delay);
+            }
+        }
+    };
+    let terms_before = terms(&service.markets()[0]);
+    tokio::join!(callers.offer(1_500, Duration::from_secs(30)), slowing);
+    assert_eq!(terms(&service.markets()[0]), terms_before, "slow disks cause an election");
+    callers.await_answers().await;
+    callers.assert_served(began, Duration::from_secs(5), "with slow disks");
 }

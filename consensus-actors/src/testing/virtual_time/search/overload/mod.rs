@@ -42,8 +42,8 @@ pub(super) fn choose_plan(protocol: Protocol, random: &mut Random) -> Plan {
         sync_delay: Duration::from_millis(random.between(5, 40)),
         ..Bottlenecks::USUAL
     };
-    // Only Raft keeps one group from flooding a link that the leader of another group needs.
-    let groups = if protocol == Protocol::Raft { random.between(2, 4) } else { 1 };
+    // Without a leader, the first windows of all groups use each link, and must fit into a second.
+    let groups = if protocol.is_leaderless() { 2 } else { random.between(2, 4) };
     Plan { protocol, groups, ..bottlenecks.plan() }
 }
 
@@ -57,10 +57,15 @@ pub(super) fn slow_down(service: &Service) {
 
 pub(super) async fn play(service: &Rc<Service>, random: &mut Random) {
     slow_down(service);
+    service.machines.count("overload");
+    if service.plan.protocol.is_leaderless() {
+        // The guarantees about locks need a leader that sees all requests for them.
+        return rates::check(service, random.pick(&[Load::Commands, Load::RemoteCommands])).await;
+    }
     rates::check(service, random.pick(&Load::ALL)).await;
     fairness::check_reads(service).await;
     fairness::check_payout(service).await;
     fairness::check_repeats(service).await;
     hangs::check(service).await;
-    service.machines.count("overload");
+    fairness::check_abandoned(service).await;
 }

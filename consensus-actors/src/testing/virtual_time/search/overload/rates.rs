@@ -141,6 +141,6 @@ async fn total_sales(market: &Market) -> u64 {
     total
 }
 
-fn terms(market: &Market) -> Vec<u64> {
+pub(super) fn terms(market: &Market) -> Vec<u64> {
     market.node.shared.groups.all().values().map(|group| group.status().term).collect()
 }

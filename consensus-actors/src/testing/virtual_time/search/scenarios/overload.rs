@@ -83,6 +83,58 @@ fn soak_rate_would_fall_without_gates() {
     commands_keep_their_rate();
 }
 
+// Goal: disks that become slow and erratic are not taken for an overload.
+#[test]
+fn slow_disks_refuse_nothing() {
+    for load in [Load::Commands, Load::RemoteCommands] {
+        on_slow_cluster(async move |service| {
+            hangs::check_slow_disks(service, load, &mut Random::new(1)).await;
+        });
+    }
+}
+
+#[test]
+#[should_panic(expected = "with slow disks")]
+fn slow_disks_would_pass_for_overload() {
+    KnownBug::put_back(Some(KnownBug::SyncTimeUnreported));
+    slow_disks_refuse_nothing();
+}
+
+// Goal: the waiting transactions of a job that has ended keep no other caller out.
+#[test]
+fn abandoned_transactions_leave() {
+    on_slow_cluster(async |service| fairness::check_abandoned(service).await);
+}
+
+#[test]
+#[should_panic(expected = "callers that have left")]
+fn abandoned_transactions_would_run() {
+    KnownBug::put_back(Some(KnownBug::AbandonedTransactionRuns));
+    abandoned_transactions_leave();
+}
+
+// Goal: other protocols keep the rate too, because their groups take turns on a link.
+#[test]
+fn soak_other_protocols_keep_their_rate() {
+    for protocol in [Protocol::MultiPaxos, Protocol::EPaxos] {
+        let plan = Plan { protocol, ..Bottlenecks::USUAL.plan() };
+        with_plan(plan, async |service| rates::check(service, Load::Commands).await);
+    }
+}
+
+#[test]
+#[should_panic(expected = "the overload causes an election")]
+fn soak_one_group_would_flood_a_link() {
+    KnownBug::put_back(Some(KnownBug::GroupFloodsLink));
+    soak_other_protocols_keep_their_rate();
+}
+
+// Goal: commands to one key keep their order while locks on it move them between lanes.
+#[test]
+fn waiting_commands_keep_their_order() {
+    on_slow_cluster(async |service| fairness::check_order(service).await);
+}
+
 fn check_endings(plan: Plan, seconds: u64) {
     with_plan(plan, async move |service| {
         let callers = Callers::new(service, Load::Commands).await;
