@@ -66,7 +66,8 @@ impl Admission {
         let slots = slots_of(plan);
         let common_lane = lane_for(unreliable_participants(plan));
         let lane_of = |slot: usize| common_lane.wrapping_add(1 + slot as u32);
-        let contenders_min = self.key_users.contenders_min(common_lane);
+        let has_queue = self.gate.has_queue(common_lane);
+        let contenders_min = self.key_users.contenders_min(common_lane, has_queue);
         let is_busy =
             |slot: &usize| users_of(*slot) >= contenders_min || self.gate.is_in_use(lane_of(*slot));
         let busy_slots = slots.iter().copied().filter(is_busy);

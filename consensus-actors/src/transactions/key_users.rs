@@ -14,6 +14,9 @@ const KINDS: usize = 256;
 /// A key is busy when so many transactions use it.
 const CONTENDERS_MIN: u32 = 16;
 
+/// Fewer suffice while transactions wait, because a short queue holds only a few for each key.
+const CONTENDERS_IN_QUEUE_MIN: u32 = 6;
+
 /// They must also be one in so many of their kind, or a long queue would make all keys busy.
 const SHARE_DIVISOR: u32 = 32;
 
@@ -47,10 +50,11 @@ impl KeyUsers {
     }
 
     /// Returns how many users make a key busy for a transaction of this kind.
-    pub(super) fn contenders_min(&self, kind: u32) -> u32 {
+    pub(super) fn contenders_min(&self, kind: u32, has_queue: bool) -> u32 {
         let by_share = self.of_kind(kind).load(Ordering::Relaxed) / SHARE_DIVISOR;
         let by_chance = CHANCE_FACTOR * self.sum_of_slots.load(Ordering::Relaxed) / SLOTS as u32;
-        CONTENDERS_MIN.max(by_share).max(by_chance)
+        let least = if has_queue { CONTENDERS_IN_QUEUE_MIN } else { CONTENDERS_MIN };
+        least.max(by_share).max(by_chance)
     }
 
     pub(super) fn add(self: &Arc<Self>, kind: u32, slots: Vec<usize>) -> KeyUse {
@@ -88,9 +92,9 @@ mod tests {
         let users = KeyUsers::new();
         let pay = |number: usize| users.add(0, vec![number % 20, 100 + number % 500]);
         let queue = Vec::from_iter((0..20_000).map(pay));
-        assert!((users.of(100) + 1..=users.of(0)).contains(&users.contenders_min(0)));
-        assert!(users.contenders_min(1) < 128);
+        assert!((users.of(100) + 1..=users.of(0)).contains(&users.contenders_min(0, false)));
+        assert!(users.contenders_min(1, false) < 128);
         drop(queue);
-        assert_eq!((users.of(0), users.contenders_min(0)), (0, CONTENDERS_MIN));
+        assert_eq!((users.of(0), users.contenders_min(0, false)), (0, CONTENDERS_MIN));
     }
 }

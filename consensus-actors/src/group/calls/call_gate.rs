@@ -22,6 +22,9 @@ use crate::{base::known_bugs::KnownBug, telemetry::recorder::GateMetrics};
 /// waited are rounded down to a multiple of this.
 const DEADLINE_STEP: Duration = Duration::from_millis(20);
 
+/// A query may wait for several rounds of heartbeats, whose answers each wait for a sync.
+const SYNCS_OF_QUERY: u32 = 3;
+
 #[derive(Default)]
 pub(crate) struct CallGate {
     gate: Gate<PendingCall>,
@@ -103,11 +106,12 @@ impl CallGate {
     ) -> Result<(), Demand> {
         if call.is_new_work() && !KnownBug::AllCallsStart.is_back() {
             let bytes = operation(&call.ask).len();
+            let syncs = if matches!(call.ask, Ask::Query { .. }) { SYNCS_OF_QUERY } else { 1 };
             let mut demand = Demand {
                 lane: call.common_lane(),
                 key: 0,
                 calls_service: false,
-                disk_time_ms: self.sync_time_ms,
+                disk_time_ms: syncs * self.sync_time_ms,
                 bytes,
                 timeout,
             };
@@ -159,7 +163,7 @@ impl CallGate {
     }
 
     /// Frees the place of a call that has ended.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn finish(&mut self, now: Time, caller: &mut Responder, ending: Ending) {
         if let Some(permit) = caller.permit.take() {
             self.gate.finish(now, permit, ending);

@@ -86,6 +86,10 @@ impl TaskGate {
         self.reports.as_ref().map_or(0, Reports::sync_time_ms).into()
     }
 
+    pub(crate) fn has_queue(&self, lane: u32) -> bool {
+        lock(&self.state).gate.has_queue(lane)
+    }
+
     pub(crate) fn is_in_use(&self, lane: u32) -> bool {
         lock(&self.state).gate.is_in_use(lane)
     }

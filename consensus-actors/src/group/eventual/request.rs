@@ -33,6 +33,7 @@ pub(crate) struct EventualOptions {
 
 impl EventualOptions {
     /// Checks a call to a group with a log, and gives a query the level of its session token.
+    #[inline(always)]
     pub(crate) fn apply_to_log(
         &self,
         ask: &mut Ask,

@@ -228,7 +228,8 @@ impl ReplicaHost {
             thread.stop();
         }
         // At the end of time, no waiting call can start.
-        for call in self.gate.release(Time::MAX).refused {
+        let released = self.gate.release(Time::MAX);
+        for call in released.refused.into_iter().chain(released.expired) {
             call.refuse(Error::stopping(Outcome::NotApplied));
         }
         for caller in self.server.drain_callers() {

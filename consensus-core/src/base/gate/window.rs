@@ -55,7 +55,7 @@ const TIMEOUTS_OF_OVERLOAD: u64 = 4;
 const RISING_ROUNDS_OF_OVERLOAD: u32 = 3;
 
 /// Longer timeouts count as this one, so that a single call cannot dominate their mean.
-const TIMEOUT_MAX: Duration = Duration::from_secs(60);
+const TIMEOUT_SECONDS_MAX: u64 = 60;
 
 /// The part of a window that a call has.
 #[derive(Clone, Copy, Debug)]
@@ -180,7 +180,8 @@ impl Window {
         let cost = cost_of(demand);
         self.load += cost;
         self.calls += 1;
-        let timeout_ms = demand.timeout.min(TIMEOUT_MAX).as_millis() as u16;
+        let seconds = demand.timeout.as_secs().min(TIMEOUT_SECONDS_MAX) as u16;
+        let timeout_ms = 1_000 * seconds + demand.timeout.subsec_millis() as u16;
         Share { started: now, load: self.load as u32, timeout_ms, cost: cost as u16 }
     }
 

@@ -5,6 +5,9 @@
 //!
 //! A distant follower, or one with a slow disk, answers late whatever it is sent. So the limit
 //! grows for as long as that makes the answers no later.
+//!
+//! A follower that has missed entries begins with the lowest limit. Otherwise the first Append
+//! could block a slow link for so long that the follower seems lost again.
 
 use std::hash::{Hash, Hasher};
 
@@ -31,6 +34,8 @@ pub(super) struct LagLimit {
     /// How many intervals the first answer under this limit has taken.
     first_delay: Option<u32>,
     late_answers: u32,
+    /// Whether the limit has begun at its lowest, and doubles until an answer is late.
+    is_starting: bool,
     /// One Append at a time is timed.
     timed: Option<Timed>,
     /// For how many more intervals the follower counts as slow.
@@ -52,6 +57,12 @@ impl LagLimit {
         self.bytes_max() / APPENDS_MIN
     }
 
+    /// Begins again with the lowest limit.
+    pub(super) fn restart(&mut self) {
+        let slow_for = self.slow_for;
+        *self = Self { bytes_max: Some(BYTES_MIN), is_starting: true, slow_for, ..Self::default() };
+    }
+
     pub(super) fn on_sent(&mut self, last: Index) {
         self.timed.get_or_insert(Timed { last, intervals: 0 });
     }
@@ -63,9 +74,13 @@ impl LagLimit {
             self.first_delay = Some(timed.intervals);
             return;
         };
+        // The first answer may have waited behind the backlog of other groups.
+        self.first_delay = Some(first_delay.min(timed.intervals.saturating_add(1)));
         if timed.intervals <= first_delay + self.late_answers / LATE_ANSWERS_PER_INTERVAL {
-            *bytes_max = bytes_max.saturating_add(*bytes_max / 4);
+            let growth = if self.is_starting { *bytes_max } else { *bytes_max / 4 };
+            *bytes_max = bytes_max.saturating_add(growth);
         } else {
+            self.is_starting = false;
             self.late_answers += 1;
         }
     }

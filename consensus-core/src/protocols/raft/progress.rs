@@ -186,6 +186,7 @@ impl Progress {
 
     /// Goes back to where the logs may agree and probes from there.
     pub(super) fn on_conflict(&mut self, agree: Index) {
+        self.lag_limit.restart();
         self.next = agree.max(self.matched).next();
         self.mode = ReplicationMode::Probe { sent: false };
         self.age = 0;
@@ -200,8 +201,6 @@ impl Progress {
     pub(super) fn on_interval(&mut self, committed: Index) {
         if let ReplicationMode::Replicate { bytes, .. } = self.mode {
             self.lag_limit.on_interval(bytes, self.matched >= committed);
-        } else {
-            self.lag_limit.on_interval(0, false);
         }
         if !self.repeat_delay.on_interval() {
             return;
@@ -320,5 +319,24 @@ impl Progress {
             self.next = self.matched.next();
             self.mode = ReplicationMode::Probe { sent: false };
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // Goal: a follower that seemed lost gets short Appends, and long ones once it answers quickly.
+    #[test]
+    fn lost_follower_starts_slowly() {
+        let mut progress = Progress::new(Index::ZERO);
+        progress.on_silent();
+        progress.on_interval(Index(1_000));
+        assert_eq!(progress.append_bytes_max(), 2 << 10);
+        for index in (1..=11).map(Index) {
+            progress.on_sent(index, progress.append_bytes_max());
+            progress.on_matched(index);
+        }
+        assert_eq!(progress.append_bytes_max(), 1 << 20);
     }
 }

@@ -42,6 +42,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 
     /// Returns whether a transaction has locked a part of the state.
+    #[inline]
     pub fn has_locks(&self) -> bool {
         self.transactions.has_locks()
     }

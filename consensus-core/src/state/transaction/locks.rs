@@ -68,6 +68,7 @@ pub struct LockTable {
 
 impl LockTable {
     /// Returns whether nothing is locked.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.whole.is_none() && self.keys.is_empty()
     }

@@ -113,6 +113,7 @@ impl TransactionTable {
     }
 
     /// Returns whether a part of the state is locked.
+    #[inline]
     pub(crate) fn has_locks(&self) -> bool {
         !self.locks.is_empty()
     }
