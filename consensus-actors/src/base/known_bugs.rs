@@ -117,6 +117,8 @@ pub(crate) enum KnownBug {
     AssumedMembersCount,
     /// A snapshot is pruned while a worker restores a replica from it.
     SnapshotPrunedWhileRead,
+    /// `snapshot save` answers before the journal names the snapshot.
+    SnapshotAnsweredUnrecorded,
     /// A node that has lost its disk, and starts without `peers`, serves as a cluster of its own.
     WipedNodeServesAlone,
     /// Initial nodes that have got no copy of a restored directory serve as an empty cluster.

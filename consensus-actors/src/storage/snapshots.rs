@@ -76,6 +76,9 @@ struct SnapshotDir {
     on_disk: Option<OnArchiveEvent>,
     /// The snapshots that workers are reading. The protocol may have moved on to later ones.
     being_read: Vec<Weak<Manifest>>,
+    /// The index of the snapshot with which a restart would begin.
+    restart_index: Index,
+    awaiting_record: Vec<AwaitRecord>,
 }
 
 /// The actor that manages the snapshots of all groups of a node.
@@ -130,6 +133,10 @@ impl Archive {
                 dir.reports.report(Report::Stored { from, snapshot, next, whole });
             }
             Order::Prune { mut used } => {
+                // A protocol prunes once its journal names the newest of these.
+                dir.restart_index =
+                    used.iter().map(|id| id.index).fold(dir.restart_index, Ord::max);
+                dir.answer_recorded();
                 if !KnownBug::SnapshotPrunedWhileRead.is_back() {
                     let being_read = dir.being_read.iter().filter_map(Weak::upgrade);
                     used.extend(being_read.map(|manifest| manifest.id()));
@@ -153,6 +160,13 @@ impl SnapshotDir {
         self.being_read.retain(|manifest| manifest.strong_count() > 0);
         self.being_read.extend(manifests.iter().map(Arc::downgrade));
         manifests
+    }
+
+    fn answer_recorded(&mut self) {
+        let restart_index = self.restart_index;
+        for waiter in self.awaiting_record.extract_if(.., |waiter| waiter.index <= restart_index) {
+            (waiter.done)();
+        }
     }
 
     fn publish_list(&self) {
@@ -247,6 +261,14 @@ pub(crate) struct Save {
     pub(crate) done: Box<dyn FnOnce(Option<Saved>) + Send>,
 }
 
+/// Waits until the journal has recorded a snapshot at this index or later. Before that, a restart
+/// would apply the entries in the snapshot again, perhaps with another release of the program.
+pub(crate) struct AwaitRecord {
+    pub(crate) group: GroupId,
+    pub(crate) index: Index,
+    pub(crate) done: Box<dyn FnOnce() + Send>,
+}
+
 /// Restores a replica from a snapshot, to replace the current one.
 pub(crate) struct Restore {
     pub(crate) group: GroupId,
@@ -299,6 +321,10 @@ impl Message for Save {
     type Result = ();
 }
 
+impl Message for AwaitRecord {
+    type Result = ();
+}
+
 impl Message for Restore {
     type Result = ();
 }
@@ -340,9 +366,18 @@ impl Handler<Open> for Archive {
             tracing::error!(group = %name, %file, "a damaged snapshot is ignored");
         }
         let covered = cut.as_ref().map(|cut| cut.index).unwrap_or_default();
-        let being_read = Vec::new();
-        let mut dir =
-            SnapshotDir { state, name, store, keep, reports, listener, on_disk, being_read };
+        let mut dir = SnapshotDir {
+            state,
+            name,
+            store,
+            keep,
+            reports,
+            listener,
+            on_disk,
+            being_read: Vec::new(),
+            restart_index: covered,
+            awaiting_record: Vec::new(),
+        };
         let manifests = dir.begin_reading(&|manifest| manifest.cut.index >= covered);
         dir.publish_list();
         let on_disk = dir.on_disk.clone();
@@ -489,6 +524,17 @@ impl Handler<Save> for Archive {
             };
             archive.do_send(Written { group, written: write(), done });
         }));
+    }
+}
+
+impl Handler<AwaitRecord> for Archive {
+    type Result = ();
+
+    fn handle(&mut self, waiter: AwaitRecord, _: &mut Self::Context) {
+        if let Some(dir) = self.groups.get_mut(&waiter.group) {
+            dir.awaiting_record.push(waiter);
+            dir.answer_recorded();
+        }
     }
 }
 

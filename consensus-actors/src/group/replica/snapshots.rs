@@ -21,8 +21,11 @@ use tokio::sync::oneshot;
 
 use super::{Job, ReplicaContext, ReplicaHandle, ReplicaHost, standby::Standby};
 use crate::{
-    base::error::{Code, Error, Result},
-    storage::snapshots::{OnRestored, Relay, Restore, Save, SaveState},
+    base::{
+        error::{Code, Error, Result},
+        known_bugs::KnownBug,
+    },
+    storage::snapshots::{AwaitRecord, OnRestored, Relay, Restore, Save, SaveState},
     surroundings::{Platform, Workers},
 };
 
@@ -226,7 +229,7 @@ impl ReplicaHost {
         for (index, waiter) in waiters {
             match saved {
                 Some(saved) if saved.id.index >= index => {
-                    waiter.send(Ok(saved.clone())).ok();
+                    self.answer_once_recorded(waiter, saved.clone());
                 }
                 // This snapshot was requested earlier and is too old for the caller.
                 Some(_) => self.snapshots.waiters.push((index, waiter)),
@@ -244,6 +247,20 @@ impl ReplicaHost {
         }
         if !self.snapshots.waiters.is_empty() {
             self.context.protocol.take_snapshot();
+        }
+    }
+
+    /// Answers a caller as soon as a restart would begin with its snapshot.
+    fn answer_once_recorded(&self, waiter: oneshot::Sender<Result<Saved>>, saved: Saved) {
+        let index = saved.id.index;
+        let done: Box<dyn FnOnce() + Send> = Box::new(move || drop(waiter.send(Ok(saved))));
+        // A replica on disk loads its last checkpoint in any case. Under PBFT a quorum chooses the
+        // snapshot, and may never agree on this one.
+        let needs_record = self.on_disk.is_none() && self.server.config().faulty_max.is_none();
+        if needs_record && !KnownBug::SnapshotAnsweredUnrecorded.is_back() {
+            self.context.archive.do_send(AwaitRecord { group: self.context.storage, index, done });
+        } else {
+            done();
         }
     }
 

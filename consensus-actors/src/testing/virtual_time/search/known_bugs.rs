@@ -177,6 +177,8 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         | KnownBug::StoppedReplicaCounts
         | KnownBug::StalledDiskCounts
         | KnownBug::IdleDiskUnprobed => false,
+        // `scenarios/updates.rs` shows this.
+        KnownBug::SnapshotAnsweredUnrecorded => false,
         // `archive.rs` shows this.
         KnownBug::SnapshotPrunedWhileRead => false,
         // `scenarios/directories.rs` shows these.

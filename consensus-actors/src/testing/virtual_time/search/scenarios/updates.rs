@@ -206,6 +206,52 @@ fn nested_field_would_go_unnoticed() {
     nested_field_is_compared_at_the_switch();
 }
 
+// Goal: after `snapshot save`, a new release applies no earlier command again, even after a crash.
+#[test]
+fn saved_snapshot_is_used_after_a_crash() {
+    for protocol in [Protocol::Raft, Protocol::MultiPaxos, Protocol::EPaxos] {
+        run(Plan { protocol, ..Plan::lean(3) }, async |service, _| {
+            host_old_order(&service).await;
+            service.machines.disk(1).set_sync_delay(Duration::from_millis(50));
+            let group = groups(&service.running(1), ORDER).remove(0);
+            group.read_index().await.expect("the group serves");
+            // The record of the snapshot then has to wait for the sync of an entry.
+            let keeping_journal_busy = async {
+                loop {
+                    send(&service.running(2), ORDER, operation(None, "annotate", &[])).await.ok();
+                }
+            };
+            let saving = async {
+                sleep(Duration::from_millis(200)).await;
+                group.take_snapshot().await.expect("there is room");
+            };
+            tokio::select! {
+                biased;
+                () = saving => {}
+                () = keeping_journal_busy => {}
+            }
+            service.machines.crash(1, true);
+            service.restart(1);
+            let hosted = on_node(&service, 1, async |node| node.host::<Order>(ORDER).await);
+            hosted.await.expect("the release reads the data");
+
+            update_order(&service, 2).await;
+            update_order(&service, 3).await;
+            let status = &groups(&service.running(1), ORDER).remove(0).log.status;
+            let compared = async || status.comparison().ok_or_else(|| "none yet".to_owned());
+            let (_, verdict) = eventually("the comparison", compared).await;
+            assert_eq!(verdict, Verdict::Agrees, "the new release has applied a command again");
+        });
+    }
+}
+
+#[test]
+#[should_panic(expected = "applied a command again")]
+fn saved_snapshot_would_be_passed_over() {
+    KnownBug::put_back(Some(KnownBug::SnapshotAnsweredUnrecorded));
+    saved_snapshot_is_used_after_a_crash();
+}
+
 /// Updates all nodes to a release that converts the meters, once those have paused for a change.
 /// Then follows the advice of `doctor` on the first `rolled_back` nodes.
 async fn update_during_pause(service: &Rc<Service>, rolled_back: u64) {
