@@ -23,7 +23,7 @@ use crate::{
     group::calls::{
         hangup::Hangup,
         source::Source,
-        task_gate::{Entrance, Place, TaskGate},
+        task_gate::{Entrance, Lanes, Place, TaskGate},
     },
     net::transport::Reports,
     telemetry::recorder::GateMetrics,
@@ -62,27 +62,17 @@ impl Admission {
 
     /// Lets a transaction run or wait, or refuses it.
     pub(super) fn admit(&self, plan: &Plan, timeout: Duration) -> Result<Admitted> {
-        let users_of = |slot: usize| self.key_users.of(slot);
         let slots = slots_of(plan);
-        let common_lane = lane_for(unreliable_participants(plan));
-        let lane_of = |slot: usize| common_lane.wrapping_add(1 + slot as u32);
-        let has_queue = self.gate.has_queue(common_lane);
-        let contenders_min = self.key_users.contenders_min(common_lane, has_queue);
-        let is_busy =
-            |slot: &usize| users_of(*slot) >= contenders_min || self.gate.is_in_use(lane_of(*slot));
-        let busy_slots = slots.iter().copied().filter(is_busy);
-        let lane = busy_slots.max_by_key(|slot| users_of(*slot)).map_or(common_lane, lane_of);
-        let mut bytes = plan.branches.iter().map(Branch::bytes).sum();
-        if lane != common_lane {
-            bytes += BUSY_KEY_WEIGHT_BYTES;
-        }
-        let busiest = slots.iter().max_by_key(|slot| users_of(**slot));
-        let key = busiest.map_or(0, |slot| *slot as u32);
-        let disk_time_ms = self.disk_time_ms();
-        self.enter(
-            Demand { lane, key, calls_service: plan.has_services(), disk_time_ms, bytes, timeout },
-            self.key_users.add(common_lane, slots),
-        )
+        let busiest = slots.iter().max_by_key(|slot| self.key_users.of(**slot));
+        let demand = Demand {
+            lane: lane_for(unreliable_participants(plan)),
+            key: busiest.map_or(0, |slot| *slot as u32),
+            calls_service: plan.has_services(),
+            disk_time_ms: self.disk_time_ms(),
+            bytes: plan.branches.iter().map(Branch::bytes).sum(),
+            timeout,
+        };
+        self.enter(demand, slots)
     }
 
     /// Does the same for a transaction without a group.
@@ -103,7 +93,7 @@ impl Admission {
         let disk_time_ms = self.disk_time_ms();
         self.enter(
             Demand { lane, key: 0, calls_service: true, disk_time_ms, bytes, timeout },
-            self.key_users.add(lane, Vec::new()),
+            Vec::new(),
         )
     }
 
@@ -111,11 +101,31 @@ impl Admission {
         SYNCS * self.gate.sync_time_ms()
     }
 
-    fn enter(&self, mut demand: Demand, key_use: KeyUse) -> Result<Admitted> {
+    /// Moves a transaction from its common lane to that of its busiest key, if any key is busy.
+    fn choose_lane(&self, lanes: &Lanes, common: Demand, slots: &[usize]) -> Demand {
         if KnownBug::TransactionsShareOneLane.is_back() {
-            demand.lane = 0;
+            return Demand { lane: 0, ..common };
         }
-        let entrance = self.gate.enter(demand).ok_or_else(overloaded)?;
+        let users_of = |slot: &usize| self.key_users.of(*slot);
+        let lane_of = |slot: usize| common.lane.wrapping_add(1 + slot as u32);
+        let contenders_min =
+            self.key_users.contenders_min(common.lane, lanes.has_queue(common.lane));
+        let is_busy =
+            |slot: &usize| users_of(slot) >= contenders_min || lanes.is_in_use(lane_of(*slot));
+        match slots.iter().copied().filter(is_busy).max_by_key(users_of) {
+            Some(slot) => Demand {
+                lane: lane_of(slot),
+                bytes: common.bytes + BUSY_KEY_WEIGHT_BYTES,
+                ..common
+            },
+            None => common,
+        }
+    }
+
+    fn enter(&self, demand: Demand, slots: Vec<usize>) -> Result<Admitted> {
+        let entrance = self.gate.enter_with(|lanes| self.choose_lane(lanes, demand, &slots));
+        let entrance = entrance.ok_or_else(overloaded)?;
+        let key_use = self.key_users.add(demand.lane, slots);
         Ok(Admitted { entrance, key_use, timeout: demand.timeout, hangup: Hangup::current() })
     }
 }

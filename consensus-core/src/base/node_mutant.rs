@@ -162,4 +162,7 @@ crate::base::bug_switch::mutants! {
     /// A request that needs several keys waits until all are free by chance.
     NoReservations = "node-no-reservations", "payout_would_starve",
         "a large transaction gets its turn among small ones";
+    /// In a group without a leader, each node has its own queue for locks.
+    NoArbiter = "node-no-arbiter", "payout_would_starve_without_an_arbiter",
+        "a large transaction gets its turn under EPaxos";
 }

@@ -10,6 +10,14 @@ use std::time::Duration;
 /// With the default heartbeat, this adds about six seconds.
 const EXTRA_HEARTBEATS_MAX: u32 = 63;
 
+/// What a group is assumed to get of a busy link in one heartbeat interval.
+const BYTES_PER_HEARTBEAT: usize = 1 << 10;
+
+/// Returns for how many heartbeat intervals unanswered bytes may still be queued on a busy link.
+pub(crate) fn heartbeats_to_carry(bytes: usize) -> u32 {
+    u32::try_from(bytes / BYTES_PER_HEARTBEAT).unwrap_or(u32::MAX)
+}
+
 #[derive(Clone, Copy, Debug, Default, Hash)]
 pub(crate) struct Patience {
     extra_heartbeats: u32,

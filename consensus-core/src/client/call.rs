@@ -11,7 +11,7 @@ use crate::{
         time::{Time, WallTime},
     },
     contract::{error::Outcome, membership::voters::NodeId, read::ReadLevel},
-    state::replica::{BodyRef, EnvelopeRef, RequestId, SessionId},
+    state::replica::{BodyRef, EnvelopeRef, GroupCommand, RequestId, SessionId},
 };
 
 /// The request of a caller.
@@ -234,6 +234,16 @@ impl<W> Call<W> {
 
     pub(super) fn is_query(&self) -> bool {
         matches!(self.ask, Some(Ask::Query { .. }))
+    }
+
+    /// Returns whether the next attempt should go to the arbiter of a group without a leader. After
+    /// a refusal or a lost attempt it should not, because the arbiter may have failed.
+    #[cold]
+    pub(super) fn contends_for_locks(&self) -> bool {
+        if self.is_locked {
+            return self.open.is_empty() && (self.leader_only || !self.is_query());
+        }
+        self.sent == 0 && GroupCommand::is_transaction(&self.command())
     }
 
     /// Returns the error for the caller at the deadline. `denied` reports the command as not

@@ -195,6 +195,11 @@ impl<W> Client<W> {
         }
     }
 
+    /// Sets the node that gets the entries of transactions, and calls that were refused as locked.
+    pub(crate) fn set_arbiter(&mut self, node: Option<NodeId>) {
+        self.routing.arbiter = node;
+    }
+
     /// Returns whether no call is in flight. Then [`Client::tick`] has no effect.
     pub fn is_idle(&self) -> bool {
         self.calls.len() == 0 && self.batch.callers.is_empty()

@@ -12,11 +12,16 @@ pub(super) struct Routing {
     pub(super) local: Option<NodeId>,
     /// A replica that takes queries while no leader is known.
     pub(super) reachable: Option<NodeId>,
+    /// In a group without a leader: the node at which all nodes queue for locks.
+    pub(super) arbiter: Option<NodeId>,
 }
 
 impl Routing {
     /// Returns the node that gets a call; `None` if there is none for it at present.
     pub(super) fn target_of<W>(&self, call: &Call<W>) -> Option<NodeId> {
+        if self.arbiter.is_some() && call.contends_for_locks() {
+            return self.arbiter;
+        }
         let reads = |_: &NodeId| call.is_query() && !call.leader_only;
         let follower = || self.reachable.filter(reads);
         self.local.filter(reads).or(self.leader).or_else(follower)

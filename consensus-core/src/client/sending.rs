@@ -160,12 +160,13 @@ impl<W> Client<W> {
         }
         let Some(request) = call.request() else { return };
 
+        let is_answer_certain = routing.local == Some(to) && call.is_query();
         call.open.insert(attempt);
         // Only unanswered attempts extend the wait. A leader that answers, even with a refusal,
         // loses no requests.
         let lost = call.open.unanswered() - 1;
         let time_limit = self.retry_times.retry_after * 2_u32.pow(lost.min(5));
-        call.due = (!routing.is_local(call)).then_some(now + time_limit);
+        call.due = (!is_answer_certain).then_some(now + time_limit);
         call.sent += 1;
         call.first_target.get_or_insert(to);
         out.push(ClientEffect::Request { to, attempt, call: id, request });

@@ -182,6 +182,12 @@ pub trait NodeView {
         true
     }
 
+    /// Returns the node that the protocol's status names as the leader.
+    #[doc(hidden)]
+    fn named_leader(&self) -> Option<NodeId> {
+        None
+    }
+
     /// Returns whether a peer can be reached.
     fn is_present(&self, peer: NodeId) -> bool;
     /// Returns whether a backup holds back new commands.

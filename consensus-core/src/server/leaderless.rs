@@ -7,9 +7,10 @@ use bytes::Bytes;
 
 use super::{Now, ProtocolInput, Server, tickets::Requester};
 use crate::{
+    base::node_mutant::Mutant as NodeMutant,
     client::Admin,
     contract::{
-        membership::change::ChangeError,
+        membership::{change::ChangeError, voters::NodeId},
         process::Ticket,
         read::{Read, ReadLevel},
     },
@@ -23,6 +24,17 @@ impl<C, R> Server<C, R> {
     /// Returns whether this node does the work that needs one node. Two may do so for a moment.
     pub(super) fn is_on_duty(&self, now: Now<'_>) -> bool {
         !self.config.is_leaderless || now.node.is_named_leader()
+    }
+
+    /// Returns the peer at which this node's requests queue for locks. Only a node that sees all of
+    /// them can give each its turn. While nothing is locked, they are spared that detour.
+    pub(super) fn arbiter(&self, now: Now<'_>) -> Option<NodeId> {
+        let is_needed = self.leads() && self.replica.has_locks();
+        if !is_needed || self.replica.node_bugs.has(NodeMutant::NoArbiter) {
+            return None;
+        }
+        let on_duty = now.node.named_leader()?;
+        (on_duty != self.config.node && now.node.is_present(on_duty)).then_some(on_duty)
     }
 
     #[inline]

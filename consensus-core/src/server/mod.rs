@@ -500,6 +500,9 @@ impl<C, R> Server<C, R> {
     fn flush_client(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
         let stamp = self.stamps.latest();
         if !self.client.is_idle() {
+            if self.config.is_leaderless {
+                self.client.set_arbiter(self.arbiter(now));
+            }
             self.client.flush(now.time, stamp, &mut self.unsent.client);
         }
         // Requests that are refused at once produce new effects.

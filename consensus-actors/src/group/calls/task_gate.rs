@@ -42,9 +42,11 @@ pub(crate) struct TaskGate {
     reports: Option<Reports>,
 }
 
+/// Dropping a sender refuses its task.
+pub(crate) type Lanes = Gate<oneshot::Sender<Place>>;
+
 struct State {
-    /// Dropping a sender refuses its task.
-    gate: Gate<oneshot::Sender<Place>>,
+    gate: Lanes,
     is_ticking: bool,
     metrics: GateMetrics,
 }
@@ -86,20 +88,21 @@ impl TaskGate {
         self.reports.as_ref().map_or(0, Reports::sync_time_ms).into()
     }
 
-    pub(crate) fn has_queue(&self, lane: u32) -> bool {
-        lock(&self.state).gate.has_queue(lane)
-    }
-
-    pub(crate) fn is_in_use(&self, lane: u32) -> bool {
-        lock(&self.state).gate.is_in_use(lane)
-    }
-
     /// Starts a task, or lets it wait. Returns `None` if it is refused.
     pub(crate) fn enter(self: &Arc<Self>, demand: Demand) -> Option<Entrance> {
+        self.enter_with(|_| demand)
+    }
+
+    /// Does the same for a task whose lane depends on which lanes are in use.
+    pub(crate) fn enter_with(
+        self: &Arc<Self>,
+        demand_at: impl FnOnce(&Lanes) -> Demand,
+    ) -> Option<Entrance> {
         if KnownBug::AllCallsStart.is_back() {
             return Some(Entrance::Started(self.place(None, None)));
         }
         let mut state = lock(&self.state);
+        let demand = demand_at(&state.gate);
         let now = self.now();
         if let Some(permit) = state.gate.try_start(now, demand) {
             return Some(Entrance::Started(self.place(Some(permit), None)));

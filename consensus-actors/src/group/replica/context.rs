@@ -148,7 +148,11 @@ impl NodeView for ReplicaContext {
     }
 
     fn is_named_leader(&self) -> bool {
-        self.group_status.read().0.leader == Some(self.node)
+        self.named_leader() == Some(self.node)
+    }
+
+    fn named_leader(&self) -> Option<NodeId> {
+        self.group_status.read().0.leader
     }
 
     fn is_paused(&self) -> bool {

@@ -78,50 +78,48 @@ impl LookupPlan {
 
     /// Reads one page of keys with their encoded answers. Only the last page can be empty.
     #[inline(never)]
-    pub(crate) fn page(mut self) -> Pending<EncodedPage> {
-        let first_root = Arc::clone(&self.roots[0]);
-        Box::pin(run_admitted(
-            first_root,
-            ALL_REGIONS,
-            self.deadline,
-            move |time_left| async move {
-                self.deadline = time_left;
-                check_limit(self.limit)?;
-                self.request.limit = Some(self.limit);
-                self.skip_earlier_pages()?;
-                let mut page = self.ask_all_regions().await?;
-                // A group stops after so many entries, even if it has skipped all of them.
-                while page.entries.is_empty()
-                    && let Some(resume_after) = &page.resume_after
-                {
-                    self.request.unread.keep_after(resume_after, self.request.order);
-                    page = self.ask_all_regions().await?;
-                }
-                let next = page
-                    .resume_after
-                    .map(|entry| URL_SAFE_NO_PAD.encode(self.cursor_head() + &entry));
-                let entries = page.entries.into_iter();
-                let items =
-                    entries.map(|(entry, answer)| (key_of_entry(&entry).to_owned(), answer));
-                Ok(Page { items: items.collect(), next })
-            },
-        ))
+    pub(crate) fn page(self) -> Pending<EncodedPage> {
+        Box::pin(self.when_admitted(Self::read_page))
     }
 
     /// Counts the keys on all remaining pages.
     #[inline(never)]
-    pub(crate) fn count(mut self) -> Pending<u64> {
+    pub(crate) fn count(self) -> Pending<u64> {
+        Box::pin(self.when_admitted(Self::read_count))
+    }
+
+    async fn when_admitted<T, F: Future<Output = Result<T>>>(
+        self,
+        read: fn(Self) -> F,
+    ) -> Result<T> {
         let first_root = Arc::clone(&self.roots[0]);
-        Box::pin(run_admitted(
-            first_root,
-            ALL_REGIONS,
-            self.deadline,
-            move |time_left| async move {
-                self.deadline = time_left;
-                self.skip_earlier_pages()?;
-                Ok(self.ask_all_regions().await?.count)
-            },
-        ))
+        let deadline = self.deadline;
+        let read_within = move |deadline| read(Self { deadline, ..self });
+        run_admitted(first_root, ALL_REGIONS, deadline, read_within).await
+    }
+
+    async fn read_page(mut self) -> Result<EncodedPage> {
+        check_limit(self.limit)?;
+        self.request.limit = Some(self.limit);
+        self.skip_earlier_pages()?;
+        let mut page = self.ask_all_regions().await?;
+        // A group stops after so many entries, even if it has skipped all of them.
+        while page.entries.is_empty()
+            && let Some(resume_after) = &page.resume_after
+        {
+            self.request.unread.keep_after(resume_after, self.request.order);
+            page = self.ask_all_regions().await?;
+        }
+        let next =
+            page.resume_after.map(|entry| URL_SAFE_NO_PAD.encode(self.cursor_head() + &entry));
+        let entries = page.entries.into_iter();
+        let items = entries.map(|(entry, answer)| (key_of_entry(&entry).to_owned(), answer));
+        Ok(Page { items: items.collect(), next })
+    }
+
+    async fn read_count(mut self) -> Result<u64> {
+        self.skip_earlier_pages()?;
+        Ok(self.ask_all_regions().await?.count)
     }
 
     /// Returns what a cursor has before its entry. In another index, or in the other direction, the

@@ -15,6 +15,9 @@ const SHEDDING_LASTS: Duration = Duration::from_secs(1);
 /// It also sheds load once so many more callers have left than were served.
 const ABANDONED_OF_OVERLOAD: u32 = 8;
 
+/// Callers that leave are taken to wait only this long.
+const LEAST_PATIENCE: Duration = Duration::from_millis(500);
+
 /// The least time between two searches of the whole queue for calls that have run out of time.
 const REVIEW_PERIOD: Duration = Duration::from_millis(50);
 
@@ -53,6 +56,15 @@ struct Shedding {
     until: Time,
     /// The longest timeout that has not sufficed. Much more patient calls may still wait.
     timeout: Duration,
+    /// Whether callers leave before their timeouts.
+    are_callers_leaving: bool,
+}
+
+impl Shedding {
+    /// Returns how long a caller will probably wait for its answer.
+    fn patience(self, timeout: Duration) -> Duration {
+        if self.are_callers_leaving { timeout.min(LEAST_PATIENCE) } else { timeout }
+    }
 }
 
 impl<T> Lane<T> {
@@ -113,7 +125,7 @@ impl<T> Lane<T> {
         if let Some(shedding) = &mut self.shedding
             && now < shedding.until
             && demand.timeout / 2 <= shedding.timeout
-            && self.waiting_cost >= self.window.reserve(demand.timeout)
+            && self.waiting_cost >= self.window.reserve(shedding.patience(demand.timeout))
             && !is_next_probe
         {
             shedding.until = now + SHEDDING_LASTS;
@@ -267,6 +279,9 @@ impl<T> Lane<T> {
     fn shed(&mut self, now: Time, timeout: Duration) {
         let present = self.shedding.filter(|shedding| now < shedding.until);
         let timeout = present.map_or(timeout, |shedding| shedding.timeout.max(timeout));
-        self.shedding = Some(Shedding { until: now + SHEDDING_LASTS, timeout });
+        let are_callers_leaving = self.abandoned == ABANDONED_OF_OVERLOAD
+            || present.is_some_and(|shedding| shedding.are_callers_leaving);
+        self.shedding =
+            Some(Shedding { until: now + SHEDDING_LASTS, timeout, are_callers_leaving });
     }
 }

@@ -9,12 +9,10 @@ use super::{
     recovery::Validation,
     state::{Out, State},
 };
-use crate::base::{sorted::SortedMap, time::Time};
+use crate::base::{patience::heartbeats_to_carry, sorted::SortedMap, time::Time};
 
-/// Requests may be queued on a busy link, where copies would delay all later ones. So a repeat
-/// waits one more heartbeat interval for each so many bytes in flight, up to `EXTRA_INTERVALS_MAX`.
-const BYTES_PER_INTERVAL: usize = 512;
-const EXTRA_INTERVALS_MAX: usize = 15;
+/// How many heartbeat intervals a repeat waits at most for requests that may be queued on a link.
+const EXTRA_INTERVALS_MAX: u32 = 15;
 
 /// The ballots that this node runs, and what it knows of those of other nodes.
 #[derive(Clone, Debug, Default, Hash)]
@@ -221,8 +219,9 @@ impl State {
     /// has a majority stops waiting for a fast quorum and takes the slow path.
     pub(super) fn repeat_requests(&mut self, out: &mut Out) {
         let bytes_in_flight: usize = self.attempts.running.values().map(Attempt::bytes).sum();
-        let extra_intervals = (bytes_in_flight / BYTES_PER_INTERVAL).min(EXTRA_INTERVALS_MAX);
-        let wait = self.config.timeout() / 2 + self.config.log.heartbeat * extra_intervals as u32;
+        // The replies queue behind about as many bytes, since the peers propose too.
+        let extra_intervals = heartbeats_to_carry(2 * bytes_in_flight).min(EXTRA_INTERVALS_MAX);
+        let wait = self.config.timeout() / 2 + self.config.log.heartbeat * extra_intervals;
         let mut due = Vec::new();
         for (id, attempt) in &mut self.attempts.running {
             if self.now >= attempt.sent + wait {

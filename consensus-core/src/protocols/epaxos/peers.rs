@@ -37,7 +37,7 @@ pub(super) struct Peers {
 #[derive(Clone, Debug, Default, Hash)]
 struct Peer {
     heartbeat: Heartbeat,
-    /// When it or a later request arrived; `None` if the connection was lost since.
+    /// When it arrived; `None` if the connection was lost since.
     arrived: Option<Time>,
 }
 
@@ -51,19 +51,10 @@ struct UnsyncedCommits {
 }
 
 impl State {
-    /// Tells whether a peer was heard within the timeout.
+    /// Tells whether a peer's last heartbeat has arrived within the timeout.
     pub(super) fn is_heard(&self, node: Rank) -> bool {
         let arrived = self.peers.known.get(&node).and_then(|peer| peer.arrived);
         arrived.is_some_and(|at| self.now < at + self.config.timeout())
-    }
-
-    /// Notes a request of a peer that is up. On a busy link, its next heartbeat may be far behind.
-    pub(super) fn note_request(&mut self, from: Rank) {
-        if self.is_heard(from)
-            && let Some(peer) = self.peers.known.get_mut(&from)
-        {
-            peer.arrived = Some(self.now);
-        }
     }
 
     /// Returns the last heartbeats of the peers that are up.

@@ -354,10 +354,7 @@ impl State {
             // This node can take no more work. The sender repeats a request, and this node fetches
             // a missed commit later.
             Body::Request(..) | Body::Commit(..) if self.is_full || self.is_behind => {}
-            Body::Request(id, ballot, request) => {
-                self.note_request(from);
-                self.on_request(from, id, ballot, &request, out);
-            }
+            Body::Request(id, ballot, request) => self.on_request(from, id, ballot, &request, out),
             Body::Reply(id, ballot, reply) => self.on_reply(from, id, ballot, reply, out),
             Body::Commit(id, dependencies, batch) => self.on_commit(id, dependencies, batch, out),
             Body::Waiting(id, votes) => self.on_waiting(id, votes),

@@ -29,6 +29,34 @@ pub(super) const HUNG_TIMEOUTS: u32 = 4;
 /// After a write of a quarter of an election timeout, a disk counts as slow for so many timeouts.
 const SLOW_TIMEOUTS: u32 = 10;
 
+/// A follower that has not answered after `SLOW_AFTER` intervals is slow for `SLOW_INTERVALS`.
+const SLOW_AFTER: u32 = 2;
+const SLOW_INTERVALS: u32 = 100;
+
+/// A leader's memory of whether a follower has lately been late, because of its link or its disk.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Slowness {
+    intervals_left: u32,
+}
+
+impl Slowness {
+    pub(super) fn is_slow(self) -> bool {
+        self.intervals_left > 0
+    }
+
+    pub(super) fn on_interval(&mut self, intervals_waited: u32) {
+        self.intervals_left = self.intervals_left.saturating_sub(1);
+        if intervals_waited >= SLOW_AFTER {
+            self.intervals_left = SLOW_INTERVALS;
+        }
+    }
+}
+
+/// It only delays a transfer, so an exhaustive search need not tell its values apart.
+impl std::hash::Hash for Slowness {
+    fn hash<H: std::hash::Hasher>(&self, _: &mut H) {}
+}
+
 /// The reasons why a replica is unfit to lead.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Fitness {
@@ -38,6 +66,8 @@ pub(super) struct Fitness {
     pending: Option<PendingWrite>,
     /// Until this time, the disk counts as slow.
     slow_until: Time,
+    /// The read round of the last heartbeat.
+    last_round: u64,
 }
 
 /// A record that is being written.
@@ -68,6 +98,13 @@ impl State {
         if self.has_disk_stalled_for(timeout / 4) {
             self.fitness.slow_until = now + timeout * SLOW_TIMEOUTS;
         }
+    }
+
+    /// Notes the read round of a heartbeat. Returns whether reads wait for the answer, and a slow
+    /// disk would hold it back.
+    pub(super) fn note_round(&mut self, now: Time, round: u64) -> bool {
+        let is_new = round > std::mem::replace(&mut self.fitness.last_round, round);
+        is_new && now < self.fitness.slow_until
     }
 
     /// Returns how much longer a leader waits for answers to its heartbeats. Those wait for the

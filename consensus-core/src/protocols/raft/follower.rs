@@ -91,7 +91,7 @@ impl Follower {
             }
             Message::Heartbeat { commit, round, .. } => {
                 self.on_leader(state, now, from, out);
-                self.on_heartbeat(state, from, commit, round, out);
+                self.on_heartbeat(state, now, from, commit, round, out);
             }
             Message::ReadIndexReply { id, index, .. } => {
                 self.reads.on_reply(state, now, id, index, out);
@@ -203,6 +203,7 @@ impl Follower {
     fn on_heartbeat(
         &mut self,
         state: &mut State,
+        now: Time,
         leader: NodeId,
         commit: Index,
         round: u64,
@@ -212,7 +213,8 @@ impl Follower {
         // replica if it restarted, or if the leader has a bug.
         let commit = commit.min(state.log.last_index());
         state.commit_to(commit, |_| None, out);
-        state.reply_heartbeat(leader, round, out);
+        let is_urgent = state.note_round(now, round);
+        state.reply_heartbeat(leader, round, is_urgent, out);
         state.ask_for_snapshot_if_lost(leader, out);
     }
 
@@ -230,7 +232,7 @@ impl Follower {
         if state.offered_priority().is_none() {
             // The answer states that this replica is unfit to lead, so that the leader chooses
             // another one.
-            state.reply_heartbeat(leader, 0, out);
+            state.reply_heartbeat(leader, 0, false, out);
             return Next::Stay;
         }
         let order = state.accept_campaign_order(last_index, last_term);

@@ -19,10 +19,6 @@ const LAGS_AFTER: u32 = 3;
 /// After so many late answers, one more interval is tolerated, in case a disk has become slower.
 const LATE_ANSWERS_PER_INTERVAL: u32 = 32;
 
-/// A follower that has not answered after `SLOW_AFTER` intervals is slow for `SLOW_INTERVALS`.
-const SLOW_AFTER: u32 = 2;
-const SLOW_INTERVALS: u32 = 100;
-
 const BYTES_MIN: usize = 8 << 10;
 
 /// So many Appends share the limit, so that the link is busy while one is being stored.
@@ -38,8 +34,6 @@ pub(super) struct LagLimit {
     is_starting: bool,
     /// One Append at a time is timed.
     timed: Option<Timed>,
-    /// For how many more intervals the follower counts as slow.
-    slow_for: u32,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -59,8 +53,7 @@ impl LagLimit {
 
     /// Begins again with the lowest limit.
     pub(super) fn restart(&mut self) {
-        let slow_for = self.slow_for;
-        *self = Self { bytes_max: Some(BYTES_MIN), is_starting: true, slow_for, ..Self::default() };
+        *self = Self { bytes_max: Some(BYTES_MIN), is_starting: true, ..Self::default() };
     }
 
     pub(super) fn on_sent(&mut self, last: Index) {
@@ -85,25 +78,21 @@ impl LagLimit {
         }
     }
 
-    /// Returns whether the follower has lately been late, because of its link or its disk.
-    pub(super) fn is_slow(&self) -> bool {
-        self.slow_for > 0
+    /// Returns for how many heartbeat intervals the timed Append has been unanswered.
+    pub(super) fn intervals_waited(&self) -> u32 {
+        self.timed.map_or(0, |timed| timed.intervals)
     }
 
     /// Sets a limit if the follower lags, and drops one that is not needed. `is_awaited` says that
     /// the group commits no faster than this follower. The gates of the callers then limit its
     /// load.
     pub(super) fn on_interval(&mut self, bytes_in_flight: usize, is_awaited: bool) {
-        self.slow_for = self.slow_for.saturating_sub(1);
         if bytes_in_flight < self.bytes_max() / 4 || is_awaited {
             let timed = self.timed.filter(|_| bytes_in_flight > 0);
-            *self = Self { timed, slow_for: self.slow_for, ..Self::default() };
+            *self = Self { timed, ..Self::default() };
         }
         let Some(timed) = &mut self.timed else { return };
         timed.intervals = timed.intervals.saturating_add(1);
-        if timed.intervals >= SLOW_AFTER {
-            self.slow_for = SLOW_INTERVALS;
-        }
         if timed.intervals >= LAGS_AFTER && !is_awaited && self.bytes_max.is_none() {
             self.bytes_max = Some(BYTES_MIN.max(bytes_in_flight / 2));
             self.timed = None;

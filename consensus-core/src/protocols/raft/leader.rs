@@ -353,7 +353,7 @@ impl Leader {
             tracing::error!(%from, round, "a follower answers a heartbeat that was never sent");
             return;
         }
-        ask_about_overdue(state, from, progress, out);
+        ask_about_overdue(state, from, progress, round, out);
         progress.on_heartbeat(round);
         if state.has_bug(Mutant::HeartbeatReplyAdvancesMatch) {
             progress.on_matched(progress.next().previous());

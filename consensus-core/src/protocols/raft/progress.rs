@@ -4,7 +4,10 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::{lag_limit::LagLimit, repeat_delay::RepeatDelay, snapshot_transfer::SnapshotProgress};
+use super::{
+    fitness::Slowness, lag_limit::LagLimit, repeat_delay::RepeatDelay,
+    snapshot_transfer::SnapshotProgress,
+};
 use crate::{
     contract::log::Index,
     storage::snapshot::{Manifest, Saved, SnapshotId},
@@ -30,6 +33,7 @@ pub struct Progress {
     age: u8,
     repeat_delay: RepeatDelay,
     lag_limit: LagLimit,
+    slowness: Slowness,
     /// The latest read round that the follower answered.
     round: u64,
 }
@@ -79,6 +83,7 @@ impl Progress {
             age: 0,
             repeat_delay: RepeatDelay::default(),
             lag_limit: LagLimit::default(),
+            slowness: Slowness::default(),
             round: 0,
         }
     }
@@ -194,7 +199,7 @@ impl Progress {
 
     /// Tells whether the follower has lately been late, because of its link or its disk.
     pub(super) fn is_slow(&self) -> bool {
-        self.lag_limit.is_slow()
+        self.slowness.is_slow()
     }
 
     /// Notes that a heartbeat interval has passed.
@@ -202,6 +207,7 @@ impl Progress {
         if let ReplicationMode::Replicate { bytes, .. } = self.mode {
             self.lag_limit.on_interval(bytes, self.matched >= committed);
         }
+        self.slowness.on_interval(self.lag_limit.intervals_waited());
         if !self.repeat_delay.on_interval() {
             return;
         }
@@ -214,9 +220,12 @@ impl Progress {
     }
 
     /// Returns the last index that was sent, if the leader should now ask whether it has arrived.
-    pub(super) fn doubted_index(&self) -> Option<Index> {
+    /// The follower has just answered a heartbeat of `round`.
+    pub(super) fn doubted_index(&self, round: u64) -> Option<Index> {
         let ReplicationMode::Replicate { bytes, .. } = self.mode else { return None };
-        (self.age >= LOST_AFTER && bytes > BLIND_REPEAT_BYTES_MAX).then(|| self.next.previous())
+        // The first answer of a round may have passed answers that wait for a slow disk.
+        let may_have_arrived = bytes > BLIND_REPEAT_BYTES_MAX || round > self.round;
+        (self.age >= LOST_AFTER && may_have_arrived).then(|| self.next.previous())
     }
 
     /// Notes that the leader has asked that.

@@ -96,7 +96,7 @@ impl Follower {
         let is_idle =
             self.reads.is_empty() && state.transfers_to().is_none() && state.log.is_cleaned_up();
         if !agrees || !has_all || !takes_more || !is_idle {
-            state.reply_heartbeat(leader, 0, out);
+            state.reply_heartbeat(leader, 0, false, out);
             state.ask_for_snapshot_if_lost(leader, out);
             return;
         }

@@ -188,9 +188,10 @@ pub(super) fn ask_about_overdue(
     state: &State,
     peer: NodeId,
     progress: &mut Progress,
+    round: u64,
     out: &mut Effects<Raft>,
 ) {
-    let Some(prev_index) = progress.doubted_index() else { return };
+    let Some(prev_index) = progress.doubted_index(round) else { return };
     let TermAt::Known(prev_term) = state.log.term_at(prev_index) else { return };
     progress.on_doubt_sent();
     let message = Message::Append {

@@ -15,11 +15,18 @@ impl State {
 
     /// Answers a heartbeat of the current term.
     ///
-    /// The answer promises only the term. Even so, it is sent in order, after answers that wait for
-    /// the disk: otherwise the leader would assume that those were lost. The exception is a full
-    /// disk. It may delay answers for hours, and must not delay reads.
-    pub(super) fn reply_heartbeat(&self, to: NodeId, round: u64, out: &mut Effects<Raft>) {
-        let after = if self.storage_full() { self.term_barrier() } else { self.barrier() };
+    /// The answer promises only the term. Even so, it is usually sent in order, after answers that
+    /// wait for the disk: otherwise the leader would assume that those were lost. But a disk that is
+    /// full or slow must not delay reads. `is_urgent` says that a slow one would.
+    pub(super) fn reply_heartbeat(
+        &self,
+        to: NodeId,
+        round: u64,
+        is_urgent: bool,
+        out: &mut Effects<Raft>,
+    ) {
+        let after =
+            if is_urgent || self.storage_full() { self.term_barrier() } else { self.barrier() };
         let term = self.term();
         let priority = self.offered_priority();
         let promise = self.promise();

@@ -94,11 +94,7 @@ impl GroupCommand {
     #[inline]
     pub(crate) fn rare_in_entry(entry: &[u8]) -> Option<Self> {
         let command = Self::encoded_in_entry(entry)?;
-        if command.starts_with(&[MARK, TRANSACTION_TAG]) {
-            None
-        } else {
-            Self::decode_copy(command)
-        }
+        if Self::is_transaction(command) { None } else { Self::decode_copy(command) }
     }
 
     #[inline]
@@ -150,6 +146,12 @@ impl GroupCommand {
     /// Returns whether an encoded command is one of the framework itself, or a [`Batch`].
     pub fn is_encoded_in(command: &[u8]) -> bool {
         command.first() == Some(&MARK)
+    }
+
+    /// Returns whether an encoded command is an entry of a transaction.
+    #[inline]
+    pub(crate) fn is_transaction(command: &[u8]) -> bool {
+        command.starts_with(&[MARK, TRANSACTION_TAG])
     }
 }
 

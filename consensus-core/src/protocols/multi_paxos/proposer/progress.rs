@@ -4,7 +4,10 @@ use std::collections::VecDeque;
 
 use super::batches::{Batch, Batches};
 use crate::{
-    base::{patience::Patience, time::Time},
+    base::{
+        patience::{Patience, heartbeats_to_carry},
+        time::Time,
+    },
     contract::{
         log::Index,
         process::{Address, Effect, Effects},
@@ -15,10 +18,8 @@ use crate::{
 /// After how many heartbeat intervals an unanswered Accept is treated as lost.
 const LOST_AFTER: u64 = 2;
 
-/// The leader waits one more interval for each so many bytes that are unanswered, or as long as
-/// late answers suggest, but for at most `EXTRA_INTERVALS_MAX` more.
-const BYTES_PER_INTERVAL: usize = 1 << 10;
-const EXTRA_INTERVALS_MAX: u64 = 8;
+/// The leader waits longer if many bytes are unanswered or answers were late, by at most so much.
+const EXTRA_INTERVALS_MAX: u32 = 8;
 
 /// A leader's view of one acceptor.
 #[derive(Clone, Debug)]
@@ -135,9 +136,9 @@ impl Progress {
         config: &Config,
         out: &mut Effects<Role>,
     ) {
-        let for_size = (self.unanswered_bytes / BYTES_PER_INTERVAL) as u64;
-        let extra = for_size.max(self.patience.extra_heartbeats().into());
-        let lost_after = LOST_AFTER + extra.min(EXTRA_INTERVALS_MAX);
+        let for_size = heartbeats_to_carry(self.unanswered_bytes);
+        let extra = for_size.max(self.patience.extra_heartbeats());
+        let lost_after = LOST_AFTER + u64::from(extra.min(EXTRA_INTERVALS_MAX));
         let advanced_in = self.advanced_in;
         let late = |unanswered: &mut UnansweredAccept| {
             if unanswered.last <= batches.chosen() {

@@ -25,6 +25,7 @@ pub(crate) enum Load {
     /// Queries and scans come from a remote client, because only its answers cross a link.
     Queries,
     Scans,
+    LocalQueries,
     Transfers,
     /// Transfers that each pay one of so many shops.
     Payments(u64),
@@ -46,7 +47,7 @@ impl Load {
     /// Returns by how much a call raises the sum of all sales.
     pub(super) fn sales(self) -> u64 {
         match self {
-            Self::Queries | Self::Scans | Self::SagaStarts => 0,
+            Self::Queries | Self::Scans | Self::LocalQueries | Self::SagaStarts => 0,
             Self::Commands | Self::RemoteCommands | Self::WithDatabase => 1,
             Self::Transfers | Self::Payments(_) => 2,
         }
@@ -127,7 +128,7 @@ impl Callers {
         let began = Instant::now();
         let result = match self.load {
             Load::Commands | Load::RemoteCommands => stalls.at(key).sell(memo).await.map(drop),
-            Load::Queries => stalls.at(key).catalogue().await.map(drop),
+            Load::Queries | Load::LocalQueries => stalls.at(key).catalogue().await.map(drop),
             Load::Scans => stalls.scan().limit(2).query(|stall| stall.catalogue()).await.map(drop),
             Load::Transfers => market.transfer(&key, &format!("{key}b"), 400).await,
             Load::Payments(shops) => market.transfer(&key, &shop(number / 3 % shops), 0).await,

@@ -37,9 +37,11 @@ impl Bottlenecks {
 }
 
 pub(super) fn choose_plan(protocol: Protocol, random: &mut Random) -> Plan {
+    // Under EPaxos, an entry waits for its owner's sync and then for that of a peer.
+    let sync_ms_max = if protocol.is_leaderless() { 20 } else { 40 };
     let bottlenecks = Bottlenecks {
         link_rate: random.between(60_000, 300_000),
-        sync_delay: Duration::from_millis(random.between(5, 40)),
+        sync_delay: Duration::from_millis(random.between(5, 40).min(sync_ms_max)),
         ..Bottlenecks::USUAL
     };
     // Without a leader, the first windows of all groups use each link, and must fit into a second.
@@ -58,10 +60,6 @@ pub(super) fn slow_down(service: &Service) {
 pub(super) async fn play(service: &Rc<Service>, random: &mut Random) {
     slow_down(service);
     service.machines.count("overload");
-    if service.plan.protocol.is_leaderless() {
-        // The guarantees about locks need a leader that sees all requests for them.
-        return rates::check(service, random.pick(&[Load::Commands, Load::RemoteCommands])).await;
-    }
     rates::check(service, random.pick(&Load::ALL)).await;
     fairness::check_reads(service).await;
     fairness::check_payout(service).await;

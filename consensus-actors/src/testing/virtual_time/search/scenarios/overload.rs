@@ -201,6 +201,20 @@ fn payout_would_starve() {
     payout_gets_its_turn();
 }
 
+// Goal: they do so under EPaxos too, although each node proposes entries.
+#[test]
+fn payout_gets_its_turn_without_a_leader() {
+    let plan = Plan { protocol: Protocol::EPaxos, ..Bottlenecks::USUAL.plan() };
+    with_plan(plan, async |service| fairness::check_payout(service).await);
+}
+
+#[test]
+#[should_panic(expected = "payout")]
+fn payout_would_starve_without_an_arbiter() {
+    KnownBug::put_back(Some(KnownBug::OfCore(NodeMutant::NoArbiter)));
+    payout_gets_its_turn_without_a_leader();
+}
+
 // Goal: a repeat waits for an attempt that makes progress, and overtakes one that hangs.
 #[test]
 fn repeat_joins_its_attempt() {
