@@ -25,11 +25,13 @@ pub use crate::{
             log_time::{VOUCHED_TIME_FROM, log_time_of, report_log_time},
         },
         regions::invariants::{check_map, check_round},
+        tail::{HasTail, Tail},
     },
     server::{
         invariants::set_checks,
         repair::{end_divergence, hold_for_repair},
         sink_calls::{set_call_from_sink, set_outbox_shrunk},
+        tickets::UNAWAITED_TICKET,
     },
     state::{
         effects::sinks::{SINK_REPLIES_FROM, SinkLimits},
@@ -38,6 +40,7 @@ pub use crate::{
             invariants::{Checks, check_replica},
             repair::{REPAIRS_FROM, RepairStep},
         },
+        scan::has_spent_read_budget,
         spans::invariants::check_hand_over,
         transaction::{invariants::check_coordinator, key::yielding},
     },

@@ -63,8 +63,8 @@ def await_progress(writers):
 
 
 class Disk(Case):
-    def found(self, count=3, seed=None, storage="disk", **settings):
-        settings.update(program="pages", groups=GROUPS, storage=storage, storage_memory="128KiB")
+    def found(self, count=3, seed=None, storage="disk", groups=GROUPS, **settings):
+        settings.update(program="pages", groups=groups, storage=storage, storage_memory="128KiB")
         return start(self.cluster(count, seed, **settings))
 
     def put_pages_once(self, node):
@@ -150,6 +150,34 @@ class Disk(Case):
         kill(nodes[1:])
         self.assertTrue(is_mended(), "the node has all pages without its peers")
 
+    def test_files_give_space_back(self):
+        [node] = self.found(1)
+        self.put_pages_once(node)
+        for text in "t" * 500_000, "":
+            for number in range(12):
+                put(node, f"large{number}", text, f"{len(text)}-{number}")
+            take_checkpoints([node])
+        eventually(lambda: sum(file.stat().st_size for file in row_files(node)) < 3 << 20, seconds=90)
+        node.kill()
+        start([node])
+        self.check_pages([node])
+
+    def test_a_page_of_large_states_ends_early_and_skips_no_key(self):
+        [node] = self.found(1, groups=1)
+        keys = [f"large{number:02}" for number in range(40)]
+        for key in keys:
+            put(node, key, "t" * 800_000, key)
+        first = answer_of(node, "keys")
+        self.assertLess(len(first["keys"]), len(keys))
+        self.assertEqual(first["keys"] + answer_of(node, f"keys?after={first['next']}")["keys"], keys)
+
+    def test_a_scan_of_many_regions_sees_each_acknowledged_write(self):
+        # A follower on disk applies entries late, so a scan that did not wait for them would miss the key.
+        nodes = self.found(sharding="hash", groups=20)
+        for number in range(30):
+            put(nodes[0], f"key{number}", "t", f"key{number}")
+            self.assertEqual(len(answer_of(nodes[1], "keys")["keys"]), number + 1)
+
     def test_a_deleted_file_is_reported_and_mended_by_a_restart(self):
         nodes = self.found()
         victim = nodes[0]
@@ -210,6 +238,11 @@ class Disk(Case):
             self.put_pages_once(node)
             self.assertEqual(answer_of(node, "keys/late/queries/text")["reply"], late_text)
             self.assertEqual(len(row_files(node)), GROUPS)
+            # The copy in the seed is removed, and a restart does not need it.
+            eventually(lambda node=node: all(b"text of page" not in it.read_bytes() for it in node.data.glob("seed/*")))
+            node.kill()
+            start([node])
+            self.check_pages([node])
             node.kill()
 
     def test_config_check_refuses_other_protocols(self):

@@ -91,6 +91,24 @@ pub(crate) enum KnownBug {
     LateJobCounts,
     /// A damaged file of rows is opened again.
     DamagedFileKept,
+    /// A leader whose file of rows hangs stays in office.
+    HangUnnoticed,
+    /// A file of rows is opened whatever owner it names.
+    ForeignRowsServed,
+    /// A page of checksums is trusted without the checksum above it.
+    ChecksumsUnchained,
+    /// A page of checksums is overwritten while the durable header refers to it.
+    ChecksumsOverwritten,
+    /// The header of a file of rows may become durable before the checksums below it.
+    HeaderBeforeChecksums,
+    /// A commit during a rewrite goes only to the old file.
+    RewriteMissesCommit,
+    /// A rewrite takes a failed read for the end of the rows.
+    RewriteIgnoresDamage,
+    /// A file of rows gets format 2 while its node may still go back to an earlier release.
+    ChainedBeforeRaise,
+    /// A region on disk keeps as few entries for a peer that lags as one in memory does.
+    TailOfRegionInMemory,
     /// A peer is accepted with a key that was rotated.
     RetiredKeyConnects,
     /// The journal asks a group only once to release its oldest file.

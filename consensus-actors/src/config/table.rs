@@ -194,7 +194,7 @@ settings! {
 
     /// How much region data this node may hold, measured by its serialized size. No replica moves
     /// to the node beyond this limit. Default: half of the memory that the process can use when it
-    /// starts, or a third of the disk if all sharded families are on disk.
+    /// starts, or a third of the volume of `rows/` if all sharded families are on disk.
     REGIONS_CAPACITY: Size = Key::node("regions.capacity").check(above_zero)
         => Differ::Yes, Change::Yes;
 
@@ -433,8 +433,8 @@ settings! {
     STORAGE: Storage = Key::group("storage").default("memory").check(choice::<Storage>)
         => Differ::Yes, Change::Yes;
 
-    /// The memory that all families on disk share on this node. Half of it is their cache, and the
-    /// rest holds changes and log entries until the next checkpoint.
+    /// The memory that all families on disk share on this node. Three eighths are their cache. The
+    /// rest holds changes until the next checkpoint, and log entries.
     STORAGE_MEMORY: Size = Key::node("storage_memory").default("1GiB").check(above_zero)
         => Differ::Yes, Change::Yes;
 

@@ -1,6 +1,10 @@
 //! Multi-Paxos's roles as actors. By default, one actor has all roles of a node.
 
-use consensus_core::{colocated_roles::Colocated, multi_paxos::MultiPaxos};
+use consensus_core::{
+    colocated_roles::Colocated,
+    internal::{HasTail, Tail},
+    multi_paxos::MultiPaxos,
+};
 
 use crate::group::role::{Hosted, HostedLog, RoleActor, RoleContext};
 
@@ -15,4 +19,8 @@ impl Hosted for MultiPaxos {
     }
 }
 
-impl HostedLog for MultiPaxos {}
+impl HostedLog for MultiPaxos {
+    fn set_tail(state: &mut Self::State, tail: Tail) {
+        state.set_tail(tail);
+    }
+}

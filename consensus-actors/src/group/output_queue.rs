@@ -18,7 +18,7 @@ const BATCH_MIN: usize = 16;
 /// next input, which is a tick at the latest.
 const GAP_MAX: Duration = Duration::from_micros(100);
 
-/// A replica on disk has a thread of its own, and waking that costs more than applying an entry. So
+/// A replica on disk runs on another thread, and waking that costs more than applying an entry. So
 /// it gets the entries that no caller waits for only once in this time.
 const ON_DISK_PERIOD: Duration = Duration::from_millis(20);
 

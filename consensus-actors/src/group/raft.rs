@@ -1,6 +1,9 @@
 //! Raft's roles as actors.
 
-use consensus_core::raft::{self, Raft, Role};
+use consensus_core::{
+    internal::{HasTail, Tail},
+    raft::{self, Raft, Role},
+};
 
 use crate::group::role::{Hosted, HostedLog, RoleActor, RoleContext};
 
@@ -29,4 +32,8 @@ impl Hosted for Raft {
     }
 }
 
-impl HostedLog for Raft {}
+impl HostedLog for Raft {
+    fn set_tail(state: &mut Self::State, tail: Tail) {
+        state.set_tail(tail);
+    }
+}

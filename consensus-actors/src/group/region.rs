@@ -17,6 +17,7 @@ use consensus_core::{
     Address, GroupId, Index, Membership, NodeId, Status, SubmitError, TransferError,
     client::Admin,
     codec::{DecodeError, Encode, put_u32, take_u32},
+    internal::Tail,
     regions::{HostedFamily, ReplicaId},
     server::{ProtocolInput, ProtocolOutput},
     sorted::{SortedMap, SortedSet},
@@ -232,6 +233,10 @@ impl ProtocolHandle for RegionReplica {
 
     fn take_snapshot(&self) {
         self.protocol.take_snapshot();
+    }
+
+    fn set_tail(&self, tail: Tail) {
+        self.protocol.set_tail(tail);
     }
 
     fn request_follower_progress(&self, answer: oneshot::Sender<Vec<(NodeId, Index)>>) {

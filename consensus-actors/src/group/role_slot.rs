@@ -12,7 +12,7 @@ use std::{
     task::Waker,
 };
 
-use consensus_core::{Index, Input, NodeId, Process, role::Seated};
+use consensus_core::{Index, Input, NodeId, role::Seated};
 use tokio::sync::oneshot;
 
 use crate::base::sync::lock;
@@ -31,7 +31,7 @@ type Visit<S> = Box<dyn FnOnce(&mut S) + Send>;
 /// Receives the inputs for the roles of a group.
 pub(crate) trait InputSink: Send + Sync + 'static {
     /// The process that handles the inputs.
-    type Process: Process;
+    type Process: Seated;
 
     /// Sends inputs to the roles that they concern.
     fn send(&self, inputs: impl IntoIterator<Item = Input<Self::Process>>);
@@ -44,6 +44,12 @@ pub(crate) trait InputSink: Send + Sync + 'static {
 
     /// Requests how far the log of each follower is known to match.
     fn request_follower_progress(&self, answer: ProgressRequest);
+
+    /// Calls `visit` with the state of each actor, before that handles another input.
+    fn visit_all(
+        &self,
+        visit: impl Fn(&mut <Self::Process as Seated>::State) + Copy + Send + 'static,
+    );
 
     /// Ends all actors, once they have handled the waiting inputs.
     fn end_actors(&self);
@@ -141,6 +147,10 @@ impl<P: Seated> RoleSlot<P> {
 
 impl<P: Seated> InputSink for RoleSlot<P> {
     type Process = P;
+
+    fn visit_all(&self, visit: impl Fn(&mut P::State) + Copy + Send + 'static) {
+        self.visit(visit);
+    }
 
     fn send(&self, inputs: impl IntoIterator<Item = Input<P>>) {
         self.deliver(|mailbox| mailbox.inputs.extend(inputs));

@@ -192,6 +192,12 @@ impl<R: Roles> InputSink for SplitRoles<R> {
         }
     }
 
+    fn visit_all(&self, visit: impl Fn(&mut ColocatedRoles<R>) + Copy + Send + 'static) {
+        for slot in &self.slots {
+            slot.visit(visit);
+        }
+    }
+
     fn end_actors(&self) {
         for slot in &self.slots {
             slot.end_actors();

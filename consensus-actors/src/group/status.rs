@@ -25,13 +25,24 @@ use tokio::sync::broadcast;
 
 use super::streams::feed::Feed;
 use crate::{
-    base::{clock::NodeClock, sync::lock},
+    base::{
+        clock::NodeClock,
+        error::{Code, Error},
+        sync::lock,
+    },
     net::keys::evidence::EvidenceFile,
     storage::snapshots::SnapshotListener,
 };
 
 /// For how long `doctor` reports a write that a replica has discarded.
 const DISCARDED_WRITES_SHOWN_FOR: Duration = Duration::from_secs(3_600);
+
+/// Why a replica on disk serves nothing while it hangs.
+pub(crate) const HANGS: &str = "the replica hangs in its file of rows, or in a command";
+
+pub(crate) fn error_of_hang(group: &str) -> Error {
+    Error::new(Code::GroupStopped, format!("call {group:?} at another node; on this one, {HANGS}"))
+}
 
 /// The state of a group, for operators and clients.
 #[derive(Debug)]
@@ -42,8 +53,11 @@ pub(crate) struct GroupStatus {
     snapshots: Mutex<Vec<Manifest>>,
     /// Set while this node has a replica on disk.
     pub(crate) storage: Mutex<Option<crate::answers::StorageReport>>,
-    /// Whether that replica is still trying a new `upcast` on its states.
+    /// Whether that replica is still trying a new `upcast` on its states, or rebuilds its indexes
+    /// because of a new version.
     pub(crate) is_checking_upcast: AtomicBool,
+    /// Whether that replica hangs, and so cannot report that it has stopped.
+    pub(crate) is_hanging: AtomicBool,
     /// The new fields whose values were discarded, and when that last happened.
     pub(crate) discarded_writes: Mutex<SortedMap<&'static str, Time>>,
     /// Whether the group waits for the snapshots with which a change of its members begins.
@@ -165,6 +179,7 @@ impl GroupStatus {
             storage: Mutex::default(),
             quorum_rule: Mutex::default(),
             is_checking_upcast: AtomicBool::new(false),
+            is_hanging: AtomicBool::new(false),
             discarded_writes: Mutex::default(),
             is_paused_for_change: AtomicBool::new(false),
             release,
@@ -323,7 +338,11 @@ impl GroupStatus {
     }
 
     pub(crate) fn release(&self) -> ReleaseStatus {
-        lock(&self.release).clone()
+        let mut release = lock(&self.release).clone();
+        if self.is_hanging.load(Ordering::Relaxed) {
+            release.stopped = Some(HANGS.to_owned());
+        }
+        release
     }
 
     /// Returns the versions that the group uses.
@@ -349,7 +368,24 @@ impl GroupStatus {
     }
 
     pub(crate) fn is_stopped(&self) -> bool {
-        lock(&self.release).stopped.is_some()
+        lock(&self.release).stopped.is_some() || self.is_hanging.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether this node answers a read after a token without asking a peer.
+    pub(crate) fn reads_tokens_alone(&self) -> bool {
+        let has_trusted_leader = lock(&self.paths).is_none() && lock(&self.byzantine).is_none();
+        has_trusted_leader && self.has_caught_up() && !self.is_stopped()
+    }
+
+    /// Waits for an answer of the replica. Returns `None` if that hangs.
+    pub(crate) async fn unless_hanging<T>(&self, answer: impl Future<Output = T>) -> Option<T> {
+        let mut answer = std::pin::pin!(answer);
+        while !self.is_hanging.load(Ordering::Relaxed) {
+            if let Ok(answer) = tokio::time::timeout(Duration::from_secs(1), &mut answer).await {
+                return Some(answer);
+            }
+        }
+        None
     }
 
     pub(crate) fn set_calls(&self, any: bool) {

@@ -13,6 +13,7 @@ use consensus_core::{
     WallTime,
     client::{Attempted, Response},
     codec::{Decode, DecodeError, Encode, take_u64},
+    internal::Tail,
     msgpack::read_value,
     pbft::KeyHistory,
     releases::Release,
@@ -60,6 +61,10 @@ impl<C: InputSink<Process: HostedLog>> ProtocolHandle for C {
 
     fn take_snapshot(&self) {
         self.send([C::Process::take_snapshot()]);
+    }
+
+    fn set_tail(&self, tail: Tail) {
+        self.visit_all(move |state| C::Process::set_tail(state, tail));
     }
 
     fn set_pace(&self, reached: WallTime, slowdown_percent: u8) {

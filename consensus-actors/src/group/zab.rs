@@ -1,6 +1,9 @@
 //! Zab's roles as actors.
 
-use consensus_core::zab::{self, Role, Zab};
+use consensus_core::{
+    internal::{HasTail, Tail},
+    zab::{self, Role, Zab},
+};
 
 use crate::group::role::{Hosted, HostedLog, RoleActor, RoleContext};
 
@@ -25,4 +28,8 @@ impl Hosted for Zab {
     }
 }
 
-impl HostedLog for Zab {}
+impl HostedLog for Zab {
+    fn set_tail(state: &mut Self::State, tail: Tail) {
+        state.set_tail(tail);
+    }
+}

@@ -61,7 +61,10 @@ impl Catalog {
 
     /// Returns whether more groups may be hosted soon.
     pub(crate) fn is_starting(&self) -> bool {
-        !self.is_complete() && self.uptime() <= STARTING_PERIOD
+        // Loading a restored state can take longer than that period.
+        let loads_first_group =
+            || Arc::strong_count(&self.hosting_calls) > 1 && self.groups.all().is_empty();
+        !self.is_complete() && (self.uptime() <= STARTING_PERIOD || loads_first_group())
     }
 
     /// Notes that the program is hosting a group or a family, until the result is dropped.

@@ -10,10 +10,13 @@ use std::{
 
 use bytes::Bytes;
 use consensus_core::{
+    Index, ReadLevel,
+    client::Ask,
     effects::EffectQuery,
-    internal::Demand,
+    internal::{Demand, has_spent_read_budget},
     scan::{KeyPage, KeyRange, PAGE_KEYS_MAX, count_within, successor},
     spans::{Layout, Span},
+    transaction::TransactionQuery,
 };
 use serde::de::DeserializeOwned;
 use twox_hash::XxHash3_64;
@@ -26,7 +29,7 @@ use super::{
 use crate::{
     base::{
         error::{Code, Error, Result},
-        runtime::join_all,
+        runtime::{join_all, try_join_all},
     },
     group::calls::{
         call::{Call, Reads},
@@ -39,6 +42,9 @@ use crate::{
 
 /// A page ends early if its keys and answers are this long.
 pub(super) const PAGE_BYTES: usize = 4 << 20;
+
+/// A page also ends early after so many rounds in which a group on disk has read all that it may.
+const COSTLY_ROUNDS_MAX: usize = 12;
 
 /// A gate counts each scan as a call of this size.
 const SCAN_WEIGHT_BYTES: usize = 384;
@@ -221,7 +227,8 @@ impl ScanPlan {
     }
 
     /// Reads one page of keys with their encoded answers. It ends at the limit of keys, at
-    /// `PAGE_BYTES`, or at the end of the range, and only in the last case is its `next` `None`.
+    /// `PAGE_BYTES`, after much was read from the disk, or at the end of the range. Only in the last
+    /// case is its `next` `None`.
     ///
     /// The future is boxed here, so that a program does not compile it again.
     #[inline(never)]
@@ -233,10 +240,12 @@ impl ScanPlan {
             check_limit(range.limit)?;
             let mut items = Vec::new();
             let mut bytes = 0;
+            let mut costly_rounds = 0;
             // One round of queries may not fill the page, for example at the end of a region.
             // `range` is what remains to be read.
             loop {
                 let page = read_page(&groups, &range, deadline).await?;
+                costly_rounds += usize::from(has_spent_read_budget(&page));
                 for (key, answer) in page.entries {
                     if bytes >= PAGE_BYTES {
                         return Ok(with_next(items));
@@ -247,7 +256,7 @@ impl ScanPlan {
                 }
                 let Some(next) = page.next else { return Ok(Page { items, next: None }) };
                 let is_full = range.limit == 0 || bytes >= PAGE_BYTES;
-                if is_full {
+                if is_full || (costly_rounds >= COSTLY_ROUNDS_MAX && !items.is_empty()) {
                     return Ok(with_next(items));
                 }
                 range.start = next;
@@ -278,12 +287,54 @@ async fn read_page(
                 parts.push(if part.layout == Layout::Range { part.widened() } else { part });
             }
         }
+        confirm_together(&mut parts, deadline).await?;
         match read_parts(&parts, range, deadline).await {
             Ok(page) => return Ok(page),
             Err((part, error)) => part.recover(error, repeats).await?,
         }
         repeats += 1;
     }
+}
+
+/// Has the leaders of many parts confirm this node's replicas, all at the same time. The parts are
+/// then read a few at a time, but without a round trip for each few.
+pub(super) async fn confirm_together(parts: &mut [Part], deadline: Option<Duration>) -> Result {
+    if parts.len() <= GROUPS_AT_ONCE {
+        return Ok(());
+    }
+    let mut confirmations = Vec::new();
+    for part in parts {
+        if !part.sink.is_eventual()
+            && part.sink.group().is_some_and(|group| group.status.reads_tokens_alone())
+        {
+            confirmations.push(confirm(part, deadline));
+        }
+    }
+    try_join_all(confirmations).await.map(drop)
+}
+
+async fn confirm(part: &mut Part, deadline: Option<Duration>) -> Result {
+    // Every group answers this query, and no lock delays it.
+    let query = TransactionQuery::IsUnchanged { since: Index::ZERO, queries: Vec::new() };
+    let ask = Ask::Query { query: query.to_request(), level: ReadLevel::Linearizable };
+    let call = Call::<()>::new(Arc::clone(&part.sink), Ok(ask)).with_deadline(deadline);
+    match call.encoded_answer().await {
+        Ok(answer) => part.confirmed = answer.token,
+        Err(error) if matches!(error.code(), Code::Deadline | Code::NoLeader) => return Err(error),
+        // The region may be gone. The read itself finds out where its keys are.
+        Err(_) => {}
+    }
+    Ok(())
+}
+
+/// Returns a linearizable query of a part's span.
+pub(super) fn query_of<R>(part: &Part, query: EffectQuery, deadline: Option<Duration>) -> Call<R> {
+    let level = match part.confirmed {
+        Some(token) => ReadLevel::After { index: token.index() },
+        None => ReadLevel::Linearizable,
+    };
+    let ask = Ask::Query { query: query.within(&part.span).to_request(), level };
+    Call::new(Arc::clone(&part.sink), Ok(ask)).with_deadline(deadline)
 }
 
 /// Merges the first keys of all parts into a page, whose `next` is the key at which the scan goes
@@ -302,11 +353,11 @@ async fn read_parts<'a>(
         // Later keys can no longer get into the page, so the remaining parts need not send them.
         let end = merged.next.clone().or_else(|| range.end.clone());
         let query = EffectQuery::Scan(KeyRange { limit, end, ..range.clone() });
-        let calls = Vec::from_iter(some_parts.iter().map(|part| {
-            let query = query.clone().within(&part.span);
-            let call = Call::<KeyPage>::of_effect_query(Arc::clone(&part.sink), &query);
-            call.with_deadline(deadline).into_future()
-        }));
+        let calls = Vec::from_iter(
+            some_parts
+                .iter()
+                .map(|part| query_of::<KeyPage>(part, query.clone(), deadline).into_future()),
+        );
         let mut pages = vec![merged];
         for (page, part) in join_all(calls.into_iter()).await.into_iter().zip(some_parts) {
             let mut page = page.map_err(|error| (part, error))?;

@@ -18,6 +18,12 @@ pub(crate) fn rows_directory(data: &DiskPath, group: GroupId) -> DiskPath {
     data.join("rows").join(format!("{:016x}", group.0))
 }
 
+/// Returns the file which says that a replica has had a file of rows in format 2, so that one without
+/// an owner is not its own. It is outside of `rows/`, since that whole volume may be the wrong one.
+pub(crate) fn chained_marker(data: &DiskPath, group: GroupId) -> DiskPath {
+    data.join("chained").join(format!("{:016x}", group.0))
+}
+
 /// Returns the file that keeps a diverged replica stopped after a restart.
 pub(crate) fn divergence_marker(data: &DiskPath, group: GroupId) -> DiskPath {
     data.join(divergence_marker_name(group))

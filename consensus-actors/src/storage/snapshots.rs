@@ -9,6 +9,7 @@
 use std::{
     io::{self, Read},
     sync::{Arc, Weak},
+    time::Duration,
 };
 
 use actix::{Actor, Context, Handler, Message};
@@ -21,9 +22,12 @@ use consensus_core::{
 };
 
 use crate::{
-    base::{abort::AbortOnPanic, known_bugs::KnownBug},
+    base::{abort::AbortOnPanic, known_bugs::KnownBug, runtime},
     surroundings::Workers,
 };
+
+/// How long a caller waits until the journal has recorded its snapshot.
+const RECORD_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// The directory with a group's snapshots.
 pub(crate) type SnapshotDisk = Box<dyn Disk + Send>;
@@ -165,7 +169,7 @@ impl SnapshotDir {
     fn answer_recorded(&mut self) {
         let restart_index = self.restart_index;
         for waiter in self.awaiting_record.extract_if(.., |waiter| waiter.index <= restart_index) {
-            (waiter.done)();
+            (waiter.done)(true);
         }
     }
 
@@ -266,7 +270,8 @@ pub(crate) struct Save {
 pub(crate) struct AwaitRecord {
     pub(crate) group: GroupId,
     pub(crate) index: Index,
-    pub(crate) done: Box<dyn FnOnce() + Send>,
+    /// Gets false if that has not happened within `RECORD_TIME_MAX`.
+    pub(crate) done: Box<dyn FnOnce(bool) + Send>,
 }
 
 /// Restores a replica from a snapshot, to replace the current one.
@@ -530,11 +535,20 @@ impl Handler<Save> for Archive {
 impl Handler<AwaitRecord> for Archive {
     type Result = ();
 
-    fn handle(&mut self, waiter: AwaitRecord, _: &mut Self::Context) {
-        if let Some(dir) = self.groups.get_mut(&waiter.group) {
-            dir.awaiting_record.push(waiter);
-            dir.answer_recorded();
+    fn handle(&mut self, waiter: AwaitRecord, ctx: &mut Self::Context) {
+        let AwaitRecord { group, index, .. } = waiter;
+        let Some(dir) = self.groups.get_mut(&group) else { return };
+        dir.awaiting_record.push(waiter);
+        dir.answer_recorded();
+        if !runtime::is_running() {
+            return;
         }
+        actix::AsyncContext::run_later(ctx, RECORD_TIME_MAX, move |archive, _| {
+            let Some(dir) = archive.groups.get_mut(&group) else { return };
+            for waiter in dir.awaiting_record.extract_if(.., |waiter| waiter.index == index) {
+                (waiter.done)(false);
+            }
+        });
     }
 }
 

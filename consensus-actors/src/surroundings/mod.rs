@@ -13,6 +13,7 @@ mod limits;
 mod memory;
 pub(crate) mod network;
 mod platform;
+mod runners;
 mod system_disk;
 mod tcp;
 mod thread;
@@ -29,7 +30,7 @@ pub(crate) use self::{
     memory::Memory,
     platform::{Job, Platform, SystemPlatform},
     tcp::keep_alive,
-    thread::{ON_DISK_THREAD, Thread},
+    thread::Thread,
     workers::Workers,
 };
 pub use self::{system_disk::SystemDisk, tcp::Tcp};

@@ -2,7 +2,7 @@
 
 use std::{io, io::Write, sync::Arc};
 
-use super::{Memory, Thread, Workers, thread::SystemThread, workers};
+use super::{Memory, Thread, Workers, runners, thread::SystemThread, workers};
 use crate::base::runtime::{self, LocalFuture};
 
 /// Work for another thread.
@@ -24,6 +24,9 @@ pub(crate) trait Platform: Send + Sync {
 
     /// Returns a new pool of threads for such jobs.
     fn new_pool(&self) -> Workers;
+
+    /// Returns what runs the turns of one replica on disk. They are short, but may block.
+    fn new_runner(&self) -> io::Result<Workers>;
 
     /// Draws a random number that no other process draws.
     fn random(&self) -> io::Result<u64>;
@@ -90,6 +93,10 @@ impl Platform for SystemPlatform {
 
     fn new_pool(&self) -> Workers {
         workers::pool()
+    }
+
+    fn new_runner(&self) -> io::Result<Workers> {
+        runners::shared()
     }
 
     fn random(&self) -> io::Result<u64> {

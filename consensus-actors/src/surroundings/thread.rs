@@ -7,14 +7,10 @@ use std::{
 };
 
 use actix::{Actor, Addr, ArbiterHandle, Context, dev::channel};
-use consensus_core::msgpack::STATE_STACK_BYTES;
 use tokio::sync::oneshot;
 
 use super::Job;
 use crate::base::{runtime, sync::lock};
-
-/// The name of the thread of a replica on disk. It decodes states, so it gets a large stack.
-pub(crate) const ON_DISK_THREAD: &str = "consensus-rows";
 
 /// The capacity that actix gives to the mailbox of a new actor.
 const MAILBOX_CAPACITY: usize = 16;
@@ -129,10 +125,7 @@ impl SystemThread {
     pub(super) fn start(name: &str) -> io::Result<Thread> {
         let (started, start) = mpsc::sync_channel(1);
         let (stop, stopped) = oneshot::channel();
-        let mut builder = std::thread::Builder::new().name(name.to_owned());
-        if name == ON_DISK_THREAD {
-            builder = builder.stack_size(STATE_STACK_BYTES);
-        }
+        let builder = std::thread::Builder::new().name(name.to_owned());
         let handle = builder.spawn(move || {
             let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => runtime,

@@ -3,7 +3,7 @@
 use std::{
     collections::VecDeque,
     io,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, Once, mpsc},
     thread,
 };
 
@@ -15,6 +15,9 @@ pub(crate) type Workers = Arc<dyn Fn(Job) + Send + Sync>;
 
 /// The least size of a pool. Its jobs often wait for the disk.
 const THREADS_MIN: usize = 4;
+
+/// Runs the jobs for which no thread can be started, one after the other.
+static SPARE_THREAD: Mutex<Option<mpsc::Sender<Job>>> = Mutex::new(None);
 
 #[derive(Default)]
 struct Pool {
@@ -64,31 +67,43 @@ pub(super) fn run_on_scoped_thread(job: &mut (dyn FnMut() + Send)) -> io::Result
     })
 }
 
-/// Runs a long job on a thread of its own. Ends the process if the thread cannot be started.
+/// Runs a long job on a thread of its own, or else on the spare one. Ends the process if there is
+/// neither.
 pub(super) fn run_on_new_thread(job: Job) {
-    let spawn = |stack_bytes: usize| {
-        let (sender, job) = std::sync::mpsc::channel::<Box<dyn FnOnce() + Send>>();
-        let thread = thread::Builder::new().name("consensus-snapshot".to_owned());
-        let spawned = thread.stack_size(stack_bytes).spawn(move || {
-            let _guard = AbortOnPanic("snapshot");
-            job.recv().map(|job| job()).ok();
+    static WARNING: Once = Once::new();
+    let thread = start_thread().unwrap_or_else(|error| {
+        WARNING.call_once(|| {
+            tracing::error!(%error, "a thread cannot start; raise the limit on processes or tasks");
         });
-        spawned.map(|_| sender)
-    };
-    match with_state_stack(spawn) {
-        Ok(sender) => {
-            let _ = sender.send(job);
-        }
-        Err(error) => {
-            tracing::error!(%error, "cannot start a thread for a snapshot");
-            std::process::abort();
-        }
+        lock(&SPARE_THREAD).clone().unwrap_or_else(|| std::process::abort())
+    });
+    thread.send(job).ok();
+}
+
+pub(super) fn start_spare_thread() -> io::Result<()> {
+    let mut spare = lock(&SPARE_THREAD);
+    if spare.is_none() {
+        *spare = Some(start_thread()?);
     }
+    Ok(())
+}
+
+/// Starts a thread that runs jobs until their sender is dropped.
+fn start_thread() -> io::Result<mpsc::Sender<Job>> {
+    with_state_stack(|stack_bytes| {
+        let (sender, jobs) = mpsc::channel::<Job>();
+        let thread = thread::Builder::new().name("consensus-snapshot".to_owned());
+        thread.stack_size(stack_bytes).spawn(move || {
+            let _guard = AbortOnPanic("snapshot");
+            jobs.into_iter().for_each(|job| job());
+        })?;
+        Ok(sender)
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{RwLock, mpsc};
+    use std::sync::RwLock;
 
     use super::*;
 

@@ -13,6 +13,7 @@ use consensus_core::{
     effects::EffectCommand,
     mutants::NodeMutant,
     replica::{AnyReplica, Body, ClockReading, Envelope, GroupCommand, StateType, Versions},
+    rows::{Order, Rows},
     server::{self, Effect, Input, NodeView, Now, ProtocolInput, ProtocolOutput, Server},
     sim::Random,
     snapshot::{Cut, Manifest, SnapshotError},
@@ -25,7 +26,7 @@ use crate::{
     storage::{
         group_files::snapshot_directory,
         journal::FileDisk,
-        rows::{Budget, Commit, Loaded, ReplicaFile},
+        rows::{Budget, Commit, DirectoryId, Loaded, Owner, ReplicaFile, Rewritten},
     },
     surroundings::{DiskPath, Limits},
 };
@@ -94,8 +95,8 @@ impl Pair {
             state,
             GROUP,
             &DiskPath::local(folder.path()),
-            GROUP,
-            &Limits::REAL,
+            Owner { directory: DirectoryId::new("test", 1), storage: GROUP },
+            &Limits { chunk_bytes: 1 << 10, ..Limits::REAL },
         ));
         let budget = Budget::new(20_000);
         let disk = file.load(Index::ZERO, None, &budget).unwrap();
@@ -238,6 +239,59 @@ fn export_leaves_out_spilled_changes() {
         pair.apply(2, command("a", &json!({ "write": { "length": 2 } })));
         pair.commit(Commit::Spill);
         pair.export().is_ok_and(|after_spill| after_spill.id() == before_spill.id())
+    });
+}
+
+// Goal: a file that is rewritten between checkpoints and spills has all their changes. The first
+// rewrite also converts it from format 1.
+#[test]
+fn rewrite_keeps_up_with_commits() {
+    assert_rule(KnownBug::RewriteMissesCommit, |mut pair| {
+        let random = &mut Random::new(0, 0);
+        pair.take_checkpoint().unwrap();
+        assert_eq!(pair.disk.rows.usage().stored_bytes, None);
+        pair.file.allow_chaining();
+        let mut is_first_step = true;
+        let mut rewrites = 0;
+        while rewrites < 4 {
+            for _ in 0..3 {
+                pair.apply(random.below(30), random_command(random));
+            }
+            match random.below(2) {
+                0 => pair.commit(Commit::Spill),
+                _ => pair.take_checkpoint().unwrap(),
+            }
+            let step = pair.file.rewrite(is_first_step).unwrap();
+            is_first_step = !matches!(step, Rewritten::Partly);
+            if let Rewritten::Wholly(view) = step {
+                let all_rows =
+                    || pair.disk.rows.page(&[]..&[u8::MAX], Order::Ascending, usize::MAX);
+                let before = all_rows();
+                pair.disk.rows.on_rewritten(view);
+                if all_rows() != before {
+                    return false;
+                }
+                rewrites += 1;
+            }
+        }
+        pair.reload(false);
+        pair.assert_equal();
+        pair.disk.rows.usage().stored_bytes.is_some()
+    });
+}
+
+// Goal: once a replica has had a file that names its owner, it refuses one that names none.
+#[test]
+fn file_without_an_owner_is_refused_after_the_conversion() {
+    assert_rule(KnownBug::ForeignRowsServed, |mut pair| {
+        let mut other = Pair::new();
+        other.take_checkpoint().unwrap();
+        pair.file.allow_chaining();
+        pair.take_checkpoint().unwrap();
+        pair.file.mark_as_chained().unwrap();
+        pair.file.set_aside();
+        std::fs::copy(other.file.path().path(), pair.file.path().path()).unwrap();
+        pair.file.load(pair.memory.applied(), None, &pair.budget).is_err()
     });
 }
 

@@ -18,5 +18,6 @@ pub mod regions;
 pub mod saga;
 pub(crate) mod sim_hooks;
 pub(crate) mod single_decree;
+pub(crate) mod tail;
 #[cfg(feature = "zab")]
 pub mod zab;

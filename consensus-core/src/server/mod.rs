@@ -34,7 +34,7 @@ pub(crate) mod sink_calls;
 mod snapshots;
 mod stamps;
 mod stopped;
-mod tickets;
+pub(crate) mod tickets;
 mod timers;
 
 use std::{mem, time::Duration, vec::IntoIter};

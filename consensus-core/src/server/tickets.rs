@@ -10,6 +10,9 @@ use crate::{base::table::Table, client::Attempt, contract::process::Ticket};
 /// The first ticket of this table.
 const FIRST: u64 = 1 << 63;
 
+/// The ticket for a host's own requests to the protocol. A server ignores the answers to it.
+pub const UNAWAITED_TICKET: Ticket = Ticket(FIRST);
+
 /// The maximum number of waiting requests from all nodes. A node can exceed it only if it repeats
 /// requests too often, or ignores its own window, which is smaller.
 pub(super) const REQUESTS_MAX: usize = 1 << 15;

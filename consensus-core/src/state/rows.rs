@@ -43,6 +43,12 @@ pub trait Rows: fmt::Debug + Send + Sync + RefUnwindSafe {
 
     /// Returns why a read has failed, if any has.
     fn failure(&self) -> Option<ReadFailure>;
+
+    /// Returns the bytes of all rows that reads have returned so far.
+    #[doc(hidden)]
+    fn bytes_read(&self) -> u64 {
+        0
+    }
 }
 
 /// The direction in which sorted data is read.

@@ -58,6 +58,13 @@ pub struct KeyPage {
     pub next: Option<String>,
 }
 
+/// Returns whether a page seems to have ended because its group has read much from the disk. The
+/// group has not read the next key then, and names the successor of the last one.
+#[doc(hidden)]
+pub fn has_spent_read_budget(page: &KeyPage) -> bool {
+    page.next.as_ref().is_some_and(|next| next.ends_with('\0'))
+}
+
 impl KeyRange {
     /// Returns the lowest key that the range can have.
     #[doc(hidden)]
@@ -74,12 +81,13 @@ impl KeyRange {
     /// Builds one page of a scan from the sorted `keys`, which begin at the range's first key.
     /// `answer` returns the value to list with a key, or `None` to leave the key out.
     ///
-    /// Entries, bytes and examined keys are all limited, so that a query stays short even if it
-    /// skips most keys. If a limit ends the page, `next` is the key at which the scan goes on.
+    /// Entries, bytes, examined keys and reads from the disk are all limited, so that a query stays
+    /// short even if it skips most keys. If a limit ends the page, the scan goes on at `next`.
     pub(crate) fn page<E>(
         &self,
         keys: &mut dyn Iterator<Item = impl AsRef<str>>,
         answer: &dyn Fn(&str) -> Option<Result<Bytes, E>>,
+        is_budget_spent: &dyn Fn() -> bool,
     ) -> Result<KeyPage, E> {
         let keys_max = self.limit.clamp(1, PAGE_KEYS_MAX);
         let mut page = KeyPage::default();
@@ -90,14 +98,19 @@ impl KeyRange {
                 page.next = Some(key.to_owned());
                 break;
             }
-            let Some(answer) = answer(key).transpose()? else { continue };
-            bytes += key.len() + answer.len();
-            // The first entry may have any size, so that the scan always advances.
-            if bytes > PAGE_LIMIT.bytes && !page.entries.is_empty() {
-                page.next = Some(key.to_owned());
+            if let Some(answer) = answer(key).transpose()? {
+                bytes += key.len() + answer.len();
+                // The first entry may have any size, so that the scan always advances.
+                if bytes > PAGE_LIMIT.bytes && !page.entries.is_empty() {
+                    page.next = Some(key.to_owned());
+                    break;
+                }
+                page.entries.push((key.to_owned(), answer));
+            }
+            if is_budget_spent() {
+                page.next = Some(successor(key));
                 break;
             }
-            page.entries.push((key.to_owned(), answer));
         }
         Ok(page)
     }

@@ -15,6 +15,7 @@ use crate::{
     },
     base::error::ACCEPTORS_LOST,
     config::sharding::family_of,
+    group::status::HANGS,
     net::{
         tls::{PUBLIC_WARN_DAYS, WARN_DAYS},
         transport::SAME_FOUNDERS,
@@ -176,7 +177,14 @@ fn fix_for_stop(reason: &str) -> &'static str {
     let is_like = |error: RowError| reason.starts_with(&error.to_string());
     if is_like(RowError::Full) || is_like(RowError::Unavailable(String::new())) {
         CHECK_DISK
-    } else if is_like(RowError::Damaged(String::new())) || reason.ends_with(AWAITS_PEER) {
+    } else if reason == HANGS {
+        "check the volume of its `rows/`; the replica goes on by itself when that answers again"
+    } else if is_like(RowError::Foreign(String::new())) {
+        "mount the right volume at `rows/`; or move away the file that its log names, and a peer sends the data"
+    } else if is_like(RowError::Damaged(String::new()))
+        || is_like(RowError::Unreadable(String::new()))
+        || reason.ends_with(AWAITS_PEER)
+    {
         "check its disk, and wait until a peer has sent the data; if no peer has it, `backup restore`"
     } else {
         "`serve` with a release that can read the group's data"

@@ -1,7 +1,15 @@
 //! Accepts HTTP connections. actix-web's `HttpServer` is not used, because it cannot close a
 //! connection that has stalled.
 
-use std::{io, net::TcpListener, pin::Pin, rc::Rc, sync::Arc, time::Duration};
+use std::{
+    io,
+    net::TcpListener,
+    pin::Pin,
+    rc::Rc,
+    sync::Arc,
+    task::{Context, Poll, Waker},
+    time::Duration,
+};
 
 use actix_http::{HttpService, Protocol};
 use actix_service::{ServiceFactoryExt, fn_factory, fn_service};
@@ -99,7 +107,14 @@ fn serve_on(listener: TcpListener, acceptor: Acceptor, data: AppData) -> io::Res
     // Some more connections are accepted, so that their requests can be refused with a message.
     let server =
         server.max_concurrent_connections((connections + connections / 8 + 1).div_ceil(workers));
-    Ok(server.listen("http", listener, service)?.run())
+    let mut server = server.listen("http", listener, service)?.run();
+    // The first poll starts the server's threads. It must not wait for its turn on this thread,
+    // where loading a restored state may take long.
+    if let Poll::Ready(ended) = Pin::new(&mut server).poll(&mut Context::from_waker(Waker::noop()))
+    {
+        return Err(ended.err().unwrap_or_else(|| io::Error::other("the HTTP server has ended")));
+    }
+    Ok(server)
 }
 
 fn default_workers() -> usize {

@@ -9,6 +9,7 @@ use super::{
 use crate::{
     answers::{SnapshotTaken, Snapshots},
     base::error::{Code, Error, Result},
+    group::status::error_of_hang,
     node::{Shared, health::status::describe_snapshot},
 };
 
@@ -24,7 +25,8 @@ pub(super) async fn take(request: Request) -> Result<HttpResponse> {
             if group.log.status.byzantine().is_some() {
                 group.read_index().await?;
             }
-            group.take_snapshot().await
+            let taken = group.log.status.unless_hanging(group.take_snapshot()).await;
+            taken.ok_or_else(|| error_of_hang(&name))?
         }
         .await;
         let taken = taken.map(|snapshot| SnapshotTaken {

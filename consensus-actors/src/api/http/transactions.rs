@@ -1,6 +1,11 @@
 //! `/v1/transactions`: runs transactions, and shows those that are not finished.
 
-use std::{borrow::Cow, collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    borrow::Cow,
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use actix_web::HttpResponse;
 use consensus_core::{
@@ -22,7 +27,7 @@ use crate::{
         json,
     },
     config::table::ELECTION_TIMEOUT,
-    group::{calls::encoding::idempotency_key, named_call::NamedCall},
+    group::{calls::encoding::idempotency_key, named_call::NamedCall, status::error_of_hang},
     net::access::{Intent, Reach},
     node::{
         Shared, access::authorization::authorize, health::open_transactions::open_transactions,
@@ -133,6 +138,7 @@ pub(super) async fn list(request: Request) -> Result<HttpResponse> {
     let Request { node, http, .. } = &request;
     let ListArguments { all } = read_parameters(http, "?all=true, or no parameters")?;
     let mut found = open_transactions(node, None).await;
+    check_none_hangs(node)?;
     found.retain(|transaction| all || Duration::from_millis(transaction.age_ms) >= USUAL_AGE);
     answer_with(&request, found)
 }
@@ -162,9 +168,17 @@ fn read_id(text: &str) -> Result<TransactionId> {
     })
 }
 
+/// A list would lack the transactions of a replica that hangs.
+fn check_none_hangs(node: &Shared) -> Result {
+    let mut groups = node.groups.all().into_iter();
+    let hanging = groups.find(|(_, group)| group.log.status.is_hanging.load(Relaxed));
+    hanging.map_or(Ok(()), |(name, _)| Err(error_of_hang(&name)))
+}
+
 async fn find_one(node: &Arc<Shared>, id: &str) -> Result<(TransactionId, Vec<OpenTransaction>)> {
     let id = read_id(id)?;
     let found = open_transactions(node, Some(&id.to_string())).await;
+    check_none_hangs(node)?;
     if found.is_empty() {
         let message = format!(
             "no group on this node has an unfinished transaction {id}; it is finished, or it has \

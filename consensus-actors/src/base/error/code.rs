@@ -159,8 +159,8 @@ pub enum Code {
     /// version of the index that you query. Finish the rolling update, check `version_max`, and
     /// retry. An index on disk also gives this error while it is being built.
     NotYet,
-    /// CX117: The group has stopped, because no node can apply its commands. Run `doctor` for the
-    /// cause and the fix.
+    /// CX117: The group has stopped, because no node can apply its commands, or its replica on the
+    /// called node hangs. Run `doctor` for the cause and the fix.
     GroupStopped,
     /// CX118: A transaction held a lock that the call needs until the deadline passed. Retry, or
     /// find the transaction with `tx list`.

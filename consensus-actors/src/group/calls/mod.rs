@@ -6,6 +6,7 @@ pub(crate) mod encoding;
 pub(crate) mod hangup;
 pub(crate) mod key_sink;
 pub(crate) mod node_request;
+pub(crate) mod open_calls;
 pub(crate) mod pending_call;
 pub(crate) mod router;
 pub(crate) mod session;

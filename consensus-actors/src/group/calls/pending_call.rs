@@ -6,6 +6,7 @@ use consensus_core::{CommitToken, GroupId, Outcome, client::Ask, internal::Permi
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::{
+    open_calls::Channel,
     router::{Retry, Router},
     session::SessionCall,
     source::Source,
@@ -41,7 +42,7 @@ pub(crate) struct PendingCall {
 
 /// The way to a caller. A routed call whose key has moved is sent again instead.
 pub(crate) struct Responder {
-    pub(crate) channel: oneshot::Sender<Result<Answer>>,
+    pub(crate) channel: Channel,
     /// The call's place in the gate of its group, while it runs.
     pub(super) permit: Option<Permit>,
     pub(super) retry: Option<Box<Retry>>,
@@ -50,7 +51,7 @@ pub(crate) struct Responder {
 
 impl Responder {
     pub(super) fn new(channel: oneshot::Sender<Result<Answer>>) -> Self {
-        Self { channel, permit: None, retry: None, session: None }
+        Self { channel: Channel::Direct(channel), permit: None, retry: None, session: None }
     }
 
     #[inline]
@@ -63,7 +64,7 @@ impl Responder {
                 {
                     session.on_answer(answer);
                 }
-                self.channel.send(result).ok();
+                self.channel.send(result);
             }
         }
     }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use consensus_core::{
-    GroupId, Outcome, ReadLevel,
+    CommitToken, GroupId, Outcome, ReadLevel,
     client::{Ask, CallError},
     effects::EffectQuery,
     replica::with_key_of,
@@ -116,6 +116,8 @@ pub(crate) struct Part {
     pub(crate) layout: Layout,
     pub(crate) span: Span,
     pub(crate) sink: Sink,
+    /// If set, a read after this token has all that was committed before the present scan began.
+    pub(crate) confirmed: Option<CommitToken>,
 }
 
 impl Router {
@@ -212,7 +214,13 @@ impl Router {
         let mut parts = Vec::new();
         for (span, owner) in routes.owners.within(span) {
             let sink = self.sink(sinks, owner)?;
-            parts.push(Part { router: self.me.upgrade(), layout: routes.layout, span, sink });
+            parts.push(Part {
+                router: self.me.upgrade(),
+                layout: routes.layout,
+                span,
+                sink,
+                confirmed: None,
+            });
         }
         Ok(parts)
     }
@@ -484,7 +492,7 @@ impl Retry {
 impl Part {
     /// Returns a span of a group that is called directly.
     pub(crate) fn of_group(sink: Sink, layout: Layout, span: Span) -> Self {
-        Self { router: None, layout, span, sink }
+        Self { router: None, layout, span, sink, confirmed: None }
     }
 
     /// Divides a span of a group among the regions that own it, so that a scan or a stream can ask

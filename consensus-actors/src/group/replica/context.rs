@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use actix::Addr;
 use consensus_core::{
     GroupId, Index, Membership, NodeId, Time, WallTime,
+    internal::Tail,
     pbft::KeyHistory,
     replica::ClockReading,
     server::{NodeView, ProtocolInput},
@@ -13,7 +14,7 @@ use consensus_core::{
 use tokio::sync::oneshot;
 
 use crate::{
-    base::{clock::NodeClock, known_bugs::KnownBug},
+    base::{clock::NodeClock, known_bugs::KnownBug, runtime},
     config::constants::DIRECTORY,
     group::{
         hosted::HostedType, region::ShardedFamily, registry::Groups, status::GroupStatus,
@@ -37,6 +38,9 @@ pub(crate) trait ProtocolHandle: Send + Sync {
 
     /// Requests a snapshot of the committed state.
     fn take_snapshot(&self);
+
+    /// Limits what the log keeps after the next snapshot.
+    fn set_tail(&self, _: Tail) {}
 
     /// Passes on the keys that the node's owner has given it. Only PBFT has a use for them.
     fn set_keys(&self, _: KeyHistory) {}
@@ -94,7 +98,27 @@ pub(crate) struct ByzantineContext {
     pub(crate) cluster: String,
 }
 
+/// Starts a task on the thread `home`, or else on this one.
+pub(crate) fn spawn_task<F: Future<Output = ()> + 'static>(
+    home: Option<&Thread>,
+    task: impl FnOnce() -> F + Send + 'static,
+) {
+    match home {
+        Some(home) => home.0.run(Box::new(|| drop(runtime::spawn(task())))),
+        None if runtime::is_running() => drop(runtime::spawn(task())),
+        None => {}
+    }
+}
+
 impl ReplicaContext {
+    /// Starts a task. The threads of replicas on disk run none, so theirs go to the node's thread.
+    pub(super) fn spawn<F: Future<Output = ()> + 'static>(
+        &self,
+        task: impl FnOnce() -> F + Send + 'static,
+    ) {
+        spawn_task(self.disk.as_ref().map(|disk| &disk.node_thread), task);
+    }
+
     /// Returns the members under PBFT, without those whose removal this node's owner has approved.
     ///
     /// Such a member must not hold back an update that converts the state. The group could take no

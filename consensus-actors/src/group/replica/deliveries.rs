@@ -20,7 +20,6 @@ use crate::{
     base::{
         error::{Code, Error},
         known_bugs::KnownBug,
-        runtime,
     },
     config::sharding::root_id,
     group::delivery::{Delivered, Sender, item_id},
@@ -43,9 +42,6 @@ pub(super) struct Failures {
 impl ReplicaHost {
     pub(super) fn deliver(&self, delivery: Delivery) {
         let Some(groups) = self.context.groups.upgrade() else { return };
-        if !runtime::is_running() {
-            return;
-        }
         let sender = Sender {
             groups,
             root: root_id(&self.context.name),
@@ -53,7 +49,7 @@ impl ReplicaHost {
             framework_version: self.replica().versions().framework,
         };
         let me = self.me();
-        runtime::spawn(async move {
+        self.context.spawn(move || async move {
             let result = sender.deliver(&delivery).await;
             let Delivery { id, last, .. } = delivery;
             let upto = match result {

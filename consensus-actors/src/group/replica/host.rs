@@ -1,6 +1,10 @@
 //! Runs a group's server: it passes mail to the server, and carries out the effects.
 
-use std::{io, mem, sync::Arc, time::Duration};
+use std::{
+    io, mem,
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use consensus_core::{
@@ -18,7 +22,7 @@ use consensus_core::{
 use tokio::{sync::oneshot, time::sleep};
 
 use super::{
-    BoxedHost, Mail, Origin, ReplicaContext, ReplicaHandle,
+    Mail, Origin, ReplicaContext, ReplicaHandle,
     byzantine::{SignedReplies, report_evidence},
     change_notices::ChangeNotices,
     deliveries::Failures,
@@ -32,12 +36,13 @@ use crate::{
         abort::AbortOnPanic,
         error::{Code, Error, Result},
         known_bugs::KnownBug,
-        runtime, simulation,
+        simulation,
     },
     group::{
         calls::{
             call::{Answer, lacks_leader},
             call_gate::{CallGate, ending_of},
+            open_calls::OpenCalls,
             pending_call::PendingCall,
         },
         region::RegionReplica,
@@ -93,6 +98,12 @@ pub(crate) struct ReplicaHost {
     /// Channels to notify when no caller on this node waits for an answer.
     idle: Vec<oneshot::Sender<()>>,
     resigning: Vec<oneshot::Sender<bool>>,
+    /// On disk: the callers, who must get an answer even if this host hangs.
+    pub(super) open_calls: Option<Arc<OpenCalls>>,
+    /// On disk: whether the host has handled mail or read a row since its watchdog last looked.
+    pub(super) has_progressed: Arc<AtomicBool>,
+    /// What the server has last told the protocol about its backlog.
+    pub(super) is_behind: bool,
 }
 
 /// Inputs.
@@ -101,12 +112,12 @@ impl ReplicaHost {
         mut context: ReplicaContext,
         mut config: server::Config,
         replica: Box<AnyReplica>,
-    ) -> BoxedHost {
+    ) -> Box<Self> {
         config.divergence = read_divergence(&context);
         context.group_status.set_applied(replica.applied());
         let mut effects = Vec::new();
         let gate_metrics = context.metrics.as_mut().map(|metrics| mem::take(&mut metrics.gate));
-        BoxedHost(std::sync::Mutex::new(Box::new(Self {
+        Box::new(Self {
             server: Server::new(config, replica, &mut effects),
             spans: Spans::new(context.node, &context.name),
             context,
@@ -129,7 +140,10 @@ impl ReplicaHost {
             signed_replies: SignedReplies::default(),
             idle: Vec::new(),
             resigning: Vec::new(),
-        })))
+            open_calls: None,
+            has_progressed: Arc::default(),
+            is_behind: false,
+        })
     }
 
     pub(super) fn on_started(&mut self, me: ReplicaHandle) {
@@ -175,6 +189,7 @@ impl ReplicaHost {
         self.renew_standby();
         (self.snapshots, self.watches) = Default::default();
         self.on_disk = None;
+        self.is_behind = false;
         self.resigning.clear();
         self.context.group_status.clear_replica();
         self.context.group_status.set_applied(Index::ZERO);
@@ -210,8 +225,8 @@ impl ReplicaHost {
         self.me = Some(me.clone());
         self.begin_on_disk();
         let interval = self.server.config().digest_every;
-        if !interval.is_zero() && runtime::is_running() {
-            runtime::spawn(async move {
+        if !interval.is_zero() {
+            self.context.spawn(move || async move {
                 sleep(interval).await;
                 while me.input(Input::DigestTimer) {
                     sleep(interval).await;
@@ -499,7 +514,6 @@ impl ReplicaHost {
     pub(crate) fn on_peer_reachable(&mut self, peer: NodeId) {
         if self.server.has_replica()
             && self.context.features.has(peer, Feature::Releases) == Some(false)
-            && runtime::is_running()
         {
             self.probe(peer);
         }
@@ -514,7 +528,7 @@ impl ReplicaHost {
         let name = Arc::clone(name);
         let kind = *kind;
         let me = self.me();
-        runtime::spawn(async move {
+        self.context.spawn(move || async move {
             while let Some(address) = peer_table.address(peer) {
                 let commands = kind.state.interface.command_forms(kind.state.optional_arguments);
                 match known_commands(&network, &address, &name, kind.name, commands.collect()).await
@@ -695,6 +709,7 @@ impl ReplicaHost {
                 self.spans.on_propose(entry.ticket, &entry.command);
             }
         } else if let ProtocolInput::Behind(is_behind) = input {
+            self.is_behind = is_behind;
             let change = if is_behind { "too many" } else { "few enough" };
             tracing::warn!(%node, %group, "{change} committed entries wait to be applied");
         }

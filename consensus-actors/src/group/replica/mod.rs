@@ -18,6 +18,7 @@ mod updates;
 
 use std::{
     any::Any,
+    io,
     marker::PhantomData,
     sync::{Arc, Mutex, PoisonError},
 };
@@ -33,7 +34,7 @@ use consensus_core::{
 };
 
 pub(crate) use self::{
-    context::{ByzantineContext, ProtocolHandle, ReplicaContext},
+    context::{ByzantineContext, ProtocolHandle, ReplicaContext, spawn_task},
     host::ReplicaHost,
     inbox::Inbox,
     on_disk::DiskResources,
@@ -56,16 +57,47 @@ pub struct Replica<S: StateMachine> {
 
 /// A [`ReplicaHost`] whose type is hidden, which keeps its debug information out of a program's
 /// object files. The mutex is never locked. It makes the actor `Sync`.
-pub(crate) struct BoxedHost(Mutex<Box<dyn Any + Send>>);
+pub(crate) struct BoxedHost(Mutex<Box<dyn Host>>);
 
-impl BoxedHost {
-    #[inline]
-    pub(crate) fn get(&mut self) -> &mut ReplicaHost {
-        self.0
-            .get_mut()
-            .unwrap_or_else(PoisonError::into_inner)
-            .downcast_mut()
-            .expect("it was made of this type")
+/// What is behind the actor: the host itself, or a way to a host on the shared threads.
+trait Host: Send {
+    fn on_started(&mut self, me: ReplicaHandle);
+
+    /// Takes a call. Returns whether [`Mail::StartCalls`] must follow.
+    fn add_call(&mut self, call: PendingCall) -> bool;
+
+    /// Handles mail. Returns the mail with which the actor must go on, if work is left.
+    fn handle(&mut self, mail: Mail) -> Option<Mail>;
+
+    fn on_stopped(&mut self);
+}
+
+impl Host for ReplicaHost {
+    fn on_started(&mut self, me: ReplicaHandle) {
+        self.on_started(me);
+    }
+
+    fn add_call(&mut self, call: PendingCall) -> bool {
+        self.add_call(call)
+    }
+
+    fn handle(&mut self, mail: Mail) -> Option<Mail> {
+        self.handle(mail)
+    }
+
+    fn on_stopped(&mut self) {
+        self.on_stopped();
+    }
+}
+
+impl ReplicaHost {
+    /// Starts the replica's actor on a thread, by default on this one.
+    pub(crate) fn launch(self: Box<Self>, thread: Option<&Thread>) -> io::Result<ReplicaHandle> {
+        if let Some(disk) = &self.context.disk {
+            let node_thread = disk.node_thread.clone();
+            return on_disk::launch(self, thread, node_thread);
+        }
+        Ok((self.context.kind.launch)(BoxedHost(Mutex::new(self)), thread))
     }
 }
 
@@ -113,6 +145,11 @@ pub(crate) struct ReplicaHandle(Arc<dyn Mailbox>);
 trait Mailbox: Any + Send + Sync {
     /// Returns false if the actor is known to have ended.
     fn post(&self, mail: Mail) -> bool;
+
+    /// Returns the handle of the typed actor, if mail does not go through that.
+    fn typed(&self) -> Option<&ReplicaHandle> {
+        None
+    }
 }
 
 impl<S: StateMachine> Mailbox for Addr<Replica<S>> {
@@ -153,7 +190,8 @@ impl ReplicaHandle {
 
     /// Returns the typed address.
     pub(crate) fn address<S: StateMachine>(&self) -> Option<&Addr<Replica<S>>> {
-        (&*self.0 as &dyn Any).downcast_ref()
+        let typed = self.0.typed().unwrap_or(self);
+        (&*typed.0 as &dyn Any).downcast_ref()
     }
 
     pub(crate) fn post(&self, mail: Mail) {
@@ -198,8 +236,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    pub(crate) fn host(&mut self) -> &mut ReplicaHost {
-        self.host.get()
+    fn host(&mut self) -> &mut dyn Host {
+        &mut **self.host.0.get_mut().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -31,6 +31,9 @@ impl ReplicaHost {
     pub(super) fn start_calls(&mut self, now: Time) {
         self.gate.sync_time_ms = self.context.reports.sync_time_ms().into();
         let mut calls = mem::take(&mut self.new_calls);
+        if let Some(open_calls) = &self.open_calls {
+            open_calls.add(now, self.server.config().deadline, &mut calls);
+        }
         for mut call in calls.drain(..) {
             let ReplicaContext { group, name, peer_table, .. } = &self.context;
             // Other refused nodes find no leader, but this one is its own.

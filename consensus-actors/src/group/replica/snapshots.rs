@@ -33,7 +33,7 @@ use crate::{
 const SMALL_BYTES: usize = 256 << 10;
 
 /// What an entry takes in memory beyond its command.
-const ENTRY_BYTES: u64 = 128;
+pub(super) const ENTRY_BYTES: u64 = 128;
 
 /// An idle region keeps a log of this size, or of half the size of its snapshot.
 const IDLE_LOG_BYTES: u64 = 8 << 10;
@@ -253,14 +253,23 @@ impl ReplicaHost {
     /// Answers a caller as soon as a restart would begin with its snapshot.
     fn answer_once_recorded(&self, waiter: oneshot::Sender<Result<Saved>>, saved: Saved) {
         let index = saved.id.index;
-        let done: Box<dyn FnOnce() + Send> = Box::new(move || drop(waiter.send(Ok(saved))));
+        let done: Box<dyn FnOnce(bool) + Send> = Box::new(move |is_recorded| {
+            let message =
+                "the journal has not recorded the snapshot; check the disk, and try again";
+            let result = if is_recorded {
+                Ok(saved)
+            } else {
+                Err(Error::new(Code::SnapshotFailed, message))
+            };
+            waiter.send(result).ok();
+        });
         // A replica on disk loads its last checkpoint in any case. Under PBFT a quorum chooses the
         // snapshot, and may never agree on this one.
         let needs_record = self.on_disk.is_none() && self.server.config().faulty_max.is_none();
         if needs_record && !KnownBug::SnapshotAnsweredUnrecorded.is_back() {
             self.context.archive.do_send(AwaitRecord { group: self.context.storage, index, done });
         } else {
-            done();
+            done(true);
         }
     }
 

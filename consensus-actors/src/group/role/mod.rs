@@ -19,6 +19,7 @@ use actix::{Actor, ActorFuture, AsyncContext, Context};
 use consensus_core::{
     Address, Effect, Effects, Input, LogProtocol, Status, Time, Token, WallTime,
     codec::{Decode, Encode},
+    internal::Tail,
     pbft::Request,
     role::{Role, Seated, advance},
     server::ProtocolOutput,
@@ -74,6 +75,9 @@ pub(crate) trait HostedLog: LogProtocol<Config: Clone + Send> + Hosted {
     fn signed_request(_: Request) -> Input<Self> {
         Input::Tick
     }
+
+    /// Limits what the log keeps after the next snapshot, if the protocol can run on disk.
+    fn set_tail(_: &mut Self::State, _: Tail) {}
 
     /// Creates the input that lets the time in the log pass, if the protocol itself sets that time.
     fn pace(_reached: WallTime, _slowdown_percent: u8) -> Option<Input<Self>> {

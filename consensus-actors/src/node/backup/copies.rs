@@ -258,8 +258,8 @@ async fn copy_here(node: &Shared, wanted: &[(String, Index)]) -> Option<Vec<Loca
         wanted.iter().map(|(name, _)| node.groups.find(name)).collect::<Option<_>>()?;
     // All groups are asked before the first answer is awaited.
     let reports = Vec::from_iter(groups.iter().map(|group| group.transactions()));
-    for report in reports {
-        let unfinished = report.await.ok()?.unfinished;
+    for (group, report) in groups.iter().zip(reports) {
+        let unfinished = group.log.status.unless_hanging(report).await?.ok()?.unfinished;
         let is_in_doubt = unfinished
             .iter()
             .any(|transaction| matches!(transaction.waits_for, WaitsFor::Decision { .. }));
@@ -274,7 +274,8 @@ async fn copy_here(node: &Shared, wanted: &[(String, Index)]) -> Option<Vec<Loca
             Some(data) => seed_commands(&data.records().await?),
             None => Vec::new(),
         };
-        let copy = group.log.replica().copy_at(*index, additions).await.ok()?;
+        let copying = group.log.replica().copy_at(*index, additions);
+        let copy = group.log.status.unless_hanging(copying).await?.ok()?;
         states.push(LocalCopy::new(node, copy).ok()?);
     }
     Some(states)

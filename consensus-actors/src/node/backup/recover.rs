@@ -286,10 +286,13 @@ impl Survivor {
             self.votes.insert(group, log.clone());
         }
         let base = match seed {
-            Some(seed) if log.after.0 == seed.first_index => Base::Seed(
-                seed.file_of(group),
-                seed.settlement(group).map(|settlement| Box::new(settlement.ownership())),
-            ),
+            // A replica on disk removes its file of the seed once it has imported that.
+            Some(seed) if log.after.0 == seed.first_index && seed.file_of(group).exists() => {
+                Base::Seed(
+                    seed.file_of(group),
+                    seed.settlement(group).map(|settlement| Box::new(settlement.ownership())),
+                )
+            }
             _ if log.after == Index::ZERO => Base::Empty,
             _ => match self.find_snapshot(group, storage, &log) {
                 Ok(snapshot) => snapshot,
@@ -346,7 +349,7 @@ impl Survivor {
         }
     }
 
-    /// Returns the checkpoint of a replica on disk, unless it is older than `log`. If it is newer,
+    /// Returns the checkpoint of a replica on disk, if it has a file. If that is newer than `log`,
     /// the entries that it has are removed from the log.
     fn find_checkpoint(
         &self,
@@ -358,14 +361,24 @@ impl Survivor {
             StateType::of::<Directory>(),
             group,
             &self.path,
-            storage,
+            self.identity.owner_of(storage),
             &Limits::REAL,
         );
         if !file.path().exists() {
+            let damaged = file.path_of_damaged();
+            if damaged.exists() {
+                let reason = format!("its node has set {} aside as damaged", damaged.display());
+                return Err(io::Error::other(reason));
+            }
             return Ok(None);
         }
         let checkpoint = file.inspect()?.filter(|(cut, _)| cut.index >= log.after);
-        let Some((cut, replica)) = checkpoint else { return Ok(None) };
+        let Some((cut, replica)) = checkpoint else {
+            return Err(io::Error::other(format!(
+                "{} is older than the log",
+                file.path().display()
+            )));
+        };
         // Reading all rows verifies them, while another disk can still be chosen.
         write_rows(&replica, &mut Writer::new(io::sink()))?;
         log.begin_after(&cut);

@@ -11,6 +11,7 @@ use crate::{
     base::error::{Code, Error, Result},
     config::Settings,
     net::transport::{Peer, Restore},
+    storage::rows::{DirectoryId, Owner},
     surroundings::DiskPath,
 };
 
@@ -30,6 +31,9 @@ const WITH_DIRECTORY: u32 = 5;
 
 /// The format once the node has a sharded family. Earlier releases would start deleted replicas.
 const WITH_REGIONS: u32 = 6;
+
+/// The format once files of rows may have format 2. Earlier releases would take those for damaged.
+const WITH_CHAINED_ROWS: u32 = 7;
 
 /// The content of `identity.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,6 +57,9 @@ pub(crate) struct IdentityFile {
     /// Whether the node ever wrote to its journal. The first release does not write this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::node) journal: Option<JournalState>,
+    /// Whether the node has no sharded family, although its format is above `WITH_REGIONS`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    unsharded: bool,
     /// Why the node may not take part again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     retired: Option<String>,
@@ -124,6 +131,7 @@ impl IdentityFile {
             address: None,
             peers: SortedMap::new(),
             journal: Some(JournalState::NotYet),
+            unsharded: false,
             retired: None,
             seed: None,
             restore: None,
@@ -146,11 +154,26 @@ impl IdentityFile {
     }
 
     pub(in crate::node) fn set_has_regions(&mut self) {
-        self.format = WITH_REGIONS;
+        self.format = self.format.max(WITH_REGIONS);
+        self.unsharded = false;
     }
 
     pub(in crate::node) fn has_regions(&self) -> bool {
-        self.format >= WITH_REGIONS
+        self.format >= WITH_REGIONS && !self.unsharded
+    }
+
+    pub(super) fn set_has_chained_rows(&mut self) {
+        self.unsharded = !self.has_regions();
+        self.format = WITH_CHAINED_ROWS;
+    }
+
+    pub(crate) fn has_chained_rows(&self) -> bool {
+        self.format >= WITH_CHAINED_ROWS
+    }
+
+    /// Returns the owner that the file of rows with this id must name.
+    pub(in crate::node) fn owner_of(&self, storage: GroupId) -> Owner {
+        Owner { directory: DirectoryId::new(&self.cluster, self.incarnation), storage }
     }
 
     pub(super) fn set_seed(&mut self, id: u64) {
@@ -210,11 +233,11 @@ impl IdentityFile {
             damaged(&format!("{error} (or another `Disk` has written it: see docs/storage.md)"))
         })?;
         let identity_file = match format {
-            FORMAT..=WITH_REGIONS => serde_json::from_slice(&bytes),
+            FORMAT..=WITH_CHAINED_ROWS => serde_json::from_slice(&bytes),
             _ => {
                 let message = format!(
                     "the data directory {} is of format {format}, and this build reads formats \
-                     {FORMAT} to {WITH_REGIONS}; use the release that wrote it",
+                     {FORMAT} to {WITH_CHAINED_ROWS}; use the release that wrote it",
                     directory.display()
                 );
                 return Err(Error::new(Code::Disk, message));
@@ -314,7 +337,7 @@ mod tests {
     #[test]
     fn other_formats_are_refused() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        for format in [FORMAT - 1, WITH_REGIONS + 1] {
+        for format in [FORMAT - 1, WITH_CHAINED_ROWS + 1] {
             let text = format!(r#"{{"format": {format}, "cluster": "c", "node": 2}}"#);
             std::fs::write(directory.path().join("identity.json"), text)
                 .expect("the file is written");
@@ -323,7 +346,7 @@ mod tests {
             assert_eq!(refused.code(), Code::Disk);
             let text = refused.to_string();
             assert!(text.contains(&format!("is of format {format}")), "{text}");
-            assert!(text.contains("reads formats 2 to 6; use the release that wrote it"), "{text}");
+            assert!(text.contains("reads formats 2 to 7; use the release that wrote it"), "{text}");
         }
     }
 }

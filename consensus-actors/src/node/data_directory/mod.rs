@@ -218,6 +218,11 @@ impl Store for DataDirectory {
     fn require_newer_release(&mut self) -> io::Result<()> {
         self.shared.change(IdentityFile::require_newer_release)
     }
+
+    fn try_allow_chained_rows(&mut self, is_due: bool) -> bool {
+        let is_recorded = lock(&self.shared.identity_file).has_chained_rows();
+        is_recorded || (is_due && self.shared.change(IdentityFile::set_has_chained_rows).is_ok())
+    }
 }
 
 /// Checks that a founder has the seed with which it first started, and no other node has one.

@@ -21,6 +21,7 @@ use crate::{
     storage::{
         durable_file::{keep_reserve_for, replace_vital_json},
         group_files,
+        rows::remove_own_files,
     },
     surroundings::DiskPath,
 };
@@ -129,8 +130,14 @@ impl RegionFile {
     pub(in crate::node) fn remove_deleted(&self, data: &DiskPath) {
         let Ok(stored) = group_files::with_snapshots(data) else { return };
         for storage in stored.into_iter().filter(|storage| self.is_deleted(*storage)) {
+            group_files::chained_marker(data, storage).remove().ok();
             group_files::divergence_marker(data, storage).remove().ok();
-            group_files::rows_directory(data, storage).remove().ok();
+            if let Ok(Some(identity)) = IdentityFile::read(data) {
+                remove_own_files(
+                    &group_files::rows_directory(data, storage),
+                    identity.owner_of(storage),
+                );
+            }
             group_files::snapshot_directory(data, storage).remove().ok();
         }
     }

@@ -76,7 +76,7 @@ async fn transactions_here(
         // A commit is final, so even a replica without a leader can report it.
         let may_have_commit = only.is_some() && group.has_replica();
         if (is_listed || may_have_commit)
-            && let Ok(report) = group.transactions().await
+            && let Some(Ok(report)) = group.log.status.unless_hanging(group.transactions()).await
         {
             let rows = report.unfinished.iter().zip(&report.locks).map(|(unfinished, locks)| {
                 OpenTransaction {

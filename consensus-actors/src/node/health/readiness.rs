@@ -54,7 +54,9 @@ pub(crate) fn unready_reason(node: &Shared, only: Option<&str>) -> Option<String
     let checking =
         groups.iter().find(|(_, group)| group.log.status.is_checking_upcast.load(Relaxed));
     if let Some((name, _)) = checking {
-        return Some(format!("this node is still trying its `upcast` on the states of {name}"));
+        return Some(format!(
+            "this node is still trying its `upcast` on the states of {name}, or indexing them anew"
+        ));
     }
     groups.retain(|_, group| !group.is_placed() && group.has_replica());
     // A new group begins when enough nodes are updated, so it must not hold up the update.

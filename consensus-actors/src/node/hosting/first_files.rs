@@ -1,7 +1,7 @@
 //! Prepares the files of a replica before it starts: from the seed of a restored cluster, or from
 //! the other kind of storage.
 
-use std::io;
+use std::{io, sync::Arc};
 
 use consensus_core::{GroupId, replica::AnyReplica, snapshot::Cut};
 
@@ -16,7 +16,7 @@ use crate::{
     storage::{
         group_files,
         journal::FileDisk,
-        rows::{LoadError, ReplicaFile, RowError},
+        rows::{LoadError, Owner, ReplicaFile, RowError, SeedPart},
     },
     surroundings::DiskPath,
 };
@@ -69,6 +69,20 @@ impl NodeActor {
             })
     }
 
+    /// Returns what a replica on disk imports, if its log begins right after the seed.
+    pub(super) fn seed_part(&self, new: &NewGroup, log_start: Option<&Cut>) -> Option<SeedPart> {
+        let seed = Arc::clone(self.seed_of(new).filter(|_| self.is_on_disk(new))?);
+        let cut = log_start.filter(|cut| cut.index.0 == seed.first_index)?.clone();
+        let group = GroupId::named(&new.name);
+        let file = seed.file_of(group);
+        let failure = format!("it cannot be restored from {}", file.display());
+        let fill = move |replica: &mut AnyReplica| {
+            let built = seed.build(replica, group);
+            built.map_err(|error| LoadError::OtherProgram(format!("{failure}: {error}")))
+        };
+        Some(SeedPart { cut, file, fill: Box::new(fill) })
+    }
+
     /// Turns the checkpoint of a replica that was on disk into a snapshot, if it is to be in memory
     /// now. `log_start` is the point after which its log begins. Returns the point of the snapshot
     /// with which the replica starts.
@@ -102,7 +116,8 @@ impl NodeActor {
 
     fn replica_file(&self, new: &NewGroup, data: &DiskPath) -> ReplicaFile {
         let group = GroupId::named(&new.name);
-        ReplicaFile::new(new.kind.state, group, data, new.storage(), &self.surroundings.limits)
+        let owner = Owner { directory: self.disk.directory, storage: new.storage() };
+        ReplicaFile::new(new.kind.state, group, data, owner, &self.surroundings.limits)
     }
 }
 

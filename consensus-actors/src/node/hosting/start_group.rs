@@ -5,9 +5,9 @@ use std::{any::Any, sync::Arc, time::Duration};
 
 use actix::Arbiter;
 use consensus_core::{
-    GroupId, LogConfig, LogProtocol, Membership, RecoverError, Token, client::Attempt,
+    GroupId, Index, LogConfig, LogProtocol, Membership, RecoverError, Token, client::Attempt,
     codec::Decode, multi_paxos::MultiPaxos, pbft::Signer, regions::ReplicaId, server,
-    snapshot::Cut,
+    snapshot::Cut, transaction::Action,
 };
 
 use super::{node_actor::NodeActor, protocol_filter::ProtocolFilter};
@@ -30,7 +30,10 @@ use crate::{
         hosted::{HostedType, Log},
         region::{RegionReplica, ShardedFamily},
         registry::Running,
-        replica::{ByzantineContext, Inbox, ProtocolHandle, ReplicaContext, ReplicaHost},
+        replica::{
+            ByzantineContext, Inbox, ProtocolHandle, ReplicaContext, ReplicaHandle, ReplicaHost,
+            spawn_task,
+        },
         role::{Hosted, HostedLog, Labels, RoleContext},
         role_slot::{InputSink, RoleSlot},
         split_roles::{RecoveredParts, SplitRoles},
@@ -40,8 +43,8 @@ use crate::{
     },
     net::transport::{Arena, GroupReceiver},
     node::{directory::WaitingInput, regions::HostedRegion, seed::Seed},
-    storage::snapshots::Open,
-    surroundings::{ON_DISK_THREAD, Thread},
+    storage::{rows::SeedPart, snapshots::Open},
+    surroundings::Thread,
     transactions::carry_out,
 };
 
@@ -353,14 +356,12 @@ impl NodeActor {
         status.interferes_by_key = config.interferes_by_key;
         let settings = self.settings.group(&name);
         let status = Arc::new(status);
-        let ends_thread = is_on_disk || (new.thread.is_none() && is_split_off(&name));
+        let ends_thread = new.thread.is_none() && is_split_off(&name);
         let own = match new.thread {
-            // Reads from the disk block, so the thread must run nothing else.
-            _ if is_on_disk => Some(self.surroundings.platform.start_thread(ON_DISK_THREAD)?),
+            _ if is_on_disk => None,
             Some(thread) => Some(thread),
             None => self.threads.own_thread_if(settings.get(&OWN_THREAD))?,
         };
-        let services = Arc::clone(&self.transactions);
         let label = new.family.as_ref().map_or(&*name, |family| &family.name);
         let scan_gate = TaskGate::on_this_runtime(
             self.metrics.of_gate("scan", None),
@@ -387,12 +388,8 @@ impl NodeActor {
             standby_workers: (settings.get(&SNAPSHOT_STANDBY) && !is_on_disk)
                 .then(|| Arc::clone(&self.standby_workers)),
             disk: is_on_disk.then(|| self.disk.clone()),
-            recover: Box::new(move |action| {
-                if crate::base::runtime::is_running() {
-                    crate::base::runtime::spawn(carry_out(Arc::clone(&services), group, action));
-                }
-            }),
-            is_apart: own.is_some(),
+            recover: self.recovery_of(group, is_on_disk),
+            is_apart: own.is_some() || is_on_disk,
             thread_to_end: if ends_thread { own.clone() } else { None },
             data: self.data.clone(),
             surroundings: self.surroundings.clone(),
@@ -403,8 +400,7 @@ impl NodeActor {
             byzantine: signer.map(|signer| self.byzantine_context(signer, &status)),
         };
         let state_thread = own.or_else(|| thread.clone());
-        let replica =
-            (kind.launch)(ReplicaHost::boxed(context, config, state), state_thread.as_ref());
+        let replica = ReplicaHost::boxed(context, config, state).launch(state_thread.as_ref())?;
         let info = HostedGroupInfo {
             id: group,
             name,
@@ -416,6 +412,16 @@ impl NodeActor {
             services: Arc::clone(&self.transactions) as _,
         };
         Ok((Log { inbox: Arc::new(Inbox::new(replica).of_group(info)), protocol, status }, thread))
+    }
+
+    /// Returns what finishes the transactions of failed coordinators in a group.
+    fn recovery_of(&self, group: GroupId, is_on_disk: bool) -> Box<dyn Fn(Action) + Send> {
+        let services = Arc::clone(&self.transactions);
+        let home = is_on_disk.then(|| self.disk.node_thread.clone());
+        Box::new(move |action| {
+            let services = Arc::clone(&services);
+            spawn_task(home.as_ref(), move || carry_out(services, group, action));
+        })
     }
 
     /// Records the protocol of a program's group, and returns its thread.
@@ -489,6 +495,7 @@ impl NodeActor {
         let storage = new.storage();
         let is_on_disk = self.is_on_disk(&new);
         let first_snapshot = self.move_into_memory(&new, cut.clone())?;
+        let seed_part = self.seed_part(&new, cut.as_ref());
         let ((log, thread), region) = match &new.region {
             Some((hosted, id)) => {
                 let first =
@@ -502,12 +509,8 @@ impl NodeActor {
         let replica = region
             .as_ref()
             .map_or_else(|| log.replica().clone(), |region| log.replica().of_replica(region));
-        if let Some(Cut { index, .. }) = first_snapshot
-            && first_snapshot != cut
-        {
-            // The snapshot was made from a checkpoint that the journal had not recorded.
-            replica.run(move |host| host.server.set_loaded_checkpoint(index));
-        }
+        let unrecorded = first_snapshot.as_ref().filter(|_| first_snapshot != cut);
+        prepare_first_load(&replica, unrecorded.map(|snapshot| snapshot.index), seed_part);
         let status = || Arc::clone(&log.status);
         let channels = Channels {
             group,
@@ -577,5 +580,16 @@ impl NodeActor {
             end_actors: Box::new(move || slot.end_actors()),
         };
         (input, running)
+    }
+}
+
+/// Tells a new replica what its journal does not say. `unrecorded` is the index of a snapshot that
+/// was made from a checkpoint which the journal lacks.
+fn prepare_first_load(replica: &ReplicaHandle, unrecorded: Option<Index>, seed: Option<SeedPart>) {
+    if let Some(index) = unrecorded {
+        replica.run(move |host| host.server.set_loaded_checkpoint(index));
+    }
+    if let Some(seed) = seed {
+        replica.run(|host| host.set_seed(seed));
     }
 }

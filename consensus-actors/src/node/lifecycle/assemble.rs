@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 use actix::Addr;
 use consensus_core::{GroupId, NodeId, journal::Recovered};
-use tokio::task::JoinHandle;
+use tokio::{sync::Semaphore, task::JoinHandle};
 
 use super::stop_switch::StopSwitch;
 use crate::{
@@ -38,7 +38,11 @@ use crate::{
         serving::peer_answers::QuestionInput,
         settings::NodeSettings,
     },
-    storage::{journal::Records, rows::Budget, snapshots::Archive},
+    storage::{
+        journal::Records,
+        rows::{Budget, DirectoryId},
+        snapshots::Archive,
+    },
     surroundings::{DiskPath, Surroundings, Thread, Workers, network::Listener},
     telemetry::recorder::Metrics,
     transactions::{Coordinator, PeerRequests, TransactionServices, peer_requests_address},
@@ -123,6 +127,9 @@ pub(crate) fn assemble(
             budget: Budget::new(settings.get(&STORAGE_MEMORY).0 as usize),
             committers: platform.new_pool(),
             scanners: platform.new_pool(),
+            node_thread: deps.thread.clone(),
+            directory: DirectoryId::new(&cluster, identity.incarnation),
+            rewrites: Arc::new(Semaphore::new(1)),
         },
         clock,
         failure_detector: identity.failure_detector.clone(),

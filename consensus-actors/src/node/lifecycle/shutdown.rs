@@ -33,7 +33,7 @@ pub(super) async fn prepare(shared: &Shared, records: &Records, grace: Duration)
         }
         shared.request_gate.wait_until_idle().await;
         for group in &groups {
-            group.idle().await.ok();
+            group.log.status.unless_hanging(group.idle()).await;
         }
         records.flush().await;
     };
@@ -50,9 +50,9 @@ pub(super) async fn prepare(shared: &Shared, records: &Records, grace: Duration)
 /// Hands over the leadership of a group, unless this node does not lead it or no other node can.
 async fn hand_over(group: Arc<Group>) {
     loop {
-        match group.resign().await {
-            Ok(true) | Err(_) => return,
-            Ok(false) => tokio::time::sleep(RETRY_PAUSE).await,
+        match group.log.status.unless_hanging(group.resign()).await {
+            Some(Ok(true) | Err(_)) | None => return,
+            Some(Ok(false)) => tokio::time::sleep(RETRY_PAUSE).await,
         }
     }
 }

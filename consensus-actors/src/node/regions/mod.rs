@@ -129,7 +129,7 @@ impl Regions {
 
     /// Returns the size above which a region is split.
     fn split_bytes(&self, settings: &Settings) -> u64 {
-        /// Each region on disk has a thread and a file, so there should be fewer of them.
+        /// Each region on disk has a file, so there should be fewer of them.
         const DEFAULT_ON_DISK: u64 = 256 << 20;
         if settings.is_default(&REGIONS_SPLIT_BYTES) && self.are_all_on_disk() {
             return DEFAULT_ON_DISK;
@@ -153,7 +153,8 @@ impl Regions {
         let configured = settings.find(&REGIONS_CAPACITY).map(|size| size.0);
         let half_of_memory = surroundings.platform.memory().free() / 2;
         // A file has free space in its pages, and a backup needs room for another copy.
-        let third_of_disk = data.used_and_free().map(|(used, free)| (used + free) / 3);
+        let space = data.join("rows").used_and_free().or_else(|| data.used_and_free());
+        let third_of_disk = space.map(|(used, free)| (used + free) / 3);
         Ok(Self {
             capacity_in_memory: configured.unwrap_or(half_of_memory),
             capacity_on_disk: configured.or(third_of_disk).unwrap_or(half_of_memory),

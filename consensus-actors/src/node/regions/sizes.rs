@@ -21,6 +21,9 @@ const PAUSE_FACTOR: u32 = 20;
 /// After so long without an entry, a region is idle.
 const IDLE_AFTER: Duration = Duration::from_secs(30);
 
+/// A region that hangs must not keep the others from being measured.
+const STEP_TIME_MAX: Duration = Duration::from_secs(5);
+
 /// When a region has last applied an entry.
 #[derive(Default)]
 pub(super) struct Activity {
@@ -101,8 +104,8 @@ async fn measure(region: &HostedRegion, at: Index) -> Option<Measured> {
             }
             Some((measured, began.elapsed()))
         });
-        let (measured, took) = step.await??;
-        sleep(took * PAUSE_FACTOR).await;
+        let (measured, took) = timeout(STEP_TIME_MAX, step).await.ok()???;
+        sleep(STEP_TIME_MAX.min(took * PAUSE_FACTOR)).await;
         if measured.is_some() {
             return measured;
         }

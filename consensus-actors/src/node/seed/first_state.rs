@@ -12,7 +12,7 @@ use super::Seed;
 use crate::{
     storage::{
         journal::FileDisk,
-        rows::{LoadError, ReplicaFile},
+        rows::{LoadError, ReplicaFile, RowError},
     },
     surroundings::{DiskPath, Surroundings},
 };
@@ -23,8 +23,8 @@ use crate::{
 /// Without a `cut`, the protocol loads no snapshot, so the state is returned. Otherwise the result
 /// is `None`, and the group loads a snapshot from `directory` as after any restart. If `cut` is at
 /// the seed's index, that snapshot is written here, once. If it is later, the group has a snapshot
-/// of its own, and its file in the seed is removed as obsolete. A replica on disk gets a checkpoint
-/// in `rows` instead of a snapshot.
+/// of its own, and its file in the seed is removed as obsolete. A replica on disk, which has `rows`,
+/// imports and removes its file in the background instead.
 pub(in crate::node) fn first_state(
     surroundings: &Surroundings,
     state: &'static StateType,
@@ -40,15 +40,10 @@ pub(in crate::node) fn first_state(
     };
     let provide = || match (cut, rows) {
         (None, _) => build().map(Some),
+        // Only a group that has run has a directory. It has removed its file in the seed.
+        (Some(_), _) if directory.exists() && !seed.file_of(group).exists() => Ok(None),
         (Some(cut), Some(rows)) if cut.index.0 == seed.first_index => {
-            if !rows.path().exists() {
-                let fill = |replica: &mut AnyReplica| {
-                    seed.build(replica, group)
-                        .map_err(|error| LoadError::OtherProgram(error.to_string()))
-                };
-                rows.import(cut, &fill).map_err(io::Error::other)?;
-            }
-            Ok(None)
+            check_no_earlier_rows(rows, cut).map(|()| None)
         }
         (Some(cut), None) if cut.index.0 == seed.first_index => {
             directory.create_directory()?;
@@ -74,4 +69,19 @@ pub(in crate::node) fn first_state(
     let mut provided = Ok(None);
     surroundings.platform.run_blocking_and_wait(&mut || provided = provide())?;
     provided
+}
+
+/// Refuses a file that the import of the seed would replace, and that may be a last copy.
+fn check_no_earlier_rows(rows: &ReplicaFile, cut: &Cut) -> io::Result<()> {
+    let is_in_the_way = match rows.open_checkpoint() {
+        Ok(found) => found.is_some_and(|found| found.index < cut.index),
+        // The replica deals with other errors as after any restart.
+        Err(error) => matches!(error, LoadError::File(RowError::Foreign(_))),
+    };
+    if is_in_the_way {
+        let path = rows.path();
+        let reason = format!("{} is of an earlier cluster; move it away", path.display());
+        return Err(io::Error::other(reason));
+    }
+    Ok(())
 }

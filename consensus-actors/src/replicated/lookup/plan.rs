@@ -22,9 +22,10 @@ use crate::{
         error::{Code, Error, Result},
         runtime::join_all,
     },
-    group::calls::{call::Call, pending_call::CallSink, router::Part},
+    group::calls::{pending_call::CallSink, router::Part},
     replicated::scan::{
-        EncodedPage, GROUPS_AT_ONCE, PAGE_BYTES, Page, check_limit, run_admitted, usual_share,
+        EncodedPage, GROUPS_AT_ONCE, PAGE_BYTES, Page, check_limit, confirm_together, query_of,
+        run_admitted, usual_share,
     },
 };
 
@@ -155,6 +156,7 @@ impl LookupPlan {
                 parts.extend(Part::find(root, &|_| Span::default()).await?);
             }
             parts.retain(|part| may_have_keys(part, &self.request.key_prefix));
+            confirm_together(&mut parts, self.deadline).await?;
             let result = match self.request.limit {
                 Some(_) => self.fill_page(&parts).await,
                 None => self.count_in(&parts).await,
@@ -244,9 +246,8 @@ async fn ask(
     deadline: Option<Duration>,
 ) -> Result<EntryPage, PartError<'_>> {
     let refusal = loop {
-        let query = EffectQuery::Lookup(Box::new(request.clone())).within(&part.span);
-        let call = Call::<LookupAnswer>::of_effect_query(Arc::clone(&part.sink), &query);
-        match call.with_deadline(deadline).await {
+        let query = EffectQuery::Lookup(Box::new(request.clone()));
+        match query_of::<LookupAnswer>(part, query, deadline).await {
             Ok(LookupAnswer::Page(page)) => return Ok(page),
             Ok(LookupAnswer::Await(transactions)) => request.awaited = Some(transactions),
             Ok(LookupAnswer::Refused(refusal)) => break refusal,

@@ -23,13 +23,16 @@ pub(crate) struct Budget {
     /// For changes that are not in the file yet. Beyond it, replicas wait until they are. New
     /// changes count both here and in `since_checkpoint`, so the two pools overlap.
     pub(crate) unwritten: Arc<Pool>,
+    /// For log entries before the last checkpoint, from which a peer that was away catches up.
+    pub(crate) tails: Arc<Pool>,
 }
 
 impl Budget {
     pub(crate) fn new(bytes: usize) -> Self {
         let pool = |limit| Arc::new(Pool { limit, ..Pool::default() });
         Self {
-            cache: pool(bytes / 2),
+            cache: pool(bytes / 8 * 3),
+            tails: pool(bytes / 8),
             since_checkpoint: pool(bytes / 4),
             unwritten: pool(bytes / 3),
         }
@@ -55,7 +58,7 @@ impl Share {
         Self { pool: Arc::clone(pool), bytes: 0 }
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
@@ -65,6 +68,13 @@ impl Share {
             self.pool.used.fetch_add(bytes.wrapping_sub(self.bytes), Relaxed);
             self.bytes = bytes;
         }
+    }
+
+    /// Returns how much this replica could use without having to free any.
+    pub(crate) fn allowance(&self) -> usize {
+        let Pool { limit, used, shares } = &*self.pool;
+        let used_by_others = used.load(Relaxed).saturating_sub(self.bytes);
+        limit.saturating_sub(used_by_others).max(limit / shares.load(Relaxed))
     }
 
     /// Returns whether this replica must free memory.

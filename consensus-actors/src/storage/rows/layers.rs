@@ -5,7 +5,10 @@ use std::{
     fmt, mem,
     ops::{Bound, Range},
     panic::RefUnwindSafe,
-    sync::{Arc, Mutex, OnceLock},
+    sync::{
+        Arc, Mutex, OnceLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
 use bytes::Bytes;
@@ -52,6 +55,9 @@ pub(super) struct Layers {
     view: Option<Arc<RowView>>,
     reads: u64,
     file_reads: u64,
+    bytes_read: u64,
+    /// Set after each row from the file. That tells a slow disk from one that hangs.
+    has_read: Arc<AtomicBool>,
 }
 
 #[derive(Clone, Default)]
@@ -69,6 +75,8 @@ pub(crate) struct Usage {
     /// The reads of single rows, and how many of them needed the file.
     pub(crate) reads: u64,
     pub(crate) file_reads: u64,
+    /// The size of the rows in the checkpoint; `None` if the file is in format 1.
+    pub(crate) stored_bytes: Option<u64>,
 }
 
 impl LayeredRows {
@@ -117,6 +125,15 @@ impl LayeredRows {
         }
     }
 
+    pub(crate) fn report_reads_to(&self, has_read: Arc<AtomicBool>) {
+        lock(&self.layers).has_read = has_read;
+    }
+
+    /// Goes on with a new file that has the same rows.
+    pub(crate) fn on_rewritten(&self, view: RowView) {
+        lock(&self.layers).view = Some(Arc::new(view));
+    }
+
     pub(crate) fn usage(&self) -> Usage {
         let layers = lock(&self.layers);
         Usage {
@@ -125,6 +142,7 @@ impl LayeredRows {
             frozen_bytes: layers.frozen.iter().map(|layer| layer.bytes).sum(),
             reads: layers.reads,
             file_reads: layers.file_reads,
+            stored_bytes: layers.view.as_ref().map_or(Some(0), |view| view.row_bytes()),
         }
     }
 
@@ -142,6 +160,7 @@ impl LayeredRows {
     fn read_checked<T: Default>(&self, layers: &mut Layers, read: impl Fn(&Layers) -> T) -> T {
         let error = loop {
             let found = read(layers);
+            layers.has_read.store(true, Relaxed);
             let Err(error) = layers.check_view() else { return found };
             match (error, &self.purpose) {
                 // The changes of the failed commit are still frozen above the view. So it does not
@@ -178,6 +197,7 @@ impl Rows for LayeredRows {
         let layers = &mut *lock(&self.layers);
         layers.reads += 1;
         if let Some(cached) = layers.cache.as_mut().and_then(|cache| cache.get(key)) {
+            layers.bytes_read += cached.as_ref().map_or(0, |value| value.len() as u64);
             return cached.clone();
         }
         let changed = layers.in_memory().find_map(|changes| changes.get(key)).cloned();
@@ -185,6 +205,7 @@ impl Rows for LayeredRows {
             layers.file_reads += 1;
             self.read_checked(layers, |layers| layers.view.as_ref()?.get(key))
         });
+        layers.bytes_read += value.as_ref().map_or(0, |value| value.len() as u64);
         if let Some(cache) = &mut layers.cache {
             cache.insert(key, value.clone());
         }
@@ -211,14 +232,20 @@ impl Rows for LayeredRows {
     }
 
     fn page(&self, keys: Range<&[u8]>, order: Order, count: usize) -> Vec<Row> {
-        let page = self.read_checked(&mut lock(&self.layers), |layers| {
+        let layers = &mut *lock(&self.layers);
+        let page = self.read_checked(layers, |layers| {
             let in_memory =
                 layers.in_memory().map(|changes| range_of(changes, keys.clone(), order));
             let in_file = layers.view.iter().flat_map(|view| view.ranges(keys.clone(), order));
-            merge(in_memory.chain(in_file).collect(), order, count)
+            merge(in_memory.chain(in_file).collect(), order, count, &layers.has_read)
         });
         assert_if_simulated(self, || check_page(&page, keys, order, count));
+        layers.bytes_read += page.iter().map(|(_, value)| value.len() as u64).sum::<u64>();
         page
+    }
+
+    fn bytes_read(&self) -> u64 {
+        lock(&self.layers).bytes_read
     }
 
     fn fork(&self) -> Arc<dyn Rows> {
@@ -285,11 +312,17 @@ fn range_of<'a>(changes: &'a Changes, keys: Range<&[u8]>, order: Order) -> Layer
 }
 
 /// Returns the first rows of several layers, which are given newest first.
-fn merge(layers: Vec<LayerRange<'_>>, order: Order, count: usize) -> Vec<Row> {
+fn merge(
+    layers: Vec<LayerRange<'_>>,
+    order: Order,
+    count: usize,
+    has_read: &AtomicBool,
+) -> Vec<Row> {
     let mut layers = Vec::from_iter(layers.into_iter().map(Iterator::peekable));
     let mut page = Vec::new();
     let mut bytes = 0;
     while page.len() < count && bytes < PAGE_BYTES {
+        has_read.store(true, Relaxed);
         // Among equal keys, `min_by` returns the first, which is that of the newest layer.
         let heads = layers
             .iter_mut()

@@ -18,9 +18,11 @@
 mod budget;
 #[cfg_attr(not(feature = "disk"), path = "engine/disabled.rs")]
 mod engine;
+mod header;
 mod invariants;
 mod layers;
 mod replica_file;
+mod rewrite;
 
 use std::collections::BTreeMap;
 
@@ -29,8 +31,10 @@ use bytes::Bytes;
 pub(crate) use self::{
     budget::{Budget, Share},
     engine::RowView,
+    header::{DirectoryId, Owner},
     layers::LayeredRows,
-    replica_file::{AWAITS_PEER, LoadError, Loaded, ReplicaFile},
+    replica_file::{AWAITS_PEER, LoadError, Loaded, ReplicaFile, SeedPart, remove_own_files},
+    rewrite::Rewritten,
 };
 
 pub(crate) const FEATURE_MISSING: &str = "this program was built without storage on disk; add the feature `disk` to its dependency on \
@@ -53,6 +57,18 @@ pub(crate) enum Commit {
     Spill,
 }
 
+/// How the pages of a file are protected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Format {
+    /// Format 1, which release 0.1.3 can read. Each page has a checksum beside it.
+    Flat,
+    /// Format 2. The file names its owner, and its checksums form a tree below its header.
+    Chained,
+}
+
+/// A node writes format 2 once one of its groups on disk uses this version of the framework.
+pub(crate) const CHAINED_ROWS_FROM: u32 = 8;
+
 /// The reason why rows cannot be read or written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RowError {
@@ -66,6 +82,15 @@ pub(crate) enum RowError {
     /// The file must be replaced by the rows of a peer.
     #[error("the file of rows is damaged: {0}")]
     Damaged(String),
+    /// The disk reports errors. The file may be intact, so a restart tries it again.
+    #[error("the file of rows cannot be read: {0}")]
+    Unreadable(String),
+    /// The file is intact, and must be left as it is.
+    #[error("the file of rows belongs to {0}")]
+    Foreign(String),
+    /// The same holds for this one.
+    #[error("another release has written the file of rows ({0}); start that release")]
+    OtherRelease(String),
     /// It is unknown what the disk has, so the process must end.
     #[error("the file of rows cannot be written: {0}")]
     Unwritable(String),

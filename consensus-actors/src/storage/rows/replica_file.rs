@@ -1,11 +1,15 @@
-//! The file of one replica on disk: how it is created, opened, imported, exported and set aside.
+//! The file of one replica on disk: how it is created, opened, imported, exported, rewritten and set
+//! aside.
 //!
 //! A new file is filled under another name, and then renamed. So after a crash, the name leads to a
 //! whole checkpoint, or to nothing.
 
 use std::{
     io,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex, OnceLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
 use consensus_core::{
@@ -17,11 +21,14 @@ use consensus_core::{
     snapshot::{Cut, Draft, Manifest, Reader, SnapshotError},
 };
 
-use super::{Budget, Changes, Commit, LayeredRows, RowError, RowView, Share, engine::RowFile};
+use super::{
+    Budget, Changes, Commit, Format, LayeredRows, Owner, Rewritten, RowError, RowView, Share,
+    engine::RowFile, rewrite::Rewrite,
+};
 use crate::{
     base::{known_bugs::KnownBug, sync::lock},
     storage::{
-        group_files::{rows_directory, snapshot_directory},
+        group_files::{chained_marker, rows_directory, snapshot_directory},
         journal::{FileDisk, is_full},
     },
     surroundings::{
@@ -41,15 +48,37 @@ const FORMAT: u8 = 1;
 /// An import commits whenever it has read so many chunks of a snapshot.
 const IMPORT_COMMIT_CHUNKS: usize = 8;
 
+/// A step of a rewrite copies as much as so many chunks. The replica's commits wait meanwhile.
+const REWRITE_STEP_CHUNKS: usize = 4;
+
+/// A new file takes less than so many times the size of its rows.
+const NEW_FILE_FACTOR: u64 = 3;
+
 pub(crate) struct ReplicaFile {
+    owner: Owner,
     state: &'static StateType,
     group: GroupId,
     directory: DiskPath,
     snapshots: DiskPath,
+    chained_marker: DiskPath,
+    pub(crate) seed: OnceLock<SeedPart>,
     chunk_bytes: usize,
     /// `None` until the file is opened or created.
     open: Mutex<Option<RowFile>>,
+    rewrite: Mutex<Option<Rewrite>>,
+    is_chaining_allowed: AtomicBool,
+    /// Whether the disk has failed to read the file, so that only a restart tries it again.
+    is_unreadable: AtomicBool,
 }
+
+/// The first state of a group in a restored cluster.
+pub(crate) struct SeedPart {
+    pub(crate) cut: Cut,
+    pub(crate) file: DiskPath,
+    pub(crate) fill: Box<Fill>,
+}
+
+type Fill = dyn Fn(&mut AnyReplica) -> Result<(), LoadError> + Send + Sync;
 
 /// A replica that is ready to serve.
 pub(crate) struct Loaded {
@@ -77,21 +106,27 @@ pub(crate) enum LoadError {
 }
 
 impl ReplicaFile {
-    /// `storage` is the id of the replica's files. Nothing is opened yet.
+    /// Nothing is opened yet.
     pub(crate) fn new(
         state: &'static StateType,
         group: GroupId,
         data: &DiskPath,
-        storage: GroupId,
+        owner: Owner,
         limits: &Limits,
     ) -> Self {
         Self {
             state,
             group,
-            directory: rows_directory(data, storage),
-            snapshots: snapshot_directory(data, storage),
+            directory: rows_directory(data, owner.storage),
+            snapshots: snapshot_directory(data, owner.storage),
+            chained_marker: chained_marker(data, owner.storage),
+            seed: OnceLock::new(),
             chunk_bytes: limits.chunk_bytes,
+            owner,
             open: Mutex::new(None),
+            rewrite: Mutex::new(None),
+            is_chaining_allowed: false.into(),
+            is_unreadable: false.into(),
         }
     }
 
@@ -99,15 +134,28 @@ impl ReplicaFile {
         self.directory.join(CURRENT)
     }
 
+    pub(crate) fn path_of_damaged(&self) -> DiskPath {
+        self.directory.join(SET_ASIDE)
+    }
+
+    /// Lets new files have format 2.
+    pub(crate) fn allow_chaining(&self) {
+        self.is_chaining_allowed.store(true, Relaxed);
+    }
+
     /// Returns a replica that has at least the entries up to `wanted`. If the file is older, damaged
-    /// or missing, `snapshot` is imported.
+    /// or missing, `snapshot` or the seed is imported.
     pub(crate) fn load(
         self: &Arc<Self>,
         wanted: Index,
         snapshot: Option<Manifest>,
         budget: &Budget,
     ) -> Result<Loaded, LoadError> {
-        self.directory.join(UNFINISHED).remove().ok();
+        // A file that has become unreadable was this replica's when it was opened.
+        if !self.is_unreadable.load(Relaxed) {
+            check_not_foreign(&self.directory, self.owner)?;
+        }
+        self.discard_unfinished();
         if wanted == Index::ZERO {
             // The log is complete. The first commit replaces any file that there is.
             let rows = LayeredRows::serving(self, None, Share::of(&budget.cache));
@@ -120,22 +168,44 @@ impl ReplicaFile {
                 self.set_aside();
                 error.to_string()
             }
+            Err(LoadError::File(error @ RowError::Unreadable(_))) => error.to_string(),
             loaded => return loaded,
         };
         let snapshot = snapshot.filter(|snapshot| snapshot.cut.index >= wanted);
-        let snapshot = snapshot.ok_or(LoadError::Lost(reason))?;
+        let Some(snapshot) = snapshot else {
+            let seed =
+                self.seed.get().filter(|seed| seed.cut.index >= wanted && seed.file.exists());
+            let seed = seed.ok_or(LoadError::Lost(reason))?;
+            self.import(&seed.cut, &seed.fill)?;
+            return self.open_replica(wanted, budget);
+        };
+        if !self.has_room_for(snapshot.length) && self.is_intact(&snapshot) {
+            // The snapshot has all that these files are still needed for.
+            *lock(&self.open) = None;
+            self.path().remove().ok();
+            self.path_of_damaged().remove().ok();
+        }
         self.import(&snapshot.cut, &|replica| self.read_snapshot(&snapshot, replica))?;
         self.open_replica(wanted, budget)
     }
 
     /// Opens the file, and returns the point of its checkpoint; `None` if there is none.
     pub(crate) fn open_checkpoint(&self) -> Result<Option<Cut>, LoadError> {
+        if self.is_unreadable.load(Relaxed) {
+            return Err(
+                RowError::Unreadable("check the disk; a restart tries again".to_owned()).into()
+            );
+        }
         let mut open = lock(&self.open);
         let file = match &mut *open {
             Some(file) => file,
             None => match self.path().open(Open::Write) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-                file => open.insert(RowFile::open(locked(file)?)?),
+                file => {
+                    let mut file = RowFile::open(locked(file)?, self.owner)?;
+                    self.check_format(&file.view()?)?;
+                    open.insert(file)
+                }
             },
         };
         file.forget_spilled();
@@ -145,8 +215,9 @@ impl ReplicaFile {
     /// Reads the checkpoint of a stopped node without changing its file. The type of the states is
     /// unknown, and the one of this value only stands in for it.
     pub(crate) fn inspect(&self) -> io::Result<Option<(Cut, Box<AnyReplica>)>> {
-        let file = RowFile::open_unchanged(self.path().open(Open::Read)?.into());
+        let file = RowFile::open_unchanged(self.path().open(Open::Read)?.into(), self.owner);
         let view = file.and_then(|mut file| file.view()).map_err(io::Error::other)?;
+        self.check_format(&view).map_err(io::Error::other)?;
         let Some(cut) = read_cut(&view).map_err(io::Error::other)? else { return Ok(None) };
         let rows: Arc<dyn Rows> = LayeredRows::of_view(view);
         let replica = self.state.open_foreign_rows(self.group, &rows);
@@ -177,8 +248,90 @@ impl ReplicaFile {
                 open.insert(file)
             }
         };
-        file.commit(changes, kind)?;
+        let rewrite = lock(&self.rewrite).take();
+        // A commit that has failed may have taken effect, and may need the space of the new file.
+        file.commit(changes, kind).inspect_err(|_| self.discard_unfinished())?;
+        if let Some(mut rewrite) = rewrite {
+            match rewrite.repeat_commit(changes, kind) {
+                Ok(()) => *lock(&self.rewrite) = Some(rewrite),
+                Err(error) => self.abandon_rewrite(error)?,
+            }
+        }
         file.view()
+    }
+
+    /// Does a step of a rewrite. No commit, load or import may run at the same time.
+    pub(crate) fn rewrite(&self, is_first_step: bool) -> Result<Rewritten, RowError> {
+        let stepped = if is_first_step { self.begin_rewrite() } else { self.continue_rewrite() };
+        // If the old file is damaged, the replica finds that out through its own view.
+        stepped.or_else(|error| self.abandon_rewrite(error).map(|()| Rewritten::Abandoned))
+    }
+
+    fn begin_rewrite(&self) -> Result<Rewritten, RowError> {
+        let has_spilled = lock(&self.open).as_ref().is_none_or(RowFile::has_spilled);
+        if has_spilled || !self.is_chaining_allowed.load(Relaxed) {
+            return Ok(Rewritten::Abandoned);
+        }
+        let guess = || self.path().used_bytes() / 2;
+        if !self.has_room_for(self.view()?.row_bytes().unwrap_or_else(guess)) {
+            return Err(RowError::Full);
+        }
+        *lock(&self.rewrite) = Some(Rewrite::begin(self.create_unfinished()?));
+        Ok(Rewritten::Partly)
+    }
+
+    fn continue_rewrite(&self) -> Result<Rewritten, RowError> {
+        let Some(mut rewrite) = lock(&self.rewrite).take() else { return Ok(Rewritten::Abandoned) };
+        let is_complete = rewrite.copy(self.view()?, REWRITE_STEP_CHUNKS * self.chunk_bytes)?;
+        if !is_complete {
+            *lock(&self.rewrite) = Some(rewrite);
+            return Ok(Rewritten::Partly);
+        }
+        let view = rewrite.target.view()?;
+        self.publish()?;
+        *lock(&self.open) = Some(rewrite.target);
+        Ok(Rewritten::Wholly(view))
+    }
+
+    /// Returns the error only if it must end the process.
+    fn abandon_rewrite(&self, error: RowError) -> Result<(), RowError> {
+        if let RowError::Unwritable(_) = error {
+            return Err(error);
+        }
+        tracing::warn!(file = %self.path().display(), %error, "a rewrite is tried again later");
+        self.discard_unfinished();
+        Ok(())
+    }
+
+    fn check_format(&self, view: &RowView) -> Result<(), RowError> {
+        let is_unexpected = view.row_bytes().is_none() && self.chained_marker.exists();
+        if is_unexpected && !KnownBug::ForeignRowsServed.is_back() {
+            let owner = "a node of release 0.1.3; mount the right volume, or move that file away";
+            return Err(RowError::Foreign(owner.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Notes that the file has format 2, and makes sure that a crash cannot bring its predecessor back.
+    pub(crate) fn mark_as_chained(&self) -> io::Result<()> {
+        let marker = &self.chained_marker;
+        if !marker.exists() {
+            self.directory.sync_directory()?;
+            marker.parent().create_directory()?;
+            marker.open(Open::Create)?;
+            marker.parent().sync_directory()?;
+        }
+        Ok(())
+    }
+
+    fn discard_unfinished(&self) {
+        *lock(&self.rewrite) = None;
+        self.directory.join(UNFINISHED).remove().ok();
+    }
+
+    /// Returns whether a new file with so many bytes of rows fits, as far as that is known.
+    fn has_room_for(&self, row_bytes: u64) -> bool {
+        self.directory.used_and_free().is_none_or(|(_, free)| free >= NEW_FILE_FACTOR * row_bytes)
     }
 
     pub(super) fn view(&self) -> Result<RowView, RowError> {
@@ -188,7 +341,7 @@ impl ReplicaFile {
 
     /// Replaces the file by one with a checkpoint at `cut`. `fill` gets an empty replica, and gives
     /// it its data.
-    pub(crate) fn import(
+    fn import(
         &self,
         cut: &Cut,
         fill: &dyn Fn(&mut AnyReplica) -> Result<(), LoadError>,
@@ -196,12 +349,13 @@ impl ReplicaFile {
         let filled = self.fill_unfinished(cut, fill);
         if filled.is_err() {
             // The journal may need the space.
-            self.directory.join(UNFINISHED).remove().ok();
+            self.discard_unfinished();
         }
         let file = filled?;
         self.publish()?;
         *lock(&self.open) = Some(file);
-        self.directory.join(SET_ASIDE).remove().ok();
+        self.is_unreadable.store(false, Relaxed);
+        self.path_of_damaged().remove().ok();
         Ok(())
     }
 
@@ -228,11 +382,16 @@ impl ReplicaFile {
     /// Keeps the file from being used again. It stays until a peer has replaced it, since it may be
     /// the last copy.
     pub(crate) fn set_aside(&self) {
+        let is_unreadable = matches!(self.view(), Err(RowError::Unreadable(_)));
         *lock(&self.open) = None;
-        if KnownBug::DamagedFileKept.is_back() {
+        self.discard_unfinished();
+        self.is_unreadable.fetch_or(is_unreadable, Relaxed);
+        let may_be_intact = self.is_unreadable.load(Relaxed)
+            || matches!(check_not_foreign(&self.directory, self.owner), Err(RowError::Foreign(_)));
+        if may_be_intact || KnownBug::DamagedFileKept.is_back() {
             return;
         }
-        let renamed = self.path().rename_to(&self.directory.join(SET_ASIDE));
+        let renamed = self.path().rename_to(&self.path_of_damaged());
         if let Err(error) = renamed.and_then(|()| self.directory.sync_directory())
             && error.kind() != io::ErrorKind::NotFound
         {
@@ -242,7 +401,7 @@ impl ReplicaFile {
 
     /// Removes all files.
     pub(crate) fn remove(&self) {
-        self.directory.remove().ok();
+        remove_own_files(&self.directory, self.owner);
     }
 
     fn open_replica(self: &Arc<Self>, wanted: Index, budget: &Budget) -> Result<Loaded, LoadError> {
@@ -252,6 +411,11 @@ impl ReplicaFile {
         let replica = self.state.open_rows(self.group, &(Arc::clone(&rows) as _));
         let replica = replica.map_err(|error| explain(&error, &*rows))?;
         Ok(Loaded { replica, rows, cut: Some(cut) })
+    }
+
+    fn is_intact(&self, snapshot: &Manifest) -> bool {
+        let reader = Reader::new(FileDisk::new(self.snapshots.clone()), snapshot.clone());
+        io::copy(&mut io::Read::take(reader, snapshot.length), &mut io::sink()).is_ok()
     }
 
     fn read_snapshot(
@@ -292,13 +456,36 @@ impl ReplicaFile {
 
     fn create_unfinished(&self) -> Result<RowFile, RowError> {
         self.directory.create_directory().map_err(unavailable)?;
-        RowFile::create(locked(self.directory.join(UNFINISHED).open(Open::Create))?)
+        let file = locked(self.directory.join(UNFINISHED).open(Open::Create))?;
+        let may_chain = self.is_chaining_allowed.load(Relaxed) || self.chained_marker.exists();
+        let format = if may_chain { Format::Chained } else { Format::Flat };
+        RowFile::create(file, self.owner, format)
     }
 
     /// Gives the unfinished file its final name.
     fn publish(&self) -> Result<(), RowError> {
         self.directory.join(UNFINISHED).rename_to(&self.path()).map_err(unavailable)?;
         self.directory.sync_directory().map_err(|error| RowError::Unwritable(error.to_string()))
+    }
+}
+
+/// Removes the directory of a replica's rows, unless it has a file of another owner.
+pub(crate) fn remove_own_files(directory: &DiskPath, owner: Owner) {
+    if check_not_foreign(directory, owner).is_ok() {
+        directory.remove().ok();
+    }
+}
+
+/// Fails if the file is another owner's, or if that cannot be found out. It may be a last copy.
+fn check_not_foreign(directory: &DiskPath, owner: Owner) -> Result<(), RowError> {
+    let file = match directory.join(CURRENT).open(Open::Read) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        file => file.map_err(unavailable)?,
+    };
+    match owner.read_body(&*file) {
+        Ok(_) | Err(RowError::Damaged(_)) => Ok(()),
+        Err(RowError::Unreadable(reason)) => Err(RowError::Unavailable(reason)),
+        Err(error) => Err(error),
     }
 }
 

@@ -273,6 +273,11 @@ impl Platform for SimulatedPlatform {
         })
     }
 
+    fn new_runner(&self) -> io::Result<Workers> {
+        let thread = SimulatedThread::start(&self.run_state);
+        Ok(Arc::new(move |job| thread.run(job)))
+    }
+
     fn random(&self) -> io::Result<u64> {
         Ok(lock(&self.random).next())
     }

@@ -119,7 +119,7 @@ fn start_replica(node: NodeId, protocol: &Arc<Tickets>) -> Addr<Replica<NameList
     };
     let config = server::Config::new(node, GroupId(1), Duration::from_secs(9));
     let host = ReplicaHost::boxed(context, config, kind.state.replica(GroupId(1)));
-    (kind.launch)(host, None).address().expect("it has this type").clone()
+    host.launch(None).expect("it needs no thread").address().expect("it has this type").clone()
 }
 
 /// Returns a decided entry that adds `name`.

@@ -18,7 +18,7 @@ use actix::{Handler, Message};
 use consensus_core::StateMachine;
 
 use super::simulator::{disk, faults, machines, network, panics, platform, random, tally};
-use crate::group::replica::Replica;
+use crate::group::replica::{Mail, Replica};
 
 /// Simulated nodes never wait, so a large part of their time goes into allocations.
 #[global_allocator]
@@ -40,7 +40,12 @@ impl<S: Send + 'static> Message for Inspect<S> {
 impl<S: StateMachine> Handler<Inspect<S>> for Replica<S> {
     type Result = Option<S>;
 
-    fn handle(&mut self, _: Inspect<S>, _: &mut Self::Context) -> Option<S> {
-        Some(self.host().replica().machine().typed::<S>().clone())
+    fn handle(&mut self, _: Inspect<S>, ctx: &mut Self::Context) -> Option<S> {
+        let (sender, state) = std::sync::mpsc::channel();
+        let copy = Mail::Run(Box::new(move |host| {
+            sender.send(host.replica().machine().typed::<S>().clone()).ok();
+        }));
+        Handler::<Mail>::handle(self, copy, ctx);
+        state.try_recv().ok()
     }
 }

@@ -32,6 +32,7 @@ impl Replica {
         let machine = self.config.machine;
         let record = |key: &str| self.store.record(&key_of(STATE, key.as_bytes()));
         let reader = Reader {
+            is_budget_spent: &|| false,
             lookup,
             is_covered: &|key| key.starts_with(&lookup.key_prefix),
             add_values: &|key, index, values| machine.index_source(&record(key))(index, values),

@@ -65,7 +65,7 @@ impl Replica {
         let keys = self.store.states.range(key_of(STATE, range.first().as_bytes())..);
         // The first byte of a stored key is its kind.
         let mut names = keys.filter_map(|key| str::from_utf8(key.get(1..)?).ok());
-        let page = range.page(&mut names, &answer);
+        let page = range.page(&mut names, &answer, &|| false);
         (page.map(|page| to_compact(&page)), basis.into_inner())
     }
 

@@ -14,9 +14,9 @@ use crate::{
         process::{Address, GroupId, RoleId},
     },
     protocols::{
-        leadership,
-        leadership::{PRIORITY_DEFAULT, check_lease, check_timing},
-        single_decree::{paxos, paxos::Quorums},
+        leadership::{self, PRIORITY_DEFAULT, check_lease, check_timing},
+        single_decree::paxos::{self, Quorums},
+        tail::Tail,
     },
     storage::snapshot::SnapshotThresholds,
 };
@@ -280,6 +280,11 @@ impl Config {
     /// Returns the limit in bytes for the commands in these slots.
     pub fn tail_bytes(&self) -> usize {
         self.tail_bytes
+    }
+
+    pub(super) fn set_tail(&mut self, tail: Tail) {
+        self.tail_entries = tail.entries;
+        self.tail_bytes = tail.bytes;
     }
 
     /// Returns the known bug that was put back, for modules that do not have the configuration.

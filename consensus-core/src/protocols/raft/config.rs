@@ -9,7 +9,10 @@ use crate::{
         membership::{Membership, voters::NodeId},
         process::{Address, GroupId, RoleId},
     },
-    protocols::leadership::{ConfigError, PRIORITY_DEFAULT, check_lease, check_timing},
+    protocols::{
+        leadership::{ConfigError, PRIORITY_DEFAULT, check_lease, check_timing},
+        tail::Tail,
+    },
     storage::snapshot::SnapshotThresholds,
 };
 
@@ -227,6 +230,11 @@ impl Config {
     /// The lower of this limit and [`tail_entries`](Self::tail_entries) applies.
     pub fn tail_bytes(&self) -> usize {
         self.tail_bytes
+    }
+
+    pub(super) fn set_tail(&mut self, tail: Tail) {
+        self.tail_entries = tail.entries;
+        self.tail_bytes = tail.bytes;
     }
 
     /// Returns how many bytes of commands stay in memory for a follower that is receiving an older

@@ -39,6 +39,7 @@ use crate::{
         process::{Effect, Effects, Token},
         read::Read,
     },
+    protocols::tail::{HasTail, Tail},
     storage::snapshot::{Cut, Manifest, Order, Report, Saved, SnapshotId, SnapshotSchedule},
 };
 
@@ -94,6 +95,12 @@ impl Snapshots {
     pub(super) fn cover(&mut self, cut: Cut) {
         self.schedule.on_snapshot(cut.index);
         self.cut = Some(cut);
+    }
+}
+
+impl HasTail for State {
+    fn set_tail(&mut self, tail: Tail) {
+        self.config.set_tail(tail);
     }
 }
 

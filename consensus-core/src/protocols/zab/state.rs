@@ -12,7 +12,10 @@ use crate::{
         process::{Effect, Effects, Input, Ticket, Token},
         snapshots::Report,
     },
-    protocols::raft::{self, Payload, Raft, Term},
+    protocols::{
+        raft::{self, Payload, Raft, Term},
+        tail::{HasTail, Tail},
+    },
     storage::snapshot::Order,
 };
 
@@ -290,5 +293,11 @@ impl State {
             };
             out.push(translated);
         }
+    }
+}
+
+impl HasTail for State {
+    fn set_tail(&mut self, tail: Tail) {
+        self.log.set_tail(tail);
     }
 }

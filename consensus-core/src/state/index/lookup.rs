@@ -233,6 +233,8 @@ pub(crate) struct Reader<'a, E> {
     pub(crate) add_values: &'a dyn Fn(&str, &str, &mut Values),
     /// Takes a key and a query, and returns the answer of that state.
     pub(crate) answer: &'a dyn Fn(&str, &Bytes) -> Result<Bytes, E>,
+    /// Returns whether so much was read from the disk that the page should end.
+    pub(crate) is_budget_spent: &'a dyn Fn() -> bool,
     pub(crate) bugs: Bugs<NodeMutant>,
 }
 
@@ -282,14 +284,17 @@ impl<E> Reader<'_, E> {
         for entry in entries {
             let previous = current.take();
             let entry: &Cow<'_, str> = current.insert(entry);
-            if keys_max == Some(page.entries.len()) || examined >= EXAMINED_MAX {
+            let is_new_key = !first_values.contains_key(key_of_entry(entry));
+            let has_worked_enough = examined >= EXAMINED_MAX
+                || (examined > 0 && is_new_key && (self.is_budget_spent)());
+            if keys_max == Some(page.entries.len()) || has_worked_enough {
                 page.resume_after = previous.map(Cow::into_owned);
                 break;
             }
             let key = key_of_entry(entry);
             // Further entries of a key are not counted. Passing them costs less than reading all of
             // its values again for another page.
-            if !first_values.contains_key(key) {
+            if is_new_key {
                 examined += 1;
             }
             if !(self.is_covered)(key) {

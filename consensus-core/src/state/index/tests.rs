@@ -92,6 +92,7 @@ impl Group {
 
     fn answer(&self, lookup: &Lookup) -> LookupAnswer {
         let reader = Reader::<()> {
+            is_budget_spent: &|| false,
             bugs: Default::default(),
             lookup,
             is_covered: &|key| key.starts_with(&lookup.key_prefix),

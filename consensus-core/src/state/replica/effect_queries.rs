@@ -132,6 +132,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if locked == Some(range.first()) {
             return Err(Rejection::Locked);
         }
+        let is_budget_spent = self.read_budget();
         let mut keys = self
             .state_keys(range.first())
             .take_while(|key| locked.is_none_or(|locked| **key < *locked));
@@ -146,7 +147,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 None => Ok(Bytes::new()),
             })
         };
-        let page = range.page(&mut keys, &answer)?;
+        let page = range.page(&mut keys, &answer, &is_budget_spent)?;
         Ok(KeyPage { next: page.next.or_else(|| locked.map(str::to_owned)), ..page })
     }
 }

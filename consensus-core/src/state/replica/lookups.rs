@@ -63,6 +63,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             add_values: &|key, index, values| states.add_values(key, index, values),
             // The remaining locks belong to later transactions, so the query need not wait.
             answer: &|key, query| self.machine.answer_encoded(&with_key(key, query), None),
+            is_budget_spent: &self.read_budget(),
             bugs: self.node_bugs,
         };
         reader.read(states.indexes())

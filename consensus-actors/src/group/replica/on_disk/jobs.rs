@@ -13,7 +13,7 @@ use crate::{
     base::known_bugs::KnownBug,
     group::replica::ReplicaHost,
     storage::{
-        rows::{Changes, Commit, LoadError, Loaded, RowError, RowView},
+        rows::{Changes, Commit, LoadError, Loaded, Rewritten, RowError, RowView},
         snapshots::Forget,
     },
 };
@@ -24,12 +24,18 @@ pub(super) enum FileJob {
     Commit(Arc<Changes>, Option<Checkpoint>),
     /// Loads a replica that has at least the entries up to this index.
     Load(Index),
+    FinishConversion,
+    Rewrite {
+        is_first_step: bool,
+    },
     SetAside,
 }
 
 enum Outcome {
     Committed(RowView, Option<Checkpoint>),
     Loaded(Loaded),
+    Converted,
+    Rewritten(Rewritten),
     SetAside,
 }
 
@@ -81,6 +87,8 @@ impl ReplicaHost {
     fn start_next_job(&mut self) {
         let me = self.me();
         let began = self.now();
+        let knows_chained_rows =
+            self.knows_chained_rows() || KnownBug::ChainedBeforeRaise.is_back();
         let Some(disk) = &mut self.on_disk else { return };
         if disk.jobs.is_running || disk.jobs.retry_at.is_some() {
             return;
@@ -93,10 +101,15 @@ impl ReplicaHost {
         let budget = disk.resources.budget.clone();
         let snapshot = disk.newest_snapshot.clone();
         let snapshot_id = snapshot.as_ref().map(Manifest::id);
-        let may_import = matches!(job, FileJob::Load(_)) && snapshot.is_some();
+        let may_import = matches!(job, FileJob::Load(_))
+            && (snapshot.is_some() || disk.file.seed.get().is_some());
         let workers = if may_import { &self.context.workers } else { &disk.resources.committers };
+        let peer_table = self.context.peer_table.clone();
         workers(Box::new(move || {
             let Some(file) = file.upgrade() else { return };
+            if peer_table.try_allow_chained_rows(knows_chained_rows) {
+                file.allow_chaining();
+            }
             let result = match job.clone() {
                 FileJob::Commit(changes, checkpoint) => {
                     let kind =
@@ -105,6 +118,18 @@ impl ReplicaHost {
                     committed.map(|view| Outcome::Committed(view, checkpoint))
                 }
                 FileJob::Load(wanted) => file.load(wanted, snapshot, &budget).map(Outcome::Loaded),
+                FileJob::Rewrite { is_first_step } => {
+                    file.rewrite(is_first_step).map(Outcome::Rewritten).map_err(LoadError::File)
+                }
+                FileJob::FinishConversion => {
+                    // After an error, the next start tries again.
+                    if file.mark_as_chained().is_ok()
+                        && let Some(seed) = file.seed.get()
+                    {
+                        seed.file.remove().ok();
+                    }
+                    Ok(Outcome::Converted)
+                }
                 FileJob::SetAside => {
                     file.set_aside();
                     Ok(Outcome::SetAside)
@@ -121,6 +146,7 @@ impl ReplicaHost {
             return self.context.surroundings.platform.end_process("a file of rows", error);
         }
         disk.jobs.is_running = false;
+        disk.waiting_since = None;
         if attempt.generation == disk.jobs.generation {
             if result.is_ok() {
                 disk.jobs.last_error = None;
@@ -128,6 +154,8 @@ impl ReplicaHost {
             match result {
                 Ok(Outcome::Committed(view, checkpoint)) => self.on_committed(view, checkpoint),
                 Ok(Outcome::Loaded(loaded)) => self.on_loaded(loaded),
+                Ok(Outcome::Rewritten(result)) => self.on_rewrite_step(result),
+                Ok(Outcome::Converted) => {}
                 // A load that follows reports the loss itself, if it finds no snapshot.
                 Ok(Outcome::SetAside) if !disk.jobs.is_idle() => {}
                 Ok(Outcome::SetAside) => self.report_to_protocol(Report::Lost),
@@ -160,6 +188,7 @@ impl ReplicaHost {
             self.remove_snapshots(saved.id.index);
         }
         let Some(disk) = &mut self.on_disk else { return };
+        rows.report_reads_to(Arc::clone(&self.has_progressed));
         disk.rows = Some(rows);
         disk.checkpoint = checkpoint;
     }
@@ -169,6 +198,12 @@ impl ReplicaHost {
         Attempt { job, began, snapshot_id, .. }: Attempt,
         error: LoadError,
     ) {
+        if let (LoadError::Lost(_), Some(disk)) = (&error, &mut self.on_disk)
+            && disk.newest_snapshot.as_ref().is_some_and(|newest| Some(newest.id()) != snapshot_id)
+        {
+            // A later snapshot has taken the place of the one that the load was given.
+            return disk.jobs.waiting.push_front(job);
+        }
         if let FileJob::Load(_) = job {
             // The replica counts as stopped, so that other nodes answer its callers.
             self.on_restored(Err(error.to_string()));
@@ -185,19 +220,29 @@ impl ReplicaHost {
                 self.report_to_protocol(Report::Lost);
             }
             // The server notices this at the end of the handler, and drops its replica.
-            (LoadError::File(error @ RowError::Damaged(_)), Some(rows)) => {
+            (
+                LoadError::File(error @ (RowError::Damaged(_) | RowError::Unreadable(_))),
+                Some(rows),
+            ) => {
                 rows.fail(ReadFailure::File(error.to_string()));
                 disk.jobs.retry_at = Some(now + REVIEW_EVERY);
             }
             (LoadError::File(error), _) => {
                 if disk.jobs.last_error.as_ref() != Some(&error) {
                     let group = &self.context.name;
-                    tracing::error!(%group, %error, "rows cannot be written; nothing is lost, and this is repeated");
+                    let file = disk.file.path();
+                    tracing::error!(
+                        %group, file = %file.display(), %error,
+                        "a file of rows cannot be used; nothing is lost, and it is tried again"
+                    );
                 }
                 disk.jobs.last_error = Some(error);
                 // An import that fills the disk each time must leave it to others most of the time.
                 disk.jobs.retry_at = Some(now + 4 * now.since(began));
                 disk.jobs.waiting.push_front(job);
+                // The rewrite of another file may free the space that this job needs.
+                disk.jobs.waiting.retain(|job| !matches!(job, FileJob::Rewrite { .. }));
+                self.on_rewrite_step(Rewritten::Abandoned);
                 self.on_snapshot_ended(None);
             }
         }

@@ -1,7 +1,7 @@
 //! Runs a replica on disk: decides when its changes are written, and keeps it within its memory.
 //!
-//! Such a replica has a thread of its own, and reads its rows there. So a slow read delays only its
-//! own callers. Commits run on workers, one at a time (`jobs.rs`).
+//! Such a replica runs apart from the protocols (`turns.rs`), and reads its rows there. So a slow
+//! read delays only its own callers. Commits run on workers, one at a time (`jobs.rs`).
 //!
 //! When the protocol asks for a snapshot, the replica commits a *checkpoint*, and reports that as a
 //! snapshot. The protocol then shortens its log as usual. A real snapshot is written only if a peer
@@ -9,6 +9,9 @@
 
 mod exports;
 mod jobs;
+mod rewrites;
+mod turns;
+mod watchdog;
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -17,28 +20,44 @@ use std::{
 
 use consensus_core::{
     Index, Time,
+    internal::Tail,
     rows::ReadFailure,
     snapshot::{Cut, Manifest, Report, Saved, SnapshotId},
 };
-use tokio::time::sleep;
+use tokio::{sync::Semaphore, time::sleep};
 
+pub(super) use self::turns::launch;
 use self::{
     exports::Exports,
     jobs::{FileJob, Jobs},
+    rewrites::Rewrites,
 };
-use super::{ReplicaHandle, ReplicaHost};
+use super::{ReplicaHandle, ReplicaHost, snapshots::ENTRY_BYTES};
 use crate::{
     answers::StorageReport,
-    base::{known_bugs::KnownBug, runtime, sync::lock},
+    base::{known_bugs::KnownBug, sync::lock},
+    group::status::HANGS,
     storage::{
-        rows::{Budget, FILE_DELETED, LayeredRows, ReplicaFile, Share},
+        rows::{
+            Budget, DirectoryId, FILE_DELETED, LayeredRows, Owner, ReplicaFile, SeedPart, Share,
+        },
         snapshots::{ArchiveEvent, OnArchiveEvent},
     },
-    surroundings::Workers,
+    surroundings::{Thread, Workers},
 };
 
 /// How often failed work is repeated, and the status is renewed.
 const REVIEW_EVERY: Duration = Duration::from_secs(1);
+
+/// A commit keeps the old pages until it has written the new ones. So a checkpoint is due when this
+/// part of the rows has changed.
+const CHANGED_SHARE_DIVISOR: u64 = 16;
+
+/// It is also due when changes have waited so long in an idle group. They may free much space.
+const IDLE_CHECKPOINT_AFTER: Duration = Duration::from_secs(30);
+
+/// A replica counts as stopped once it has waited so many election timeouts for one commit.
+const COMMIT_WAIT_TIMEOUTS: u32 = 8;
 
 /// What the replicas on disk of one node share.
 #[derive(Clone)]
@@ -48,6 +67,10 @@ pub(crate) struct DiskResources {
     pub(crate) committers: Workers,
     /// Computes digests. All regions begin theirs at once, and must not hold up snapshots.
     pub(crate) scanners: Workers,
+    pub(crate) node_thread: Thread,
+    pub(crate) directory: DirectoryId,
+    /// One file is rewritten at a time, since each needs room for its copy.
+    pub(crate) rewrites: Arc<Semaphore>,
 }
 
 pub(super) struct OnDisk {
@@ -67,6 +90,14 @@ pub(super) struct OnDisk {
     has_asked: bool,
     since_checkpoint: Share,
     unwritten: Share,
+    tail: Share,
+    rewrites: Rewrites,
+    /// Since when the replica has applied no entries, because it waits for the present job.
+    waiting_since: Option<Time>,
+    /// Whether a checkpoint in format 2 was found, and the job that follows from that was added.
+    is_chained: bool,
+    /// The applied index at the last review, and since when it has had that value.
+    last_activity: (Index, Time),
     next_review: Time,
 }
 
@@ -131,8 +162,8 @@ impl ReplicaHost {
             return;
         };
         let limits = &context.surroundings.limits;
-        let file =
-            ReplicaFile::new(context.kind.state, context.group, data, context.storage, limits);
+        let owner = Owner { directory: resources.directory, storage: context.storage };
+        let file = ReplicaFile::new(context.kind.state, context.group, data, owner, limits);
         self.on_disk = Some(Box::new(OnDisk {
             file: Arc::new(file),
             rows: None,
@@ -144,16 +175,25 @@ impl ReplicaHost {
             has_asked: false,
             since_checkpoint: Share::of(&resources.budget.since_checkpoint),
             unwritten: Share::of(&resources.budget.unwritten),
+            tail: Share::of(&resources.budget.tails),
+            rewrites: Rewrites::default(),
+            waiting_since: None,
+            is_chained: false,
+            last_activity: (Index::ZERO, Time::ZERO),
             next_review: Time::ZERO,
             resources,
         }));
         let me = self.me();
-        if runtime::is_running() {
-            runtime::spawn(async move {
-                while let Some(pause) = me.ask(Self::work_in_background).await {
-                    sleep(pause).await;
-                }
-            });
+        self.context.spawn(move || async move {
+            while let Some(pause) = me.ask(Self::work_in_background).await {
+                sleep(pause).await;
+            }
+        });
+    }
+
+    pub(crate) fn set_seed(&mut self, seed: SeedPart) {
+        if let Some(disk) = &self.on_disk {
+            disk.file.seed.set(seed).ok();
         }
     }
 
@@ -195,13 +235,26 @@ impl ReplicaHost {
         };
         disk.owes_snapshot = true;
         disk.has_asked = false;
-        self.snapshots.log_bytes = 0;
         let changes = rows.freeze();
+        self.move_log_into_tail();
         let checkpoint = Checkpoint::new(cut, head_bytes, progress);
         if KnownBug::CheckpointReportedEarly.is_back() {
             self.report_to_protocol(Report::Saved(checkpoint.saved.clone()));
         }
         self.add_job(FileJob::Commit(changes, Some(checkpoint)));
+    }
+
+    /// Has the protocol keep as much of the log before a checkpoint as the memory allows. A peer that
+    /// needs an earlier entry must copy the whole group.
+    fn move_log_into_tail(&mut self) {
+        let log_bytes = std::mem::take(&mut self.snapshots.log_bytes) as usize;
+        let Some(disk) = &mut self.on_disk else { return };
+        let allowance = disk.tail.allowance().min(self.context.surroundings.limits.tail_bytes);
+        let bytes = allowance.min(disk.tail.bytes() + log_bytes);
+        disk.tail.set(bytes);
+        if !KnownBug::TailOfRegionInMemory.is_back() {
+            self.context.protocol.set_tail(Tail { entries: bytes as u64 / ENTRY_BYTES, bytes });
+        }
     }
 
     /// Frees memory if the replica has more than its share.
@@ -219,9 +272,15 @@ impl ReplicaHost {
         disk.since_checkpoint.set(changed_bytes + self.snapshots.log_bytes as usize);
         disk.unwritten.set(changed_bytes + usage.frozen_bytes);
 
+        let has_changed_much = usage.stored_bytes.is_some_and(|stored| {
+            let least = self.context.surroundings.limits.chunk_bytes;
+            // A large state that stays decoded must not cause a checkpoint after each command.
+            let decoded_bytes = replica.decoded_bytes().min(self.snapshots.log_bytes as usize);
+            usage.new_bytes + decoded_bytes > least.max((stored / CHANGED_SHARE_DIVISOR) as usize)
+        });
         // A peer that is being sent a snapshot needs the log after it. During a converting update,
         // each skipped checkpoint would shorten the group's wait for absent members.
-        let needs_checkpoint = disk.since_checkpoint.is_exceeded()
+        let needs_checkpoint = (disk.since_checkpoint.is_exceeded() || has_changed_much)
             && !disk.exports.is_in_use(now)
             && replica.is_saveable();
         let lacks_memory = disk.unwritten.is_exceeded();
@@ -232,7 +291,13 @@ impl ReplicaHost {
         }
         // States that cannot be encoded leave nothing to wait for. Only a command can repair them.
         let is_committing = spill.is_some() || !disk.jobs.is_idle();
-        self.server.set_waiting_for_disk(lacks_memory && is_committing, disk.jobs.problem());
+        let is_waiting = lacks_memory && is_committing;
+        disk.waiting_since = is_waiting.then(|| disk.waiting_since.unwrap_or(now));
+        let wait_max = self.server.config().timeouts.retry_after * COMMIT_WAIT_TIMEOUTS;
+        let is_hanging = disk.waiting_since.is_some_and(|since| now >= since + wait_max)
+            && !KnownBug::HangUnnoticed.is_back();
+        let problem = disk.jobs.problem().or_else(|| is_hanging.then(|| HANGS.to_owned()));
+        self.server.set_waiting_for_disk(is_waiting, problem);
         if let Some(spill) = spill {
             self.add_job(spill);
         }
@@ -259,6 +324,7 @@ impl ReplicaHost {
         disk.checkpoint = None;
         disk.exports = Exports::default();
         disk.jobs.cancel();
+        disk.rewrites = Rewrites::default();
         disk.since_checkpoint.set(0);
         disk.unwritten.set(0);
         self.snapshots.log_bytes = 0;
@@ -297,12 +363,32 @@ impl ReplicaHost {
         // In an idle group, nothing else would make the end of a pass durable.
         let has_finished_pass =
             disk.checkpoint.as_ref().is_some_and(|saved| saved.progress != progress);
-        if has_finished_pass && self.replica().is_saveable() {
+        let applied = self.server.replica().applied();
+        if disk.last_activity.0 != applied {
+            disk.last_activity = (applied, now);
+        }
+        let has_idle_changes = now >= disk.last_activity.1 + IDLE_CHECKPOINT_AFTER
+            && disk
+                .checkpoint
+                .as_ref()
+                .is_some_and(|checkpoint| checkpoint.saved.id.index < applied);
+        if has_idle_changes {
+            // A checkpoint that fails is not repeated at each review.
+            disk.last_activity = (applied, now);
+        }
+        // The tail is shortened only at a checkpoint, so a small excess is left to the next one.
+        let has_long_tail = disk.tail.bytes() > 2 * disk.tail.allowance();
+        let would_free = (has_idle_changes || has_long_tail)
+            && disk.rows.is_some()
+            && !disk.exports.is_in_use(now);
+        if (has_finished_pass || would_free) && self.replica().is_saveable() {
             self.ask_for_checkpoint();
         }
         self.retry_job(now);
         self.review_exports(now);
-        self.publish_storage();
+        let file_bytes = self.publish_storage();
+        self.rewrite_if_due(now, file_bytes);
+        self.finish_conversion();
     }
 
     fn progress(&self) -> Progress {
@@ -312,8 +398,9 @@ impl ReplicaHost {
         }
     }
 
-    fn publish_storage(&self) {
-        let Some(disk) = &self.on_disk else { return };
+    /// Renews the status. Returns the size of the file.
+    fn publish_storage(&self) -> u64 {
+        let Some(disk) = &self.on_disk else { return 0 };
         let usage = disk.rows.as_ref().map(|rows| rows.usage()).unwrap_or_default();
         let durable_progress = disk.checkpoint.as_ref().map(|checkpoint| &checkpoint.progress);
         let file_bytes = disk.file.path().used_bytes();
@@ -321,7 +408,10 @@ impl ReplicaHost {
             replicas: 1,
             keys: self.replica().machine().key_count() as u64,
             file_bytes,
-            memory_bytes: (usage.cache_bytes + usage.new_bytes + usage.frozen_bytes) as u64,
+            memory_bytes: (usage.cache_bytes
+                + usage.new_bytes
+                + usage.frozen_bytes
+                + disk.tail.bytes()) as u64,
             cache_hits: usage.reads - usage.file_reads,
             cache_misses: usage.file_reads,
             building_indexes: self
@@ -333,8 +423,14 @@ impl ReplicaHost {
             converting: durable_progress.is_some_and(|progress| progress.has_unconverted_states),
             problem: disk.problem(file_bytes),
         };
+        // If the update went on before that is over, no replica might be able to answer lookups.
+        let is_reindexing =
+            !report.building_indexes.is_empty() && self.replica().has_unconverted_states();
         let status = &self.context.group_status;
         *lock(&status.storage) = Some(report);
-        status.is_checking_upcast.store(self.replica().is_checking_upcast(), Relaxed);
+        status
+            .is_checking_upcast
+            .store(self.replica().is_checking_upcast() || is_reindexing, Relaxed);
+        file_bytes
     }
 }

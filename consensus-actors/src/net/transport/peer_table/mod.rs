@@ -65,6 +65,12 @@ pub(crate) trait Store: Send {
     fn require_newer_release(&mut self) -> io::Result<()> {
         Ok(())
     }
+
+    /// Returns whether files of rows may have format 2. If `is_due`, first makes durable that
+    /// releases without that format must not use this data directory any more.
+    fn try_allow_chained_rows(&mut self, _is_due: bool) -> bool {
+        false
+    }
 }
 
 /// The store of a node that has ended.
@@ -280,6 +286,11 @@ impl PeerTable {
         if let Err(error) = lock(&self.0.inner).store.require_newer_release() {
             tracing::error!(node = %self.0.node, %error, "cannot store which release is required");
         }
+    }
+
+    /// See [`Store::try_allow_chained_rows`].
+    pub(crate) fn try_allow_chained_rows(&self, is_due: bool) -> bool {
+        lock(&self.0.inner).store.try_allow_chained_rows(is_due)
     }
 
     /// Records that this node was excluded from its cluster before it was restarted.

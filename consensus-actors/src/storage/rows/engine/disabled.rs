@@ -5,22 +5,30 @@ use std::{convert::Infallible, ops::Range, sync::Arc};
 use bytes::Bytes;
 use consensus_core::rows::Order;
 
-use super::{Changes, Commit, FEATURE_MISSING, LayerRange, RowError, Share};
+use super::{Changes, Commit, FEATURE_MISSING, Format, LayerRange, Owner, RowError, Share};
 use crate::surroundings::disk::File;
 
 pub(super) struct RowFile(Infallible);
 
 impl RowFile {
-    pub(super) fn create(file: Arc<dyn File>) -> Result<Self, RowError> {
-        Self::open(file)
+    pub(super) fn create(file: Arc<dyn File>, owner: Owner, _: Format) -> Result<Self, RowError> {
+        Self::open(file, owner)
     }
 
-    pub(super) fn open(_: Arc<dyn File>) -> Result<Self, RowError> {
+    pub(super) fn open(_: Arc<dyn File>, _: Owner) -> Result<Self, RowError> {
         Err(RowError::Unavailable(FEATURE_MISSING.to_owned()))
     }
 
-    pub(super) fn open_unchanged(file: Arc<dyn File>) -> Result<Self, RowError> {
-        Self::open(file)
+    pub(super) fn open_unchanged(file: Arc<dyn File>, owner: Owner) -> Result<Self, RowError> {
+        Self::open(file, owner)
+    }
+
+    pub(super) fn has_spilled(&self) -> bool {
+        match self.0 {}
+    }
+
+    pub(super) fn add_to_checkpoint(&mut self, _: &Changes) -> Result<(), RowError> {
+        match self.0 {}
     }
 
     pub(super) fn forget_spilled(&mut self) {}
@@ -37,6 +45,10 @@ impl RowFile {
 pub(crate) struct RowView(Infallible);
 
 impl RowView {
+    pub(super) fn row_bytes(&self) -> Option<u64> {
+        match self.0 {}
+    }
+
     pub(super) fn of_checkpoint(self) -> Self {
         self
     }

@@ -7,26 +7,24 @@
 //! * Opening the file after a crash does not read all of it.
 
 mod cache;
+mod chained_pages;
 mod checked_pages;
+mod checksum_tree;
+mod database;
+mod flat_pages;
 #[cfg(test)]
 mod tests;
 mod unwritten;
 
-use std::{
-    ops::Range,
-    panic::{AssertUnwindSafe, catch_unwind},
-    sync::{Arc, OnceLock},
-};
+use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use consensus_core::rows::Order;
-use redb::{
-    Database, ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction,
-};
+use redb::{ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
 
 pub(super) use self::cache::Cache;
-use self::{checked_pages::CheckedPages, unwritten::UnwrittenFile};
-use super::{Changes, Commit, LayerRange, RowError};
+use self::{chained_pages::ChainedPages, database::OpenDatabase, flat_pages::FlatPages};
+use super::{Changes, Commit, Format, LayerRange, Owner, RowError};
 use crate::{base::known_bugs::KnownBug, surroundings::disk::File};
 
 /// Both tables have this type. Only the spilled changes have the value `None`, for a deleted row.
@@ -36,15 +34,26 @@ type Table = ReadOnlyTable<&'static [u8], Option<&'static [u8]>>;
 const CHECKPOINT: Definition = TableDefinition::new("checkpoint");
 const SPILLED: Definition = TableDefinition::new("spilled");
 
-/// The size of redb's own cache, which keeps the top of the tree. A node may have thousands of
-/// files, so it relies on the page cache of the operating system for the rest. The files of tests
-/// would fit into it, and their damage would then go unread.
-const CACHE_BYTES: usize = if cfg!(test) { 0 } else { 256 << 10 };
+/// In format 2, this table has one row with the [`Totals`].
+const TOTALS: TableDefinition<'static, (), (u64, u64)> = TableDefinition::new("totals");
+
+/// About what a row takes in a page beyond its key and its value.
+const ROW_OVERHEAD_BYTES: usize = 9;
+
+#[derive(Clone, Copy, Default)]
+struct Totals {
+    commits: u64,
+    /// The size of the rows in the checkpoint.
+    row_bytes: u64,
+}
 
 /// The rows in one file.
 pub(super) struct RowFile {
     file: Arc<dyn File>,
+    owner: Owner,
     database: Arc<OpenDatabase>,
+    /// `None` in format 1, whose other writers would not keep them up to date.
+    totals: Option<Totals>,
     /// Whether the spilled changes belong to the present replica. Otherwise they are ignored, and
     /// the next commit deletes them.
     has_spilled: bool,
@@ -53,24 +62,62 @@ pub(super) struct RowFile {
 impl RowFile {
     /// Makes an empty map in an empty file. Until this returns, a crash may leave a damaged file. So
     /// the caller gives the file its final name only afterwards.
-    pub(super) fn create(file: Arc<dyn File>) -> Result<Self, RowError> {
-        let database = OpenDatabase::for_writing(&file)?;
-        let mut rows = Self { file, database, has_spilled: false };
+    pub(super) fn create(
+        file: Arc<dyn File>,
+        owner: Owner,
+        format: Format,
+    ) -> Result<Self, RowError> {
+        let (database, totals) = match format {
+            Format::Flat => {
+                let pages = Box::new(FlatPages(Arc::clone(&file)));
+                (OpenDatabase::on_pages(pages, format, true)?, None)
+            }
+            Format::Chained => {
+                ChainedPages::prepare(&*file, &owner)?;
+                (OpenDatabase::for_writing(&file, owner)?, Some(Totals::default()))
+            }
+        };
+        let mut rows = Self { file, owner, database, totals, has_spilled: false };
         rows.commit(&Changes::new(), Commit::Checkpoint)?;
         Ok(rows)
     }
 
     /// Opens a file that [`Self::create`] has made. This works on a full disk, too.
-    pub(super) fn open(file: Arc<dyn File>) -> Result<Self, RowError> {
-        match OpenDatabase::for_writing(&file) {
-            Err(RowError::Full) => Self::open_unchanged(file),
-            database => Ok(Self { file, database: database?, has_spilled: false }),
+    pub(super) fn open(file: Arc<dyn File>, owner: Owner) -> Result<Self, RowError> {
+        match OpenDatabase::for_writing(&file, owner) {
+            Err(RowError::Full) => Self::open_unchanged(file, owner),
+            database => Self::with(database?, file, owner),
         }
     }
 
     /// Opens a file without writing to it before the first commit.
-    pub(super) fn open_unchanged(file: Arc<dyn File>) -> Result<Self, RowError> {
-        Ok(Self { database: OpenDatabase::for_reading(&file)?, file, has_spilled: false })
+    pub(super) fn open_unchanged(file: Arc<dyn File>, owner: Owner) -> Result<Self, RowError> {
+        Self::with(OpenDatabase::for_reading(&file, owner)?, file, owner)
+    }
+
+    fn with(
+        database: Arc<OpenDatabase>,
+        file: Arc<dyn File>,
+        owner: Owner,
+    ) -> Result<Self, RowError> {
+        Ok(Self { totals: database.totals()?, file, owner, database, has_spilled: false })
+    }
+
+    /// Goes on with a database that was opened anew. The disk may have lost the last header.
+    fn reopen(&mut self, database: Arc<OpenDatabase>) -> Result<(), RowError> {
+        let commits = |totals: Option<Totals>| totals.map(|totals| totals.commits);
+        self.database = database;
+        let found = self.database.totals()?;
+        if commits(found) < commits(self.totals) {
+            let error = RowError::Damaged("it has lost its last commit".to_owned());
+            return Err(self.database.first_error.record(error));
+        }
+        self.totals = found;
+        Ok(())
+    }
+
+    pub(super) fn has_spilled(&self) -> bool {
+        self.has_spilled
     }
 
     /// Goes back to the checkpoint.
@@ -82,7 +129,7 @@ impl RowFile {
     pub(super) fn view(&mut self) -> Result<RowView, RowError> {
         // After any error of its file, redb refuses all work until it is opened again.
         if self.database.first_error.check() == Err(RowError::Full) {
-            self.database = OpenDatabase::for_reading(&self.file)?;
+            self.reopen(OpenDatabase::for_reading(&self.file, self.owner)?)?;
         }
         let database = Arc::clone(&self.database);
         let tables = database.first_error.guard(|| {
@@ -95,20 +142,37 @@ impl RowFile {
             tables.push(transaction.open_table(CHECKPOINT)?);
             Ok(tables)
         })?;
-        Ok(RowView { tables, database })
+        Ok(RowView { tables, database, row_bytes: self.totals.map(|totals| totals.row_bytes) })
     }
 
     /// Makes all changes durable. After an error or a crash, the file has all of them or none, and
     /// it is safe to repeat the commit.
     pub(super) fn commit(&mut self, changes: &Changes, kind: Commit) -> Result<(), RowError> {
+        self.write(&|transaction| match kind {
+            Commit::Checkpoint => {
+                Ok(merge_spilled(transaction)? + change_checkpoint(transaction, changes)?)
+            }
+            Commit::Spill => write_spill(transaction, changes).map(|()| 0),
+        })?;
+        self.has_spilled = kind == Commit::Spill;
+        Ok(())
+    }
+
+    /// Adds rows to the checkpoint, below the spilled changes.
+    pub(super) fn add_to_checkpoint(&mut self, rows: &Changes) -> Result<(), RowError> {
+        self.write(&|transaction| change_checkpoint(transaction, rows))
+    }
+
+    fn write(&mut self, change: &dyn Fn(&WriteTransaction) -> Growth) -> Result<(), RowError> {
         if !self.database.is_writable {
             // The next database does not know the views of this one, and may overwrite their pages.
             // They are ended with the error after which their readers ask for a new view.
             self.database.first_error.record(RowError::Full);
         }
         if self.database.first_error.check() == Err(RowError::Full) {
-            self.database = OpenDatabase::for_writing(&self.file)?;
+            self.reopen(OpenDatabase::for_writing(&self.file, self.owner)?)?;
         }
+        let mut totals = self.totals;
         self.database.first_error.guard(|| {
             let mut transaction = self.database.redb.begin_write()?;
             // This also syncs the pages before the header that refers to them. So a crash cannot
@@ -117,16 +181,21 @@ impl RowFile {
             if !self.has_spilled && !KnownBug::SpillSurvivesRestart.is_back() {
                 transaction.delete_table(SPILLED)?;
             }
-            match kind {
-                Commit::Checkpoint => write_checkpoint(&transaction, changes)?,
-                Commit::Spill => write_spill(&transaction, changes)?,
+            let growth = change(&transaction)?;
+            if let Some(Totals { commits, row_bytes }) = &mut totals {
+                *commits += 1;
+                *row_bytes = row_bytes.saturating_add_signed(growth);
+                transaction.open_table(TOTALS)?.insert((), (*commits, *row_bytes))?;
             }
             Ok(transaction.commit()?)
         })?;
-        self.has_spilled = kind == Commit::Spill;
+        self.totals = totals;
         Ok(())
     }
 }
+
+/// By how many bytes the rows in the checkpoint have grown.
+type Growth = Result<i64, redb::Error>;
 
 fn write_spill(transaction: &WriteTransaction, changes: &Changes) -> Result<(), redb::Error> {
     let mut spilled = transaction.open_table(SPILLED)?;
@@ -136,24 +205,38 @@ fn write_spill(transaction: &WriteTransaction, changes: &Changes) -> Result<(), 
     Ok(())
 }
 
-fn write_checkpoint(transaction: &WriteTransaction, changes: &Changes) -> Result<(), redb::Error> {
+fn merge_spilled(transaction: &WriteTransaction) -> Growth {
     let mut checkpoint = transaction.open_table(CHECKPOINT)?;
-    let mut apply = |key: &[u8], value: Option<&[u8]>| match value {
-        Some(_) => checkpoint.insert(key, value).map(drop),
-        None => checkpoint.remove(key).map(drop),
-    };
+    let mut growth = 0;
     for spilled in transaction.open_table(SPILLED)?.iter()? {
         let (key, value) = spilled?;
-        apply(key.value(), value.value())?;
-    }
-    for (key, value) in changes {
-        apply(key, value.as_deref())?;
+        growth += set_row(&mut checkpoint, key.value(), value.value())?;
     }
     // This empties the table. It must exist, because a commit that reports an error may have taken
     // effect, and views then still look for spilled changes.
     transaction.delete_table(SPILLED)?;
     transaction.open_table(SPILLED)?;
-    Ok(())
+    Ok(growth)
+}
+
+fn change_checkpoint(transaction: &WriteTransaction, changes: &Changes) -> Growth {
+    let mut checkpoint = transaction.open_table(CHECKPOINT)?;
+    changes.iter().map(|(key, value)| set_row(&mut checkpoint, key, value.as_deref())).sum()
+}
+
+fn set_row(
+    checkpoint: &mut redb::Table<'_, &'static [u8], Option<&'static [u8]>>,
+    key: &[u8],
+    value: Option<&[u8]>,
+) -> Growth {
+    let size = |value: Option<&[u8]>| {
+        value.map_or(0, |value| (ROW_OVERHEAD_BYTES + key.len() + value.len()) as i64)
+    };
+    let former = match value {
+        Some(_) => checkpoint.insert(key, value)?,
+        None => checkpoint.remove(key)?,
+    };
+    Ok(size(value) - former.map_or(0, |former| size(former.value())))
 }
 
 /// The rows at one moment. Later commits do not change them.
@@ -163,9 +246,15 @@ pub(crate) struct RowView {
     /// The spilled changes if there are any, and then the checkpoint.
     tables: Vec<Table>,
     database: Arc<OpenDatabase>,
+    row_bytes: Option<u64>,
 }
 
 impl RowView {
+    /// Returns the size of the rows in the checkpoint; `None` if the file is in format 1.
+    pub(super) fn row_bytes(&self) -> Option<u64> {
+        self.row_bytes
+    }
+
     /// Leaves out the spilled changes.
     pub(super) fn of_checkpoint(mut self) -> Self {
         if !KnownBug::ExportIncludesSpill.is_back() {
@@ -208,65 +297,5 @@ impl RowView {
             Some(Box::new(std::iter::from_fn(move || first_error.guard(&mut next_row).ok()?)))
         };
         self.tables.iter().filter_map(range_of).collect()
-    }
-}
-
-struct OpenDatabase {
-    redb: Database,
-    first_error: FirstError,
-    is_writable: bool,
-}
-
-impl OpenDatabase {
-    fn for_writing(file: &Arc<dyn File>) -> Result<Arc<Self>, RowError> {
-        Self::open(Arc::clone(file), true)
-    }
-
-    fn for_reading(file: &Arc<dyn File>) -> Result<Arc<Self>, RowError> {
-        let unwritten = UnwrittenFile::new(Arc::clone(file));
-        let unwritten = unwritten.map_err(|error| RowError::Unavailable(error.to_string()))?;
-        Self::open(Arc::new(unwritten), false)
-    }
-
-    fn open(file: Arc<dyn File>, is_writable: bool) -> Result<Arc<Self>, RowError> {
-        let first_error = FirstError::default();
-        let pages = CheckedPages::new(file, first_error.clone());
-        let redb = first_error.guard(|| {
-            Ok(Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(pages)?)
-        })?;
-        Ok(Arc::new(Self { redb, first_error, is_writable }))
-    }
-}
-
-impl Drop for OpenDatabase {
-    fn drop(&mut self) {
-        // redb would commit once more, and so block the thread that drops the last view. That
-        // commit is not needed, since the file opens quickly after a crash, too.
-        self.first_error.record(RowError::Unavailable("it is closed".to_owned()));
-    }
-}
-
-/// The first error since the file was opened. redb's later errors do not tell their cause.
-#[derive(Clone, Debug, Default)]
-struct FirstError(Arc<OnceLock<RowError>>);
-
-impl FirstError {
-    fn check(&self) -> Result<(), RowError> {
-        self.0.get().cloned().map_or(Ok(()), Err)
-    }
-
-    /// Stores an error unless there was an earlier one. Returns the first one.
-    fn record(&self, error: RowError) -> RowError {
-        self.0.get_or_init(|| error).clone()
-    }
-
-    /// Calls redb, unless it has failed before. An error that the file has not caused counts as
-    /// damage, and so does a panic.
-    fn guard<T>(&self, call: impl FnOnce() -> Result<T, redb::Error>) -> Result<T, RowError> {
-        self.check()?;
-        match catch_unwind(AssertUnwindSafe(call)) {
-            Ok(result) => result.map_err(|error| self.record(RowError::Damaged(error.to_string()))),
-            Err(_) => Err(self.record(RowError::Damaged("redb has panicked".to_owned()))),
-        }
     }
 }

@@ -2,10 +2,17 @@
 
 use std::{collections::BTreeMap, io, sync::Mutex};
 
-use consensus_core::sim::Random;
+use consensus_core::{GroupId, sim::Random};
 
-use super::*;
-use crate::{base::sync::lock, surroundings::disk::Lock};
+use super::{
+    checked_pages::{PAGE_BYTES, Pages},
+    *,
+};
+use crate::{
+    base::sync::lock,
+    storage::rows::{DirectoryId, rewrite::Rewrite},
+    surroundings::disk::Lock,
+};
 
 type Model = BTreeMap<Bytes, Bytes>;
 
@@ -23,6 +30,9 @@ struct Content {
     /// How many more sectors of zeros can be written. They stand for the holes of a sparse file.
     room: Option<usize>,
     bytes_read: usize,
+    bytes_written: usize,
+    /// So many of the next reads fail.
+    failing_reads: u32,
 }
 
 impl FaultyFile {
@@ -73,6 +83,10 @@ impl File for FaultyFile {
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         let content = &mut *lock(&self.0);
+        if content.failing_reads > 0 {
+            content.failing_reads -= 1;
+            return Err(io::ErrorKind::Other.into());
+        }
         content.bytes_read += buffer.len();
         let bytes = content.written.get(offset as usize..offset as usize + buffer.len());
         buffer.copy_from_slice(bytes.ok_or(io::ErrorKind::UnexpectedEof)?);
@@ -80,7 +94,10 @@ impl File for FaultyFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.change(|Content { written, room, .. }| {
+        self.change(|Content { written, room, bytes_written, .. }| {
+            *bytes_written += bytes.len();
+            let end = offset as usize + bytes.len();
+            written.append(&mut vec![0; end.saturating_sub(written.len())]);
             for (old, new) in
                 written[offset as usize..].chunks_mut(SECTOR).zip(bytes.chunks(SECTOR))
             {
@@ -108,11 +125,21 @@ impl File for FaultyFile {
 }
 
 /// `ROW_SEEDS=0..100` chooses more seeds.
-fn seeds() -> impl Iterator<Item = Random> {
+fn seeds_and_formats() -> Vec<(Random, Format)> {
     let text = std::env::var("ROW_SEEDS").unwrap_or_else(|_| "0..1".to_owned());
     let seeds =
         crate::testing::service::check::parse_seeds(&text).expect("ROW_SEEDS is FIRST..END");
-    seeds.map(|seed| Random::new(seed, 0))
+    let with_formats =
+        |seed| [Format::Chained, Format::Flat].map(|format| (Random::new(seed, 0), format));
+    seeds.flat_map(with_formats).collect()
+}
+
+fn owner() -> Owner {
+    Owner { directory: DirectoryId::new("test", 1), storage: GroupId(1) }
+}
+
+fn open(file: Arc<FaultyFile>) -> Result<RowFile, RowError> {
+    RowFile::open(file, owner())
 }
 
 fn random_changes(random: &mut Random) -> Changes {
@@ -145,9 +172,9 @@ fn read_all(view: &RowView) -> Result<Model, RowError> {
 }
 
 /// Returns a file after a few commits, which is still open, and its rows.
-fn filled(random: &mut Random) -> (Arc<FaultyFile>, RowFile, Model) {
+fn filled(random: &mut Random, format: Format) -> (Arc<FaultyFile>, RowFile, Model) {
     let file = FaultyFile::with(Vec::new());
-    let mut rows = RowFile::create(file.clone()).unwrap();
+    let mut rows = RowFile::create(file.clone(), owner(), format).unwrap();
     let mut model = Model::new();
     for _ in 0..4 {
         let changes = random_changes(random);
@@ -161,7 +188,7 @@ fn filled(random: &mut Random) -> (Arc<FaultyFile>, RowFile, Model) {
 #[test]
 fn view_keeps_its_rows() {
     let random = &mut Random::new(0, 0);
-    let (_, mut rows, model) = filled(random);
+    let (_, mut rows, model) = filled(random, Format::Chained);
     let view = rows.view().unwrap();
     for _ in 0..10 {
         rows.commit(&random_changes(random), Commit::Checkpoint).unwrap();
@@ -178,14 +205,14 @@ fn view_keeps_its_rows() {
 #[test]
 fn spill_leaves_the_checkpoint_alone() {
     let random = &mut Random::new(0, 0);
-    let (file, mut rows, before) = filled(random);
+    let (file, mut rows, before) = filled(random, Format::Chained);
     let spilled = random_changes(random);
     let after = with_changes(&before, &spilled);
     rows.commit(&spilled, Commit::Spill).unwrap();
     assert!(read_all(&rows.view().unwrap()).unwrap() == after);
     assert!(read_all(&rows.view().unwrap().of_checkpoint()).unwrap() == before);
 
-    let restarted = RowFile::open(file.after_crash(random)).unwrap();
+    let restarted = open(file.after_crash(random)).unwrap();
     for (mut rows, expected) in [(rows, after), (restarted, before)] {
         rows.commit(&Changes::new(), Commit::Checkpoint).unwrap();
         assert!(read_all(&rows.view().unwrap().of_checkpoint()).unwrap() == expected);
@@ -196,18 +223,18 @@ fn spill_leaves_the_checkpoint_alone() {
 // Method: the power fails at each write and sync of opening, committing and closing in turn.
 #[test]
 fn commit_is_atomic_and_durable() {
-    for random in &mut Vec::from_iter(seeds()) {
-        let (first_file, _rows, before) = filled(random);
+    for (random, format) in &mut seeds_and_formats() {
+        let (first_file, _rows, before) = filled(random, *format);
         let mut changes = random_changes(random);
         changes.insert("grows the file".into(), Some(vec![7; 70_000].into()));
         let after = with_changes(&before, &changes);
         for operations in 0.. {
             let file = first_file.after_crash(random);
             lock(&file.0).operations_left = Some(operations);
-            let committed = RowFile::open(file.clone())
-                .and_then(|mut rows| rows.commit(&changes, Commit::Checkpoint));
+            let committed =
+                open(file.clone()).and_then(|mut rows| rows.commit(&changes, Commit::Checkpoint));
             assert!(matches!(committed, Ok(()) | Err(RowError::Unwritable(_))), "{committed:?}");
-            let mut rows = RowFile::open(file.after_crash(random)).unwrap();
+            let mut rows = open(file.after_crash(random)).unwrap();
             let found = read_all(&rows.view().unwrap()).unwrap();
             assert!(found == after || found == before && committed.is_err(), "at {operations}");
             if lock(&file.0).operations_left > Some(0) {
@@ -217,13 +244,49 @@ fn commit_is_atomic_and_durable() {
     }
 }
 
+#[test]
+#[should_panic(expected = "Damaged")]
+fn crash_would_damage_overwritten_checksums() {
+    KnownBug::put_back(Some(KnownBug::ChecksumsOverwritten));
+    commit_is_atomic_and_durable();
+}
+
+#[test]
+#[should_panic(expected = "Damaged")]
+fn crash_would_keep_a_header_without_its_checksums() {
+    KnownBug::put_back(Some(KnownBug::HeaderBeforeChecksums));
+    crash_in_a_sync_keeps_a_whole_tree();
+}
+
+// Goal: whichever sectors a crash in a sync keeps, the earlier pages can still be verified.
+#[test]
+fn crash_in_a_sync_keeps_a_whole_tree() {
+    let random = &mut Random::new(0, 0);
+    for operations in 0..8 {
+        let file = FaultyFile::with(Vec::new());
+        ChainedPages::prepare(&*file, &owner()).unwrap();
+        let pages = chained_pages(&file);
+        pages.write(1, &[1; PAGE_BYTES]).and_then(|()| pages.sync()).unwrap();
+        lock(&file.0).operations_left = Some(operations);
+        pages.write(2, &[2; PAGE_BYTES]).and_then(|()| pages.sync()).unwrap_err();
+        for _ in 0..20 {
+            chained_pages(&file.after_crash(random)).read(1, &mut [0; PAGE_BYTES]).unwrap();
+        }
+    }
+}
+
+fn chained_pages(file: &Arc<FaultyFile>) -> ChainedPages {
+    let body = owner().read_body(&**file).unwrap().unwrap();
+    ChainedPages::open(file.clone(), owner(), &body).unwrap()
+}
+
 // Goal: on a full disk all rows stay readable, and the commit succeeds when there is enough room.
 // redb also writes after a commit is durable, to free old pages. If only that fails, the readers
 // and a restart must both see the whole commit.
 #[test]
 fn full_disk_loses_nothing() {
-    for random in &mut Vec::from_iter(seeds()) {
-        let (file, mut rows, before) = filled(random);
+    for (random, format) in &mut seeds_and_formats() {
+        let (file, mut rows, before) = filled(random, *format);
         let mut changes = random_changes(random);
         changes.insert("needs room".into(), Some(vec![7; 300_000].into()));
         let after = with_changes(&before, &changes);
@@ -236,7 +299,7 @@ fn full_disk_loses_nothing() {
                 break;
             };
             assert_eq!(error, RowError::Full);
-            let mut restarted = RowFile::open(file.after_crash(random)).unwrap();
+            let mut restarted = open(file.after_crash(random)).unwrap();
             let durable_rows = read_all(&restarted.view().unwrap()).unwrap();
             is_durable |= durable_rows == after;
             let expected = if is_durable { &after } else { &before };
@@ -244,7 +307,7 @@ fn full_disk_loses_nothing() {
             assert!(read_all(&rows.view().unwrap()).unwrap() == *expected);
             assert_eq!(earlier_view.check(), Err(RowError::Full));
         }
-        let mut restarted = RowFile::open(file.after_crash(random)).unwrap();
+        let mut restarted = open(file.after_crash(random)).unwrap();
         assert!(read_all(&restarted.view().unwrap()).unwrap() == after);
     }
 }
@@ -255,17 +318,14 @@ fn full_disk_loses_nothing() {
 #[test]
 fn damage_is_noticed() {
     const PAGE: usize = 4 << 10;
-    const HEADER_FLAGS: usize = PAGE + 9;
-    for random in &mut Vec::from_iter(seeds()) {
-        let (file, _rows, model) = filled(random);
+    for (random, format) in &mut seeds_and_formats() {
+        let (file, _rows, model) = filled(random, *format);
         let intact = lock(&file.0).synced.clone();
         let mut noticed = 0;
         let mut check = |damage: &mut dyn FnMut(&mut Vec<u8>)| {
             let mut bytes = intact.clone();
             damage(&mut bytes);
-            match RowFile::open(FaultyFile::with(bytes))
-                .and_then(|mut rows| read_all(&rows.view()?))
-            {
+            match open(FaultyFile::with(bytes)).and_then(|mut rows| read_all(&rows.view()?)) {
                 Ok(found) => assert!(found == model),
                 Err(RowError::Damaged(_)) => noticed += 1,
                 Err(error) => panic!("{error}"),
@@ -278,8 +338,9 @@ fn damage_is_noticed() {
             check(&mut |bytes| bytes.copy_within(start + PAGE..start + 2 * PAGE, start));
             check(&mut |bytes| bytes.truncate(start));
         }
+        let flags = intact.windows(4).position(|bytes| bytes == b"redb").unwrap() + 9;
         for bit in 0..8 {
-            check(&mut |bytes| bytes[HEADER_FLAGS] ^= 1 << bit);
+            check(&mut |bytes| bytes[flags] ^= 1 << bit);
         }
         assert!(noticed > 30, "{noticed}");
     }
@@ -289,12 +350,12 @@ fn damage_is_noticed() {
 #[test]
 fn opening_reads_little() {
     let random = &mut Random::new(0, 0);
-    let (file, mut rows, model) = filled(random);
+    let (file, mut rows, model) = filled(random, Format::Chained);
     let large =
         Changes::from_iter((0..80).map(|key| (vec![key].into(), Some(vec![key; 60_000].into()))));
     rows.commit(&large, Commit::Checkpoint).unwrap();
     let file = file.after_crash(random);
-    let mut rows = RowFile::open(file.clone()).unwrap();
+    let mut rows = open(file.clone()).unwrap();
     assert!(lock(&file.0).bytes_read < 200_000, "the rows have 4.8 MB");
     assert!(read_all(&rows.view().unwrap()).unwrap() == with_changes(&model, &large));
 }
@@ -302,6 +363,100 @@ fn opening_reads_little() {
 // Goal: the same commits give the same bytes, so that a simulation can run the real engine.
 #[test]
 fn same_commits_same_file() {
-    let bytes = || lock(&filled(&mut Random::new(0, 0)).0.0).written.clone();
+    let bytes = || lock(&filled(&mut Random::new(0, 0), Format::Chained).0.0).written.clone();
     assert!(bytes() == bytes());
+}
+
+/// Sets 200 rows to one byte, repeated.
+fn uniform_changes(byte: u8, length: usize) -> Changes {
+    Changes::from_iter((0..200).map(|key| (vec![key].into(), Some(vec![byte; length].into()))))
+}
+
+// Goal: a part of the file that has the content of an earlier commit never gives older rows.
+#[test]
+fn lost_writes_are_noticed() {
+    let file = FaultyFile::with(Vec::new());
+    let mut rows = RowFile::create(file.clone(), owner(), Format::Chained).unwrap();
+    let mut images = Vec::new();
+    for byte in 1..=14 {
+        rows.commit(&uniform_changes(byte, 100), Commit::Checkpoint).unwrap();
+        images.push(lock(&file.0).synced.clone());
+    }
+    let latest = images.pop().unwrap();
+    let model = read_all(&rows.view().unwrap()).unwrap();
+    for image in images {
+        for start in (PAGE_BYTES..image.len()).step_by(3 * PAGE_BYTES) {
+            let mut bytes = latest.clone();
+            bytes[start..image.len()].copy_from_slice(&image[start..]);
+            let found = open(FaultyFile::with(bytes)).and_then(|mut rows| read_all(&rows.view()?));
+            assert!(found.ok().is_none_or(|found| found == model), "outdated rows are read");
+        }
+    }
+}
+
+// Goal: a page that is outdated together with all its checksums is noticed by the header alone.
+#[test]
+fn header_vouches_for_each_page() {
+    let file = FaultyFile::with(Vec::new());
+    ChainedPages::prepare(&*file, &owner()).unwrap();
+    let pages = chained_pages(&file);
+    let [mut first, _, last] = [1, 2, 3].map(|byte| {
+        pages.write(1, &[byte; PAGE_BYTES]).and_then(|()| pages.sync()).unwrap();
+        lock(&file.0).synced.clone()
+    });
+    first[..SECTOR].copy_from_slice(&last[..SECTOR]);
+    for bug in [None, Some(KnownBug::ChecksumsUnchained)] {
+        KnownBug::put_back(bug);
+        let read = chained_pages(&FaultyFile::with(first.clone())).read(1, &mut [0; PAGE_BYTES]);
+        assert_eq!(read.is_ok(), bug.is_some());
+    }
+}
+
+// Goal: neither errors of the disk nor another release of redb make an intact file count as damaged.
+#[test]
+fn intact_file_is_not_taken_for_damaged() {
+    const VERSION_AT: usize = 64;
+    let (file, mut rows, model) = filled(&mut Random::new(0, 0), Format::Chained);
+    let view = rows.view().unwrap();
+    lock(&file.0).failing_reads = 2;
+    assert!(read_all(&view) == Ok(model));
+    lock(&file.0).failing_reads = 3;
+    assert!(matches!(read_all(&view), Err(RowError::Unreadable(_))));
+
+    for version in [2, 200] {
+        let pages = chained_pages(&file);
+        let mut header = [0; VERSION_AT + 1];
+        pages.read_header(&mut header).unwrap();
+        header[VERSION_AT] = version;
+        pages.write_header(&header).and_then(|()| pages.sync()).unwrap();
+        assert!(matches!(open(file.clone()), Err(RowError::OtherRelease(_))), "{version}");
+    }
+}
+
+// Goal: a commit that exceeds the cache of redb still writes its pages about once.
+#[test]
+fn pages_are_written_once() {
+    let [flat, chained] = [Format::Flat, Format::Chained].map(|format| {
+        let file = FaultyFile::with(Vec::new());
+        let mut rows = RowFile::create(file.clone(), owner(), format).unwrap();
+        rows.commit(&uniform_changes(1, 30_000), Commit::Checkpoint).unwrap();
+        lock(&file.0).bytes_written = 0;
+        rows.commit(&uniform_changes(2, 30_000), Commit::Checkpoint).unwrap();
+        lock(&file.0).bytes_written
+    });
+    assert!(10 * chained < 6 * flat, "{chained} and {flat}");
+}
+
+// Goal: a rewrite does not end with a part of the rows if the old file is damaged.
+#[test]
+fn rewrite_notices_damage() {
+    for bug in [None, Some(KnownBug::RewriteIgnoresDamage)] {
+        KnownBug::put_back(bug);
+        let (file, mut rows, _) = filled(&mut Random::new(0, 0), Format::Flat);
+        let view = rows.view().unwrap();
+        lock(&file.0).written.fill(0);
+        let target = RowFile::create(FaultyFile::with(Vec::new()), owner(), Format::Chained);
+        let copied = Rewrite::begin(target.unwrap()).copy(view, usize::MAX);
+        assert_eq!(copied.is_ok(), bug.is_some());
+    }
 }

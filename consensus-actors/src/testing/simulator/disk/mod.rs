@@ -9,9 +9,11 @@ use std::{
     time::Duration,
 };
 
+use tokio::time::Instant;
+
 use self::file_system::{FileSystem, Inode};
 use super::{
-    platform::pause_current_thread,
+    platform::{now, pause_current_thread},
     random::{Random, Trace},
     run_state::RunState,
     tally::Tally,
@@ -48,6 +50,8 @@ struct Inner {
     capacity: Option<u64>,
     /// How long each sync keeps the disk busy.
     sync_delay: Duration,
+    /// Until this time, a thread that uses a file of rows does not go on.
+    rows_hang_until: Option<Instant>,
     planned_failure: Option<(PlannedFailure, u64)>,
     last_failure: Option<PlannedFailure>,
 }
@@ -62,6 +66,7 @@ impl TestDisk {
             tally: Tally::default(),
             capacity: None,
             sync_delay: Duration::ZERO,
+            rows_hang_until: None,
             is_congested: false,
             planned_failure: None,
             last_failure: None,
@@ -147,6 +152,28 @@ impl TestDisk {
                 files.write(inode, offset, &[flipped]);
             }
         }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn content(&self, file: impl AsRef<Path>) -> Vec<u8> {
+        let files = &lock(&self.0).files;
+        let content = files.find(file.as_ref()).and_then(|inode| files.content(inode));
+        content.unwrap_or_default().to_vec()
+    }
+
+    /// Writes into a file behind the node's back, if the file exists.
+    #[cfg(test)]
+    pub(crate) fn overwrite(&self, file: impl AsRef<Path>, offset: usize, bytes: &[u8]) {
+        let files = &mut lock(&self.0).files;
+        if let Ok(inode) = files.find(file.as_ref()) {
+            files.write(inode, offset, bytes);
+            files.sync(inode);
+        }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn hang_rows_for(&self, time: Duration) {
+        lock(&self.0).rows_hang_until = Some(now() + time);
     }
 
     pub(crate) fn set_sync_delay(&self, sync_delay: Duration) {
@@ -309,13 +336,26 @@ struct OpenFile {
     may_fail: bool,
 }
 
+impl OpenFile {
+    fn with<T>(&self, act: impl FnOnce(&mut Inner) -> io::Result<T>) -> io::Result<T> {
+        self.disk.with(|inner| {
+            inner.rows_hang_until.take_if(|until| now() >= *until);
+            let has_rows = self.may_fail && !self.is_journal;
+            if let Some(until) = inner.rows_hang_until.filter(|_| has_rows) {
+                pause_current_thread(until - now());
+            }
+            act(inner)
+        })
+    }
+}
+
 impl File for OpenFile {
     fn length(&self) -> io::Result<u64> {
-        self.disk.with(|inner| Ok(inner.files.content(self.inode)?.len() as u64))
+        self.with(|inner| Ok(inner.files.content(self.inode)?.len() as u64))
     }
 
     fn set_length(&self, length: u64) -> io::Result<()> {
-        self.disk.with(|inner| {
+        self.with(|inner| {
             inner.check_room(self.inode, length)?;
             inner.files.set_length(self.inode, length as usize);
             Ok(())
@@ -323,7 +363,7 @@ impl File for OpenFile {
     }
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        self.disk.with(|inner| {
+        self.with(|inner| {
             let range = offset as usize..offset as usize + buffer.len();
             let bytes = inner.files.content(self.inode)?.get(range);
             buffer.copy_from_slice(bytes.ok_or(io::ErrorKind::UnexpectedEof)?);
@@ -332,7 +372,7 @@ impl File for OpenFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.disk.with(|inner| {
+        self.with(|inner| {
             // A batch of the journal begins with its checksum, and a new file is all zeros.
             let traced = if self.may_fail { &bytes[..bytes.len().min(64)] } else { bytes };
             inner.trace.note(&[self.inode, offset], traced);
@@ -346,7 +386,7 @@ impl File for OpenFile {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.disk.with(|inner| {
+        self.with(|inner| {
             inner.tally.add("sync", u64::from(self.is_journal));
             if self.may_fail && inner.take_failure(&[PlannedFailure::FailedSync]).is_some() {
                 inner.files.undo_writes(self.inode);

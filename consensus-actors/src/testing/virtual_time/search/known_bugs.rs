@@ -163,7 +163,19 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         | KnownBug::SnapshotRemovedEarly
         | KnownBug::LateJobCounts => plan.storage_memory.is_some(),
         // These need an exact order of steps, which `disk_tests.rs` has.
-        KnownBug::ExportIncludesSpill | KnownBug::DamagedFileKept => false,
+        KnownBug::ExportIncludesSpill
+        | KnownBug::DamagedFileKept
+        | KnownBug::RewriteMissesCommit => false,
+        // The tests of the engine try each page and each moment of a crash.
+        KnownBug::ChecksumsUnchained
+        | KnownBug::ChecksumsOverwritten
+        | KnownBug::HeaderBeforeChecksums
+        | KnownBug::RewriteIgnoresDamage => false,
+        // `scenarios/row_files.rs` shows these.
+        KnownBug::HangUnnoticed
+        | KnownBug::ForeignRowsServed
+        | KnownBug::ChainedBeforeRaise
+        | KnownBug::TailOfRegionInMemory => false,
         // Few runs write enough to show this one, so a test of the journal does.
         KnownBug::RoomRequestedOnce => false,
         // No simulated node is stolen, so a test in `peer_auth.rs` shows this one.

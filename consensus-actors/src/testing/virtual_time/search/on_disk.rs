@@ -1,5 +1,5 @@
-//! What only families on disk go through: a change of storage, crashes during checkpoints, damaged
-//! files, and a release that converts their states and so rebuilds their indexes.
+//! What only families on disk go through: a change of storage, crashes during checkpoints, files
+//! that are damaged, hang or are swapped, and a release that converts their states.
 
 use std::{rc::Rc, time::Duration};
 
@@ -30,12 +30,17 @@ pub(super) async fn switch_storage(service: &Rc<Service>, node: u64) {
     service.reconfigure(node, |setup| setup.release.is_on_disk = is_on_disk).await;
 }
 
-/// Interrupts checkpoints, and then damages files or updates the program, while callers work. The
-/// cluster must have no faults.
+/// Interrupts checkpoints, lets files hang or swaps them, and then damages files or updates the
+/// program, while callers work. The cluster must have no faults.
 pub(super) async fn play(service: &Rc<Service>, random: &mut Random) {
     await_service(service).await;
     let callers = Callers::start(service, random.fork());
     interrupt_checkpoints(service, random).await;
+    if random.chance(500) {
+        hang_files(service, random).await;
+    } else {
+        swap_files(service, random).await;
+    }
     if tolerates_damage(service) && random.chance(600) {
         damage_files(service, random).await;
     } else {
@@ -88,17 +93,72 @@ fn tolerates_damage(service: &Service) -> bool {
     })
 }
 
-/// Flips bits in the files of one node again and again, amid the plan's other faults.
-pub(super) async fn damage_files(service: &Rc<Service>, random: &mut Random) {
+pub(super) async fn hang_files(service: &Rc<Service>, random: &mut Random) {
     let Some(node) = any_node_on_disk(service, random) else { return };
-    service.machines.disk(node).set_congested(random.chance(500));
+    let time = Duration::from_secs(random.between(2, 10));
+    tracing::info!(target: "fault", "the files of rows hang for {time:?} [{node}]");
+    service.machines.count("files of rows hang");
+    service.machines.disk(node).hang_rows_for(time);
+    sleep(time).await;
+    await_service(service).await;
+}
+
+/// Starts a node with the file of another region or node in place of one of its own, and later with
+/// the right one again. To a node, the files of a peer are as foreign as those of another cluster.
+pub(super) async fn swap_files(service: &Rc<Service>, random: &mut Random) {
+    let mut files = Vec::new();
+    for node in service.nodes().into_iter().filter(|node| service.setup(*node).release.is_on_disk) {
+        files.extend(
+            chained_files(service, node).into_iter().map(|(path, content)| (node, path, content)),
+        );
+    }
+    random.shuffle(&mut files);
+    let [(node, path, own), (_, _, foreign), ..] = &files[..] else { return };
+    tracing::info!(target: "fault", "{path} is swapped [{node}]");
+    service.machines.count("file of rows swapped");
+    let disk = service.machines.disk(*node);
+    service.machines.crash(*node, false);
+    disk.overwrite(path, 0, foreign);
+    service.restart(*node);
+    sleep(Duration::from_secs(3)).await;
+    service.machines.crash(*node, false);
+    assert!(disk.content(path).starts_with(foreign), "a foreign file is changed");
+    disk.overwrite(path, 0, own);
+    service.restart(*node);
+    await_service(service).await;
+}
+
+/// Returns the path and the content of each file in format 2 that a node uses.
+pub(super) fn chained_files(service: &Service, node: u64) -> Vec<(String, Vec<u8>)> {
+    let disk = service.machines.disk(node);
+    let paths = files_of_rows(service, node).into_iter().filter(|path| path.ends_with(".redb"));
+    let files = paths.map(|path| (path.clone(), disk.content(path)));
+    files.filter(|(_, content)| content.starts_with(b"CXROWS")).collect()
+}
+
+/// Flips bits in the files of one node, or undoes writes to them, amid the plan's other faults.
+pub(super) async fn damage_files(service: &Rc<Service>, random: &mut Random) {
+    const PAGE_BYTES: usize = 4 << 10;
+    let Some(node) = any_node_on_disk(service, random) else { return };
+    let disk = service.machines.disk(node);
+    disk.set_congested(random.chance(500));
     let mut storm = Storm::new(service, random.fork());
-    for _ in 0..3 {
+    let earlier_files = chained_files(service, node);
+    let rounds_with_lost_writes = random.pick(&[0, 2]);
+    for round in 0..3 {
         tracing::info!(target: "fault", "{DAMAGE_INJECTED} [{node}]");
         request_checkpoints(service, node);
-        for file in files_of_rows(service, node) {
-            service.machines.disk(node).flip_bits(file, random.pick(&[100, 500]));
-            service.machines.count("file of rows damaged");
+        if round < rounds_with_lost_writes {
+            for (file, content) in &earlier_files {
+                let start = PAGE_BYTES * random.between(0, 10) as usize;
+                disk.overwrite(file, start, &content[start..]);
+                service.machines.count("writes of rows lost");
+            }
+        } else {
+            for file in files_of_rows(service, node) {
+                disk.flip_bits(file, random.pick(&[100, 500]));
+                service.machines.count("file of rows damaged");
+            }
         }
         storm.rage(Duration::from_secs(2)).await;
     }

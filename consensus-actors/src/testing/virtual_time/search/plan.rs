@@ -156,8 +156,11 @@ pub(super) struct Plan {
 impl Plan {
     /// Returns the limits of a node.
     pub(super) fn limits(&self, is_outdated: bool) -> Limits {
+        let framework_version =
+            if is_outdated { self.outdated_framework } else { Limits::REAL.framework_version };
         if self.has_meters {
             return Limits {
+                framework_version,
                 tick_max: LEAN_TICK,
                 command_bytes: COMMAND_BYTES,
                 page_bytes: COMMAND_BYTES / 20,
@@ -181,11 +184,7 @@ impl Plan {
             upkeep_rows: 2,
             upkeep_pause: Duration::from_millis(400),
             tail_bytes: 4 * COMMAND_BYTES,
-            framework_version: if is_outdated {
-                self.outdated_framework
-            } else {
-                Limits::REAL.framework_version
-            },
+            framework_version,
             ..Limits::REAL
         }
     }

@@ -20,7 +20,7 @@ const STORY: [&str; 4] = ["phase", "fault", "operator", "caller"];
 const FORBIDDEN: [&str; 3] = ["please report it", "diverged", "a replica is faulty"];
 
 /// Begins the line that announces damage to a node's files.
-pub(super) const DAMAGE_INJECTED: &str = "bits flip in the files of rows";
+pub(super) const DAMAGE_INJECTED: &str = "the files of rows are damaged";
 
 /// Texts with which a node reports that a replica has lost its state. Crashes must never cause that.
 const LOSSES: [&str; 2] = ["waits for a snapshot from a peer", "the file of rows is damaged"];

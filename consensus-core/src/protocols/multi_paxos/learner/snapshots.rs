@@ -13,7 +13,10 @@ use crate::{
         membership::{Membership, voters::NodeId},
         process::{Effect, Effects, Token},
     },
-    protocols::multi_paxos::{Message, Role, mutant::Mutant, record::Record},
+    protocols::{
+        multi_paxos::{LEARNER, Message, MultiPaxos, Role, mutant::Mutant, record::Record},
+        tail::{HasTail, Tail},
+    },
     storage::snapshot::{Cut, Order, Saved, SnapshotId, SnapshotSchedule},
 };
 
@@ -116,6 +119,14 @@ impl Snapshots {
 /// Returns the membership that applies after a point, and the slot of its configuration.
 fn configuration_of(cut: &Cut) -> (Index, Membership) {
     (Index(cut.term.saturating_sub(TERM)), cut.membership.clone())
+}
+
+impl HasTail for MultiPaxos {
+    fn set_tail(&mut self, tail: Tail) {
+        if let Some(Role::Learner(learner)) = self.role_mut(LEARNER) {
+            learner.config.set_tail(tail);
+        }
+    }
 }
 
 impl Learner {

@@ -239,6 +239,15 @@ impl<S: AnyState + ?Sized> Replica<S> {
         Ok(())
     }
 
+    /// Returns a test of whether a query that begins now has read so many rows that it should end.
+    /// The group's other callers wait meanwhile, even if its answer is short.
+    pub(in crate::state::replica) fn read_budget(&self) -> impl Fn() -> bool {
+        const BYTES_MAX: u64 = 2 << 20;
+        let rows = self.stored_states().map(|states| states.table.rows());
+        let read_before = rows.map_or(0, |rows| rows.bytes_read());
+        move || rows.is_some_and(|rows| rows.bytes_read() - read_before >= BYTES_MAX)
+    }
+
     #[inline]
     pub(in crate::state::replica) fn stored_states(&self) -> Option<&StoredStates> {
         if self.is_on_disk { self.machine.as_stored() } else { None }

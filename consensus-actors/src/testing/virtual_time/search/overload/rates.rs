@@ -89,6 +89,7 @@ pub(crate) async fn time_endings_during(
         loop {
             let began = Instant::now();
             let answer = market.node.shared.transactions.send_to_group(group, &ending, None).await;
+            tracing::debug!(target: "caller", "an ending takes {:?}", began.elapsed());
             slowest = slowest.max(if answer.is_ok() { began.elapsed() } else { DEADLINE });
             sleep(Duration::from_millis(200)).await;
         }

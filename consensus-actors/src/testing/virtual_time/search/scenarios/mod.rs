@@ -21,6 +21,7 @@ mod remote;
 mod repairs;
 mod restores;
 mod rotations;
+mod row_files;
 mod sagas;
 mod settings;
 mod single_cases;

@@ -1,0 +1,80 @@
+//! Decides when the file of a replica is rewritten: if it has much free space, or the old format.
+
+use std::{sync::Arc, time::Duration};
+
+use consensus_core::Time;
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::jobs::FileJob;
+use crate::{
+    group::replica::ReplicaHost,
+    storage::rows::{CHAINED_ROWS_FROM, Rewritten},
+};
+
+/// A file is rewritten if it takes more than so many times the size of its rows.
+const SIZE_FACTOR_MAX: u64 = 3;
+
+/// The next rewrite of a file waits so many times as long as the last one took, and `PAUSE_MIN`.
+const PAUSE_FACTOR: u32 = 20;
+const PAUSE_MIN: Duration = Duration::from_secs(30);
+
+#[derive(Default)]
+pub(super) struct Rewrites {
+    /// When the present rewrite began, and the node's permit for it.
+    running: Option<(Time, OwnedSemaphorePermit)>,
+    not_before: Time,
+}
+
+impl ReplicaHost {
+    /// Returns whether no member of the group can go back to a release that knows only format 1.
+    pub(super) fn knows_chained_rows(&self) -> bool {
+        self.server.rules().versions().framework >= CHAINED_ROWS_FROM
+    }
+
+    pub(super) fn rewrite_if_due(&mut self, now: Time, file_bytes: u64) {
+        let knows_chained_rows = self.knows_chained_rows();
+        let Some(disk) = &mut self.on_disk else { return };
+        let Some(rows) = &disk.rows else { return };
+        // An empty file takes some space too.
+        let overhead = self.context.surroundings.limits.chunk_bytes as u64;
+        let is_due = match rows.usage().stored_bytes {
+            Some(stored) => file_bytes > SIZE_FACTOR_MAX * stored + overhead,
+            None => knows_chained_rows,
+        };
+        if is_due
+            && disk.jobs.problem().is_none()
+            && now >= disk.rewrites.not_before
+            && let Ok(permit) = Arc::clone(&disk.resources.rewrites).try_acquire_owned()
+        {
+            disk.rewrites.running = Some((now, permit));
+            self.add_job(FileJob::Rewrite { is_first_step: true });
+        }
+    }
+
+    /// Once a checkpoint is in a file that names its owner, no release can need the seed any more.
+    pub(super) fn finish_conversion(&mut self) {
+        let Some(disk) = &mut self.on_disk else { return };
+        let has_format = disk.rows.as_ref().is_some_and(|rows| rows.usage().stored_bytes.is_some());
+        if has_format && disk.checkpoint.is_some() && !disk.is_chained {
+            disk.is_chained = true;
+            self.add_job(FileJob::FinishConversion);
+        }
+    }
+
+    pub(super) fn on_rewrite_step(&mut self, result: Rewritten) {
+        let now = self.now();
+        if let Rewritten::Partly = result {
+            // A spill begins only while no job waits, and must go before the next step.
+            self.keep_within_budget(now);
+            return self.add_job(FileJob::Rewrite { is_first_step: false });
+        }
+        let Some(disk) = &mut self.on_disk else { return };
+        if let (Rewritten::Wholly(view), Some(rows)) = (result, &disk.rows) {
+            rows.on_rewritten(view);
+            tracing::info!(group = %self.context.name, "the file of rows was rewritten");
+        }
+        if let Some((began, _permit)) = disk.rewrites.running.take() {
+            disk.rewrites.not_before = now + PAUSE_MIN.max(PAUSE_FACTOR * now.since(began));
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! The threads that all replicas on disk share.
+//!
+//! Most of their jobs take microseconds, and waking a thread costs more than that. So one thread
+//! runs job after job. But any job may block on the disk. While jobs wait, a second thread therefore
+//! watches the queue, and joins in if the queue does not move.
+
+use std::{
+    collections::VecDeque,
+    io,
+    sync::{Arc, LazyLock, Mutex, MutexGuard},
+    thread::{self, Thread},
+    time::{Duration, Instant},
+};
+
+use super::{Job, Workers, workers::start_spare_thread};
+use crate::base::{abort::AbortOnPanic, runtime::with_state_stack, sync::lock};
+
+/// After a job has waited this long, one more thread runs jobs.
+const WAIT_MAX: Duration = Duration::from_millis(1);
+
+/// A thread ends after so long without a job, unless it is the last.
+const IDLE_MAX: Duration = Duration::from_secs(5);
+
+/// So many threads may wait for the disk at once, or one for each core if that is more.
+const THREADS: usize = 16;
+
+struct Runners {
+    threads_max: usize,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// Each job, with the time since which it waits.
+    waiting: VecDeque<(Instant, Job)>,
+    threads: usize,
+    /// The last one is woken first, so that the others can end.
+    sleeping: Vec<Thread>,
+    watcher: Option<Thread>,
+    /// Whether some thread is expected to ask for another job soon.
+    has_runner: bool,
+    /// Whether a thread was woken, and has not looked at the queue yet.
+    is_waking: bool,
+}
+
+/// Returns the runners of this process. Fails if not even one thread can be started.
+pub(super) fn shared() -> io::Result<Workers> {
+    static SHARED: LazyLock<Arc<Runners>> = LazyLock::new(|| {
+        Runners::new(thread::available_parallelism().map_or(0, usize::from).max(THREADS))
+    });
+    // The runners may take all threads that the process is allowed to have.
+    start_spare_thread()?;
+    let mut state = lock(&SHARED.state);
+    if state.threads == 0 {
+        SHARED.start_thread(&mut state)?;
+    }
+    Ok(Arc::new(|job| SHARED.add(job)))
+}
+
+impl Runners {
+    fn new(threads_max: usize) -> Arc<Self> {
+        Arc::new(Self { threads_max, state: Mutex::default() })
+    }
+
+    fn add(self: &Arc<Self>, job: Job) {
+        let mut state = lock(&self.state);
+        state.waiting.push_back((Instant::now(), job));
+        self.wake_if_needed(state);
+    }
+
+    /// Makes sure that the waiting jobs have both a runner and a watcher.
+    fn wake_if_needed(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
+        let is_attended = state.is_waking || (state.has_runner && state.watcher.is_some());
+        if state.waiting.is_empty() || is_attended {
+            return;
+        }
+        if let Some(thread) = state.sleeping.pop().or_else(|| state.watcher.clone()) {
+            state.is_waking = true;
+            drop(state);
+            thread.unpark();
+        } else if state.threads < self.threads_max {
+            // At a limit of the operating system, the present threads do all the work.
+            self.start_thread(&mut state).ok();
+        }
+    }
+
+    fn start_thread(self: &Arc<Self>, state: &mut State) -> io::Result<()> {
+        with_state_stack(|stack_bytes| {
+            let runners = Arc::clone(self);
+            let builder = thread::Builder::new().name("consensus-rows".to_owned());
+            builder.stack_size(stack_bytes).spawn(move || runners.run())
+        })?;
+        state.threads += 1;
+        state.is_waking = true;
+        Ok(())
+    }
+
+    fn run(self: Arc<Self>) {
+        let _guard = AbortOnPanic("replica");
+        let mut state = lock(&self.state);
+        loop {
+            state.is_waking = false;
+            let mut is_needed = !state.has_runner;
+            if state.has_runner && state.watcher.is_none() && !state.waiting.is_empty() {
+                state = self.watch(state);
+                is_needed = !state.waiting.is_empty();
+            }
+            if is_needed {
+                state = self.run_jobs(state);
+            }
+            let Some(woken) = self.sleep(state) else { return };
+            state = woken;
+        }
+    }
+
+    /// Waits until the queue is empty, or needs this thread.
+    fn watch<'a>(&'a self, mut state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
+        state.watcher = Some(thread::current());
+        loop {
+            drop(state);
+            thread::park_timeout(WAIT_MAX);
+            state = lock(&self.state);
+            state.is_waking = false;
+            let oldest = state.waiting.front();
+            if !state.has_runner || oldest.is_none_or(|(since, _)| since.elapsed() >= WAIT_MAX) {
+                state.watcher = None;
+                return state;
+            }
+        }
+    }
+
+    fn run_jobs<'a>(
+        self: &'a Arc<Self>,
+        mut state: MutexGuard<'a, State>,
+    ) -> MutexGuard<'a, State> {
+        while let Some((_, job)) = state.waiting.pop_front() {
+            state.has_runner = true;
+            self.wake_if_needed(state);
+            job();
+            state = lock(&self.state);
+        }
+        // Any other thread that still runs a job may be blocked.
+        state.has_runner = false;
+        state
+    }
+
+    /// Waits until the thread is woken. Returns `None` if it must end.
+    fn sleep<'a>(&'a self, mut state: MutexGuard<'a, State>) -> Option<MutexGuard<'a, State>> {
+        let me = thread::current();
+        let began = Instant::now();
+        state.sleeping.push(me.clone());
+        while let Some(place) = state.sleeping.iter().rposition(|thread| thread.id() == me.id()) {
+            if state.threads > 1 && began.elapsed() >= IDLE_MAX {
+                state.sleeping.remove(place);
+                state.threads -= 1;
+                return None;
+            }
+            drop(state);
+            thread::park_timeout(IDLE_MAX);
+            state = lock(&self.state);
+        }
+        Some(state)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{RwLock, mpsc};
+
+    use super::*;
+
+    // Goal: jobs that block hold up no others while a thread is left, and no wake-up is lost.
+    #[test]
+    fn blocked_jobs_are_passed() {
+        let runners = Runners::new(4);
+        let disk = Arc::new(RwLock::new(()));
+        let _hanging = disk.write().unwrap();
+        let (sender, ended) = mpsc::channel();
+        for round in 0..1_500 {
+            if round % 500 == 100 {
+                let disk = Arc::clone(&disk);
+                runners.add(Box::new(move || drop(disk.read())));
+            }
+            for sender in vec![sender.clone(); round % 7] {
+                runners.add(Box::new(move || sender.send(()).unwrap()));
+            }
+            for _ in 0..round % 7 {
+                ended.recv_timeout(Duration::from_secs(60)).expect("a job is never run");
+            }
+        }
+        assert_eq!(lock(&runners.state).threads, 4);
+    }
+}

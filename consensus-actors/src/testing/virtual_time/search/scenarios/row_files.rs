@@ -1,0 +1,219 @@
+//! Files of rows that hang, belong to others, or have the former format, and peers that were away.
+//!
+//! Nodes 1 and 2 keep the meters on disk, and node 3 in memory.
+
+use std::{sync::Arc, time::Duration};
+
+use consensus_core::{
+    Outcome,
+    client::{Admin, Ask},
+};
+use tokio::time::{sleep, timeout};
+
+use super::run;
+use crate::{
+    base::{error::Code, known_bugs::KnownBug},
+    config::{protocols::Protocol, sharding::Sharding},
+    group::{calls::call::Call, hosted::Group},
+    node::health::readiness::unready_reason,
+    testing::virtual_time::{
+        faults::Cluster,
+        machines::DATA,
+        search::{
+            divergence::{groups, send},
+            meters::{METERS, operation},
+            on_disk::{chained_files, files_of_rows},
+            plan::Plan,
+            rest::{eventually, within},
+            service::{Service, node_id},
+        },
+    },
+};
+
+fn on_disk(protocol: Protocol) -> Plan {
+    Plan { protocol, storage_memory: Some(1 << 20), ..Plan::with_meters(3) }
+}
+
+async fn meters(service: &Service, node: u64) -> Arc<Group> {
+    groups(&service.await_host(node).await, METERS).remove(0)
+}
+
+async fn visit(service: &Service, node: u64) {
+    let host = service.await_host(node).await;
+    send(&host, METERS, operation(Some("a"), "visit", &[])).await.expect("the cluster serves");
+}
+
+async fn take_checkpoint(service: &Service, node: u64) {
+    let group = meters(service, node).await;
+    eventually("a checkpoint", async || {
+        group.read_index().await.map_err(|error| error.to_string())?;
+        group.take_snapshot().await.map_err(|error| error.to_string())
+    })
+    .await;
+}
+
+async fn let_first_node_lead(service: &Service) {
+    visit(service, 1).await;
+    let group = meters(service, 1).await;
+    eventually("a transfer", async || {
+        let transfer = group.admin(Admin::Transfer { to: Some(node_id(1)) }, None);
+        transfer.await.map(drop).map_err(|error| error.to_string())
+    })
+    .await;
+}
+
+fn set_sync_delays(service: &Service, delay: Duration) {
+    for node in service.nodes() {
+        service.machines.disk(node).set_sync_delay(delay);
+    }
+}
+
+// Goal: a leader whose file hangs gives up its office, answers its callers, and later goes on.
+#[test]
+fn leader_that_hangs_steps_aside() {
+    const HANG: Duration = Duration::from_secs(120);
+    for protocol in [Protocol::Raft, Protocol::MultiPaxos, Protocol::Zab] {
+        run(on_disk(protocol), async |service, _| {
+            let_first_node_lead(&service).await;
+            take_checkpoint(&service, 1).await;
+            let group = meters(&service, 1).await;
+            let call = || {
+                let ask = Ask::Command(operation(Some("not cached"), "visit", &[]));
+                timeout(
+                    HANG / 3,
+                    Call::<()>::new(group.sink(), Ok(ask)).deadline("9s").into_future(),
+                )
+            };
+            // The slow sync keeps this call open until the host has touched its file.
+            set_sync_delays(&service, Duration::from_secs(2));
+            visit(&service, 2).await;
+            service.machines.disk(1).hang_rows_for(HANG);
+            for outcome in [Outcome::Unknown, Outcome::NotApplied] {
+                let error = call().await.expect("a caller hangs too").unwrap_err();
+                assert_eq!((error.code(), error.outcome()), (Code::GroupStopped, outcome));
+                set_sync_delays(&service, Duration::ZERO);
+            }
+            timeout(HANG / 4, visit(&service, 2)).await.expect("the leader stays in office");
+            assert!(unready_reason(&service.running(1).shared(), None).unwrap().contains("hangs"));
+
+            sleep(HANG).await;
+            assert_eq!(unready_reason(&service.running(1).shared(), None), None);
+            service.machines.crash(3, false);
+            visit(&service, 1).await;
+        });
+    }
+}
+
+#[test]
+#[should_panic(expected = "a caller hangs too")]
+fn hang_would_go_unnoticed() {
+    KnownBug::put_back(Some(KnownBug::HangUnnoticed));
+    leader_that_hangs_steps_aside();
+}
+
+// Goal: a file of another data directory is neither served nor changed, and the right one is used
+// as soon as it is back.
+#[test]
+fn foreign_file_is_refused() {
+    run(on_disk(Protocol::Raft), async |service, _| {
+        visit(&service, 1).await;
+        sleep(Duration::from_secs(10)).await;
+        take_checkpoint(&service, 1).await;
+        take_checkpoint(&service, 2).await;
+        service.machines.crash(1, false);
+        let [(path, own), (_, foreign)] =
+            [1, 2].map(|node| chained_files(&service, node).remove(0));
+        let disk = service.machines.disk(1);
+        disk.overwrite(&path, 0, &foreign);
+        service.restart(1);
+        sleep(Duration::from_secs(20)).await;
+        let reason =
+            unready_reason(&service.running(1).shared(), None).expect("a foreign file is served");
+        assert!(reason.contains("belongs to another data directory"), "{reason}");
+        assert!(disk.content(&path).starts_with(&foreign));
+
+        disk.overwrite(&path, 0, &own);
+        take_checkpoint(&service, 1).await;
+    });
+}
+
+#[test]
+#[should_panic(expected = "a foreign file is served")]
+fn foreign_file_would_be_served() {
+    KnownBug::put_back(Some(KnownBug::ForeignRowsServed));
+    foreign_file_is_refused();
+}
+
+// Goal: files keep format 1 while a node may go back, and are converted once all are updated.
+#[test]
+fn format_changes_after_the_update() {
+    run(Plan { begins_outdated: true, ..on_disk(Protocol::Raft) }, async |service, _| {
+        let is_identity_raised = || {
+            let file = service.machines.disk(1).content(format!("{DATA}/identity.json"));
+            serde_json::from_slice::<serde_json::Value>(&file).unwrap()["format"] == 7
+        };
+        visit(&service, 1).await;
+        for is_outdated in [false, true] {
+            service.reconfigure(1, |setup| setup.release.is_outdated = is_outdated).await;
+            visit(&service, 1).await;
+            take_checkpoint(&service, 1).await;
+            sleep(Duration::from_secs(40)).await;
+            assert_eq!(files_of_rows(&service, 1).len(), 1);
+            assert!(
+                chained_files(&service, 1).is_empty() && !is_identity_raised(),
+                "there is no way back"
+            );
+        }
+        for node in service.nodes() {
+            service.reconfigure(node, |setup| setup.release.is_outdated = false).await;
+            visit(&service, node).await;
+        }
+        within(Duration::from_secs(60), "the conversion", async || {
+            chained_files(&service, 1).pop().map(drop).ok_or_else(|| "it has format 1".to_owned())
+        })
+        .await;
+        assert!(is_identity_raised());
+        service.machines.crash(1, true);
+        service.restart(1);
+        take_checkpoint(&service, 1).await;
+    });
+}
+
+#[test]
+#[should_panic(expected = "there is no way back")]
+fn format_would_change_too_early() {
+    KnownBug::put_back(Some(KnownBug::ChainedBeforeRaise));
+    format_changes_after_the_update();
+}
+
+// Goal: a node that has missed a few checkpoints of a region catches up from the log.
+#[test]
+fn short_absence_needs_no_copy() {
+    for protocol in [Protocol::Raft, Protocol::MultiPaxos, Protocol::Zab] {
+        run(Plan { sharding: Sharding::Range, ..on_disk(protocol) }, async |service, _| {
+            let_first_node_lead(&service).await;
+            take_checkpoint(&service, 3).await;
+            service.machines.crash(3, false);
+            for _ in 0..3 {
+                for _ in 0..20 {
+                    visit(&service, 1).await;
+                }
+                take_checkpoint(&service, 1).await;
+                take_checkpoint(&service, 2).await;
+            }
+            service.restart(3);
+            take_checkpoint(&service, 3).await;
+            for node in [1, 2] {
+                let exports = meters(&service, node).await.log.status.snapshots();
+                assert!(exports.is_empty(), "the whole region is copied");
+            }
+        });
+    }
+}
+
+#[test]
+#[should_panic(expected = "the whole region is copied")]
+fn short_absence_would_need_a_copy() {
+    KnownBug::put_back(Some(KnownBug::TailOfRegionInMemory));
+    short_absence_needs_no_copy();
+}
