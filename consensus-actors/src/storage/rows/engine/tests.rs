@@ -18,6 +18,8 @@ type Model = BTreeMap<Bytes, Bytes>;
 
 const SECTOR: usize = 512;
 
+const REPEATED_BYTE: u8 = 2;
+
 #[derive(Default)]
 struct FaultyFile(Mutex<Content>);
 
@@ -30,7 +32,8 @@ struct Content {
     /// How many more sectors of zeros can be written. They stand for the holes of a sparse file.
     room: Option<usize>,
     bytes_read: usize,
-    bytes_written: usize,
+    /// How often a page full of `REPEATED_BYTE` was written over an equal one.
+    repeated_pages: usize,
     /// So many of the next reads fail.
     failing_reads: u32,
 }
@@ -94,10 +97,12 @@ impl File for FaultyFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.change(|Content { written, room, bytes_written, .. }| {
-            *bytes_written += bytes.len();
+        self.change(|Content { written, room, repeated_pages, .. }| {
             let end = offset as usize + bytes.len();
             written.append(&mut vec![0; end.saturating_sub(written.len())]);
+            if bytes == [REPEATED_BYTE; PAGE_BYTES] && written[offset as usize..end] == *bytes {
+                *repeated_pages += 1;
+            }
             for (old, new) in
                 written[offset as usize..].chunks_mut(SECTOR).zip(bytes.chunks(SECTOR))
             {
@@ -433,18 +438,17 @@ fn intact_file_is_not_taken_for_damaged() {
     }
 }
 
-// Goal: a commit that exceeds the cache of redb still writes its pages about once.
+// Goal: a commit that exceeds the cache of redb writes no unchanged page a second time.
 #[test]
 fn pages_are_written_once() {
     let [flat, chained] = [Format::Flat, Format::Chained].map(|format| {
         let file = FaultyFile::with(Vec::new());
         let mut rows = RowFile::create(file.clone(), owner(), format).unwrap();
         rows.commit(&uniform_changes(1, 30_000), Commit::Checkpoint).unwrap();
-        lock(&file.0).bytes_written = 0;
-        rows.commit(&uniform_changes(2, 30_000), Commit::Checkpoint).unwrap();
-        lock(&file.0).bytes_written
+        rows.commit(&uniform_changes(REPEATED_BYTE, 30_000), Commit::Checkpoint).unwrap();
+        lock(&file.0).repeated_pages
     });
-    assert!(10 * chained < 6 * flat, "{chained} and {flat}");
+    assert!(chained == 0 && flat > 200, "{chained} and {flat}");
 }
 
 // Goal: a rewrite does not end with a part of the rows if the old file is damaged.
