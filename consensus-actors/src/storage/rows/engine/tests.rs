@@ -444,7 +444,14 @@ fn pages_are_written_once() {
     let [flat, chained] = [Format::Flat, Format::Chained].map(|format| {
         let file = FaultyFile::with(Vec::new());
         let mut rows = RowFile::create(file.clone(), owner(), format).unwrap();
-        rows.commit(&uniform_changes(1, 30_000), Commit::Checkpoint).unwrap();
+        // redb syncs when its file grows, and repeats are recognized only between two syncs. So the
+        // file gets free pages first, with a row behind them that keeps it from shrinking.
+        rows.commit(&uniform_changes(1, 60_000), Commit::Checkpoint).unwrap();
+        let last = Changes::from([(vec![250].into(), Some(vec![1; 500_000].into()))]);
+        rows.commit(&last, Commit::Checkpoint).unwrap();
+        for byte in [3, 4] {
+            rows.commit(&uniform_changes(byte, 30_000), Commit::Checkpoint).unwrap();
+        }
         rows.commit(&uniform_changes(REPEATED_BYTE, 30_000), Commit::Checkpoint).unwrap();
         lock(&file.0).repeated_pages
     });
