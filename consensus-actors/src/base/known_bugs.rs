@@ -96,10 +96,13 @@ pub(crate) enum KnownBug {
     /// A file of rows is opened whatever owner it names.
     ForeignRowsServed,
     /// A page of checksums is trusted without the checksum above it.
+    #[cfg_attr(not(feature = "disk"), allow(dead_code))]
     ChecksumsUnchained,
     /// A page of checksums is overwritten while the durable header refers to it.
+    #[cfg_attr(not(feature = "disk"), allow(dead_code))]
     ChecksumsOverwritten,
     /// The header of a file of rows may become durable before the checksums below it.
+    #[cfg_attr(not(feature = "disk"), allow(dead_code))]
     HeaderBeforeChecksums,
     /// A commit during a rewrite goes only to the old file.
     RewriteMissesCommit,
