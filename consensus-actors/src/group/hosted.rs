@@ -4,7 +4,7 @@ use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
-    CommitToken, Index, Interface, NodeId, Operation, Outcome, ReadLevel, Status, WallTime,
+    CommitToken, Index, Interface, NodeId, Operation, Outcome, Status, WallTime,
     client::{Admin, Ask, Attempted, ClusterInfo},
     codec::Encode,
     divergence::StateDigest,
@@ -13,7 +13,7 @@ use consensus_core::{
     replica::{AnyState, GroupCommand, StateType},
     server::TransactionStatus,
     snapshot::Saved,
-    transaction::{TransactionQuery, Unfinished},
+    transaction::Unfinished,
 };
 use serde_json::Value;
 use tokio::sync::{broadcast, oneshot};
@@ -32,15 +32,13 @@ use crate::{
     config::protocols::Protocol,
     group::{
         calls::{
-            call,
-            call::{Call, ReadConsistency},
-            encoding::idempotency_key,
+            call::{self, Call, ReadConsistency},
+            encoding::{idempotency_key, read_index_request},
             key_sink::KeySink,
             pending_call::CallSink,
         },
         eventual::{inbox::Inbox, request::EventualOptions},
-        replica,
-        replica::{BoxedHost, Mail, Origin, ProtocolHandle, ReplicaHandle},
+        replica::{self, BoxedHost, Mail, Origin, ProtocolHandle, ReplicaHandle},
         status::GroupStatus,
         streams::cursor::{Cursor, with_cursor},
     },
@@ -410,11 +408,7 @@ impl Group {
 
     /// Returns an applied index that includes all that was committed before the call.
     pub(crate) fn read_index(&self) -> Pin<Box<dyn Future<Output = Result<Index>>>> {
-        // Every group answers this query, and no lock delays it.
-        let query = TransactionQuery::IsUnchanged { since: Index::ZERO, queries: Vec::new() };
-        let call: Call<()> = self
-            .log
-            .start(Ask::Query { query: query.to_request(), level: ReadLevel::Linearizable });
+        let call: Call<()> = self.log.start(read_index_request());
         Box::pin(async {
             Ok(call.encoded_answer().await?.token.ok_or_else(Error::without_token)?.index())
         })

@@ -10,13 +10,12 @@ use std::{
 
 use bytes::Bytes;
 use consensus_core::{
-    Index, ReadLevel,
+    ReadLevel,
     client::Ask,
     effects::EffectQuery,
     internal::{Demand, has_spent_read_budget},
     scan::{KeyPage, KeyRange, PAGE_KEYS_MAX, count_within, successor},
     spans::{Layout, Span},
-    transaction::TransactionQuery,
 };
 use serde::de::DeserializeOwned;
 use twox_hash::XxHash3_64;
@@ -29,11 +28,12 @@ use super::{
 use crate::{
     base::{
         error::{Code, Error, Result},
+        known_bugs::KnownBug,
         runtime::{join_all, try_join_all},
     },
     group::calls::{
         call::{Call, Reads},
-        encoding::{decode, operation},
+        encoding::{decode, operation, read_index_request},
         pending_call::CallSink,
         router::Part,
         source::Source,
@@ -314,9 +314,12 @@ pub(super) async fn confirm_together(parts: &mut [Part], deadline: Option<Durati
 }
 
 async fn confirm(part: &mut Part, deadline: Option<Duration>) -> Result {
-    // Every group answers this query, and no lock delays it.
-    let query = TransactionQuery::IsUnchanged { since: Index::ZERO, queries: Vec::new() };
-    let ask = Ask::Query { query: query.to_request(), level: ReadLevel::Linearizable };
+    let mut ask = read_index_request();
+    if let Ask::Query { level, .. } = &mut ask
+        && KnownBug::PartsConfirmThemselves.is_back()
+    {
+        *level = ReadLevel::Stale { max_lag: Duration::from_secs(60) };
+    }
     let call = Call::<()>::new(Arc::clone(&part.sink), Ok(ask)).with_deadline(deadline);
     match call.encoded_answer().await {
         Ok(answer) => part.confirmed = answer.token,

@@ -4,11 +4,12 @@ use std::cell::RefCell;
 
 use bytes::Bytes;
 use consensus_core::{
-    Outcome, StateMachine,
+    Index, Outcome, ReadLevel, StateMachine,
     client::Ask,
     msgpack::{read_value, write_command},
     operation_name,
     replica::KEY_BYTES_MAX,
+    transaction::TransactionQuery,
 };
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -75,6 +76,13 @@ pub(crate) fn operation(ask: &Ask) -> &[u8] {
         | Ask::Query { query: bytes, .. } => bytes,
         Ask::Admin(_) => &[],
     }
+}
+
+/// Creates a request whose answer has a token for all that was committed before the call.
+pub(crate) fn read_index_request() -> Ask {
+    // Every group answers this query, and no lock delays it.
+    let query = TransactionQuery::IsUnchanged { since: Index::ZERO, queries: Vec::new() };
+    Ask::Query { query: query.to_request(), level: ReadLevel::Linearizable }
 }
 
 /// Creates the request for a command with an idempotency key.

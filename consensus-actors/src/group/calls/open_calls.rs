@@ -21,7 +21,7 @@ pub(crate) enum Channel {
     Shared(Arc<SharedChannel>),
 }
 
-/// Whoever takes the channel first gives the answer.
+/// The replica or its watchdog takes the channel out to answer, so a caller gets only one answer.
 type SharedChannel = Mutex<Option<Channel>>;
 
 impl Channel {

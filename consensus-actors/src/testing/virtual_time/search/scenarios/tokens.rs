@@ -1,4 +1,4 @@
-//! Scenarios in which a node gets the commit token of a region that it does not know.
+//! Scenarios in which a node that lags reads after the commit tokens of regions.
 
 use std::time::Duration;
 
@@ -10,7 +10,13 @@ use crate::{
     config::sharding::Sharding,
     testing::virtual_time::{
         network::PartitionMode,
-        search::{callers::account, operator::split_at, plan::Plan, rest::eventually},
+        search::{
+            callers::account,
+            operator::split_at,
+            overload::{Bottlenecks, callers::shop},
+            plan::Plan,
+            rest::eventually,
+        },
     },
 };
 
@@ -67,4 +73,29 @@ fn token_of_another_family_is_refused() {
         let read = families[1].at("k00").end().after(token).await;
         assert_eq!(read.map_err(|error| error.code()), Err(Code::ForeignToken));
     });
+}
+
+// Goal: a scan of more groups than are read at once sees all earlier writes, on a node that lags.
+#[test]
+fn scan_of_many_groups_is_linearizable() {
+    run(Plan { groups: 18, ..Bottlenecks::USUAL.plan() }, async |service, _| {
+        let markets = service.markets();
+        for number in 0..10 {
+            markets[2].stalls.scan().keys().await.expect("the cluster serves");
+            // Node 3 is cut off for so short a time that it still trusts its leaders.
+            service.machines.network.partition(&[(1, 3), (2, 3)], PartitionMode::Lose);
+            let stall = markets[0].stalls.at(shop(number));
+            let sold = stall.sell(String::new()).deadline("200ms").await;
+            service.machines.network.heal();
+            let page = markets[2].stalls.scan().keys().await.expect("the cluster serves");
+            assert!(sold.is_err() || page.items.contains(&shop(number)), "a scan misses a write");
+        }
+    });
+}
+
+#[test]
+#[should_panic(expected = "a scan misses a write")]
+fn unconfirmed_scan_would_miss_a_write() {
+    KnownBug::put_back(Some(KnownBug::PartsConfirmThemselves));
+    scan_of_many_groups_is_linearizable();
 }
