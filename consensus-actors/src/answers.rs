@@ -263,6 +263,9 @@ pub(crate) struct Probe {
     /// The new fields to which commands have recently written before the group had switched.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) discarded_fields: Vec<String>,
+    /// Why the node could not write or receive its last snapshot of the group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) snapshot_failure: Option<String>,
     /// Whether the group has paused for a snapshot that the node's release cannot save.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_paused_by_upcast: bool,

@@ -191,6 +191,20 @@ class Disk(Case):
         eventually(lambda: len(row_files(victim)) == GROUPS)
         self.check_pages([victim])
 
+    def test_doctor_reports_a_snapshot_that_cannot_be_stored(self):
+        # A file takes the place of the group's folder.
+        [node] = self.found(1, storage="memory", groups=1)
+        put(node, "page", "t", "first")
+        snapshots = node.data / "snapshots"
+        moved = snapshots.rename(node.data / "moved")
+        snapshots.touch()
+        node.request("/v1/groups/pages/snapshots", method="POST")
+        self.assertIn("cannot store a snapshot of pages", cli("doctor", "--addr", node.http, code=None))
+        snapshots.unlink()
+        moved.rename(snapshots)
+        take_checkpoints([node])
+        self.assertNotIn("cannot store", cli("doctor", "--addr", node.http, code=None))
+
     def test_an_index_is_built_anew_after_a_release_that_lacked_it(self):
         # Lookups may be refused while the index is built, but the first answer must be complete.
         [node] = self.found(1)

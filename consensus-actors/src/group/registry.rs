@@ -175,6 +175,11 @@ impl Groups {
         lock(&self.tables).by_name.clone()
     }
 
+    /// Returns whether the replica of some group hangs.
+    pub(crate) fn has_hanging_replica(&self) -> bool {
+        lock(&self.tables).by_name.values().any(|group| group.log.status.hangs())
+    }
+
     /// Returns the groups that are no regions.
     pub(crate) fn unsharded(&self) -> SortedMap<String, Arc<Group>> {
         self.matching(|group| group.family.is_none())

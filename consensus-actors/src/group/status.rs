@@ -37,6 +37,10 @@ use crate::{
 /// For how long `doctor` reports a write that a replica has discarded.
 const DISCARDED_WRITES_SHOWN_FOR: Duration = Duration::from_secs(3_600);
 
+/// For how long `doctor` reports a failed snapshot. No later one may be needed, as when the peer
+/// that it was for is gone.
+const FAILED_SNAPSHOT_SHOWN_FOR: Duration = Duration::from_secs(600);
+
 /// Why a replica on disk serves nothing while it hangs.
 pub(crate) const HANGS: &str = "the replica hangs in its file of rows, or in a command";
 
@@ -51,6 +55,8 @@ pub(crate) struct GroupStatus {
     now: Mutex<(Status, Index)>,
     /// The snapshots of the group that are on this node, oldest first.
     snapshots: Mutex<Vec<Manifest>>,
+    /// When and why the last snapshot has failed, if it has.
+    snapshot_failure: Mutex<Option<(Time, String)>>,
     /// Set while this node has a replica on disk.
     pub(crate) storage: Mutex<Option<crate::answers::StorageReport>>,
     /// Whether that replica is still trying a new `upcast` on its states, or rebuilds its indexes
@@ -176,6 +182,7 @@ impl GroupStatus {
             clock,
             now,
             snapshots,
+            snapshot_failure: Mutex::default(),
             storage: Mutex::default(),
             quorum_rule: Mutex::default(),
             is_checking_upcast: AtomicBool::new(false),
@@ -281,6 +288,7 @@ impl GroupStatus {
     /// Forgets what was known of a replica that is deleted.
     pub(crate) fn clear_replica(&self) {
         lock(&self.snapshots).clear();
+        *lock(&self.snapshot_failure) = None;
         *lock(&self.storage) = None;
         self.is_checking_upcast.store(false, Ordering::Relaxed);
         *lock(&self.comparison) = None;
@@ -328,6 +336,12 @@ impl GroupStatus {
         lock(&self.snapshots).clone()
     }
 
+    /// Returns why a snapshot has recently failed, unless a later one has succeeded.
+    pub(crate) fn snapshot_failure(&self) -> Option<String> {
+        let (failed_at, reason) = lock(&self.snapshot_failure).clone()?;
+        (self.clock.now() < failed_at + FAILED_SNAPSHOT_SHOWN_FOR).then_some(reason)
+    }
+
     /// Returns the length of the latest snapshot.
     pub(crate) fn snapshot_bytes(&self) -> u64 {
         lock(&self.snapshots).last().map_or(0, |snapshot| snapshot.length)
@@ -369,6 +383,12 @@ impl GroupStatus {
 
     pub(crate) fn is_stopped(&self) -> bool {
         lock(&self.release).stopped.is_some() || self.is_hanging.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the replica hangs, in a read of its file or because of a write.
+    pub(crate) fn hangs(&self) -> bool {
+        self.is_hanging.load(Ordering::Relaxed)
+            || lock(&self.release).stopped.as_deref() == Some(HANGS)
     }
 
     /// Returns whether this node answers a read after a token without asking a peer.
@@ -461,6 +481,10 @@ impl GroupStatus {
 impl SnapshotListener for GroupStatus {
     fn set_snapshots(&self, snapshots: Vec<Manifest>) {
         *lock(&self.snapshots) = snapshots;
+    }
+
+    fn set_failure(&self, reason: Option<String>) {
+        *lock(&self.snapshot_failure) = reason.map(|reason| (self.clock.now(), reason));
     }
 
     fn is_readable_on(&self, node: NodeId) -> bool {

@@ -46,6 +46,9 @@ pub(crate) trait SnapshotListener: Send + Sync {
     /// Replaces the list.
     fn set_snapshots(&self, snapshots: Vec<Manifest>);
 
+    /// Learns why a snapshot could not be written or received, or with `None` that one could.
+    fn set_failure(&self, reason: Option<String>);
+
     /// Returns whether a node runs a release that can read the group's snapshots.
     fn is_readable_on(&self, node: NodeId) -> bool;
 }
@@ -127,11 +130,13 @@ impl Archive {
                     Ok(received) => (received.next, received.whole),
                     Err(error) => {
                         dir.log_failure(&error);
+                        dir.listener.set_failure(Some(error.to_string()));
                         dir.store.give_up_receiving().ok();
                         (0, None)
                     }
                 };
                 if whole.is_some() {
+                    dir.listener.set_failure(None);
                     dir.publish_list();
                 }
                 dir.reports.report(Report::Stored { from, snapshot, next, whole });
@@ -193,7 +198,7 @@ impl SnapshotDir {
 }
 
 /// Reads a whole snapshot and checks its checksums.
-fn verify(disk: SnapshotDisk, manifest: &Manifest) -> io::Result<()> {
+pub(super) fn verify(disk: SnapshotDisk, manifest: &Manifest) -> io::Result<()> {
     let mut reader = Reader::new(disk, manifest.clone());
     io::copy(&mut reader.by_ref().take(manifest.length), &mut io::sink()).map(drop)
 }
@@ -558,6 +563,7 @@ impl Handler<Written> for Archive {
     fn handle(&mut self, Written { group, written, done }: Written, _: &mut Self::Context) {
         let _guard = AbortOnPanic("archive");
         let Some(dir) = self.groups.get_mut(&group) else { return };
+        dir.listener.set_failure(written.as_ref().err().cloned());
         match written {
             Ok(manifest) => {
                 let saved = Saved::from(&manifest);

@@ -157,6 +157,15 @@ fn check_storage(node: &NodeStatus, out: &mut Findings) {
         };
         out.add(format!("node {} cannot write a file of {family}: {problem}", node.node), fix);
     }
+    for (group, probe) in diagnosis(node).groups.iter() {
+        let Some(reason) = &probe.snapshot_failure else { continue };
+        let name = family_of(group).unwrap_or(group);
+        out.add(
+            format!("node {} cannot store a snapshot of {name}: {reason}", node.node),
+            "correct that cause; the disk needs room for one more copy of the group, and the node \
+             tries again by itself",
+        );
+    }
 }
 
 fn fix_for_divergence(name: &str, group: &GroupState) -> String {

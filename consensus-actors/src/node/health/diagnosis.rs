@@ -57,7 +57,9 @@ pub(in crate::node) async fn of_node(node: &Shared) -> NodeStatus {
             continue;
         }
         let status = describe_status(node.id, &name, &group);
-        let has_fault = status.stopped.is_some() || status.disk_stalls;
+        let has_fault = status.stopped.is_some()
+            || status.disk_stalls
+            || group.log.status.snapshot_failure().is_some();
         if regions.len() < REGIONS_MAX && (has_fault || status.leader == Some(node.id.number())) {
             regions.push(status);
             groups.insert(name, group);
@@ -167,6 +169,7 @@ fn probe(
     let keys = group.key_report();
     let effects = group.effect_report();
     let discarded_fields = group.log.status.discarded_fields();
+    let snapshot_failure = group.log.status.snapshot_failure();
     let is_converting = group.log.status.versions().program < group.kind.state.program.form();
     let is_paused_by_upcast = is_converting && group.log.status.is_paused_for_change();
     async move {
@@ -186,6 +189,7 @@ fn probe(
             idempotency_keys: keys.await,
             effects: effects.await,
             discarded_fields,
+            snapshot_failure,
             is_paused_by_upcast,
         };
         (name, probed)

@@ -133,6 +133,7 @@ pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
         for region in &hosted {
             changes_soon |= region.add_to_report(&mut report);
         }
+        report_hanging_disk(&node, &mut report);
         // A region that was split or merged must be measured again at once.
         if has_new_span(&report, &sent) {
             regions.spans_changed.notify_one();
@@ -212,6 +213,21 @@ fn report_of_node(node: &Shared, regions: &Regions) -> Report {
         }
     }
     report
+}
+
+/// Reports all replicas on disk as `behind` while one of them hangs. They share its volume, and the
+/// driver would otherwise make up for the lost leadership with one that hangs next.
+fn report_hanging_disk(node: &Shared, report: &mut Report) {
+    if !node.groups.has_hanging_replica() {
+        return;
+    }
+    for (name, group) in &node.groups.all() {
+        let id = GroupId::named(name);
+        let is_on_disk = lock(&group.log.status.storage).is_some();
+        if is_on_disk && !report.behind.contains(&id) {
+            report.behind.push(id);
+        }
+    }
 }
 
 fn is_current(group: &Group) -> bool {

@@ -36,6 +36,8 @@ impl SnapshotListener for Listed {
         *lock(&self.0) = snapshots.iter().map(|manifest| manifest.cut.index.0).collect();
     }
 
+    fn set_failure(&self, _: Option<String>) {}
+
     fn is_readable_on(&self, _: NodeId) -> bool {
         true
     }
