@@ -39,6 +39,10 @@ pub use crate::{
             inspection::{Inspection, TableDigests},
             invariants::{Checks, check_replica},
             repair::{REPAIRS_FROM, RepairStep},
+            stored::{
+                head::deleted_bytes,
+                prediction::{rows_of_call, rows_of_entry},
+            },
         },
         scan::has_spent_read_budget,
         spans::invariants::check_hand_over,

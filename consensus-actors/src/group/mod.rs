@@ -11,6 +11,7 @@
 //! * `sharding.rs`: which group of a family has a key
 //! * `status.rs`: the state of the group, for operators and clients
 
+pub(crate) mod activity;
 pub(crate) mod calls;
 pub(crate) mod delivery;
 #[cfg(feature = "epaxos")]

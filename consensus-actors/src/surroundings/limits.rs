@@ -27,6 +27,8 @@ pub(crate) struct Limits {
     /// The number of rows in a step of background work on disk, and the least pause after it.
     pub(crate) upkeep_rows: usize,
     pub(crate) upkeep_pause: Duration,
+    /// A read of a row that takes this long has probably waited for the disk.
+    pub(crate) slow_read: Duration,
     /// The longest time between two ticks.
     pub(crate) tick_max: Duration,
     /// How much busier than the others a group must be to become the home of a transaction.
@@ -45,6 +47,7 @@ impl Limits {
         tail_bytes: 16 << 20,
         upkeep_rows: 512,
         upkeep_pause: Duration::from_millis(1),
+        slow_read: Duration::from_micros(200),
         tick_max: Duration::from_millis(20),
         busy_factor: BusyKeys::FACTOR,
         framework_version: FRAMEWORK_VERSION,

@@ -3,7 +3,10 @@
 //! This covers what the program of the simulated nodes lacks: deleted states, replaced timers,
 //! expiring idempotency keys, and states that cannot be saved.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, mpsc},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use consensus_actors::prelude::*;
@@ -11,8 +14,9 @@ use consensus_core::{
     Decided, ForKey, GroupId, Index, Keyed, Members, Membership, NodeId, Time, WallTime,
     codec::Encode,
     effects::EffectCommand,
+    internal::{deleted_bytes, rows_of_call},
     mutants::NodeMutant,
-    replica::{AnyReplica, Body, ClockReading, Envelope, GroupCommand, StateType, Versions},
+    replica::{AnyReplica, Batch, Body, ClockReading, Envelope, GroupCommand, StateType, Versions},
     rows::{Order, Rows},
     server::{self, Effect, Input, NodeView, Now, ProtocolInput, ProtocolOutput, Server},
     sim::Random,
@@ -26,7 +30,7 @@ use crate::{
     storage::{
         group_files::snapshot_directory,
         journal::FileDisk,
-        rows::{Budget, Commit, DirectoryId, Loaded, Owner, ReplicaFile, Rewritten},
+        rows::{Budget, Commit, DirectoryId, Loaded, Owner, Prefetcher, ReplicaFile, Rewritten},
     },
     surroundings::{DiskPath, Limits},
 };
@@ -394,4 +398,47 @@ fn raise_waits_for_trial_of_upcast() {
     assert_eq!(states_checked_at_raise(1, None), Some(3));
     assert_eq!(states_checked_at_raise(2, None), None);
     assert_eq!(states_checked_at_raise(2, Some(NodeMutant::RaisedBeforeUpcastTried)), Some(0));
+}
+
+fn write(key: &str, length: u64) -> Bytes {
+    command(key, &json!({ "write": { "length": length } }))
+}
+
+// Goal: after a slow read, the rows of a batch are fetched unless they are cached. A fetch that ends
+// late does not bring an old row back.
+#[test]
+fn rows_are_fetched_after_slow_reads() {
+    for (slow_read, expected_fetches) in [(Duration::MAX, 0), (Duration::ZERO, 1)] {
+        let mut pair = Pair::new();
+        // The first row is read when the replica is loaded.
+        pair.apply(0, write("a", 5));
+        pair.apply(1, write("cold", 5));
+        pair.reload(false);
+        let (sender, fetches) = mpsc::channel();
+        let workers = Arc::new(move |job| sender.send(job).unwrap());
+        pair.disk.rows.report_reads_to(Arc::default(), Prefetcher::new(workers, slow_read));
+        pair.apply(2, write("cached", 5));
+
+        for key in rows_of_call(&Batch::encode(&[write("cached", 6), write("cold", 6)])) {
+            pair.disk.rows.prefetch(key);
+        }
+        pair.apply(3, write("cold", 6));
+        let fetches = Vec::from_iter(fetches.try_iter());
+        assert_eq!(fetches.len(), expected_fetches);
+        fetches.into_iter().for_each(|fetch| fetch());
+        pair.apply(4, write("cold", 7));
+        pair.assert_equal();
+    }
+}
+
+// Goal: a deletion counts with the size of its state, so that the host soon takes a checkpoint.
+#[test]
+fn deleted_states_count_until_the_next_checkpoint() {
+    let mut pair = Pair::new();
+    pair.apply(1, write("large", 50_000));
+    pair.reload(false);
+    pair.apply(2, EffectCommand::Delete("large".to_owned()).to_request());
+    assert!(deleted_bytes(&pair.disk.replica) >= 50_000);
+    pair.take_checkpoint().unwrap();
+    assert_eq!(deleted_bytes(&pair.disk.replica), 0);
 }

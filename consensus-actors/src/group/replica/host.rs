@@ -287,7 +287,12 @@ impl ReplicaHost {
                 self.start_calls(now);
             }
             Mail::StartCalls => self.start_calls(now),
-            Mail::Outputs(outputs) => self.step(now, Input::Protocol(outputs)),
+            Mail::Outputs(outputs) => {
+                if let Some(disk) = &self.on_disk {
+                    disk.prefetch_for_entries(&outputs);
+                }
+                self.step(now, Input::Protocol(outputs));
+            }
             Mail::Requests(from, requests) => self.on_requests(now, &from, requests),
             Mail::Responses(all) => {
                 for response in all {
@@ -340,6 +345,9 @@ impl ReplicaHost {
 
     fn on_requests(&mut self, now: Time, from: &Origin, requests: Vec<Attempted>) {
         for request in requests {
+            if let Some(disk) = &self.on_disk {
+                disk.prefetch_for_request(&request.request);
+            }
             let input = match (from, &self.context.byzantine) {
                 (Origin::ExternalClient(client), Some(_)) => self
                     .signed_replies

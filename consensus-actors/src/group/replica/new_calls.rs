@@ -69,6 +69,9 @@ impl ReplicaHost {
         let passes_full_outbox = source == Source::Sink && self.may_outbox_refuse(&ask);
         let may_batch = may_batch && !parent.is_traced() && !passes_full_outbox;
         let parent = parent.named_after(&ask);
+        if let Some(disk) = &self.on_disk {
+            disk.prefetch_for_call(&ask);
+        }
         self.step(now, Input::Call { ask, caller, deadline, may_batch });
         if may_batch {
             return;

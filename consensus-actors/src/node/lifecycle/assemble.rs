@@ -127,6 +127,7 @@ pub(crate) fn assemble(
             budget: Budget::new(settings.get(&STORAGE_MEMORY).0 as usize),
             committers: platform.new_pool(),
             scanners: platform.new_pool(),
+            fetchers: platform.new_pool(),
             node_thread: deps.thread.clone(),
             directory: DirectoryId::new(&cluster, identity.incarnation),
             rewrites: Arc::new(Semaphore::new(1)),

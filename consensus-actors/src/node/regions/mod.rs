@@ -41,6 +41,7 @@ use crate::{
         table::{REGIONS_CAPACITY, REGIONS_SPLIT_BYTES},
     },
     group::{
+        activity::Activity,
         hosted::Group,
         region::{RegionReplica, ShardedFamily},
     },
@@ -105,7 +106,7 @@ struct RegionState {
     led: Option<Led>,
     /// What this node has measured as the leader.
     measured: Option<Measured>,
-    activity: sizes::Activity,
+    activity: Activity,
     /// Whether a step of a move is under way.
     is_stepping: bool,
     /// Why the move does not go on.

@@ -18,35 +18,8 @@ use crate::{
 /// The task pauses for so many times as long as it has measured.
 const PAUSE_FACTOR: u32 = 20;
 
-/// After so long without an entry, a region is idle.
-const IDLE_AFTER: Duration = Duration::from_secs(30);
-
 /// A region that hangs must not keep the others from being measured.
 const STEP_TIME_MAX: Duration = Duration::from_secs(5);
-
-/// When a region has last applied an entry.
-#[derive(Default)]
-pub(super) struct Activity {
-    applied: Index,
-    /// Since when `applied` has its value. It is `None` once the region is idle.
-    since: Option<Instant>,
-}
-
-impl Activity {
-    /// Notes the applied index. Returns true once when it has not changed for [`IDLE_AFTER`]. The
-    /// caller then frees the memory that the region needs only while it is busy.
-    fn becomes_idle(&mut self, applied: Index) -> bool {
-        if self.applied != applied {
-            self.applied = applied;
-            self.since = Some(Instant::now());
-        }
-        let is_idle = self.since.is_some_and(|since| since.elapsed() >= IDLE_AFTER);
-        if is_idle {
-            self.since = None;
-        }
-        is_idle
-    }
-}
 
 /// Keeps the measurements of the regions that this node leads current. They go into its report,
 /// from which the driver decides on splits, merges and moves. Each round also lets idle regions

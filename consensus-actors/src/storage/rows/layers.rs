@@ -15,7 +15,7 @@ use bytes::Bytes;
 use consensus_core::rows::{Order, ReadFailure, Row, Rows};
 
 use super::{
-    Changes, Commit, LayerRange, ReplicaFile, RowError, RowView, Share,
+    Changes, Commit, LayerRange, Prefetcher, ReplicaFile, RowError, RowView, Share,
     budget::row_bytes,
     engine::{Cache, RowFile},
     invariants::check_page,
@@ -58,6 +58,7 @@ pub(super) struct Layers {
     bytes_read: u64,
     /// Set after each row from the file. That tells a slow disk from one that hangs.
     has_read: Arc<AtomicBool>,
+    prefetcher: Option<Arc<Prefetcher>>,
 }
 
 #[derive(Clone, Default)]
@@ -125,8 +126,24 @@ impl LayeredRows {
         }
     }
 
-    pub(crate) fn report_reads_to(&self, has_read: Arc<AtomicBool>) {
-        lock(&self.layers).has_read = has_read;
+    pub(crate) fn report_reads_to(&self, has_read: Arc<AtomicBool>, prefetcher: Arc<Prefetcher>) {
+        let layers = &mut *lock(&self.layers);
+        layers.has_read = has_read;
+        layers.prefetcher = Some(prefetcher);
+    }
+
+    /// Announces that a row will soon be read.
+    pub(crate) fn prefetch(&self, key: Vec<u8>) {
+        let layers = &mut *lock(&self.layers);
+        let is_cached = layers.cache.as_mut().is_some_and(|cache| cache.get(&key).is_some());
+        if is_cached || layers.in_memory().any(|changes| changes.contains_key(&*key)) {
+            return;
+        }
+        if let Some(prefetcher) = &layers.prefetcher
+            && let Some(view) = &layers.view
+        {
+            prefetcher.fetch(view, key);
+        }
     }
 
     /// Goes on with a new file that has the same rows.
@@ -203,7 +220,7 @@ impl Rows for LayeredRows {
         let changed = layers.in_memory().find_map(|changes| changes.get(key)).cloned();
         let value = changed.unwrap_or_else(|| {
             layers.file_reads += 1;
-            self.read_checked(layers, |layers| layers.view.as_ref()?.get(key))
+            self.read_checked(layers, |layers| layers.read_file(key))
         });
         layers.bytes_read += value.as_ref().map_or(0, |value| value.len() as u64);
         if let Some(cache) = &mut layers.cache {
@@ -295,6 +312,14 @@ impl Layers {
     /// Returns the changes that are not in the view, newest first.
     pub(super) fn in_memory(&self) -> impl Iterator<Item = &Changes> {
         [&self.new].into_iter().chain(self.frozen.iter().rev()).map(|layer| &*layer.changes)
+    }
+
+    fn read_file(&self, key: &[u8]) -> Option<Bytes> {
+        let view = self.view.as_ref()?;
+        match &self.prefetcher {
+            Some(prefetcher) => prefetcher.read(view, key),
+            None => view.get(key),
+        }
     }
 
     fn check_view(&self) -> Result<(), RowError> {

@@ -21,6 +21,7 @@ mod engine;
 mod header;
 mod invariants;
 mod layers;
+mod prefetch;
 mod replica_file;
 mod rewrite;
 
@@ -33,6 +34,7 @@ pub(crate) use self::{
     engine::RowView,
     header::{DirectoryId, Owner},
     layers::LayeredRows,
+    prefetch::Prefetcher,
     replica_file::{AWAITS_PEER, LoadError, Loaded, ReplicaFile, SeedPart, remove_own_files},
     rewrite::Rewritten,
 };

@@ -30,6 +30,7 @@ use crate::{
     storage::{
         group_files::{chained_marker, rows_directory, snapshot_directory},
         journal::{FileDisk, is_full},
+        snapshots,
     },
     surroundings::{
         DiskPath, Limits,
@@ -136,6 +137,10 @@ impl ReplicaFile {
 
     pub(crate) fn path_of_damaged(&self) -> DiskPath {
         self.directory.join(SET_ASIDE)
+    }
+
+    pub(crate) fn is_chaining_allowed(&self) -> bool {
+        self.is_chaining_allowed.load(Relaxed)
     }
 
     /// Lets new files have format 2.
@@ -269,7 +274,7 @@ impl ReplicaFile {
 
     fn begin_rewrite(&self) -> Result<Rewritten, RowError> {
         let has_spilled = lock(&self.open).as_ref().is_none_or(RowFile::has_spilled);
-        if has_spilled || !self.is_chaining_allowed.load(Relaxed) {
+        if has_spilled || !self.is_chaining_allowed() {
             return Ok(Rewritten::Abandoned);
         }
         let guess = || self.path().used_bytes() / 2;
@@ -414,8 +419,7 @@ impl ReplicaFile {
     }
 
     fn is_intact(&self, snapshot: &Manifest) -> bool {
-        let reader = Reader::new(FileDisk::new(self.snapshots.clone()), snapshot.clone());
-        io::copy(&mut io::Read::take(reader, snapshot.length), &mut io::sink()).is_ok()
+        snapshots::verify(Box::new(FileDisk::new(self.snapshots.clone())), snapshot).is_ok()
     }
 
     fn read_snapshot(
@@ -457,7 +461,7 @@ impl ReplicaFile {
     fn create_unfinished(&self) -> Result<RowFile, RowError> {
         self.directory.create_directory().map_err(unavailable)?;
         let file = locked(self.directory.join(UNFINISHED).open(Open::Create))?;
-        let may_chain = self.is_chaining_allowed.load(Relaxed) || self.chained_marker.exists();
+        let may_chain = self.is_chaining_allowed() || self.chained_marker.exists();
         let format = if may_chain { Format::Chained } else { Format::Flat };
         RowFile::create(file, self.owner, format)
     }

@@ -45,7 +45,7 @@ mod size;
 mod size_sample;
 mod spans;
 mod stopped;
-mod stored;
+pub(crate) mod stored;
 mod transactions;
 mod typed;
 mod voter_clocks;

@@ -107,7 +107,8 @@ impl ReplicaHost {
         let peer_table = self.context.peer_table.clone();
         workers(Box::new(move || {
             let Some(file) = file.upgrade() else { return };
-            if peer_table.try_allow_chained_rows(knows_chained_rows) {
+            if !file.is_chaining_allowed() && peer_table.try_allow_chained_rows(knows_chained_rows)
+            {
                 file.allow_chaining();
             }
             let result = match job.clone() {
@@ -188,7 +189,7 @@ impl ReplicaHost {
             self.remove_snapshots(saved.id.index);
         }
         let Some(disk) = &mut self.on_disk else { return };
-        rows.report_reads_to(Arc::clone(&self.has_progressed));
+        rows.report_reads_to(Arc::clone(&self.has_progressed), Arc::clone(&disk.prefetcher));
         disk.rows = Some(rows);
         disk.checkpoint = checkpoint;
     }
@@ -198,9 +199,10 @@ impl ReplicaHost {
         Attempt { job, began, snapshot_id, .. }: Attempt,
         error: LoadError,
     ) {
-        if let (LoadError::Lost(_), Some(disk)) = (&error, &mut self.on_disk)
-            && disk.newest_snapshot.as_ref().is_some_and(|newest| Some(newest.id()) != snapshot_id)
-        {
+        let Some(disk) = &mut self.on_disk else { return };
+        let newest_id = disk.newest_snapshot.as_ref().map(Manifest::id);
+        let has_other_snapshot = newest_id.is_some() && newest_id != snapshot_id;
+        if matches!(error, LoadError::Lost(_)) && has_other_snapshot {
             // A later snapshot has taken the place of the one that the load was given.
             return disk.jobs.waiting.push_front(job);
         }

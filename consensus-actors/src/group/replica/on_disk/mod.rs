@@ -9,6 +9,7 @@
 
 mod exports;
 mod jobs;
+mod prefetch;
 mod rewrites;
 mod turns;
 mod watchdog;
@@ -20,7 +21,7 @@ use std::{
 
 use consensus_core::{
     Index, Time,
-    internal::Tail,
+    internal::{Tail, deleted_bytes},
     rows::ReadFailure,
     snapshot::{Cut, Manifest, Report, Saved, SnapshotId},
 };
@@ -36,10 +37,11 @@ use super::{ReplicaHandle, ReplicaHost, snapshots::ENTRY_BYTES};
 use crate::{
     answers::StorageReport,
     base::{known_bugs::KnownBug, sync::lock},
-    group::status::HANGS,
+    group::{activity::Activity, status::HANGS},
     storage::{
         rows::{
-            Budget, DirectoryId, FILE_DELETED, LayeredRows, Owner, ReplicaFile, SeedPart, Share,
+            Budget, DirectoryId, FILE_DELETED, LayeredRows, Owner, Prefetcher, ReplicaFile,
+            SeedPart, Share,
         },
         snapshots::{ArchiveEvent, OnArchiveEvent},
     },
@@ -53,8 +55,9 @@ const REVIEW_EVERY: Duration = Duration::from_secs(1);
 /// part of the rows has changed.
 const CHANGED_SHARE_DIVISOR: u64 = 16;
 
-/// It is also due when changes have waited so long in an idle group. They may free much space.
-const IDLE_CHECKPOINT_AFTER: Duration = Duration::from_secs(30);
+/// Scans read deleted states until the next checkpoint. So one is also due when the deleted states
+/// are as large as so many chunks.
+const DELETED_CHUNKS_MAX: usize = 16;
 
 /// A replica counts as stopped once it has waited so many election timeouts for one commit.
 const COMMIT_WAIT_TIMEOUTS: u32 = 8;
@@ -67,6 +70,8 @@ pub(crate) struct DiskResources {
     pub(crate) committers: Workers,
     /// Computes digests. All regions begin theirs at once, and must not hold up snapshots.
     pub(crate) scanners: Workers,
+    /// Reads rows before they are needed. Nothing waits for these workers.
+    pub(crate) fetchers: Workers,
     pub(crate) node_thread: Thread,
     pub(crate) directory: DirectoryId,
     /// One file is rewritten at a time, since each needs room for its copy.
@@ -78,6 +83,7 @@ pub(super) struct OnDisk {
     file: Arc<ReplicaFile>,
     /// `None` while the replica is being loaded, or is lost.
     rows: Option<Arc<LayeredRows>>,
+    prefetcher: Arc<Prefetcher>,
     jobs: Jobs,
     exports: Exports,
     /// An export, or a snapshot that is to be imported.
@@ -96,8 +102,7 @@ pub(super) struct OnDisk {
     waiting_since: Option<Time>,
     /// Whether a checkpoint in format 2 was found, and the job that follows from that was added.
     is_chained: bool,
-    /// The applied index at the last review, and since when it has had that value.
-    last_activity: (Index, Time),
+    activity: Activity,
     next_review: Time,
 }
 
@@ -167,6 +172,7 @@ impl ReplicaHost {
         self.on_disk = Some(Box::new(OnDisk {
             file: Arc::new(file),
             rows: None,
+            prefetcher: Prefetcher::new(Arc::clone(&resources.fetchers), limits.slow_read),
             jobs: Jobs::default(),
             exports: Exports::default(),
             newest_snapshot: None,
@@ -179,7 +185,7 @@ impl ReplicaHost {
             rewrites: Rewrites::default(),
             waiting_since: None,
             is_chained: false,
-            last_activity: (Index::ZERO, Time::ZERO),
+            activity: Activity::default(),
             next_review: Time::ZERO,
             resources,
         }));
@@ -272,17 +278,18 @@ impl ReplicaHost {
         disk.since_checkpoint.set(changed_bytes + self.snapshots.log_bytes as usize);
         disk.unwritten.set(changed_bytes + usage.frozen_bytes);
 
+        let chunk_bytes = self.context.surroundings.limits.chunk_bytes;
+        let has_deleted_much = deleted_bytes(replica) > DELETED_CHUNKS_MAX * chunk_bytes;
         let has_changed_much = usage.stored_bytes.is_some_and(|stored| {
-            let least = self.context.surroundings.limits.chunk_bytes;
             // A large state that stays decoded must not cause a checkpoint after each command.
             let decoded_bytes = replica.decoded_bytes().min(self.snapshots.log_bytes as usize);
-            usage.new_bytes + decoded_bytes > least.max((stored / CHANGED_SHARE_DIVISOR) as usize)
+            usage.new_bytes + decoded_bytes
+                > chunk_bytes.max((stored / CHANGED_SHARE_DIVISOR) as usize)
         });
+        let is_due = disk.since_checkpoint.is_exceeded() || has_changed_much || has_deleted_much;
         // A peer that is being sent a snapshot needs the log after it. During a converting update,
         // each skipped checkpoint would shorten the group's wait for absent members.
-        let needs_checkpoint = (disk.since_checkpoint.is_exceeded() || has_changed_much)
-            && !disk.exports.is_in_use(now)
-            && replica.is_saveable();
+        let needs_checkpoint = is_due && !disk.exports.is_in_use(now) && replica.is_saveable();
         let lacks_memory = disk.unwritten.is_exceeded();
         let mut spill = None;
         if lacks_memory && disk.jobs.is_idle() {
@@ -364,23 +371,15 @@ impl ReplicaHost {
         let has_finished_pass =
             disk.checkpoint.as_ref().is_some_and(|saved| saved.progress != progress);
         let applied = self.server.replica().applied();
-        if disk.last_activity.0 != applied {
-            disk.last_activity = (applied, now);
-        }
-        let has_idle_changes = now >= disk.last_activity.1 + IDLE_CHECKPOINT_AFTER
-            && disk
-                .checkpoint
-                .as_ref()
-                .is_some_and(|checkpoint| checkpoint.saved.id.index < applied);
-        if has_idle_changes {
-            // A checkpoint that fails is not repeated at each review.
-            disk.last_activity = (applied, now);
-        }
+        let may_free = disk.rows.is_some() && !disk.exports.is_in_use(now);
+        // The last changes of an idle group may free much space in its file.
+        let has_idle_changes = may_free
+            && disk.activity.becomes_idle(applied)
+            && disk.checkpoint.is_some()
+            && disk.checkpoint_index() < applied;
         // The tail is shortened only at a checkpoint, so a small excess is left to the next one.
         let has_long_tail = disk.tail.bytes() > 2 * disk.tail.allowance();
-        let would_free = (has_idle_changes || has_long_tail)
-            && disk.rows.is_some()
-            && !disk.exports.is_in_use(now);
+        let would_free = has_idle_changes || (may_free && has_long_tail);
         if (has_finished_pass || would_free) && self.replica().is_saveable() {
             self.ask_for_checkpoint();
         }

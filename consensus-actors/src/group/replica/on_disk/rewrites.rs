@@ -69,7 +69,9 @@ impl ReplicaHost {
             return self.add_job(FileJob::Rewrite { is_first_step: false });
         }
         let Some(disk) = &mut self.on_disk else { return };
-        if let (Rewritten::Wholly(view), Some(rows)) = (result, &disk.rows) {
+        if let Rewritten::Wholly(view) = result
+            && let Some(rows) = &disk.rows
+        {
             rows.on_rewritten(view);
             tracing::info!(group = %self.context.name, "the file of rows was rewritten");
         }

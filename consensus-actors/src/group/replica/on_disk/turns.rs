@@ -1,7 +1,7 @@
 //! Runs the host of a replica on disk on the shared threads, in *turns*.
 //!
 //! An actor is tied to its thread, so a read that hangs would stop all actors there. A host that has
-//! mail instead goes to whichever thread is free. The replica's actor only passes calls on to it.
+//! mail instead goes to the next free thread. The replica's actor only passes calls on to it.
 //!
 //! The host belongs to [`Turns`] while it is idle, and otherwise to its [`Turn`]. It ends at
 //! [`Mail::Stop`], which its actor also sends when that ends. Its own handle is a weak one.

@@ -263,7 +263,7 @@ fn crash_would_keep_a_header_without_its_checksums() {
     crash_in_a_sync_keeps_a_whole_tree();
 }
 
-// Goal: whichever sectors a crash in a sync keeps, the earlier pages can still be verified.
+// Goal: the earlier pages can be verified after a crash in a sync, which may lose any sectors.
 #[test]
 fn crash_in_a_sync_keeps_a_whole_tree() {
     let random = &mut Random::new(0, 0);

@@ -183,6 +183,7 @@ impl Plan {
             busy_factor: if begins_older && is_outdated { u32::MAX } else { 1 },
             upkeep_rows: 2,
             upkeep_pause: Duration::from_millis(400),
+            slow_read: Duration::ZERO,
             tail_bytes: 4 * COMMAND_BYTES,
             framework_version,
             ..Limits::REAL

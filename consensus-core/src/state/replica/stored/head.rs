@@ -137,6 +137,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     pub fn save_head(&mut self) -> io::Result<usize> {
         let states = self.machine.as_stored_mut().ok_or(io::ErrorKind::Unsupported)?;
         states.store_all().map_err(io::Error::other)?;
+        states.deleted_bytes = 0;
         let table = RowTable::new(states.table.rows(), TableId::Head);
         let summaries = Summaries {
             states: states.summary.clone(),
@@ -271,4 +272,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
             Some(_) | None => self.program.form(),
         }
     }
+}
+
+/// Returns the size of the states that a replica on disk has deleted since its last checkpoint.
+pub fn deleted_bytes(replica: &AnyReplica) -> usize {
+    replica.stored_states().map_or(0, |states| states.deleted_bytes)
 }

@@ -8,10 +8,12 @@
 //! * `encoding.rs` converts between rows, states and snapshots.
 //! * `upkeep.rs` has the passes over all states that run in the background.
 //! * `head.rs` stores the rest of a replica, and has the methods that hosts call.
+//! * `prediction.rs` names the rows that a call will read.
 
 mod encoding;
-mod head;
+pub(crate) mod head;
 mod invariants;
+pub(crate) mod prediction;
 mod upkeep;
 
 use std::{
@@ -60,6 +62,8 @@ pub struct StoredStates {
     unencoded: BTreeMap<String, Decoded>,
     /// The length of their rows.
     unencoded_bytes: usize,
+    /// The length of the rows that were deleted since the head was saved.
+    deleted_bytes: usize,
     /// The first key whose row has an earlier encoding that this process has not tried to read. It
     /// is not stored, since the next process may have another `upcast`.
     unchecked_from: Option<String>,
@@ -124,6 +128,7 @@ impl StoredStates {
             changing: None,
             unencoded: BTreeMap::new(),
             unencoded_bytes: 0,
+            deleted_bytes: 0,
         }
     }
 
@@ -170,16 +175,16 @@ impl StoredStates {
     pub(super) fn end_change(&mut self) {
         let Some((key, mut state)) = self.changing.take() else { return };
         self.indexes.indexes.end_change(&key, &index_values(&key, &*state.family));
-        let had_row = state.row_bytes.is_some();
         if !state.family.contains(&key) {
-            if had_row {
+            if let Some(row_bytes) = state.row_bytes {
+                self.deleted_bytes += row_bytes;
                 self.table.remove(key.as_bytes());
                 self.summary.sizes.set(&key, 0);
                 self.summary.count -= 1;
             }
             return;
         }
-        self.summary.count += usize::from(!had_row);
+        self.summary.count += usize::from(state.row_bytes.is_none());
         state.changes += 1;
         if state.changes * BYTES_PER_COMMAND >= state.row_bytes.unwrap_or(0) {
             // The next checkpoint reports an error, unless a command repairs the state before.
