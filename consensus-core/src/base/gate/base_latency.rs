@@ -9,6 +9,10 @@ use super::{round::Round, window::CALLS_MIN};
 /// While calls are refused, the estimate loses this part of itself in each round.
 const AGING_DIVISOR: u64 = 16;
 
+/// The estimate rises to at most so many times the latency of a round's quickest call. A wider
+/// spread comes from a queue, which may be that of another lane or node.
+const SPREAD_MAX: u64 = 4;
+
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct BaseLatency {
     estimate: u64,
@@ -20,6 +24,8 @@ pub(super) struct BaseLatency {
 struct Peak {
     load: u64,
     latency: u64,
+    /// The latency of the quickest round since then.
+    lowest_since: u64,
 }
 
 impl BaseLatency {
@@ -60,8 +66,10 @@ impl BaseLatency {
     }
 
     fn compare_with_peak(&mut self, round: &Round, target: u64) {
-        let present = Peak { load: round.highest_load, latency: round.mean_latency() };
-        let Some(peak) = self.peak else { return self.peak = Some(present) };
+        let latency = round.mean_latency();
+        let present = Peak { load: round.highest_load, latency, lowest_since: latency };
+        let Some(peak) = &mut self.peak else { return self.peak = Some(present) };
+        peak.lowest_since = peak.lowest_since.min(latency);
         let least_load = CALLS_MIN * round.mean_cost();
         let has_halved = 2 * present.load <= peak.load;
         let is_slower = 4 * present.latency > 5 * peak.latency;
@@ -76,8 +84,8 @@ impl BaseLatency {
             !is_slower && ((has_halved && is_as_slow) || has_hardly_helped)
         };
         if is_proven {
-            let lower_latency = present.latency.min(peak.latency);
-            self.estimate = lower_latency.min(4 * round.lowest_latency).max(self.estimate);
+            let proven = peak.lowest_since.min(SPREAD_MAX * round.lowest_latency);
+            self.estimate = self.estimate.max(proven);
         }
         let may_fall_further = least_load < present.load && present.load < peak.load;
         let is_outdated = is_much_quicker || (is_slower && has_halved);

@@ -243,6 +243,13 @@ impl Window {
             let rate_allows = round.cost * self.target / now.micros_since(self.round_began).max(1);
             size = size.min(rate_allows * 3 / 2 + round.mean_cost());
         }
+        let is_slow = latency > QUEUE_DELAY.max(self.latency_of_disks());
+        if is_shedding && is_slow {
+            // The base latency may be the queue of another lane. If all lanes then grew quickly,
+            // each would prove a higher one to the others.
+            let step = round.mean_cost().max(round.highest_load / 4);
+            size = size.min(round.highest_load + step);
+        }
         self.round_began = now;
         let may_close = is_failing || has_queue || is_queue_growing;
         self.size = if may_close { size } else { size.max(self.size.min(OPEN_SIZE)) };

@@ -116,14 +116,16 @@ fn abandoned_transactions_would_run() {
 // Goal: other protocols keep the rate too, because their groups take turns on a link.
 #[test]
 fn soak_other_protocols_keep_their_rate() {
-    for protocol in [Protocol::MultiPaxos, Protocol::EPaxos] {
-        let plan = Plan { protocol, ..Bottlenecks::USUAL.plan() };
+    for (protocol, groups) in
+        [(Protocol::MultiPaxos, 4), (Protocol::MultiPaxos, 2), (Protocol::EPaxos, 2)]
+    {
+        let plan = Plan { protocol, groups, ..Bottlenecks::USUAL.plan() };
         with_plan(plan, async |service| rates::check(service, Load::Commands).await);
     }
 }
 
 #[test]
-#[should_panic(expected = "the overload causes an election")]
+#[should_panic(expected = "in a burst, a call takes")]
 fn soak_one_group_would_flood_a_link() {
     KnownBug::put_back(Some(KnownBug::GroupFloodsLink));
     soak_other_protocols_keep_their_rate();
