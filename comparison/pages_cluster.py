@@ -56,12 +56,15 @@ class Cluster(ExitStack):
     def start(self, node: int) -> None:
         members = "--peers=" + ",".join(f"{n + 1}={self.peers[n]}" for n in range(self.founders))
         command = [*self.wrapper, self.program, "serve", f"--id={node + 1}", "--cluster=bench", f"--data={self.data}/{node}",
-                   f"--http={self.http[node]}", f"--listen={self.peers[node]}", *self.flags,
+                   f"--http={self.http[node]}", f"--listen={self.listen_address(node)}", *self.flags,
                    members if node < self.founders else f"--join={self.peers[0]}"]
         with open(self.data / f"{node}.log", "a") as log:
             process = self.enter_context(subprocess.Popen(command, stderr=log, env=self.environment))
         self.callback(process.kill)
         self.processes[node] = process
+
+    def listen_address(self, node: int) -> str:
+        return self.peers[node]
 
     def kill(self, node: int) -> None:
         self.processes[node].kill()
