@@ -112,6 +112,8 @@ pub(crate) enum KnownBug {
     ChainedBeforeRaise,
     /// A region on disk keeps as few entries for a peer that lags as one in memory does.
     TailOfRegionInMemory,
+    /// A node is ready while it rebuilds its indexes after an `upcast`.
+    ReadyBeforeReindexing,
     /// A scan of many regions reads this node's replicas without asking their leaders.
     PartsConfirmThemselves,
     /// A peer is accepted with a key that was rotated.

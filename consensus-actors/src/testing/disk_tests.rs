@@ -404,31 +404,29 @@ fn write(key: &str, length: u64) -> Bytes {
     command(key, &json!({ "write": { "length": length } }))
 }
 
-// Goal: after a slow read, the rows of a batch are fetched unless they are cached. A fetch that ends
+// Goal: the rows of a batch are fetched unless they are cached. A fetch that ends
 // late does not bring an old row back.
 #[test]
-fn rows_are_fetched_after_slow_reads() {
-    for (slow_read, expected_fetches) in [(Duration::MAX, 0), (Duration::ZERO, 1)] {
-        let mut pair = Pair::new();
-        // The first row is read when the replica is loaded.
-        pair.apply(0, write("a", 5));
-        pair.apply(1, write("cold", 5));
-        pair.reload(false);
-        let (sender, fetches) = mpsc::channel();
-        let workers = Arc::new(move |job| sender.send(job).unwrap());
-        pair.disk.rows.report_reads_to(Arc::default(), Prefetcher::new(workers, slow_read));
-        pair.apply(2, write("cached", 5));
+fn rows_are_fetched_ahead() {
+    let mut pair = Pair::new();
+    // The first row is read when the replica is loaded.
+    pair.apply(0, write("a", 5));
+    pair.apply(1, write("cold", 5));
+    pair.reload(false);
+    let (sender, fetches) = mpsc::channel();
+    let workers = Arc::new(move |job| sender.send(job).unwrap());
+    pair.disk.rows.set_prefetcher(Prefetcher::new(workers, Duration::ZERO));
+    pair.apply(2, write("cached", 5));
 
-        for key in rows_of_call(&Batch::encode(&[write("cached", 6), write("cold", 6)])) {
-            pair.disk.rows.prefetch(key);
-        }
-        pair.apply(3, write("cold", 6));
-        let fetches = Vec::from_iter(fetches.try_iter());
-        assert_eq!(fetches.len(), expected_fetches);
-        fetches.into_iter().for_each(|fetch| fetch());
-        pair.apply(4, write("cold", 7));
-        pair.assert_equal();
+    for key in rows_of_call(&Batch::encode(&[write("cached", 6), write("cold", 6)])) {
+        pair.disk.rows.prefetch(key);
     }
+    pair.apply(3, write("cold", 6));
+    let fetches = Vec::from_iter(fetches.try_iter());
+    assert_eq!(fetches.len(), 1);
+    fetches.into_iter().for_each(|fetch| fetch());
+    pair.apply(4, write("cold", 7));
+    pair.assert_equal();
 }
 
 // Goal: a deletion counts with the size of its state, so that the host soon takes a checkpoint.

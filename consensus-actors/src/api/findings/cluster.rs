@@ -162,8 +162,8 @@ fn check_storage(node: &NodeStatus, out: &mut Findings) {
         let name = family_of(group).unwrap_or(group);
         out.add(
             format!("node {} cannot store a snapshot of {name}: {reason}", node.node),
-            "correct that cause; the disk needs room for one more copy of the group, and the node \
-             tries again by itself",
+            "read its log, and correct the cause; a full disk needs room for one more copy of the \
+             group; the node then tries again by itself",
         );
     }
 }

@@ -126,10 +126,12 @@ impl LayeredRows {
         }
     }
 
-    pub(crate) fn report_reads_to(&self, has_read: Arc<AtomicBool>, prefetcher: Arc<Prefetcher>) {
-        let layers = &mut *lock(&self.layers);
-        layers.has_read = has_read;
-        layers.prefetcher = Some(prefetcher);
+    pub(crate) fn report_reads_to(&self, has_read: Arc<AtomicBool>) {
+        lock(&self.layers).has_read = has_read;
+    }
+
+    pub(crate) fn set_prefetcher(&self, prefetcher: Arc<Prefetcher>) {
+        lock(&self.layers).prefetcher = Some(prefetcher);
     }
 
     /// Announces that a row will soon be read.

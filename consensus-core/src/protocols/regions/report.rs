@@ -34,7 +34,7 @@ pub struct Report {
     pub families: SortedMap<String, HostedFamily>,
     /// The regions and other groups that it leads.
     pub led: SortedMap<GroupId, Led>,
-    /// The groups that it should not lead, because it lacks entries.
+    /// The groups that it should not lead, because it lacks entries or its disk hangs.
     pub behind: Vec<GroupId>,
     /// The groups in which its setting `priority` chooses the leader.
     pub prioritized: Vec<GroupId>,

@@ -371,16 +371,17 @@ impl ReplicaHost {
         let has_finished_pass =
             disk.checkpoint.as_ref().is_some_and(|saved| saved.progress != progress);
         let applied = self.server.replica().applied();
-        let may_free = disk.rows.is_some() && !disk.exports.is_in_use(now);
+        let can_save = self.server.replica().is_saveable() && !disk.owes_snapshot;
+        let may_free = can_save && disk.rows.is_some() && !disk.exports.is_in_use(now);
+        // Idleness is reported once, so that must wait until a checkpoint is possible.
+        let has_become_idle = may_free && disk.activity.becomes_idle(applied);
         // The last changes of an idle group may free much space in its file.
-        let has_idle_changes = may_free
-            && disk.activity.becomes_idle(applied)
-            && disk.checkpoint.is_some()
-            && disk.checkpoint_index() < applied;
+        let has_idle_changes =
+            has_become_idle && disk.checkpoint.is_some() && disk.checkpoint_index() < applied;
         // The tail is shortened only at a checkpoint, so a small excess is left to the next one.
         let has_long_tail = disk.tail.bytes() > 2 * disk.tail.allowance();
         let would_free = has_idle_changes || (may_free && has_long_tail);
-        if (has_finished_pass || would_free) && self.replica().is_saveable() {
+        if (has_finished_pass && can_save) || would_free {
             self.ask_for_checkpoint();
         }
         self.retry_job(now);
@@ -423,8 +424,9 @@ impl ReplicaHost {
             problem: disk.problem(file_bytes),
         };
         // If the update went on before that is over, no replica might be able to answer lookups.
-        let is_reindexing =
-            !report.building_indexes.is_empty() && self.replica().has_unconverted_states();
+        let is_reindexing = !report.building_indexes.is_empty()
+            && self.replica().has_unconverted_states()
+            && !KnownBug::ReadyBeforeReindexing.is_back();
         let status = &self.context.group_status;
         *lock(&status.storage) = Some(report);
         status

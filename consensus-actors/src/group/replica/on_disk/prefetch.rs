@@ -8,6 +8,7 @@ use consensus_core::{
     internal::{rows_of_call, rows_of_entry},
     server::ProtocolOutput,
 };
+use tokio::time::Instant;
 
 use super::OnDisk;
 
@@ -41,7 +42,7 @@ impl OnDisk {
 
     fn prefetch(&self, predict_keys: &dyn Fn() -> Vec<Vec<u8>>) {
         let Some(rows) = &self.rows else { return };
-        if self.prefetcher.has_credit() {
+        if self.prefetcher.is_needed(Instant::now()) {
             for key in predict_keys() {
                 rows.prefetch(key);
             }

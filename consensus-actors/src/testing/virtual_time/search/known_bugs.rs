@@ -175,6 +175,7 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         KnownBug::HangUnnoticed
         | KnownBug::ForeignRowsServed
         | KnownBug::ChainedBeforeRaise
+        | KnownBug::ReadyBeforeReindexing
         | KnownBug::TailOfRegionInMemory => false,
         // `scenarios/tokens.rs` shows this one.
         KnownBug::PartsConfirmThemselves => false,

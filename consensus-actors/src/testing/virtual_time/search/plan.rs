@@ -158,7 +158,7 @@ impl Plan {
     pub(super) fn limits(&self, is_outdated: bool) -> Limits {
         let framework_version =
             if is_outdated { self.outdated_framework } else { Limits::REAL.framework_version };
-        if self.has_meters {
+        if self.has_meters && self.is_lean {
             return Limits {
                 framework_version,
                 tick_max: LEAN_TICK,

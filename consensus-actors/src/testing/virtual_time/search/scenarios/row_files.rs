@@ -217,3 +217,33 @@ fn short_absence_would_need_a_copy() {
     KnownBug::put_back(Some(KnownBug::TailOfRegionInMemory));
     short_absence_needs_no_copy();
 }
+
+// Goal: a converting update waits at each node until that node can answer lookups.
+#[test]
+fn readiness_waits_for_indexes() {
+    // The limits of such a plan make the background work slow.
+    let plan = Plan { is_lean: false, ..on_disk(Protocol::Raft) };
+    run(plan, async |service, _| {
+        let host = service.await_host(1).await;
+        for number in 0..30 {
+            let visit = operation(Some(&number.to_string()), "visit", &[]);
+            send(&host, METERS, visit).await.expect("the cluster serves");
+        }
+        take_checkpoint(&service, 1).await;
+        service.reconfigure(1, |setup| setup.release.converts_states = true).await;
+        let group = meters(&service, 1).await;
+        within(Duration::from_secs(60), "the readiness", async || {
+            unready_reason(&service.running(1).shared(), None).map_or(Ok(()), Err)
+        })
+        .await;
+        let unbuilt = group.log.replica().ask(|host| host.replica().unbuilt_indexes()).await;
+        assert_eq!(unbuilt, Some(Vec::new()), "a ready node refuses lookups");
+    });
+}
+
+#[test]
+#[should_panic(expected = "a ready node refuses lookups")]
+fn node_would_be_ready_without_its_indexes() {
+    KnownBug::put_back(Some(KnownBug::ReadyBeforeReindexing));
+    readiness_waits_for_indexes();
+}
