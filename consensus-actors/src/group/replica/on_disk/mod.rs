@@ -55,6 +55,10 @@ const REVIEW_EVERY: Duration = Duration::from_secs(1);
 /// part of the rows has changed.
 const CHANGED_SHARE_DIVISOR: u64 = 16;
 
+/// A request for a checkpoint is repeated after this time. The protocol ignores one that overtakes
+/// the report of the previous checkpoint.
+const ASK_AGAIN_AFTER: Duration = Duration::from_millis(10);
+
 /// Scans read deleted states until the next checkpoint. So one is also due when the deleted states
 /// are as large as so many chunks.
 const DELETED_CHUNKS_MAX: usize = 16;
@@ -92,8 +96,8 @@ pub(super) struct OnDisk {
     checkpoint: Option<Checkpoint>,
     /// Whether the protocol waits for the answer to its request for a snapshot.
     owes_snapshot: bool,
-    /// Whether the protocol was asked for such a request since the last review.
-    has_asked: bool,
+    /// From when on the protocol may be asked for such a request. Each review resets this.
+    may_ask_at: Time,
     since_checkpoint: Share,
     unwritten: Share,
     tail: Share,
@@ -178,7 +182,7 @@ impl ReplicaHost {
             newest_snapshot: None,
             checkpoint: None,
             owes_snapshot: false,
-            has_asked: false,
+            may_ask_at: Time::ZERO,
             since_checkpoint: Share::of(&resources.budget.since_checkpoint),
             unwritten: Share::of(&resources.budget.unwritten),
             tail: Share::of(&resources.budget.tails),
@@ -227,6 +231,8 @@ impl ReplicaHost {
     pub(super) fn take_checkpoint(&mut self, cut: Cut) {
         let progress = self.progress();
         let Some(disk) = &mut self.on_disk else { return };
+        // A checkpoint that fails is not repeated before the next review.
+        disk.may_ask_at = Time::MAX;
         let Some((rows, replica)) = disk.rows.as_ref().zip(self.server.replica_on_disk()) else {
             return self.skip_snapshot();
         };
@@ -240,7 +246,7 @@ impl ReplicaHost {
             }
         };
         disk.owes_snapshot = true;
-        disk.has_asked = false;
+        disk.may_ask_at = Time::ZERO;
         let changes = rows.freeze();
         self.move_log_into_tail();
         let checkpoint = Checkpoint::new(cut, head_bytes, progress);
@@ -315,11 +321,12 @@ impl ReplicaHost {
 
     /// Only the protocol knows the point of the log that a checkpoint needs, so it must order one.
     fn ask_for_checkpoint(&mut self) {
+        let now = self.now();
         if let Some(disk) = &mut self.on_disk
             && !disk.owes_snapshot
-            && !disk.has_asked
+            && now >= disk.may_ask_at
         {
-            disk.has_asked = true;
+            disk.may_ask_at = now + ASK_AGAIN_AFTER;
             self.context.protocol.take_snapshot();
         }
     }
@@ -363,7 +370,7 @@ impl ReplicaHost {
     fn review(&mut self, now: Time) {
         let progress = self.progress();
         let Some(disk) = &mut self.on_disk else { return };
-        disk.has_asked = false;
+        disk.may_ask_at = Time::ZERO;
         if let Some(rows) = &disk.rows {
             rows.refresh();
         }
