@@ -425,6 +425,8 @@ async fn outcomes_are_correct_when_the_node_stops() {
     let hits = CounterClient::connect([address], "hits").await.expect("the node is there");
     assert_eq!(hits.add(1).await.expect("added"), 1);
     node.stop();
+    // The client keeps sending until it sees the connection close, which this query lets it do.
+    hits.get().deadline("300ms").await.expect_err("nobody is there");
     let error = hits.add(1).deadline("300ms").await.expect_err("nobody is there");
     assert_eq!(error.code(), Code::NoLeader, "{error}");
     assert_eq!(error.outcome(), Outcome::NotApplied);
