@@ -93,6 +93,10 @@ pub(crate) enum KnownBug {
     DamagedFileKept,
     /// A leader whose file of rows hangs stays in office.
     HangUnnoticed,
+    /// A node whose disk hangs offers to lead its other groups on that disk.
+    HangingDiskTakesLeaders,
+    /// A request for a snapshot reaches the protocol before the report of the previous one.
+    RequestOvertakesReport,
     /// A file of rows is opened whatever owner it names.
     ForeignRowsServed,
     /// A page of checksums is trusted without the checksum above it.

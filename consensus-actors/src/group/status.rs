@@ -64,6 +64,8 @@ pub(crate) struct GroupStatus {
     pub(crate) is_checking_upcast: AtomicBool,
     /// Whether that replica hangs, and so cannot report that it has stopped.
     pub(crate) is_hanging: AtomicBool,
+    /// Whether that replica has stopped because a commit to its file does not end.
+    pub(crate) has_hanging_commit: AtomicBool,
     /// The new fields whose values were discarded, and when that last happened.
     pub(crate) discarded_writes: Mutex<SortedMap<&'static str, Time>>,
     /// Whether the group waits for the snapshots with which a change of its members begins.
@@ -187,6 +189,7 @@ impl GroupStatus {
             quorum_rule: Mutex::default(),
             is_checking_upcast: AtomicBool::new(false),
             is_hanging: AtomicBool::new(false),
+            has_hanging_commit: AtomicBool::new(false),
             discarded_writes: Mutex::default(),
             is_paused_for_change: AtomicBool::new(false),
             release,
@@ -387,8 +390,7 @@ impl GroupStatus {
 
     /// Returns whether the replica hangs, in a read of its file or because of a write.
     pub(crate) fn hangs(&self) -> bool {
-        self.is_hanging.load(Ordering::Relaxed)
-            || lock(&self.release).stopped.as_deref() == Some(HANGS)
+        self.is_hanging.load(Ordering::Relaxed) || self.has_hanging_commit.load(Ordering::Relaxed)
     }
 
     /// Returns whether this node answers a read after a token without asking a peer.

@@ -256,6 +256,9 @@ pub(crate) struct SnapshotJob(pub(crate) GroupId, pub(crate) Order);
 /// Passes a report to a group's protocol, in order with this actor's own reports.
 pub(crate) struct Relay(pub(crate) GroupId, pub(crate) Report);
 
+/// Calls a function once the reports that were sent before it have been passed on.
+pub(crate) struct AfterReports(pub(crate) Box<dyn FnOnce() + Send>);
+
 /// Removes a group's snapshots up to an index.
 pub(crate) struct RemoveUpTo(pub(crate) GroupId, pub(crate) Index);
 
@@ -312,6 +315,10 @@ impl Message for SnapshotJob {
 }
 
 impl Message for Relay {
+    type Result = ();
+}
+
+impl Message for AfterReports {
     type Result = ();
 }
 
@@ -487,6 +494,15 @@ impl Handler<Relay> for Archive {
         if let Some(dir) = self.groups.get(&group) {
             dir.reports.report(report);
         }
+    }
+}
+
+impl Handler<AfterReports> for Archive {
+    type Result = ();
+
+    fn handle(&mut self, AfterReports(call): AfterReports, _: &mut Self::Context) {
+        let _guard = AbortOnPanic("archive");
+        call();
     }
 }
 

@@ -426,8 +426,8 @@ async fn outcomes_are_correct_when_the_node_stops() {
     assert_eq!(hits.add(1).await.expect("added"), 1);
     node.stop();
     // The client keeps sending until it sees the connection close, which this query lets it do.
-    hits.get().deadline("300ms").await.expect_err("nobody is there");
-    let error = hits.add(1).deadline("300ms").await.expect_err("nobody is there");
+    hits.get().deadline("300ms").await.expect_err("the node has stopped");
+    let error = hits.add(1).deadline("300ms").await.expect_err("the node has stopped");
     assert_eq!(error.code(), Code::NoLeader, "{error}");
     assert_eq!(error.outcome(), Outcome::NotApplied);
 }

@@ -271,7 +271,7 @@ impl<R, K> Call<R, K> {
 
     /// Returns the receiver of the call, and the encoded operation.
     pub(crate) fn target(&self) -> (&dyn CallSink, &[u8]) {
-        (&*self.sink, self.ask.as_ref().map_or(&[], super::encoding::operation))
+        (&*self.sink, self.ask.as_ref().map_or(&[], |ask| super::encoding::operation(ask)))
     }
 
     /// Returns the receiver of the call, and the request.

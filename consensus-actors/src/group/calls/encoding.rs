@@ -69,12 +69,13 @@ pub(crate) fn check_size(bytes: usize) -> Result {
 }
 
 /// Returns the encoded command or query of a request.
-pub(crate) fn operation(ask: &Ask) -> &[u8] {
+pub(crate) fn operation(ask: &Ask) -> &Bytes {
+    static NOTHING: Bytes = Bytes::new();
     match ask {
         Ask::Command(bytes)
         | Ask::Keyed { command: bytes, .. }
         | Ask::Query { query: bytes, .. } => bytes,
-        Ask::Admin(_) => &[],
+        Ask::Admin(_) => &NOTHING,
     }
 }
 

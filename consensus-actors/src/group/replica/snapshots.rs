@@ -25,7 +25,7 @@ use crate::{
         error::{Code, Error, Result},
         known_bugs::KnownBug,
     },
-    storage::snapshots::{AwaitRecord, OnRestored, Relay, Restore, Save, SaveState},
+    storage::snapshots::{AfterReports, AwaitRecord, OnRestored, Relay, Restore, Save, SaveState},
     surroundings::{Platform, Workers},
 };
 
@@ -159,14 +159,14 @@ impl ReplicaHost {
             return drop(waiter.send(Err(Error::new(Code::Starting, message))));
         }
         self.snapshots.waiters.push((applied, waiter));
-        self.context.protocol.take_snapshot();
+        self.ask_for_snapshot();
     }
 
     pub(super) fn shorten_idle_log(&self) {
         if self.snapshots.log_bytes
             > IDLE_LOG_BYTES.max(self.context.group_status.snapshot_bytes() / 2)
         {
-            self.context.protocol.take_snapshot();
+            self.ask_for_snapshot();
         }
     }
 
@@ -204,6 +204,16 @@ impl ReplicaHost {
 
     pub(super) fn report_to_protocol(&self, report: snapshot::Report) {
         self.context.archive.do_send(Relay(self.context.storage, report));
+    }
+
+    /// Asks the protocol to order a snapshot. It ignores that while it waits for the report of the
+    /// previous one, so the request takes the same way as the reports.
+    pub(super) fn ask_for_snapshot(&self) {
+        if KnownBug::RequestOvertakesReport.is_back() {
+            return self.context.protocol.take_snapshot();
+        }
+        let protocol = Arc::clone(&self.context.protocol);
+        self.context.archive.do_send(AfterReports(Box::new(move || protocol.take_snapshot())));
     }
 
     pub(super) fn skip_snapshot(&mut self) {
@@ -246,7 +256,7 @@ impl ReplicaHost {
             }
         }
         if !self.snapshots.waiters.is_empty() {
-            self.context.protocol.take_snapshot();
+            self.ask_for_snapshot();
         }
     }
 

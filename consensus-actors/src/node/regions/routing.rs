@@ -21,7 +21,7 @@ use twox_hash::XxHash3_64;
 
 use super::{BUSY_PAUSE, HostedRegion, IDLE_PAUSE, RegionState, Regions, sharded_families};
 use crate::{
-    base::sync::lock,
+    base::{known_bugs::KnownBug, sync::lock},
     config::table::{BALANCE_LEADERS, PRIORITY},
     group::{
         hosted::Group,
@@ -76,7 +76,7 @@ impl GroupReceiver for ReportInput {
 
 impl Regions {
     /// Returns the reports of the nodes that are up.
-    pub(super) fn reports(&self, node: &Shared) -> Reports {
+    pub(crate) fn reports(&self, node: &Shared) -> Reports {
         let mut reports = lock(&self.exchange).reports.clone();
         reports.retain(|peer, _| {
             node.identity.is_up(*peer)
@@ -218,7 +218,7 @@ fn report_of_node(node: &Shared, regions: &Regions) -> Report {
 /// Reports all replicas on disk as `behind` while one of them hangs. They share its volume, and the
 /// driver would otherwise make up for the lost leadership with one that hangs next.
 fn report_hanging_disk(node: &Shared, report: &mut Report) {
-    if !node.groups.has_hanging_replica() {
+    if !node.groups.has_hanging_replica() || KnownBug::HangingDiskTakesLeaders.is_back() {
         return;
     }
     for (name, group) in &node.groups.all() {

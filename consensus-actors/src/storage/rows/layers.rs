@@ -136,15 +136,16 @@ impl LayeredRows {
 
     /// Announces that a row will soon be read.
     pub(crate) fn prefetch(&self, key: Vec<u8>) {
-        let layers = &mut *lock(&self.layers);
+        let mut layers = lock(&self.layers);
         let is_cached = layers.cache.as_mut().is_some_and(|cache| cache.get(&key).is_some());
         if is_cached || layers.in_memory().any(|changes| changes.contains_key(&*key)) {
             return;
         }
-        if let Some(prefetcher) = &layers.prefetcher
-            && let Some(view) = &layers.view
-        {
-            prefetcher.fetch(view, key);
+        let prefetcher_and_view = layers.prefetcher.clone().zip(layers.view.clone());
+        // A fetch may start a thread, which is too slow to do under the lock.
+        drop(layers);
+        if let Some((prefetcher, view)) = prefetcher_and_view {
+            prefetcher.fetch(&view, key);
         }
     }
 

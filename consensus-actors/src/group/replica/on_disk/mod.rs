@@ -55,10 +55,6 @@ const REVIEW_EVERY: Duration = Duration::from_secs(1);
 /// part of the rows has changed.
 const CHANGED_SHARE_DIVISOR: u64 = 16;
 
-/// A request for a checkpoint is repeated after this time. The protocol ignores one that overtakes
-/// the report of the previous checkpoint.
-const ASK_AGAIN_AFTER: Duration = Duration::from_millis(10);
-
 /// Scans read deleted states until the next checkpoint. So one is also due when the deleted states
 /// are as large as so many chunks.
 const DELETED_CHUNKS_MAX: usize = 16;
@@ -96,8 +92,8 @@ pub(super) struct OnDisk {
     checkpoint: Option<Checkpoint>,
     /// Whether the protocol waits for the answer to its request for a snapshot.
     owes_snapshot: bool,
-    /// From when on the protocol may be asked for such a request. Each review resets this.
-    may_ask_at: Time,
+    /// Whether the protocol was asked for such a request since the last review.
+    has_asked: bool,
     since_checkpoint: Share,
     unwritten: Share,
     tail: Share,
@@ -182,7 +178,7 @@ impl ReplicaHost {
             newest_snapshot: None,
             checkpoint: None,
             owes_snapshot: false,
-            may_ask_at: Time::ZERO,
+            has_asked: false,
             since_checkpoint: Share::of(&resources.budget.since_checkpoint),
             unwritten: Share::of(&resources.budget.unwritten),
             tail: Share::of(&resources.budget.tails),
@@ -231,8 +227,6 @@ impl ReplicaHost {
     pub(super) fn take_checkpoint(&mut self, cut: Cut) {
         let progress = self.progress();
         let Some(disk) = &mut self.on_disk else { return };
-        // A checkpoint that fails is not repeated before the next review.
-        disk.may_ask_at = Time::MAX;
         let Some((rows, replica)) = disk.rows.as_ref().zip(self.server.replica_on_disk()) else {
             return self.skip_snapshot();
         };
@@ -246,7 +240,7 @@ impl ReplicaHost {
             }
         };
         disk.owes_snapshot = true;
-        disk.may_ask_at = Time::ZERO;
+        disk.has_asked = false;
         let changes = rows.freeze();
         self.move_log_into_tail();
         let checkpoint = Checkpoint::new(cut, head_bytes, progress);
@@ -309,6 +303,7 @@ impl ReplicaHost {
         let wait_max = self.server.config().timeouts.retry_after * COMMIT_WAIT_TIMEOUTS;
         let is_hanging = disk.waiting_since.is_some_and(|since| now >= since + wait_max)
             && !KnownBug::HangUnnoticed.is_back();
+        self.context.group_status.has_hanging_commit.store(is_hanging, Relaxed);
         let problem = disk.jobs.problem().or_else(|| is_hanging.then(|| HANGS.to_owned()));
         self.server.set_waiting_for_disk(is_waiting, problem);
         if let Some(spill) = spill {
@@ -321,13 +316,12 @@ impl ReplicaHost {
 
     /// Only the protocol knows the point of the log that a checkpoint needs, so it must order one.
     fn ask_for_checkpoint(&mut self) {
-        let now = self.now();
         if let Some(disk) = &mut self.on_disk
             && !disk.owes_snapshot
-            && now >= disk.may_ask_at
+            && !disk.has_asked
         {
-            disk.may_ask_at = now + ASK_AGAIN_AFTER;
-            self.context.protocol.take_snapshot();
+            disk.has_asked = true;
+            self.ask_for_snapshot();
         }
     }
 
@@ -343,6 +337,7 @@ impl ReplicaHost {
         disk.unwritten.set(0);
         self.snapshots.log_bytes = 0;
         self.server.set_waiting_for_disk(false, None);
+        self.context.group_status.has_hanging_commit.store(false, Relaxed);
         if std::mem::take(&mut disk.owes_snapshot) {
             self.skip_snapshot();
         }
@@ -370,7 +365,7 @@ impl ReplicaHost {
     fn review(&mut self, now: Time) {
         let progress = self.progress();
         let Some(disk) = &mut self.on_disk else { return };
-        disk.may_ask_at = Time::ZERO;
+        disk.has_asked = false;
         if let Some(rows) = &disk.rows {
             rows.refresh();
         }

@@ -11,14 +11,11 @@ use consensus_core::{
 use tokio::time::Instant;
 
 use super::OnDisk;
+use crate::group::calls::encoding;
 
 impl OnDisk {
     pub(in crate::group::replica) fn prefetch_for_call(&self, ask: &Ask) {
-        self.prefetch(&|| match ask {
-            Ask::Command(command) | Ask::Keyed { command, .. } => rows_of_call(command),
-            Ask::Query { query, .. } => rows_of_call(query),
-            Ask::Admin(_) => Vec::new(),
-        });
+        self.prefetch(&|| rows_of_call(encoding::operation(ask)));
     }
 
     pub(in crate::group::replica) fn prefetch_for_request(&self, request: &Request) {
@@ -32,11 +29,12 @@ impl OnDisk {
     pub(in crate::group::replica) fn prefetch_for_entries(&self, outputs: &[ProtocolOutput]) {
         for output in outputs {
             let ProtocolOutput::Apply(entries) = output else { continue };
-            // An entry with a ticket was proposed here, and announced then.
-            let of_peers = entries.as_slice().iter().filter(|entry| entry.ticket.is_none());
-            for entry in of_peers.filter_map(|entry| entry.command.as_ref()) {
-                self.prefetch(&|| rows_of_entry(entry));
-            }
+            self.prefetch(&|| {
+                // An entry with a ticket was proposed here, and announced then.
+                let of_peers = entries.as_slice().iter().filter(|entry| entry.ticket.is_none());
+                let commands = of_peers.filter_map(|entry| entry.command.as_ref());
+                commands.flat_map(rows_of_entry).collect()
+            });
         }
     }
 

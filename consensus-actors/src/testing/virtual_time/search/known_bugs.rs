@@ -173,6 +173,8 @@ pub(super) fn can_show(bug: KnownBug, plan: &Plan) -> bool {
         | KnownBug::RewriteIgnoresDamage => false,
         // `scenarios/row_files.rs` shows these.
         KnownBug::HangUnnoticed
+        | KnownBug::HangingDiskTakesLeaders
+        | KnownBug::RequestOvertakesReport
         | KnownBug::ForeignRowsServed
         | KnownBug::ChainedBeforeRaise
         | KnownBug::ReadyBeforeReindexing

@@ -5,7 +5,7 @@
 use std::{sync::Arc, time::Duration};
 
 use consensus_core::{
-    Outcome,
+    GroupId, Outcome,
     client::{Admin, Ask},
 };
 use tokio::time::{sleep, timeout};
@@ -19,8 +19,9 @@ use crate::{
     testing::virtual_time::{
         faults::Cluster,
         machines::DATA,
+        platform::pause_current_thread,
         search::{
-            divergence::{groups, send},
+            divergence::{groups, send, split},
             meters::{METERS, operation},
             on_disk::{chained_files, files_of_rows},
             plan::Plan,
@@ -109,6 +110,65 @@ fn leader_that_hangs_steps_aside() {
 fn hang_would_go_unnoticed() {
     KnownBug::put_back(Some(KnownBug::HangUnnoticed));
     leader_that_hangs_steps_aside();
+}
+
+// Goal: while one replica hangs, the driver is told to keep all leaders off that node's disk.
+#[test]
+fn hanging_disk_takes_no_leaders() {
+    run(Plan { sharding: Sharding::Range, ..on_disk(Protocol::Raft) }, async |service, _| {
+        let host = service.await_host(1).await;
+        visit(&service, 1).await;
+        split(&host).await;
+        sleep(Duration::from_secs(60)).await;
+        let regions = groups(&host, METERS);
+        let peer = service.running(2).shared();
+        let shunned_regions = || {
+            let reports = peer.directory.as_ref().unwrap().regions.reports(&peer);
+            let behind = &reports.get(&node_id(1)).unwrap().behind;
+            regions.iter().filter(|region| behind.contains(&GroupId::named(&region.name))).count()
+        };
+        assert_eq!(shunned_regions(), 0);
+
+        regions[0].log.replica().run(|_| pause_current_thread(Duration::from_secs(90)));
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!(regions.iter().filter(|region| region.log.status.hangs()).count(), 1);
+        assert_eq!(shunned_regions(), 2, "the hanging disk is offered to leaders");
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!(shunned_regions(), 0);
+    });
+}
+
+#[test]
+#[should_panic(expected = "the hanging disk is offered to leaders")]
+fn hanging_disk_would_take_leaders() {
+    KnownBug::put_back(Some(KnownBug::HangingDiskTakesLeaders));
+    hanging_disk_takes_no_leaders();
+}
+
+// Goal: a checkpoint that becomes due during another one follows at once, not at the next review.
+#[test]
+fn checkpoints_follow_each_other() {
+    run(on_disk(Protocol::Raft), async |service, _| {
+        let_first_node_lead(&service).await;
+        take_checkpoint(&service, 1).await;
+        let group = meters(&service, 1).await;
+        // Only a few commits of the file take longer than a command.
+        for _ in 0..200 {
+            visit(&service, 1).await;
+            let (first, second) = tokio::join!(group.take_snapshot(), async {
+                visit(&service, 1).await;
+                timeout(Duration::from_millis(600), group.take_snapshot()).await
+            });
+            first.and(second.expect("a request is ignored")).expect("the disk works");
+        }
+    });
+}
+
+#[test]
+#[should_panic(expected = "a request is ignored")]
+fn checkpoint_would_wait_for_the_review() {
+    KnownBug::put_back(Some(KnownBug::RequestOvertakesReport));
+    checkpoints_follow_each_other();
 }
 
 // Goal: a file of another data directory is neither served nor changed, and the right one is used
