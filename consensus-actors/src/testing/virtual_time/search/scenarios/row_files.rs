@@ -159,7 +159,8 @@ fn checkpoints_follow_each_other() {
                 visit(&service, 1).await;
                 timeout(Duration::from_millis(600), group.take_snapshot()).await
             });
-            first.and(second.expect("a request is ignored")).expect("the disk works");
+            first.expect("the disk works");
+            second.expect("a request is ignored").expect("the disk works");
         }
     });
 }
